@@ -1,6 +1,7 @@
-//! Builds the Lua 5.1.5 sources of the `lua-src` crate, with the patches below, as part of `src/vm/lua.c`.
+//! Applies the patches below to the Lua 5.1.5 sources from the `lua-src` crate, and compiles them
+//! as part of `src/vm/lua.c`.
 //!
-//! The names that begin with `sf_` are defined in that file. `docs/decisions/2026-12-26-one-lua-engine.md` explains the design.
+//! Names that begin with `sf_` are defined in `src/vm/lua.c`.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -9,18 +10,21 @@ use std::{env, fs};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// A file, a text that occurs in it exactly once, and its replacement, in which `@` stands for that text.
+/// `(file, search, replacement)`. `search` must occur exactly once in `file`. In `replacement`, `@`
+/// stands for the matched text.
 type Patch = (&'static str, &'static str, &'static str);
 
 const PATCHES: &[Patch] = &[
-    // Objects are numbered as they are created, and a table hashes the number instead of the address.
+    // Number objects as they are created, so that tables can hash the number instead of the
+    // address.
     ("lobject.h", "} GCheader;", "lu_byte used_by_types[2]; unsigned int id; @"),
     ("lstate.h", "} global_State;", "struct global_State *parent; unsigned int last_id; @"),
     ("lstate.c", "g->mainthread = L;", "@ g->parent = NULL; g->last_id = 0;"),
     ("lgc.c", "o->gch.tt = tt;", "@ o->gch.id = ++g->last_id;"),
     ("ltable.c", "hashpointer(t, gcvalue(key))", "hashmod(t, gcvalue(key)->gch.id)"),
-    // A removed key must not keep the address of a freed object, because `next` would mistake a new object for it. The key now stays
-    // alive, unless it is weak. A collected weak key is replaced by a value that no script can create.
+    // A removed key must not keep the address of a freed object, because `next` would mistake a new
+    // object at that address for the key. With this patch, a removed key stays alive unless it is
+    // weak. A collected weak key is replaced by a sentinel that no script can create.
     (
         "lgc.c",
         "removeentry(n);  /* remove empty entries */",
@@ -32,7 +36,8 @@ const PATCHES: &[Patch] = &[
         "removeentry(n);  /* remove entry from table */",
         "if (iscleared(key2tval(n), 1)) setpvalue(key2tval(n), (void *)1);",
     ),
-    // Every byte of a string is hashed, and a string may already exist in a frozen state.
+    // Hash every byte of a string, and check whether the string is already interned in a frozen
+    // state.
     ("lstring.c", "for (l1=l; l1>=step; l1-=step)", "if (0)"),
     (
         "lstring.c",
@@ -45,7 +50,8 @@ const PATCHES: &[Patch] = &[
     ("ltable.c", "const TValue *p = luaH_getnum(t, key);", "sf_check_writable(L, t); @"),
     ("ltable.c", "const TValue *p = luaH_getstr(t, key);", "sf_check_writable(L, t); @"),
     ("lapi.c", "hvalue(obj)->metatable = mt;", "sf_check_writable(L, hvalue(obj)); @"),
-    // The pattern matcher repeats by `goto` and by recursion, not by loops. It also needs a limit on its depth.
+    // The pattern matcher iterates with `goto` and recursion instead of loops, so it has to be
+    // charged explicitly. It also needs a depth limit.
     (
         "lstrlib.c",
         "match (MatchState *ms, const char *s, const char *p) {",
@@ -56,15 +62,16 @@ const PATCHES: &[Patch] = &[
     ("lstrlib.c", "const char *s1=s+init;", "@ ms.depth = 0;"),
     ("lstrlib.c", "const char *src;", "@ ms.depth = 0;"),
     ("lstrlib.c", "ms.src_init = src;", "@ ms.depth = 0;"),
-    // The bits of a NaN depend on the processor, and would select the chain that a lookup walks.
+    // The bit pattern of a NaN varies between CPUs, and would otherwise determine which hash chain
+    // a lookup walks.
     ("ltable.c", "luai_numeq(n, 0)", "@ || luai_numisnan(n)"),
-    // A lookup in a large heap may miss the processor's caches.
+    // Charge extra for a lookup in a large heap, where it may miss the CPU cache.
     (
         "ltable.c",
         "const TValue *luaH_get (Table *t, const TValue *key) {",
         "@ sf.fuel -= sf.lookup_cost;",
     ),
-    // Converting a number that is out of range gives different results on different processors.
+    // Casting an out-of-range number to an integer gives different results on different CPUs.
     ("lstrlib.c", "(int)luaL_checknumber(L, arg)", "sf_to_int(luaL_checknumber(L, arg))"),
     ("lstrlib.c", "(LUA_INTFRM_T)luaL_checknumber(L, arg)", "sf_to_long(luaL_checknumber(L, arg))"),
     (
@@ -72,7 +79,8 @@ const PATCHES: &[Patch] = &[
         "(unsigned LUA_INTFRM_T)luaL_checknumber(L, arg)",
         "sf_to_unsigned(luaL_checknumber(L, arg))",
     ),
-    // CVE-2025-49844: the collector could free the name of a chunk while the parser used it.
+    // CVE-2025-49844: the collector could free the name of a chunk while the parser was still using
+    // it.
     (
         "lparser.c",
         "luaX_setinput(L, &lexstate, z, luaS_new(L, name));",
@@ -116,13 +124,14 @@ fn main() -> Result<()> {
         .flag("-fexceptions") // a script is stopped by unwinding
         .flag("-fwrapv") // Lua's range checks assume that signed integers wrap (CVE-2025-46817)
         .flag("-ffp-contract=off") // a fused multiply-add rounds differently
-        .flag("-fno-strict-aliasing") // `id` lies in the padding of each object type
+        .flag("-fno-strict-aliasing") // `id` is stored in the padding of each object type
         .try_compile("steadfast_lua")?;
     Ok(())
 }
 
-/// Returns the directory of the Lua sources. `lua-src` compiles them but does not say where they are, so this function has it compile
-/// them once with `-MMD`, and reads the path from the dependency file that the compiler writes.
+/// Returns the directory that contains the Lua sources. `lua-src` compiles the sources but does not
+/// expose their location. As a workaround, this function runs that build once with `-MMD` and reads
+/// the path from the dependency file that the compiler writes.
 fn find_sources(scratch: &Path) -> Result<PathBuf> {
     let mut probe = Command::new(env::current_exe()?);
     probe.env(PROBE, scratch).env("CFLAGS", env::var("CFLAGS").unwrap_or_default() + " -MMD");

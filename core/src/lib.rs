@@ -1,5 +1,6 @@
-//! The pure state machine of Steadfast: it applies log entries and answers reads.
-//! It is told everything (time, randomness, order) by the entry and looks at nothing: no I/O, clock, randomness or thread.
+//! Steadfast's deterministic state machine, which applies log entries and serves reads. Time,
+//! randomness and ordering all come from the entries. The crate uses no I/O, clocks, system
+//! randomness or threads.
 #![no_std]
 
 extern crate alloc;

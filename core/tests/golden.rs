@@ -1,11 +1,15 @@
-//! Runs every golden script. Each command goes through the log of two machines: one answers, the other applies
-//! silently; their digests are compared after every entry. Commands that only read are read from both, too. After
-//! each block the second machine is replaced by one restored from the first one's snapshot.
-//! `UPDATE_GOLDENFILES=1 cargo test --test golden` writes the replies; read them before they land.
+//! Runs every golden script on two state machines. The primary produces the replies, and the mirror
+//! applies the same entries without replying. Their digests are compared after every entry, and
+//! read-only commands also go through the read path on both. After each block, the mirror is
+//! replaced by a restored snapshot of the primary.
 //!
-//! `> COMMAND word…` runs a command, `name: > …` on another connection; `advance N` moves log time by N ms. A word `@x.lua`
-//! is the file of that name in `scripts/scripting`, `#x.lua` its SHA-1. Messages stand where they are delivered, in front of a command's
-//! answer or behind it, as `name ← message`; so does what a command is answered that has waited.
+//! `UPDATE_GOLDENFILES=1 cargo test --test golden` rewrites the expected replies. Review them
+//! before you commit.
+//!
+//! `> COMMAND arg…` runs a command, and `name: > …` runs it on a named connection. `advance N`
+//! advances log time by N ms. The argument `@x.lua` expands to the contents of that file in
+//! `scripts/scripting`, and `#x.lua` expands to its SHA-1. Messages and replies to blocked commands
+//! appear as `name ← message`, in delivery order, before or after the command's reply.
 
 mod script;
 mod world;
@@ -16,137 +20,142 @@ use std::process::ExitCode;
 
 use goldenscript::{Command, Context, Runner};
 use libtest_mimic::{Arguments, Trial};
-use script::{Answer, is_random, is_unordered, scripts, split, unroll};
+use script::{Resp2Reply, expand_repeats, is_random, is_unordered, scripts, split};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::resolve;
-use steadfast_core::entry::{Watched, encode_tick, push_command, push_transaction};
+use steadfast_core::entry::{WatchedKey, encode_tick, push_command, push_transaction};
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, WatchOutcome};
 use steadfast_core::state::pubsub::Subscriber;
-use steadfast_lua::Engine;
-use world::{NO_LIMIT, NODE, Net, World};
+use steadfast_lua::LuaEngine;
+use world::{NO_LIMIT, NODE, TestSandbox, World};
 
-/// A queued call: its database and its words.
-type Queued = (u16, Vec<Vec<u8>>);
+/// The database and arguments of a command queued by MULTI.
+type QueuedCommand = (u16, Vec<Vec<u8>>);
 
-/// What a gateway keeps per connection.
+/// The gateway's state for one connection.
 #[derive(Default)]
 struct Connection {
-    /// Its id; 0 until it is known.
+    /// The client id, or 0 if none is assigned yet.
     id: u64,
     db: u16,
-    watched: Vec<Watched>,
-    /// Calls queued since MULTI, and whether one of them was refused.
-    queue: Option<(Vec<Queued>, bool)>,
+    watched: Vec<WatchedKey>,
+    /// The commands queued since MULTI, and whether any was rejected.
+    queue: Option<(Vec<QueuedCommand>, bool)>,
 }
 
-struct Golden {
+struct GoldenRunner {
     world: World,
     mirror: World,
     connections: BTreeMap<String, Connection>,
-    /// Messages of the last command: in front of its answer, and behind it.
-    messages: [Vec<(u64, Answer)>; 2],
-    /// Whose requests wait.
+    /// The messages delivered before and after the reply to the last command.
+    messages: [Vec<(u64, Resp2Reply)>; 2],
+    /// The client of each blocked request, by sequence number and position.
     waiting: BTreeMap<(u64, u32), u64>,
 }
 
-/// Keeps one outcome, and the messages in front of it and behind it.
+/// Records one reply and the messages delivered before and after it.
 #[derive(Default)]
-struct Ear {
-    answer: Option<Answer>,
-    before: Vec<(u64, Answer)>,
-    after: Vec<(u64, Answer)>,
-    /// Requests that waited, and what they were answered.
-    served: Vec<(u64, u32, Answer)>,
+struct ReplySink {
+    reply: Option<Resp2Reply>,
+    before: Vec<(u64, Resp2Reply)>,
+    after: Vec<(u64, Resp2Reply)>,
+    /// Replies to blocked requests.
+    served: Vec<(u64, u32, Resp2Reply)>,
     blocked: Option<(u64, u32)>,
 }
 
-impl Sink for Ear {
-    fn wants(&self, node: u64, _incarnation: u64) -> bool {
+impl Sink for ReplySink {
+    fn is_local_gateway(&self, node: u64, _incarnation: u64) -> bool {
         node == NODE
     }
 
     fn reply(&mut self, _sequence: u64, _position: u32, outcome: Outcome<'_>) {
-        self.answer = Some(match outcome {
-            Outcome::Reply(reply) => Answer::of(&reply),
-            Outcome::TooLate => Answer::Error(b"too late".to_vec()),
-            Outcome::GivenUp => Answer::Error(b"given up".to_vec()),
+        self.reply = Some(match outcome {
+            Outcome::Reply(reply) => Resp2Reply::from_reply(&reply),
+            Outcome::TooLate => Resp2Reply::Error(b"too late".to_vec()),
+            Outcome::SessionExpired => Resp2Reply::Error(b"session expired".to_vec()),
         });
     }
 
     fn blocked(&mut self, sequence: u64, position: u32) {
         self.blocked = Some((sequence, position));
-        self.answer = Some(Answer::Simple(b"(waits)".to_vec()));
+        self.reply = Some(Resp2Reply::Simple(b"(waits)".to_vec()));
     }
 
     fn served(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
-        let Outcome::Reply(reply) = outcome else { panic!("what waits was not too late") };
-        self.served.push((sequence, position, Answer::of(&reply)));
+        let Outcome::Reply(reply) = outcome else {
+            panic!("a blocked request ended without a reply")
+        };
+        self.served.push((sequence, position, Resp2Reply::from_reply(&reply)));
     }
 
     fn message(&mut self, to: Subscriber, message: &Reply<'_>) {
-        let list = if self.answer.is_some() { &mut self.after } else { &mut self.before };
-        list.push((to.client, Answer::of(message)));
+        let list = if self.reply.is_some() { &mut self.after } else { &mut self.before };
+        list.push((to.client, Resp2Reply::from_reply(message)));
     }
 
-    fn passed(&mut self, _sequence: u64) {}
+    fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
-fn error(text: &'static str) -> Answer {
-    Answer::Error(text.as_bytes().to_vec())
+fn error(text: &'static str) -> Resp2Reply {
+    Resp2Reply::Error(text.as_bytes().to_vec())
 }
 
-impl Golden {
+impl GoldenRunner {
     fn new() -> Self {
-        let world = || World::with(Net::around(|| Box::new(Engine::new())));
-        let mirror = World { deaf: true, ..world() };
+        let world = || World::with(TestSandbox::new(|| Box::new(LuaEngine::new())));
+        let mirror = World { muted: true, ..world() };
         let messages = [Vec::new(), Vec::new()];
         let (connections, waiting) = (BTreeMap::new(), BTreeMap::new());
         Self { world: world(), mirror, connections, messages, waiting }
     }
 
-    /// Applies one request of a client on both machines.
-    fn apply(&mut self, client: u64, batch: &[u8]) -> Answer {
-        let parcel = self.world.parcel(batch);
-        let ear = self.entry(&parcel);
-        if let Some(place) = ear.blocked {
-            self.waiting.insert(place, client);
+    /// Applies one request from `client` on both machines.
+    fn apply(&mut self, client: u64, batch: &[u8]) -> Resp2Reply {
+        let proposal = self.world.proposal(batch);
+        let sink = self.entry(&proposal);
+        if let Some(request_id) = sink.blocked {
+            self.waiting.insert(request_id, client);
         }
-        self.messages = [ear.before, ear.after];
-        self.hear_served(ear.served);
-        ear.answer.expect("every request is answered, or waits")
+        self.messages = [sink.before, sink.after];
+        self.record_served(sink.served);
+        sink.reply.expect("every request gets a reply or blocks")
     }
 
-    /// What those who waited were answered stands behind everything, by the names of their connections.
-    fn hear_served(&mut self, served: Vec<(u64, u32, Answer)>) {
-        let told = served.into_iter().map(|(sequence, position, answer)| {
+    /// Appends the replies to blocked requests after all other messages, sorted by connection name.
+    fn record_served(&mut self, served: Vec<(u64, u32, Resp2Reply)>) {
+        let served_replies = served.into_iter().map(|(sequence, position, reply)| {
             let client = self.waiting.remove(&(sequence, position));
-            (client.expect("who is served has waited"), answer)
+            (client.expect("only blocked requests are served"), reply)
         });
-        let mut told: Vec<(u64, Answer)> = told.collect();
-        told.sort_by_key(|told| self.told(told));
-        self.messages[1].extend(told);
+        let mut sorted: Vec<(u64, Resp2Reply)> = served_replies.collect();
+        sorted.sort_by_key(|reply| self.format_message(reply));
+        self.messages[1].extend(sorted);
     }
 
-    /// Applies an entry of one operation.
-    fn entry(&mut self, op: &[u8]) -> Ear {
+    /// Applies an entry with one operation on both machines.
+    fn entry(&mut self, op: &[u8]) -> ReplySink {
         let index = self.world.machine.applied_index() + 1;
         let stamp = steadfast_core::base::stamp::Stamp::new(
             UnixMillis(self.world.now),
             self.world.now.wrapping_mul(index),
         );
         let payload = steadfast_core::entry::encode_entry(stamp, [op]);
-        let mut ear = Ear::default();
+        let mut sink = ReplySink::default();
         let world = &mut self.world;
-        world.machine.apply(index, &payload, &mut world.net, &mut ear).expect("it is well formed");
+        world
+            .machine
+            .apply(index, &payload, &mut world.sandbox, &mut sink)
+            .expect("the entry is well formed");
         let (mirror, mut silent) =
-            (&mut self.mirror, world::Heard { deaf: true, ..Default::default() });
+            (&mut self.mirror, world::Recorded { muted: true, ..Default::default() });
         mirror
             .machine
-            .apply(index, &payload, &mut mirror.net, &mut silent)
-            .expect("it is well formed");
+            .apply(index, &payload, &mut mirror.sandbox, &mut silent)
+            .expect("the entry is well formed");
         self.compare();
-        ear
+        sink
     }
 
     fn compare(&self) {
@@ -158,24 +167,24 @@ impl Golden {
         assert_eq!(self.world.machine.used_bytes(), self.mirror.machine.used_bytes());
     }
 
-    /// A message, with the name of its connection.
-    fn told(&self, (client, message): &(u64, Answer)) -> String {
+    /// Formats a message with the name of its connection.
+    fn format_message(&self, (client, message): &(u64, Resp2Reply)) -> String {
         let mut all = self.connections.iter();
         let name = all.find(|(_, connection)| connection.id == *client);
         let name = name.map_or("", |(name, _)| name.as_str());
         format!("{name} ← {}", message.show())
     }
 
-    /// A command of a connection, as a gateway would handle it.
-    fn command(&mut self, name: &str, argv: Vec<Vec<u8>>) -> Answer {
-        let words: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
+    /// Handles a command on the named connection, as a gateway would.
+    fn command(&mut self, name: &str, argv: Vec<Vec<u8>>) -> Resp2Reply {
+        let args: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
         let next = self.connections.len() as u64 + 1;
         let connection = self.connections.entry(name.to_owned()).or_default();
         if connection.id == 0 {
             connection.id = next;
         }
-        let upper = words.first().map(|word| word.to_ascii_uppercase()).unwrap_or_default();
-        match (upper.as_slice(), &words[1..], &mut connection.queue) {
+        let upper = args.first().map(|arg| arg.to_ascii_uppercase()).unwrap_or_default();
+        match (upper.as_slice(), &args[1..], &mut connection.queue) {
             (b"MULTI", [], Some(_)) => return error("ERR MULTI calls can not be nested"),
             (b"WATCH", [_, ..], Some(_)) => return error("ERR WATCH inside MULTI is not allowed"),
             (b"MULTI", [], queue @ None) => *queue = Some((Vec::new(), false)),
@@ -187,7 +196,7 @@ impl Golden {
                 connection.watched.clear();
             }
             (b"UNWATCH", [], None) => connection.watched.clear(),
-            (b"WATCH", [_, ..], None) => return self.watch(name, &words[1..]),
+            (b"WATCH", [_, ..], None) => return self.watch(name, &args[1..]),
             (b"SELECT", [db], None) => {
                 let db = std::str::from_utf8(db).ok().and_then(|text| text.parse::<u16>().ok());
                 let count = self.world.machine.settings().databases();
@@ -197,36 +206,36 @@ impl Golden {
                 connection.db = db;
             }
             (_, _, Some((calls, refused))) => {
-                if let Err(error) = resolve(&words) {
+                if let Err(error) = resolve(&args) {
                     *refused = true;
-                    return Answer::Error(error.text().to_vec());
+                    return Resp2Reply::Error(error.text().to_vec());
                 }
                 calls.push((connection.db, argv));
-                return Answer::Simple(b"QUEUED".to_vec());
+                return Resp2Reply::Simple(b"QUEUED".to_vec());
             }
             _ => {
                 let (client, db) = (connection.id, connection.db);
-                return self.plain(client, db, &words);
+                return self.run_single(client, db, &args);
             }
         }
-        Answer::Simple(b"OK".to_vec())
+        Resp2Reply::Simple(b"OK".to_vec())
     }
 
-    fn watch(&mut self, name: &str, keys: &[&[u8]]) -> Answer {
+    fn watch(&mut self, name: &str, keys: &[&[u8]]) -> Resp2Reply {
         let (clock, connection) =
             (UnixMillis(self.world.now), self.connections.entry(name.to_owned()).or_default());
         for key in keys {
             match self.world.machine.watch(usize::from(connection.db), key, clock) {
                 WatchOutcome::Token(token) => connection.watched.push(token),
-                WatchOutcome::AwaitStamp(_) => panic!("scripts advance time by a tick"),
+                WatchOutcome::AwaitStamp(_) => panic!("advancing the time always applies a tick"),
             }
         }
-        Answer::Simple(b"OK".to_vec())
+        Resp2Reply::Simple(b"OK".to_vec())
     }
 
-    fn exec(&mut self, name: &str) -> Answer {
+    fn exec(&mut self, name: &str) -> Resp2Reply {
         let connection = self.connections.entry(name.to_owned()).or_default();
-        let (calls, refused) = connection.queue.take().expect("it was just seen");
+        let (calls, refused) = connection.queue.take().expect("the caller checked for MULTI");
         let watched = std::mem::take(&mut connection.watched);
         if refused {
             return error("EXECABORT Transaction discarded because of previous errors.");
@@ -237,7 +246,7 @@ impl Golden {
         self.apply(client, &batch)
     }
 
-    fn plain(&mut self, client: u64, db: u16, argv: &[&[u8]]) -> Answer {
+    fn run_single(&mut self, client: u64, db: u16, argv: &[&[u8]]) -> Resp2Reply {
         let mut batch = Vec::new();
         push_command(&mut batch, client, NO_LIMIT, db, argv);
         let logged = self.apply(client, &batch);
@@ -246,51 +255,61 @@ impl Golden {
             let read = |world: &World| {
                 let clock = UnixMillis(self.world.now);
                 match world.machine.read(usize::from(db), argv, clock, 5) {
-                    ReadOutcome::Reply(reply) => Answer::of(&reply),
-                    ReadOutcome::AwaitStamp(at) => Answer::Int(at.0.cast_signed()),
+                    ReadOutcome::Reply(reply) => Resp2Reply::from_reply(&reply),
+                    ReadOutcome::AwaitStamp(at) => Resp2Reply::Int(at.0.cast_signed()),
                 }
             };
-            let (here, there) = (read(&self.world), read(&self.mirror));
-            assert_eq!(here, there, "the replicas read differently");
+            let (primary_reply, mirror_reply) = (read(&self.world), read(&self.mirror));
+            assert_eq!(primary_reply, mirror_reply, "the replicas return different replies");
             if !is_random(argv[0]) {
-                assert_eq!(here, logged, "read and applied differ");
+                assert_eq!(
+                    primary_reply, logged,
+                    "the read path and the log return different replies"
+                );
             }
         }
         logged
     }
 }
 
-impl Runner for Golden {
+impl Runner for GoldenRunner {
     type Command = Command;
 
     fn run(&mut self, command: &Command, context: &Context) -> Result<String, Box<dyn Error>> {
         if command.name == "advance" {
             let mut args = command.consume_args();
-            let millis: u64 = args.next_pos().ok_or("advance by how much?")?.parse()?;
+            let millis: u64 =
+                args.next_pos().ok_or("advance needs a number of milliseconds")?.parse()?;
             self.world.now += millis;
             self.mirror.now += millis;
-            let ear = self.entry(&encode_tick());
-            self.messages[1] = ear.before;
-            self.hear_served(ear.served);
-            let [_, told] = std::mem::take(&mut self.messages);
-            let lines: Vec<String> = told.iter().map(|told| self.told(told)).collect();
+            let sink = self.entry(&encode_tick());
+            self.messages[1] = sink.before;
+            self.record_served(sink.served);
+            let [_, delivered] = std::mem::take(&mut self.messages);
+            let lines: Vec<String> =
+                delivered.iter().map(|delivered| self.format_message(delivered)).collect();
             return Ok(lines.join("\n"));
         }
-        let argv = split(&unroll(&command.name));
+        let argv = split(&expand_repeats(&command.name));
         let unordered = is_unordered(&argv);
-        let answer = self.command(context.prefix.as_deref().unwrap_or_default(), argv);
-        let answer = if unordered { answer.sorted() } else { answer };
+        let reply = self.command(context.prefix.as_deref().unwrap_or_default(), argv);
+        let shown = if unordered { reply.sorted() } else { reply };
         let [before, after] = std::mem::take(&mut self.messages);
-        let mut lines: Vec<String> = before.iter().map(|told| self.told(told)).collect();
-        lines.push(format!("{} → {}", command.name, answer.show()));
-        lines.extend(after.iter().map(|told| self.told(told)));
+        let mut lines: Vec<String> =
+            before.iter().map(|delivered| self.format_message(delivered)).collect();
+        lines.push(format!("{} → {}", command.name, shown.show()));
+        lines.extend(after.iter().map(|delivered| self.format_message(delivered)));
         Ok(lines.join("\n"))
     }
 
     fn end_block(&mut self, _block: &goldenscript::Block) -> Result<String, Box<dyn Error>> {
         let mut restored = self.world.restored(4099);
-        restored.deaf = true;
-        assert_eq!(restored.snapshot(), self.mirror.snapshot(), "a snapshot is the state");
+        restored.muted = true;
+        assert_eq!(
+            restored.snapshot(),
+            self.mirror.snapshot(),
+            "the restored snapshot differs from the mirror"
+        );
         self.mirror = restored;
         self.compare();
         Ok(String::new())
@@ -305,7 +324,7 @@ fn main() -> ExitCode {
             .expect("scripts are below the root")
             .with_extension("");
         Trial::test(name.display().to_string(), move || {
-            Ok(goldenscript::run(&mut Golden::new(), &path)?)
+            Ok(goldenscript::run(&mut GoldenRunner::new(), &path)?)
         })
     });
     libtest_mimic::run(&Arguments::from_args(), trials.collect()).exit_code()

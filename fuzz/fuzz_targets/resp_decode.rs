@@ -1,4 +1,5 @@
-//! The libFuzzer entry point for `steadfast_fuzz::resp_decode`. Run it with `FUZZ_TARGETS=resp_decode .ci/full fuzz`.
+//! The libFuzzer entry point for `steadfast_fuzz::resp_decode`. Run it with
+//! `FUZZ_TARGETS=resp_decode .ci/full fuzz`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| steadfast_fuzz::resp_decode(input));

@@ -1,5 +1,6 @@
-//! Fuzz targets as plain functions over bytes. `fuzz_targets` hands them to libFuzzer; `tests/replay.rs` runs them on stable.
-//! Each panics when a decoder says something it must not.
+//! The fuzz targets, as plain functions over bytes. `fuzz_targets` passes them to libFuzzer, and
+//! `tests/replay.rs` runs them on stable Rust. Each target panics if a decoder violates an
+//! invariant.
 
 mod peers;
 
@@ -7,87 +8,90 @@ use std::collections::BTreeMap;
 
 pub use peers::peer_handshake;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
-use steadfast_core::entry::{self, Part};
+use steadfast_core::entry::{self, BatchPart};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::rdb::FOOTER_BYTES;
 use steadfast_replication::storage::recover_from_bytes;
-use steadfast_server::redis_format::{Input, Item, RdbReader, next_command};
-use steadfast_server::replica::sandbox::LuaSurroundings;
-use steadfast_server::resp::{Decoded, Decoder, Limits, read_reply};
+use steadfast_server::redis_format::{InputReader, RdbItem, RdbReader, next_command};
+use steadfast_server::replica::sandbox::LuaSandbox;
+use steadfast_server::resp::{Decoded, Decoder, RequestLimits, read_reply};
 
-const LIMITS: Limits = Limits { bulk_bytes_max: 1 << 16, request_bytes_max: 1 << 18 };
+const LIMITS: RequestLimits = RequestLimits { bulk_bytes_max: 1 << 16, request_bytes_max: 1 << 18 };
 
-/// The words of the commands in a stream that arrives in pieces, and whether it broke.
-fn commands(stream: &[u8], piece: usize) -> (Vec<Vec<Vec<u8>>>, bool) {
+/// Decodes `stream` in chunks of the given size. Returns the arguments of each command, and whether
+/// there was a protocol error.
+fn decode_in_chunks(stream: &[u8], chunk_size: usize) -> (Vec<Vec<Vec<u8>>>, bool) {
     let mut decoder = Decoder::new(LIMITS);
-    let (mut buffer, mut found) = (Vec::new(), Vec::new());
-    for part in stream.chunks(piece.max(1)) {
-        buffer.extend_from_slice(part);
+    let (mut buffer, mut decoded_commands) = (Vec::new(), Vec::new());
+    for chunk in stream.chunks(chunk_size.max(1)) {
+        buffer.extend_from_slice(chunk);
         loop {
             match decoder.decode(&buffer) {
                 Decoded::NeedMore => break,
-                Decoded::Error(_) => return (found, true),
+                Decoded::Error(_) => return (decoded_commands, true),
                 Decoded::Command { consumed } => {
                     let source = decoder.unquoted().unwrap_or(&buffer);
-                    let word = |range: &std::ops::Range<usize>| source[range.clone()].to_vec();
-                    found.push(decoder.argv().iter().map(word).collect());
+                    let arg = |range: &std::ops::Range<usize>| source[range.clone()].to_vec();
+                    decoded_commands.push(decoder.argv().iter().map(arg).collect());
                     buffer.drain(..consumed);
                 }
             }
         }
     }
-    (found, false)
+    (decoded_commands, false)
 }
 
-/// However a client's bytes are cut, they hold the same commands.
+/// Checks that the decoded commands do not depend on how the input is split into chunks.
 pub fn resp_decode(input: &[u8]) {
-    let whole = commands(input, input.len());
-    assert_eq!(whole, commands(input, 7));
-    assert_eq!(whole, commands(input, 1));
+    let whole = decode_in_chunks(input, input.len());
+    assert_eq!(whole, decode_in_chunks(input, 7));
+    assert_eq!(whole, decode_in_chunks(input, 1));
     let _ = read_reply(input);
 }
 
-struct Nobody;
+struct NullSink;
 
-impl Sink for Nobody {
-    fn wants(&self, _node: u64, _incarnation: u64) -> bool {
+impl Sink for NullSink {
+    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
         true
     }
     fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
 
-    fn passed(&mut self, _sequence: u64) {}
+    fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
-/// An entry of any bytes is applied or refused whole; its parcels hold whatever requests the bytes make. A request that arrives in parts
-/// can be checked only while its last part is applied: if it is malformed, the machine must refuse every later entry.
+/// Checks that an arbitrary entry is either applied completely or rejected with the state
+/// unchanged. The input is tried both as an entry and as the batch inside a proposal.
+///
+/// There is one exception. A request that is split across entries cannot be validated until its
+/// last part is applied. If that request is malformed, the state machine must reject every later
+/// entry.
 pub fn entry_decode(input: &[u8]) {
     let mut machine = StateMachine::new();
-    let mut surroundings = LuaSurroundings::new();
+    let mut sandbox = LuaSandbox::new();
     let before = machine.digest();
     let register = entry::encode_register(1, 1, "");
     let stamp = Stamp::new(UnixMillis(1_000), 7);
-    if machine.apply(1, input, &mut surroundings, &mut Nobody).is_err()
-        && machine.digest() != before
-    {
-        let is_part =
-            |op| matches!(op, Ok(entry::Op::Parcel(parcel)) if parcel.part != Part::Whole);
+    if machine.apply(1, input, &mut sandbox, &mut NullSink).is_err() && machine.digest() != before {
+        let is_part = |op| matches!(op, Ok(entry::Op::Proposal(proposal)) if proposal.part != BatchPart::Whole);
         let has_part = entry::decode_entry(input).is_ok_and(|(_, mut ops)| ops.any(is_part));
-        assert!(has_part, "a refused entry changed something");
+        assert!(has_part, "a rejected entry changed the state");
         let valid = entry::encode_entry(stamp, [&register[..]]);
-        let next = machine.apply(1, &valid, &mut surroundings, &mut Nobody);
-        assert!(next.is_err(), "the machine continues from a partly applied entry");
+        let next = machine.apply(1, &valid, &mut sandbox, &mut NullSink);
+        assert!(next.is_err(), "the state machine continued after a partly applied entry");
     }
-    let parcel = entry::encode_parcel(1, 1, 1, Part::Whole, input);
-    let payload = entry::encode_entry(stamp, [&register[..], &parcel[..]]);
-    // Requests that can't be decoded make the whole entry so, on every replica alike, and nothing of it is applied.
+    let proposal = entry::encode_proposal(1, 1, 1, BatchPart::Whole, input);
+    let payload = entry::encode_entry(stamp, [&register[..], &proposal[..]]);
+    // An undecodable request makes the whole entry invalid on every replica, so no part of it is
+    // applied.
     let mut machine = StateMachine::new();
-    if machine.apply(1, &payload, &mut surroundings, &mut Nobody).is_err() {
-        assert_eq!(machine.digest(), before, "a refused entry changed something");
+    if machine.apply(1, &payload, &mut sandbox, &mut NullSink).is_err() {
+        assert_eq!(machine.digest(), before, "a rejected entry changed the state");
     }
     let _ = entry::decode_op(input);
 }
 
-/// Recovery answers or refuses; what it answers is contiguous.
+/// Checks that recovery either fails or returns contiguous entries.
 pub fn log_recover(input: &[u8]) {
     let example = example_log();
     for name in example.keys() {
@@ -97,7 +101,8 @@ pub fn log_recover(input: &[u8]) {
             assert!(recovered.entries.windows(2).all(|pair| pair[0].index + 1 == pair[1].index));
         }
     }
-    // The input as changes to a real log: what is not refused is a prefix of what was written.
+    // Use the input to corrupt a valid log. If recovery succeeds, it must return a prefix of the
+    // original entries.
     let mut files = example.clone();
     for (at, byte) in input
         .chunks(5)
@@ -108,56 +113,61 @@ pub fn log_recover(input: &[u8]) {
             bytes[at] ^= byte;
         }
     }
-    let whole = recover_from_bytes(example).expect("the example is whole").entries;
+    let original = recover_from_bytes(example).expect("the example log is valid").entries;
     if let Ok(recovered) = recover_from_bytes(files) {
-        assert!(whole.starts_with(&recovered.entries), "recovery invented an entry");
+        assert!(
+            original.starts_with(&recovered.entries),
+            "recovery returned an entry that was never written"
+        );
     }
 }
 
-/// A log as the writer leaves it: its files.
+/// Returns the files of a valid log, keyed by file name.
 fn example_log() -> BTreeMap<String, Vec<u8>> {
-    use steadfast_replication::storage::{LogConfig, NodeMeta, example};
+    use steadfast_replication::storage::{LogConfig, NodeMeta, example_log_files};
     use steadfast_replication::types::LogEntry;
     let entry = |index| LogEntry { index, term: 1, kind: 0, payload: vec![index as u8; 40].into() };
     let meta = NodeMeta { node_id: 1, storage_id: 77, incarnation: 1, ..NodeMeta::default() };
     let config = LogConfig { segment_bytes: 1024, ..LogConfig::default() };
-    example(meta, config, (1..=30).map(entry))
+    example_log_files(meta, config, (1..=30).map(entry))
 }
 
-/// A snapshot of any bytes is refused or makes a state whose own snapshot is the same state.
+/// Checks that an arbitrary snapshot is either rejected or restores a state that survives a
+/// snapshot round trip.
 pub fn snapshot_decode(input: &[u8]) {
     if let Ok(machine) = StateMachine::restore(&mut std::iter::once(input)) {
-        let mut again = Vec::new();
-        machine.snapshot(&mut |chunk| again.extend(chunk));
-        let restored =
-            StateMachine::restore(&mut std::iter::once(&again[..])).expect("its own snapshot");
+        let mut snapshot = Vec::new();
+        machine.snapshot(&mut |chunk| snapshot.extend(chunk));
+        let restored = StateMachine::restore(&mut std::iter::once(&snapshot[..]))
+            .expect("a new snapshot can be restored");
         assert_eq!(restored.digest(), machine.digest());
     }
 }
 
-/// Files of a Redis are read to their end, or to where they are damaged; what comes out is no longer than what went in, but for numbers and
-/// compressed names.
+/// Checks that the RDB and AOF readers stop at the end of the file or at the first corruption. The
+/// decoded data must be no larger than the input, apart from integers and compressed key names,
+/// which expand.
 pub fn redis_files(input: &[u8]) {
-    let mut file = Input::new(input, 0);
+    let mut file = InputReader::new(input, 0);
     if let Ok(mut rdb) = RdbReader::new(&mut file) {
         let mut payloads = 0;
         while let Ok(Some(item)) = rdb.next_item() {
-            if let Item::Key(entry) = item {
+            if let RdbItem::Key(entry) = item {
                 payloads += entry.payload.len() - FOOTER_BYTES;
             }
         }
-        // From version 12 on, some encodings are converted into longer ones.
+        // In RDB version 12 and later, the reader converts some encodings to larger ones.
         assert!(payloads <= input.len() || input.get(..9) >= Some(b"REDIS0012"));
     }
-    let (mut file, mut words) = (Input::new(input, 0), 0);
+    let (mut file, mut arg_bytes) = (InputReader::new(input, 0), 0);
     while let Ok(Some(command)) = next_command(&mut file) {
-        words += command.iter().map(Vec::len).sum::<usize>();
-        assert!(file.at() <= input.len() as u64);
+        arg_bytes += command.iter().map(Vec::len).sum::<usize>();
+        assert!(file.offset() <= input.len() as u64);
     }
-    assert!(words <= input.len());
+    assert!(arg_bytes <= input.len());
 }
 
-/// Well-formed inputs to start from.
+/// Returns valid inputs that seed the corpus of `target`.
 pub fn examples(target: &str) -> Vec<Vec<u8>> {
     let argv: [&[u8]; 5] = [b"SET", b"key", b"value", b"PX", b"1000"];
     let mut batch = Vec::new();
@@ -173,7 +183,7 @@ pub fn examples(target: &str) -> Vec<Vec<u8>> {
     let ops = [
         entry::encode_bootstrap(9, [1, 2], &[], &[]),
         entry::encode_register(1, 1, ""),
-        entry::encode_parcel(1, 1, 1, Part::Whole, &batch),
+        entry::encode_proposal(1, 1, 1, BatchPart::Whole, &batch),
         entry::encode_tick(),
     ];
     let payload = entry::encode_entry(Stamp::new(UnixMillis(5), 3), ops.iter().map(|op| &op[..]));
@@ -188,8 +198,8 @@ pub fn examples(target: &str) -> Vec<Vec<u8>> {
         "snapshot_decode" => {
             let mut machine = StateMachine::new();
             machine
-                .apply(1, &payload, &mut LuaSurroundings::new(), &mut Nobody)
-                .expect("it is well formed");
+                .apply(1, &payload, &mut LuaSandbox::new(), &mut NullSink)
+                .expect("the example entry is valid");
             let mut snapshot = Vec::new();
             machine.snapshot(&mut |chunk| snapshot.extend(chunk));
             vec![snapshot]

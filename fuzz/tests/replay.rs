@@ -1,4 +1,4 @@
-//! Every target over its kept seeds and over pseudo-random inputs: plain noise, and seeds with bytes changed.
+//! Runs every fuzz target on its checked-in seeds, on pseudo-random bytes, and on mutated seeds.
 
 use std::fs;
 use std::path::Path;
@@ -6,8 +6,8 @@ use std::path::Path;
 const INPUTS: u64 = 3_000;
 const BYTES_MAX: u64 = 700;
 
-/// SplitMix64: the same inputs each time.
-fn draw(state: &mut u64) -> u64 {
+/// SplitMix64, so that every run uses the same inputs.
+fn next_random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let mut z = *state;
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -16,8 +16,8 @@ fn draw(state: &mut u64) -> u64 {
 }
 
 fn replay(target: &str, run: fn(&[u8])) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("seeds").join(target);
-    let mut seeds: Vec<_> = fs::read_dir(folder)
+    let seed_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("seeds").join(target);
+    let mut seeds: Vec<_> = fs::read_dir(seed_dir)
         .expect("each target has seeds")
         .map(|f| f.expect("readable").path())
         .collect();
@@ -28,57 +28,59 @@ fn replay(target: &str, run: fn(&[u8])) {
     inputs.iter().for_each(|input| run(input));
     let mut state = 7;
     for _ in 0..INPUTS {
-        let noise: Vec<u8> =
-            (0..draw(&mut state) % BYTES_MAX).map(|_| draw(&mut state) as u8).collect();
+        let noise: Vec<u8> = (0..next_random(&mut state) % BYTES_MAX)
+            .map(|_| next_random(&mut state) as u8)
+            .collect();
         run(&noise);
-        let pick = draw(&mut state) as usize % inputs.len();
-        let mut changed = inputs[pick].clone();
-        for _ in 0..=draw(&mut state) % 4 {
-            if changed.is_empty() {
+        let pick = next_random(&mut state) as usize % inputs.len();
+        let mut mutated = inputs[pick].clone();
+        for _ in 0..=next_random(&mut state) % 4 {
+            if mutated.is_empty() {
                 break;
             }
-            let at = draw(&mut state) as usize % changed.len();
-            match draw(&mut state) % 3 {
-                0 => changed[at] ^= 1 << (draw(&mut state) % 8),
-                1 => changed.truncate(at),
-                _ => changed[at] = [0, 0xFF, 0x7F, b'\n'][draw(&mut state) as usize % 4],
+            let at = next_random(&mut state) as usize % mutated.len();
+            match next_random(&mut state) % 3 {
+                0 => mutated[at] ^= 1 << (next_random(&mut state) % 8),
+                1 => mutated.truncate(at),
+                _ => mutated[at] = [0, 0xFF, 0x7F, b'\n'][next_random(&mut state) as usize % 4],
             }
         }
-        run(&changed);
+        run(&mutated);
     }
 }
 
-/// No bytes from a client can panic the decoder, or make it say two things about one input.
+/// Client input cannot make the decoder panic, and chunk boundaries do not affect the result.
 #[test]
 fn resp_decode() {
     replay("resp_decode", steadfast_fuzz::resp_decode);
 }
 
-/// No bytes from a peer or a log can panic the entry decoder or the state machine.
+/// An entry from a peer or a log cannot make the decoder or the state machine panic.
 #[test]
 fn entry_decode() {
     replay("entry_decode", steadfast_fuzz::entry_decode);
 }
 
-/// No bytes in a segment can panic recovery or make it invent an entry.
+/// A corrupted segment cannot make recovery panic or return an entry that was never written.
 #[test]
 fn log_recover() {
     replay("log_recover", steadfast_fuzz::log_recover);
 }
 
-/// No bytes that a Redis may have left can panic or hold up those who read them, or make them take memory that the file does not fill.
+/// A Redis file cannot make the reader panic, hang, or allocate more memory than the file's
+/// contents justify.
 #[test]
 fn redis_files() {
     replay("redis_files", steadfast_fuzz::redis_files);
 }
 
-/// No bytes in a snapshot can panic its decoder or pass as another state.
+/// A snapshot cannot make its decoder panic, and the restored state survives a round trip.
 #[test]
 fn snapshot_decode() {
     replay("snapshot_decode", steadfast_fuzz::snapshot_decode);
 }
 
-/// No bytes from a peer without the cluster secret can panic a node or pass as a proof.
+/// A peer without the cluster secret cannot make a node panic or pass authentication.
 #[test]
 fn peer_handshake() {
     replay("peer_handshake", steadfast_fuzz::peer_handshake);

@@ -1,9 +1,10 @@
 //! Reads the little-endian integers of the stored formats from bytes that may be truncated.
 
-/// A cursor over bytes. Each method consumes what it returns, and returns `None` if too few bytes are left.
-pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
+/// A cursor over bytes. Each method consumes what it returns, and returns `None` if too few bytes
+/// are left.
+pub(crate) struct ByteCursor<'a>(pub(crate) &'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ByteCursor<'a> {
     pub(crate) fn take(&mut self, count: usize) -> Option<&'a [u8]> {
         let (head, rest) = self.0.split_at_checked(count)?;
         self.0 = rest;

@@ -1,17 +1,20 @@
-//! The replicated log of Steadfast. It orders opaque proposals exactly once, and parses no command.
+//! The replicated log of Steadfast. It orders opaque proposals with exactly-once semantics, and
+//! does not parse commands.
 //!
-//! `driver::open` recovers a data directory and returns the loops that the server runs. The event loop talks to them through `api`.
-//! A module imports only from the layers above it in this list:
+//! `driver::open` recovers a data directory and returns the loops that the server runs. The event
+//! loop talks to them through `api`. A module imports only from the layers above it in this list:
 //!
 //! 1. `ports` (clock, network and disk), `codec`, `histogram`, `secret`: primitives.
-//! 2. `membership`: who is in the cluster.
+//! 2. `membership`: the member list and cluster bootstrap.
 //! 3. `types`: shared data and size limits.
-//! 4. `wire`: the messages between nodes. Types of the `raft` crate never reach the network or the disk.
-//! 5. `node`: Raft without I/O. `storage`: the data directory. Neither knows the other.
+//! 4. `wire`: the messages between nodes. Types of the `raft` crate never reach the network or the
+//!    disk.
+//! 5. `node`: Raft without I/O. `storage`: the data directory. Neither depends on the other.
 //! 6. `api`: the interface to the event loop. `transport`: the connections to peers.
 //! 7. `driver`: the loop that connects all of them.
 //!
-//! A broken invariant panics. Anything that a peer or a damaged disk can cause is an error, or a dropped message.
+//! A broken invariant panics. Anything that a peer or a damaged disk can cause is an error, or a
+//! dropped message.
 
 pub mod api;
 mod codec;

@@ -1,4 +1,5 @@
-//! The cluster secret, with which nodes prove to each other that they belong to one cluster (`transport::auth`).
+//! The cluster secret, which nodes use to prove to each other that they belong to the same cluster
+//! (`transport::auth`).
 
 use std::cell::Cell;
 use std::fmt::{self, Write as _};
@@ -6,22 +7,24 @@ use std::fmt::{self, Write as _};
 use ring::{digest, hmac};
 
 const KEY_BYTES: usize = 32;
-/// The old and the new value of a rotation.
+/// A rotation needs two values, the old and the new.
 pub(crate) const VALUES_MAX: usize = 2;
 
-/// Tells an operator how a node gets the secret. It has no `=`, because INFO shows it and clients split such lines at that sign.
+/// Instructions for giving a node the secret. The text must not contain `=`, because it appears in
+/// INFO, and clients split INFO lines at that character.
 pub(crate) const HOW_TO_PROVIDE: &str = "print the secret with `steadfast cluster secret DIR` on a member, where DIR is its data directory, \
      and restart the node with the secret in a file (--cluster-secret-file) or in the environment variable STEADFAST_CLUSTER_SECRET";
 
 type Key = [u8; KEY_BYTES];
 
-/// The keys that a node accepts from its peers: none yet, one, or two during a rotation. `Debug` does not show them.
+/// The keys that a node accepts from its peers: none yet, one, or two during a rotation. `Debug`
+/// does not show them.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ClusterSecret {
     keys: Vec<Key>,
 }
 
-/// Why a text is not a cluster secret.
+/// An error from parsing a cluster secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
     /// The text has no value.
@@ -33,10 +36,11 @@ pub enum SecretError {
 }
 
 impl ClusterSecret {
-    /// Reads one value per line. A value of 64 hexadecimal digits is the key itself, and the key of any other value is its SHA-256.
+    /// Parses one value per line. A value of 64 hexadecimal digits is used as the key directly. Any
+    /// other value is hashed with SHA-256.
     ///
     /// # Errors
-    /// The text has no value, or more than two. The message does not quote it.
+    /// The text has no value, or more than two. The error message does not include the text.
     pub fn parse(text: &str) -> Result<Self, SecretError> {
         let values = text.lines().map(str::trim).filter(|value| !value.is_empty());
         let keys: Vec<Key> = values.map(key_of).collect();
@@ -48,8 +52,8 @@ impl ClusterSecret {
     }
 
     /// Generates a new secret.
-    pub(crate) fn generate(random: &Random) -> Self {
-        Self { keys: vec![random.draw()] }
+    pub(crate) fn generate(random: &SecureRng) -> Self {
+        Self { keys: vec![random.next_bytes()] }
     }
 
     /// Whether there is no key, so that no peer can be authenticated.
@@ -57,19 +61,20 @@ impl ClusterSecret {
         self.keys.is_empty()
     }
 
-    /// The keys in hexadecimal, one per line, as `parse` reads them.
-    pub fn reveal(&self) -> String {
+    /// Returns the keys in hexadecimal, one per line, in the format that `parse` reads.
+    pub fn to_hex(&self) -> String {
         let mut text = String::new();
         for key in &self.keys {
             for byte in key {
-                write!(text, "{byte:02x}").expect("a string takes everything");
+                write!(text, "{byte:02x}").expect("writing to a String cannot fail");
             }
             text.push('\n');
         }
         text
     }
 
-    /// The SHA-256 of the keys, or nothing if there are none. Show it only for a generated secret: others could be guessed from it.
+    /// Returns the SHA-256 of the keys, or an empty vector if there are none. Disclose the hash
+    /// only for a generated secret, because a configured secret could be brute-forced from it.
     pub fn hash(&self) -> Vec<u8> {
         if self.is_empty() {
             return Vec::new();
@@ -77,12 +82,12 @@ impl ClusterSecret {
         digest::digest(&digest::SHA256, self.encode()).as_ref().to_vec()
     }
 
-    /// The keys as bytes, one after the other.
+    /// Returns the concatenated keys.
     pub(crate) fn encode(&self) -> &[u8] {
         self.keys.as_flattened()
     }
 
-    /// The inverse of `encode`; none if the length is wrong.
+    /// The inverse of `encode`. Returns `None` if the length is invalid.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (keys, rest) = bytes.as_chunks();
         (rest.is_empty() && keys.len() <= VALUES_MAX).then(|| Self { keys: keys.to_vec() })
@@ -114,27 +119,29 @@ fn key_of(value: &str) -> Key {
     key
 }
 
-/// The source of nonces and generated secrets: HMAC-SHA-256 of a counter, so that no output reveals another one.
-pub struct Random {
+/// Generates nonces and secrets. Each output is the HMAC-SHA-256 of a counter, so no output reveals
+/// any other.
+pub struct SecureRng {
     key: hmac::Key,
     counter: Cell<u64>,
 }
 
-impl Random {
-    /// `entropy` comes from the system (`Disk::draw_id`). A simulation has none, and there the output follows from the other arguments.
+impl SecureRng {
+    /// Creates a generator. `entropy` comes from `Disk::random_id`. A simulation passes `None`,
+    /// which makes the output deterministic.
     pub fn new(entropy: Option<u128>, seed: u64, incarnation: u64) -> Self {
         let entropy = entropy.unwrap_or_default().to_le_bytes();
         let material = [&entropy[..], &seed.to_le_bytes(), &incarnation.to_le_bytes()].concat();
         Self { key: hmac::Key::new(hmac::HMAC_SHA256, &material), counter: Cell::new(0) }
     }
 
-    /// An independent source.
+    /// Returns an independent generator.
     pub(crate) fn fork(&self) -> Self {
-        Self { key: hmac::Key::new(hmac::HMAC_SHA256, &self.draw()), counter: Cell::new(0) }
+        Self { key: hmac::Key::new(hmac::HMAC_SHA256, &self.next_bytes()), counter: Cell::new(0) }
     }
 
-    /// The next 32 bytes.
-    pub(crate) fn draw(&self) -> [u8; KEY_BYTES] {
+    /// Returns 32 random bytes.
+    pub(crate) fn next_bytes(&self) -> [u8; KEY_BYTES] {
         let count = self.counter.replace(self.counter.get() + 1);
         let mut bytes = [0; KEY_BYTES];
         bytes.copy_from_slice(hmac::sign(&self.key, &count.to_le_bytes()).as_ref());

@@ -1,24 +1,25 @@
-//! What travels between nodes: prost structs of our own, field for field compatible with raft's `eraftpb` where they
-//! mirror it. The raft crate's types never reach network or disk: they are moved across at this border.
+//! The messages between nodes, as prost structs. Those that mirror raft-rs's `eraftpb` types are
+//! wire-compatible with them. The `raft` crate's own types are converted here and never reach the
+//! network or the disk.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
 use raft::eraftpb;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::entry::DIGEST_VERSION;
 
-use crate::membership::voters::Electorate;
-use crate::membership::{Membership, Roster};
+use crate::membership::voters::VoterSet;
+use crate::membership::{MemberList, Membership};
 use crate::ports::Clock;
 use crate::types::{
     Checkpoint, ClockReading, LogEntry, ReportKind, SnapshotMeta, StateReport, TimeSample,
 };
 
-/// Mirror of `eraftpb::Entry`.
+/// Mirror of the raft-rs log entry type.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Entry {
+pub struct RaftEntry {
     /// `EntryType`.
     #[prost(int32, tag = "1")]
     pub entry_type: i32,
@@ -31,7 +32,7 @@ pub struct Entry {
     /// Payload.
     #[prost(bytes = "bytes", tag = "4")]
     pub data: Bytes,
-    /// Unused by us.
+    /// Unused.
     #[prost(bytes = "bytes", tag = "6")]
     pub context: Bytes,
 }
@@ -45,10 +46,10 @@ pub struct ConfState {
     /// Learners.
     #[prost(uint64, repeated, tag = "2")]
     pub learners: Vec<u64>,
-    /// Voters that still count, while others take over.
+    /// The old voters during joint consensus.
     #[prost(uint64, repeated, tag = "3")]
     pub voters_outgoing: Vec<u64>,
-    /// Those of them that become learners.
+    /// Outgoing voters that become learners afterwards.
     #[prost(uint64, repeated, tag = "4")]
     pub learners_next: Vec<u64>,
 }
@@ -59,46 +60,48 @@ pub struct ConfChangeSingle {
     /// `ConfChangeType`.
     #[prost(int32, tag = "1")]
     pub change_type: i32,
-    /// Whom it is about.
+    /// The affected node.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
 }
 
-/// Mirror of `eraftpb::ConfChangeV2`: the payload of an entry that changes who is a member. An empty one ends joint consensus.
+/// Mirror of `eraftpb::ConfChangeV2`, the payload of a membership change entry. An empty change
+/// ends joint consensus.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ConfChange {
     /// `ConfChangeTransition`.
     #[prost(int32, tag = "1")]
     pub transition: i32,
-    /// What changes.
+    /// The individual changes.
     #[prost(message, repeated, tag = "2")]
     pub changes: Vec<ConfChangeSingle>,
-    /// What is new in the roster (`membership::encode_news`).
+    /// The encoded updates to the member list (`membership::encode_updates`).
     #[prost(bytes = "bytes", tag = "3")]
     pub context: Bytes,
 }
 
 impl ConfChange {
-    /// From an entry's payload.
+    /// Decodes an entry's payload. Returns `None` if it is invalid.
     pub fn from_bytes(payload: Bytes) -> Option<Self> {
         Self::decode(payload).ok().filter(|change| change.to_raft().is_some())
     }
 
-    /// To raft's own type; none if a number in it is not one of raft's.
+    /// Converts to the raft-rs type. Returns `None` for an unknown enum value.
     pub(crate) fn to_raft(&self) -> Option<eraftpb::ConfChangeV2> {
         use eraftpb::{ConfChangeTransition as Transition, ConfChangeType as Type};
-        let of = |number, kinds: [i32; 3]| kinds.into_iter().position(|kind| kind == number);
+        let position_of =
+            |number, kinds: [i32; 3]| kinds.into_iter().position(|kind| kind == number);
         let transitions = [Transition::Auto, Transition::Implicit, Transition::Explicit];
         let types = [Type::AddNode, Type::RemoveNode, Type::AddLearnerNode];
         let mut change = eraftpb::ConfChangeV2::default();
-        let at = of(self.transition, transitions.map(|transition| transition as i32))?;
-        change.set_transition(*transitions.get(at)?);
+        let index = position_of(self.transition, transitions.map(|transition| transition as i32))?;
+        change.set_transition(*transitions.get(index)?);
         for single in &self.changes {
-            let mut theirs = eraftpb::ConfChangeSingle::default();
-            let at = of(single.change_type, types.map(|kind| kind as i32))?;
-            theirs.set_change_type(*types.get(at)?);
-            theirs.node_id = single.node_id;
-            change.mut_changes().push(theirs);
+            let mut native = eraftpb::ConfChangeSingle::default();
+            let index = position_of(single.change_type, types.map(|kind| kind as i32))?;
+            native.set_change_type(*types.get(index)?);
+            native.node_id = single.node_id;
+            change.mut_changes().push(native);
         }
         change.context.clone_from(&self.context);
         Some(change)
@@ -119,13 +122,14 @@ pub struct SnapshotMetadata {
     pub term: u64,
 }
 
-/// Mirror of `eraftpb::Snapshot`; `data` stays empty, the state travels on a stream of its own.
+/// Mirror of the raft-rs snapshot type. `data` is empty, because the state is sent on a separate
+/// stream.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Snapshot {
+pub struct RaftSnapshot {
     /// Empty.
     #[prost(bytes = "bytes", tag = "1")]
     pub data: Bytes,
-    /// What it is.
+    /// The snapshot's index, term and membership.
     #[prost(message, optional, tag = "2")]
     pub metadata: Option<SnapshotMetadata>,
 }
@@ -145,31 +149,31 @@ pub struct RaftMessage {
     /// Term.
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// Term of the entry before.
+    /// Term of the preceding entry.
     #[prost(uint64, tag = "5")]
     pub log_term: u64,
-    /// Index of the entry before.
+    /// Index of the preceding entry.
     #[prost(uint64, tag = "6")]
     pub index: u64,
     /// Entries.
     #[prost(message, repeated, tag = "7")]
-    pub entries: Vec<Entry>,
+    pub entries: Vec<RaftEntry>,
     /// Commit index.
     #[prost(uint64, tag = "8")]
     pub commit: u64,
     /// Snapshot descriptor.
     #[prost(message, optional, tag = "9")]
-    pub snapshot: Option<Snapshot>,
-    /// Refusal.
+    pub snapshot: Option<RaftSnapshot>,
+    /// Whether the request was rejected.
     #[prost(bool, tag = "10")]
     pub reject: bool,
-    /// Hint that goes with it.
+    /// The index from which to retry a rejected append.
     #[prost(uint64, tag = "11")]
     pub reject_hint: u64,
-    /// Read context, campaign type.
+    /// The read context or the campaign type.
     #[prost(bytes = "bytes", tag = "12")]
     pub context: Bytes,
-    /// Asked-for snapshot.
+    /// The index of a snapshot that a follower requests.
     #[prost(uint64, tag = "13")]
     pub request_snapshot: u64,
     /// Term of the commit index.
@@ -183,38 +187,40 @@ pub struct RaftMessage {
 /// One frame from a node to a peer.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PeerFrame {
-    /// A raft message.
+    /// A Raft message.
     #[prost(message, optional, tag = "1")]
     pub raft: Option<RaftMessage>,
-    /// Encoded ops (parcels, registrations) for the leader, in order.
+    /// Encoded ops (proposals and registrations) for the leader, in order.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub ops: Vec<Bytes>,
-    /// Log time at the sender in milliseconds, if it leads or answers a candidate and knows it; 0 otherwise.
+    /// The sender's log time in milliseconds, sent by a leader and in vote responses. 0 if absent
+    /// or unknown.
     #[prost(uint64, tag = "3")]
     pub log_time_ms: u64,
-    /// How much later log time may be than that, milliseconds: 0 of a leader, `SLACK_UNKNOWN` of who can't tell.
+    /// The maximum amount by which true log time may exceed `log_time_ms`, in milliseconds. 0 from
+    /// a leader, and `SLACK_UNKNOWN` if there is no bound.
     #[prost(uint64, tag = "4")]
     pub slack_ms: u64,
-    /// The receiver's own clock, in microseconds, as the sender last read it on this stream; 0 if it has not. It tells how long this frame
-    /// may have been on its way.
+    /// Echoes the most recent reading of the receiver's clock that the sender has seen on this
+    /// stream, in microseconds; 0 if none. It bounds this frame's transit time.
     #[prost(uint64, tag = "5")]
     pub echo_us: u64,
-    /// The sender's state at an index.
+    /// A digest of the sender's state.
     #[prost(message, optional, tag = "6")]
     pub checkpoint: Option<StateDigest>,
-    /// The sender has lost its log, and asks in this start what it needs to know; 0 otherwise.
+    /// A rejoin request: the incarnation of a sender that has lost its log. 0 otherwise.
     #[prost(uint64, tag = "7")]
-    pub rejoins: u64,
-    /// The answer to that.
+    pub rejoin_incarnation: u64,
+    /// The reply to a rejoin request.
     #[prost(message, optional, tag = "8")]
-    pub rejoin_word: Option<RejoinReply>,
-    /// The sender asks its leader by this number who has how much of the log; 0 otherwise.
+    pub rejoin_reply: Option<RejoinReply>,
+    /// The id of a query for the leader's match indexes; 0 otherwise.
     #[prost(uint64, tag = "9")]
-    pub asks_holders: u64,
-    /// The answer to that.
+    pub match_index_query: u64,
+    /// The reply to a match index query.
     #[prost(message, optional, tag = "10")]
-    pub holders: Option<Holders>,
-    /// The sender's wall clock in milliseconds, if it answers a heartbeat or a candidate; 0 otherwise.
+    pub match_indexes: Option<MatchIndexReply>,
+    /// The sender's wall clock in milliseconds, in heartbeat and vote responses; 0 otherwise.
     #[prost(uint64, tag = "11")]
     pub wall_ms: u64,
 }
@@ -222,43 +228,44 @@ pub struct PeerFrame {
 /// A voter's reply to a node that has lost its log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RejoinReply {
-    /// The incarnation of the node that asked. A reply to an earlier incarnation is ignored.
+    /// The requester's incarnation. A reply to an earlier incarnation is ignored.
     #[prost(uint64, tag = "1")]
     pub incarnation: u64,
     /// The sender's term.
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// The sender's last index, if the sender leads and has reset its progress for the node that asked; otherwise 0.
+    /// The sender's last index, if it is the leader and has reset the requester's progress;
+    /// otherwise 0.
     #[prost(uint64, tag = "3")]
-    pub leads_to: u64,
-    /// The voters that the sender knows.
+    pub leader_last_index: u64,
+    /// The sender's voter set.
     #[prost(message, required, tag = "4")]
-    pub electorate: Electorate,
+    pub voter_set: VoterSet,
 }
 
-/// Who has how much of the committed log on disk.
+/// The leader's reply to a match index query.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Holders {
-    /// What was asked.
+pub struct MatchIndexReply {
+    /// The id from the query.
     #[prost(uint64, tag = "1")]
-    pub question: u64,
-    /// Each member.
+    pub query_id: u64,
+    /// The match index of each member.
     #[prost(message, repeated, tag = "2")]
-    pub members: Vec<Holder>,
+    pub members: Vec<MatchIndex>,
 }
 
-/// A member, and what it has.
+/// A member's durable progress.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct Holder {
-    /// Its id.
+pub struct MatchIndex {
+    /// The member's id.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// All committed entries up to this one.
+    /// The highest committed index known to be on the member's disk.
     #[prost(uint64, tag = "2")]
     pub index: u64,
 }
 
-/// A checkpoint, as it travels.
+/// The wire form of a `StateReport`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct StateDigest {
     /// Applied index.
@@ -267,10 +274,11 @@ pub struct StateDigest {
     /// Upper half of the digest.
     #[prost(fixed64, tag = "2")]
     pub high: u64,
-    /// Lower half.
+    /// Lower half of the digest.
     #[prost(fixed64, tag = "3")]
     pub low: u64,
-    /// How it was formed (`steadfast_core::entry::DIGEST_VERSION`). Those of different releases may not be comparable.
+    /// The digest algorithm's version (`steadfast_core::entry::DIGEST_VERSION`). Digests of
+    /// different versions are not comparable.
     #[prost(uint32, tag = "4")]
     pub version: u32,
     /// The kind of report: 0 a digest, 1 a query, 2 a decision, 3 a divergence (`ReportKind`).
@@ -282,8 +290,8 @@ pub struct StateDigest {
 }
 
 impl StateDigest {
-    /// As it travels.
-    pub const fn of(
+    /// Converts a report to its wire form.
+    pub const fn from_report(
         StateReport { checkpoint: Checkpoint { index, digest }, kind }: StateReport,
     ) -> Self {
         let (kind, argument) = match kind {
@@ -296,7 +304,7 @@ impl StateDigest {
         Self { index, high, low, version: DIGEST_VERSION, kind, argument }
     }
 
-    /// The report; none if its kind is unknown or its digest was formed in another way.
+    /// Returns the report, or `None` if its kind is unknown or its digest version differs.
     pub fn report(self) -> Option<StateReport> {
         let kind = match self.kind {
             0 => ReportKind::Digest,
@@ -311,11 +319,11 @@ impl StateDigest {
     }
 }
 
-/// No upper bound is known.
+/// The `slack_ms` value that means there is no upper bound.
 pub const SLACK_UNKNOWN: u64 = u64::MAX;
 
 impl RaftMessage {
-    /// From raft's own type.
+    /// Converts from the raft-rs type.
     pub fn from_raft(mut message: eraftpb::Message) -> Self {
         let snapshot = message.has_snapshot().then(|| {
             let snapshot = message.take_snapshot();
@@ -332,7 +340,7 @@ impl RaftMessage {
                 index: meta.index,
                 term: meta.term,
             };
-            Snapshot { data: Bytes::new(), metadata: Some(metadata) }
+            RaftSnapshot { data: Bytes::new(), metadata: Some(metadata) }
         });
         Self {
             msg_type: message.msg_type as i32,
@@ -341,7 +349,7 @@ impl RaftMessage {
             term: message.term,
             log_term: message.log_term,
             index: message.index,
-            entries: message.take_entries().into_iter().map(Entry::from_raft).collect(),
+            entries: message.take_entries().into_iter().map(RaftEntry::from_raft).collect(),
             commit: message.commit,
             snapshot,
             reject: message.reject,
@@ -353,7 +361,8 @@ impl RaftMessage {
         }
     }
 
-    /// To raft's own type; none if a number in it is not one of raft's, or if raft itself would not survive it.
+    /// Converts to the raft-rs type. Returns `None` for an unknown enum value, or for a message
+    /// that would make raft-rs panic.
     pub fn into_raft(self) -> Option<eraftpb::Message> {
         use eraftpb::MessageType;
         const TYPES: [MessageType; 12] = [
@@ -370,9 +379,10 @@ impl RaftMessage {
             MessageType::MsgRequestPreVote,
             MessageType::MsgRequestPreVoteResponse,
         ];
-        // Proposals and local messages of raft never come from a peer; an unknown number may come from a newer release.
+        // Peers never send Raft proposals or local messages. An unknown type may come from a newer
+        // release.
         let msg_type = TYPES.into_iter().find(|kind| *kind as i32 == self.msg_type)?;
-        // Only questions for a read index have no term, and they name one context each.
+        // Only read index requests have no term, and each carries exactly one context.
         if (self.term == 0) != (msg_type == MessageType::MsgReadIndex)
             || msg_type == MessageType::MsgReadIndex && self.entries.len() != 1
         {
@@ -385,13 +395,13 @@ impl RaftMessage {
         message.term = self.term;
         message.log_term = self.log_term;
         message.index = self.index;
-        let entries: Option<Vec<_>> = self.entries.into_iter().map(Entry::into_raft).collect();
+        let entries: Option<Vec<_>> = self.entries.into_iter().map(RaftEntry::into_raft).collect();
         message.set_entries(entries?.into());
         message.commit = self.commit;
         if let Some(meta) = self.snapshot.and_then(|snapshot| snapshot.metadata) {
             message.set_snapshot(raft_snapshot(&meta.into_meta()));
         }
-        message.reject = self.reject && !refusal_is_lost(msg_type);
+        message.reject = self.reject && !drops_rejection(msg_type);
         message.reject_hint = self.reject_hint;
         message.context = self.context;
         message.request_snapshot = self.request_snapshot;
@@ -401,24 +411,24 @@ impl RaftMessage {
     }
 }
 
-/// Planted bugs: the flag of a refusal is not taken over.
-fn refusal_is_lost(kind: eraftpb::MessageType) -> bool {
+/// Whether an injected bug clears the `reject` flag of this message type.
+fn drops_rejection(kind: eraftpb::MessageType) -> bool {
     use eraftpb::MessageType::{MsgAppendResponse, MsgRequestVoteResponse};
-    is_planted(Canary::VoteRefusalLost) && kind == MsgRequestVoteResponse
-        || is_planted(Canary::AppendRefusalLost) && kind == MsgAppendResponse
+    is_injected(Canary::VoteRejectionLost) && kind == MsgRequestVoteResponse
+        || is_injected(Canary::AppendRejectionLost) && kind == MsgAppendResponse
 }
 
 impl SnapshotMetadata {
-    /// As the log store names it; size, checksum and roster unknown.
+    /// Converts to the storage type, without size, checksum and member list.
     pub fn into_meta(self) -> SnapshotMeta {
         let ConfState { voters, learners, voters_outgoing: outgoing, learners_next } =
             self.conf_state.unwrap_or_default();
-        let roster = Roster::default();
-        let membership = Membership { voters, learners, outgoing, learners_next, roster };
+        let member_list = MemberList::default();
+        let membership = Membership { voters, learners, outgoing, learners_next, member_list };
         SnapshotMeta { index: self.index, term: self.term, membership, bytes: 0, checksum: 0 }
     }
 
-    /// From what the log store names.
+    /// Converts from the storage type.
     pub fn from_meta(meta: &SnapshotMeta) -> Self {
         let Membership { voters, learners, outgoing: voters_outgoing, learners_next, .. } =
             meta.membership.clone();
@@ -427,7 +437,7 @@ impl SnapshotMetadata {
     }
 }
 
-impl Entry {
+impl RaftEntry {
     fn from_raft(entry: eraftpb::Entry) -> Self {
         Self {
             entry_type: entry.entry_type as i32,
@@ -446,12 +456,12 @@ impl Entry {
     }
 }
 
-/// Kind of an entry for the state machine.
+/// The kind of a normal entry for the state machine.
 pub const ENTRY: u8 = eraftpb::EntryType::EntryNormal as u8;
-/// Kind of an entry that changes who is a member. Raft's older one, of a single change, is not used.
+/// The kind of a membership change entry. The older single-change format is not used.
 pub const CHANGE_ENTRY: u8 = eraftpb::EntryType::EntryConfChangeV2 as u8;
 
-/// A log entry as raft holds it.
+/// Converts a stored entry to the raft-rs type.
 pub(crate) fn raft_entry(entry: LogEntry) -> eraftpb::Entry {
     let entry_type = match entry.kind {
         CHANGE_ENTRY => eraftpb::EntryType::EntryConfChangeV2,
@@ -466,7 +476,7 @@ pub(crate) fn raft_entry(entry: LogEntry) -> eraftpb::Entry {
     }
 }
 
-/// Raft's entry as the log store keeps it.
+/// Converts a raft-rs entry to the stored type.
 pub(crate) fn log_entry(entry: &eraftpb::Entry) -> LogEntry {
     LogEntry {
         index: entry.index,
@@ -476,7 +486,7 @@ pub(crate) fn log_entry(entry: &eraftpb::Entry) -> LogEntry {
     }
 }
 
-/// Raft's membership, in a defined order.
+/// Converts a membership to the raft-rs type, with voters and learners sorted.
 pub(crate) fn raft_conf(membership: &Membership) -> eraftpb::ConfState {
     let mut conf = eraftpb::ConfState::default();
     conf.voters.clone_from(&membership.voters);
@@ -488,7 +498,7 @@ pub(crate) fn raft_conf(membership: &Membership) -> eraftpb::ConfState {
     conf
 }
 
-/// Raft's snapshot descriptor.
+/// Builds a raft-rs snapshot that has only metadata.
 pub(crate) fn raft_snapshot(meta: &SnapshotMeta) -> eraftpb::Snapshot {
     let mut snapshot = eraftpb::Snapshot::default();
     let metadata = snapshot.mut_metadata();
@@ -499,46 +509,51 @@ pub(crate) fn raft_snapshot(meta: &SnapshotMeta) -> eraftpb::Snapshot {
 }
 
 impl PeerFrame {
-    /// Its bytes.
+    /// Encodes the frame.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.encode_to_vec()
     }
 
-    /// An empty frame that tells log time, if anything is known of it. What it was sent after is filled in as it leaves.
-    pub fn telling(word: Option<TimeSample>) -> Self {
-        let Some(word) = word else { return Self::default() };
+    /// Returns a frame that carries only the time sample, if any. `echo_us` is filled in when the
+    /// frame is sent.
+    pub fn with_time_sample(time_sample: Option<TimeSample>) -> Self {
+        let Some(sample) = time_sample else { return Self::default() };
         let whole_ms = |slack: Duration| u64::try_from(slack.as_micros().div_ceil(1000)).ok();
-        let slack_ms = word.slack.and_then(whole_ms).unwrap_or(SLACK_UNKNOWN);
-        Self { log_time_ms: word.log_time_ms, slack_ms, ..Self::default() }
+        let slack_ms = sample.slack.and_then(whole_ms).unwrap_or(SLACK_UNKNOWN);
+        Self { log_time_ms: sample.log_time_ms, slack_ms, ..Self::default() }
     }
 
-    /// The frame of a raft message. An answer to a heartbeat or to a candidate carries the sender's wall clock.
-    pub fn of_raft(message: RaftMessage, word: Option<TimeSample>, clock: &impl Clock) -> Self {
+    /// Wraps a Raft message. Heartbeat and vote responses also carry the sender's wall clock.
+    pub fn from_raft(
+        message: RaftMessage,
+        time_sample: Option<TimeSample>,
+        clock: &impl Clock,
+    ) -> Self {
         use eraftpb::MessageType::{
             MsgHeartbeatResponse, MsgRequestPreVoteResponse, MsgRequestVoteResponse,
         };
-        let answers = [MsgHeartbeatResponse, MsgRequestVoteResponse, MsgRequestPreVoteResponse];
-        let is_answer = answers.iter().any(|kind| *kind as i32 == message.msg_type);
-        let wall_ms = if is_answer { clock.wall_ms().max(1) } else { 0 };
-        Self { raft: Some(message), wall_ms, ..Self::telling(word) }
+        let responses = [MsgHeartbeatResponse, MsgRequestVoteResponse, MsgRequestPreVoteResponse];
+        let is_response = responses.iter().any(|kind| *kind as i32 == message.msg_type);
+        let wall_ms = if is_response { clock.wall_ms().max(1) } else { 0 };
+        Self { raft: Some(message), wall_ms, ..Self::with_time_sample(time_sample) }
     }
 
     /// The sender's wall clock, if the frame carries it.
     pub fn clock_reading(&self) -> Option<ClockReading> {
-        let reading = ClockReading { wall_ms: self.wall_ms, left_after: self.left_after() };
+        let reading = ClockReading { wall_ms: self.wall_ms, sent_after: self.sent_after() };
         (self.wall_ms > 0).then_some(reading)
     }
 
-    fn left_after(&self) -> Option<Duration> {
+    fn sent_after(&self) -> Option<Duration> {
         (self.echo_us > 0).then(|| Duration::from_micros(self.echo_us))
     }
 
-    /// What it tells of log time.
-    pub fn word(&self) -> Option<TimeSample> {
+    /// Returns the frame's sample of log time, if it has one.
+    pub fn time_sample(&self) -> Option<TimeSample> {
         (self.log_time_ms > 0).then(|| TimeSample {
             log_time_ms: self.log_time_ms,
             slack: (self.slack_ms != SLACK_UNKNOWN).then(|| Duration::from_millis(self.slack_ms)),
-            left_after: self.left_after(),
+            sent_after: self.sent_after(),
         })
     }
 }
@@ -548,46 +563,44 @@ mod tests {
     use super::*;
     use protobuf::Message as _;
 
-    /// Our bytes are raft's bytes: what one writes the other reads.
     #[test]
     fn compatible_with_eraftpb() {
-        let mut theirs = eraftpb::Message::default();
-        theirs.set_msg_type(eraftpb::MessageType::MsgAppend);
-        (theirs.to, theirs.from, theirs.term, theirs.index) = (1, 2, 3, 4);
-        (theirs.log_term, theirs.commit, theirs.reject_hint) = (5, 6, 7);
-        theirs.context = Bytes::from_static(b"context");
+        let mut native = eraftpb::Message::default();
+        native.set_msg_type(eraftpb::MessageType::MsgAppend);
+        (native.to, native.from, native.term, native.index) = (1, 2, 3, 4);
+        (native.log_term, native.commit, native.reject_hint) = (5, 6, 7);
+        native.context = Bytes::from_static(b"context");
         let entry =
             LogEntry { index: 5, term: 3, kind: 0, payload: Bytes::from_static(b"payload") };
-        theirs.mut_entries().push(raft_entry(entry));
-        let ours = RaftMessage::from_raft(theirs.clone());
-        let bytes = theirs.write_to_bytes().expect("it encodes");
-        assert_eq!(ours.encode_to_vec(), bytes);
-        assert_eq!(RaftMessage::decode(&bytes[..]), Ok(ours.clone()));
-        assert_eq!(ours.into_raft(), Some(theirs));
+        native.mut_entries().push(raft_entry(entry));
+        let wire = RaftMessage::from_raft(native.clone());
+        let bytes = native.write_to_bytes().expect("the message encodes");
+        assert_eq!(wire.encode_to_vec(), bytes);
+        assert_eq!(RaftMessage::decode(&bytes[..]), Ok(wire.clone()));
+        assert_eq!(wire.into_raft(), Some(native));
     }
 
-    /// Proposals and raft's local messages are never taken from a peer.
     #[test]
-    fn local_messages_are_not_taken() {
+    fn local_messages_are_rejected() {
         for kind in [0, 1, 2, 10, 11, 12, 13, 99, -1] {
             let message = RaftMessage { msg_type: kind, ..RaftMessage::default() };
             assert_eq!(message.into_raft(), None, "{kind}");
         }
     }
 
-    /// Messages at which raft itself would panic are not taken from a peer either.
+    /// raft-rs would panic on these messages.
     #[test]
-    fn broken_messages_are_not_taken() {
-        let of = |kind: eraftpb::MessageType, term, entries: usize| RaftMessage {
+    fn malformed_messages_are_rejected() {
+        let message = |kind: eraftpb::MessageType, term, entries: usize| RaftMessage {
             msg_type: kind as i32,
             term,
-            entries: vec![Entry::default(); entries],
+            entries: vec![RaftEntry::default(); entries],
             ..RaftMessage::default()
         };
-        assert_eq!(of(eraftpb::MessageType::MsgHeartbeat, 0, 0).into_raft(), None);
-        assert_eq!(of(eraftpb::MessageType::MsgRequestVote, 0, 0).into_raft(), None);
-        assert_eq!(of(eraftpb::MessageType::MsgReadIndex, 0, 0).into_raft(), None);
-        assert!(of(eraftpb::MessageType::MsgReadIndex, 0, 1).into_raft().is_some());
-        assert!(of(eraftpb::MessageType::MsgHeartbeat, 1, 0).into_raft().is_some());
+        assert_eq!(message(eraftpb::MessageType::MsgHeartbeat, 0, 0).into_raft(), None);
+        assert_eq!(message(eraftpb::MessageType::MsgRequestVote, 0, 0).into_raft(), None);
+        assert_eq!(message(eraftpb::MessageType::MsgReadIndex, 0, 0).into_raft(), None);
+        assert!(message(eraftpb::MessageType::MsgReadIndex, 0, 1).into_raft().is_some());
+        assert!(message(eraftpb::MessageType::MsgHeartbeat, 1, 0).into_raft().is_some());
     }
 }

@@ -1,46 +1,47 @@
-//! `steadfast check`: what a data directory holds, file by file, and whether a node can begin with it. Changes nothing.
-#![allow(clippy::print_stdout)] // a tool on the command line
+//! `steadfast check`: verifies each file of a data directory, and reports whether a node can start
+//! from it. Read-only.
+#![allow(clippy::print_stdout)] // command-line tool
 
 use std::error::Error;
 use std::process::ExitCode;
 
-use steadfast_replication::storage::{Examined, examine};
+use steadfast_replication::storage::{CheckReport, check_directory};
 use steadfast_server::os::FileDisk;
 
-/// Prints what was found; fails if something is damaged, or if no node would start with it.
+/// Prints the report. Fails if a file is damaged or if a node could not start from the directory.
 pub(crate) fn run(directory: &str) -> ExitCode {
-    let examined = match examine_directory(directory) {
-        Ok(examined) => examined,
+    let report = match check(directory) {
+        Ok(checked) => checked,
         Err(error) => {
             eprintln!("steadfast: {error}");
             return ExitCode::FAILURE;
         }
     };
-    let mut is_whole = examined.whole.is_ok();
-    for (name, told) in &examined.files {
-        match told {
+    let mut is_intact = report.summary.is_ok();
+    for (name, result) in &report.files {
+        match result {
             Ok(text) => println!("{name}: {text}"),
             Err(error) => {
-                is_whole = false;
+                is_intact = false;
                 println!("{name}: DAMAGED: {error}");
             }
         }
     }
-    match &examined.whole {
+    match &report.summary {
         Ok(sentences) => sentences.iter().for_each(|sentence| println!("{sentence}")),
         Err(error) => {
-            println!("No node starts with this directory: {error}");
+            println!("A node cannot start from this directory: {error}");
             if let Some(command) = error.salvage_command() {
                 println!(
-                    "A member of three or more voters gets its data back from the others. For a \
-                     single node, restore a backup or run: {command}"
+                    "In a cluster of three or more voters, the node can restore its data from its \
+                     peers. For a single node, restore a backup or run: {command}"
                 );
             }
         }
     }
-    if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if is_intact { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn examine_directory(directory: &str) -> Result<Examined, Box<dyn Error>> {
-    Ok(examine(&FileDisk::existing(directory)?)?)
+fn check(directory: &str) -> Result<CheckReport, Box<dyn Error>> {
+    Ok(check_directory(&FileDisk::existing(directory)?)?)
 }

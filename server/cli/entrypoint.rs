@@ -1,6 +1,8 @@
-//! `steadfast container`: the image's entry point. It understands what the official image of Redis is told: flags, a file, or a program
-//! with its arguments. It may not set anything of a server's: what differs in a container stands in the image's environment
-//! (`STEADFAST_SETTINGS`), for a server can also be started past this, by a shell for example.
+//! `steadfast container`: the image's entry point. Like the official Redis image, it accepts flags,
+//! a configuration file, or a program with its arguments.
+//!
+//! It must not change server settings, because a server can also be started without it, for example
+//! from a shell. Container defaults belong in the image's `STEADFAST_SETTINGS` variable.
 
 use std::fs;
 use std::io;
@@ -13,74 +15,79 @@ use rustix::fs::{Access, Mode, access};
 use rustix::process::{WaitOptions, getuid, umask, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Whom data belongs to, in the official image as in ours: a volume is taken over as it is.
+/// The owner of the data files. The official image uses the same IDs, so its volumes work
+/// unchanged.
 const USER: u32 = 999;
 const GROUP: u32 = 1000;
 
 const SERVER: &str = "redis-server";
-/// What a shell answers for a program that it can't run.
+/// The exit code that shells use when a program cannot be run.
 const CANNOT_RUN: u8 = 127;
 
-/// Becomes what the words say. Comes back only if that can't be run.
-pub(crate) fn run(words: &[String]) -> ExitCode {
-    let (program, arguments) = program(words);
-    let mut next = Command::new(program);
-    next.args(arguments);
+/// Replaces this process with the selected program. Returns only if `exec` fails.
+pub(crate) fn run(args: &[String]) -> ExitCode {
+    let (program, arguments) = program(args);
+    let mut command = Command::new(program);
+    command.args(arguments);
     if program == SERVER {
-        let here = Path::new(".");
+        let working_dir = Path::new(".");
         if getuid().is_root() {
-            if let Err(error) = hand_over(here) {
+            if let Err(error) = chown_recursive(working_dir) {
                 eprintln!(
-                    "steadfast: cannot give all files here to user {USER}: {error}; going on without"
+                    "steadfast: cannot change the owner of the working directory to user {USER}: \
+                     {error}; continuing anyway"
                 );
             }
-            next.uid(USER).gid(GROUP);
-        } else if access(here, Access::WRITE_OK).is_err() {
+            command.uid(USER).gid(GROUP);
+        } else if access(working_dir, Access::WRITE_OK).is_err() {
             eprintln!(
-                "steadfast: user {} may not write here. If the data is to lie here, start this container as root (`user: root`): it gives the \
-                 directory to user {USER}, and then serves as that one.",
+                "steadfast: user {} cannot write to the working directory. To store data there, \
+                 start the container as root (`user: root`): it then changes the directory's \
+                 owner to user {USER} and runs the server as that user.",
                 getuid().as_raw()
             );
         }
     }
-    let found = umask(Mode::RWXG | Mode::RWXO); // data is for the server alone, unless somebody has said otherwise
-    if found != Mode::WGRP | Mode::WOTH {
-        umask(found);
+    let previous = umask(Mode::RWXG | Mode::RWXO); // keep data private, unless a custom umask is set
+    if previous != Mode::WGRP | Mode::WOTH {
+        umask(previous);
     }
-    let error = next.exec();
+    let error = command.exec();
     eprintln!("steadfast: cannot run `{program}`: {error}");
     ExitCode::from(CANNOT_RUN)
 }
 
-/// The program that is meant, and its arguments: a server for flags, for a file of settings, and for nothing.
-fn program(words: &[String]) -> (&str, &[String]) {
-    match words.split_first() {
+/// Returns the program to run and its arguments. The server is selected if there are no arguments,
+/// or if the first one is a flag or a `.conf` file.
+fn program(args: &[String]) -> (&str, &[String]) {
+    match args.split_first() {
         Some((first, rest)) if !first.starts_with('-') && first.strip_suffix(".conf").is_none() => {
             (first, rest)
         }
-        _ => (SERVER, words),
+        _ => (SERVER, args),
     }
 }
 
-/// Gives the server's user what others own below a directory, and the directory. Links are given, not what they lead to.
-fn hand_over(path: &Path) -> io::Result<()> {
-    let found = fs::symlink_metadata(path)?;
-    if found.uid() != USER {
+/// Makes the server's user the owner of `path` and everything below it. Does not follow symbolic
+/// links.
+fn chown_recursive(path: &Path) -> io::Result<()> {
+    let metadata = fs::symlink_metadata(path)?;
+    if metadata.uid() != USER {
         lchown(path, Some(USER), Some(GROUP))?;
     }
-    if found.is_dir() {
+    if metadata.is_dir() {
         for entry in fs::read_dir(path)? {
-            hand_over(&entry?.path())?;
+            chown_recursive(&entry?.path())?;
         }
     }
     Ok(())
 }
 
-/// Buries processes that have lost their parents, as the first process of a container must: what `docker exec` has left behind, say. The
-/// server has no children of its own.
-pub(crate) async fn bury_orphans() {
-    let Ok(mut ended) = signal(SignalKind::child()) else { return };
-    while ended.recv().await.is_some() {
+/// Reaps orphaned processes, such as those left by `docker exec`. PID 1 in a container is
+/// responsible for this. The server has no children of its own.
+pub(crate) async fn reap_orphans() {
+    let Ok(mut sigchld) = signal(SignalKind::child()) else { return };
+    while sigchld.recv().await.is_some() {
         while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
     }
 }
@@ -89,10 +96,10 @@ pub(crate) async fn bury_orphans() {
 mod tests {
     use super::*;
 
-    /// As the official image's entry point takes its words.
+    /// The cases match the entry point of the official image.
     #[test]
-    fn words_mean_a_server_or_a_program() {
-        for (line, meant) in [
+    fn arguments_select_the_server_or_a_program() {
+        for (line, expected) in [
             ("", "redis-server"),
             ("--appendonly yes", "redis-server --appendonly yes"),
             ("/etc/redis/redis.conf --port 1", "redis-server /etc/redis/redis.conf --port 1"),
@@ -100,11 +107,11 @@ mod tests {
             ("redis-cli -h redis ping", "redis-cli -h redis ping"),
             ("sh", "sh"),
         ] {
-            let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            let (first, rest) = program(&words);
+            let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+            let (first, rest) = program(&args);
             let all: Vec<&str> =
                 std::iter::once(first).chain(rest.iter().map(String::as_str)).collect();
-            assert_eq!(all.join(" "), meant);
+            assert_eq!(all.join(" "), expected);
         }
     }
 }

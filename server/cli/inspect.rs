@@ -1,5 +1,6 @@
-//! `steadfast inspect`: what stands in the log and in the snapshot of a data directory, for people and as lines of JSON. Changes nothing.
-#![allow(clippy::print_stdout)] // a tool on the command line
+//! `steadfast inspect`: prints the log or the snapshot of a data directory, as text or JSON lines.
+//! Read-only.
+#![allow(clippy::print_stdout)] // command-line tool
 
 use std::error::Error;
 use std::path::Path;
@@ -9,41 +10,42 @@ use clap::Subcommand;
 use serde::Serialize;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::{self, Body, Call, Op, Part};
+use steadfast_core::entry::{self, BatchPart, Call, Op, RequestBody};
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::snapshot::SnapshotError;
-use steadfast_replication::storage::recovered;
+use steadfast_replication::storage::dry_run_recovery;
 use steadfast_replication::types::LogEntry;
 use steadfast_server::os::FileDisk;
 
 use crate::logged_requests::RequestNumbers;
 use crate::replay;
 
-/// What `steadfast inspect` prints.
+/// The subcommands of `steadfast inspect`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Inspected {
-    /// The entries after the newest snapshot, with one line per request.
+pub(crate) enum InspectTarget {
+    /// Print the log entries after the newest snapshot, one line per request.
     Log {
-        /// The directory.
+        /// The data directory.
         dir: String,
-        /// The first entry. It may be before the newest snapshot, as far as the log has not been compacted.
+        /// The first entry to print. It may precede the newest snapshot if the log has not been
+        /// compacted.
         #[arg(long)]
         from: Option<u64>,
-        /// The last one.
+        /// The last entry to print.
         #[arg(long, default_value_t = u64::MAX)]
         to: u64,
-        /// Print how long the words of commands are, and not the words.
+        /// Print the lengths of command arguments instead of their values.
         #[arg(long)]
         no_values: bool,
         /// Print each line as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// The newest snapshot: how many keys each database has.
+    /// Print the number of keys in each database of the newest snapshot.
     Snapshot {
-        /// The directory.
+        /// The data directory.
         dir: String,
-        /// Print each key, with its type and the time at which it ends.
+        /// Print each key with its type and expiry time.
         #[arg(long)]
         keys: bool,
         /// Print each line as JSON.
@@ -52,21 +54,21 @@ pub(crate) enum Inspected {
     },
 }
 
-/// Why there is no snapshot to print.
+/// An error from loading the snapshot.
 #[derive(Debug, thiserror::Error)]
 enum InspectError {
-    #[error("there is no snapshot yet: all is in the log (steadfast inspect log).")]
+    #[error("there is no snapshot yet; all data is in the log. Use `steadfast inspect log`.")]
     NoSnapshot,
-    #[error("the snapshot can't be read: {0}.")]
+    #[error("cannot read the snapshot: {0}.")]
     Snapshot(#[source] SnapshotError),
 }
 
-/// One line; what does not apply is left out.
+/// One line of output. Empty fields are omitted.
 #[derive(Clone, Debug, Default, Serialize)]
-struct Line {
+struct OutputLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     entry: Option<u64>,
-    /// The number of the request within its entry, as `steadfast recover --skip` takes it.
+    /// The number of the request within its entry, as used by `steadfast recover --skip`.
     #[serde(skip_serializing_if = "Option::is_none")]
     request: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -82,24 +84,25 @@ struct Line {
     db: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     keys: Option<i64>,
-    /// When a key ends, as `time`.
+    /// The key's expiry time in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
-    ends: Option<i64>,
-    /// What happens, or what type a key has.
+    expires_at: Option<i64>,
+    /// The kind of log operation, or the type of a key.
     #[serde(skip_serializing_if = "String::is_empty")]
-    what: String,
-    /// A command, or a key: what is no printable ASCII stands as `\x..`.
+    description: String,
+    /// A command and its arguments, or a key. Bytes other than printable ASCII are escaped as
+    /// `\x..`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    words: Vec<String>,
+    args: Vec<String>,
 }
 
-impl Line {
-    fn of(what: impl Into<String>) -> Self {
-        Self { what: what.into(), ..Self::default() }
+impl OutputLine {
+    fn new(description: impl Into<String>) -> Self {
+        Self { description: description.into(), ..Self::default() }
     }
 
-    /// For people.
-    fn plain(&self) -> String {
+    /// Formats the line as human-readable text.
+    fn to_text(&self) -> String {
         let numbers = [
             ("entry", self.entry.map(|number| number.to_string())),
             ("request", self.request.map(|number| number.to_string())),
@@ -109,34 +112,35 @@ impl Line {
             ("client", self.client.map(|number| number.to_string())),
             ("db", self.db.map(|number| number.to_string())),
             ("keys", self.keys.map(|number| number.to_string())),
-            ("ends", self.ends.map(|number| number.to_string())),
+            ("expires_at", self.expires_at.map(|number| number.to_string())),
         ];
-        let told =
+        let fields =
             numbers.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?)));
-        let words = self.words.iter().map(|word| format!("\"{word}\""));
-        let what = Some(self.what.clone()).filter(|what| !what.is_empty());
-        told.chain(what).chain(words).collect::<Vec<_>>().join(" ")
+        let args = self.args.iter().map(|arg| format!("\"{arg}\""));
+        let description = Some(self.description.clone()).filter(|text| !text.is_empty());
+        fields.chain(description).chain(args).collect::<Vec<_>>().join(" ")
     }
 }
 
-/// Prints it; fails if the directory can't be read. The readable entries of a damaged log are printed, with a warning.
-pub(crate) fn run(what: &Inspected) -> ExitCode {
-    let (Inspected::Log { json, .. } | Inspected::Snapshot { json, .. }) = what;
-    let mut print = |line: &Line| {
+/// Runs `steadfast inspect`. Fails if the directory cannot be read. For a damaged log, prints a
+/// warning and the readable entries.
+pub(crate) fn run(target: &InspectTarget) -> ExitCode {
+    let (InspectTarget::Log { json, .. } | InspectTarget::Snapshot { json, .. }) = target;
+    let mut print = |line: &OutputLine| {
         let text = if *json {
-            serde_json::to_string(line).expect("a line has only numbers and text")
+            serde_json::to_string(line).expect("a line contains only numbers and strings")
         } else {
-            line.plain()
+            line.to_text()
         };
         println!("{text}");
     };
-    let told = match what {
-        Inspected::Log { dir, from, to, no_values, .. } => {
+    let result = match target {
+        InspectTarget::Log { dir, from, to, no_values, .. } => {
             print_log(dir, *from, *to, *no_values, &mut print)
         }
-        Inspected::Snapshot { dir, keys, .. } => print_snapshot(dir, *keys, &mut print),
+        InspectTarget::Snapshot { dir, keys, .. } => print_snapshot(dir, *keys, &mut print),
     };
-    match told {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(text) => {
             eprintln!("steadfast: {text}");
@@ -150,42 +154,43 @@ fn print_log(
     from: Option<u64>,
     to: u64,
     no_values: bool,
-    print: &mut impl FnMut(&Line),
+    print: &mut impl FnMut(&OutputLine),
 ) -> Result<(), Box<dyn Error>> {
     let log = replay::open(Path::new(dir))?;
     log.damage().for_each(|damage| eprintln!("steadfast: warning: {damage}"));
     let from = from.unwrap_or_else(|| log.newest_snapshot() + 1);
     let mut numbers = RequestNumbers::default();
-    // Earlier entries may hold the first parts of a large request.
+    // Start at the beginning of the log, because earlier entries may hold the first parts of a
+    // large request.
     for entry in log.entries(0..=to) {
         let entry = entry?;
         let is_shown = entry.index >= from;
-        let lines = lines_of(&entry, no_values || !is_shown, &mut numbers);
+        let lines = entry_lines(&entry, no_values || !is_shown, &mut numbers);
         lines.iter().filter(|_| is_shown).for_each(&mut *print);
     }
     Ok(())
 }
 
-/// All that an entry says, a line each.
-fn lines_of(entry: &LogEntry, no_values: bool, numbers: &mut RequestNumbers) -> Vec<Line> {
+/// Returns one line for each operation and command in an entry.
+fn entry_lines(entry: &LogEntry, no_values: bool, numbers: &mut RequestNumbers) -> Vec<OutputLine> {
     numbers.next_entry();
     let (mut lines, mut time) = (Vec::new(), None);
     if entry.kind != 0 {
-        lines.push(Line::of("members change"));
+        lines.push(OutputLine::new("membership change"));
     } else if entry.payload.is_empty() {
-        lines.push(Line::of("a leader begins"));
+        lines.push(OutputLine::new("new leader"));
     } else {
         match entry::decode_entry(&entry.payload) {
             Ok((stamp, ops)) => {
                 time = Some(stamp.wall_ms());
                 for op in ops {
                     match op {
-                        Ok(op) => op_says(&op, no_values, numbers, &mut lines),
-                        Err(error) => lines.push(Line::of(error.to_string())),
+                        Ok(op) => push_op_lines(&op, no_values, numbers, &mut lines),
+                        Err(error) => lines.push(OutputLine::new(error.to_string())),
                     }
                 }
             }
-            Err(error) => lines.push(Line::of(error.to_string())),
+            Err(error) => lines.push(OutputLine::new(error.to_string())),
         }
     }
     for line in &mut lines {
@@ -194,103 +199,130 @@ fn lines_of(entry: &LogEntry, no_values: bool, numbers: &mut RequestNumbers) -> 
     lines
 }
 
-fn op_says(op: &Op<'_>, no_values: bool, numbers: &mut RequestNumbers, lines: &mut Vec<Line>) {
-    let of_node = |node: u64, what: &str| Line { node: Some(node), ..Line::of(what) };
-    let node = if let Op::Parcel(proposal) = op { proposal.node } else { 0 };
+fn push_op_lines(
+    op: &Op<'_>,
+    no_values: bool,
+    numbers: &mut RequestNumbers,
+    lines: &mut Vec<OutputLine>,
+) {
+    let node_line = |node: u64, description: &str| OutputLine {
+        node: Some(node),
+        ..OutputLine::new(description)
+    };
+    let node = if let Op::Proposal(proposal) = op { proposal.node } else { 0 };
     numbers.visit(op, |number, request| {
-        let from = Line { request: Some(number), ..of_node(node, "") };
+        let base = OutputLine { request: Some(number), ..node_line(node, "") };
         match request {
             Some(request) => {
-                let from = Line { client: Some(request.client), ..from };
-                request_says(&request.body, &from, no_values, lines);
+                let from = OutputLine { client: Some(request.client), ..base };
+                push_request_lines(&request.body, &from, no_values, lines);
             }
-            None => lines.push(Line { what: "the end of a large request".to_owned(), ..from }),
+            None => lines.push(OutputLine {
+                description: "last part of a large request".to_owned(),
+                ..base
+            }),
         }
     });
     lines.push(match op {
-        Op::Bootstrap { cluster_id, .. } => Line::of(format!("cluster {cluster_id:032x} begins")),
-        Op::Register { node, .. } => of_node(*node, "the node starts"),
-        Op::Retire { node, .. } => of_node(*node, "the node is given up"),
-        Op::Away { node, is_away: true, .. } => of_node(*node, "the node is away"),
-        Op::Away { node, .. } => of_node(*node, "the node is back"),
-        Op::Tick => Line::of("time passes"),
-        Op::Level(level) => Line::of(format!("semantics level {level} begins")),
-        Op::Parcel(parcel) if parcel.part == Part::More => {
-            let what = format!("{} bytes of a large request", parcel.bytes.len());
-            of_node(parcel.node, &what)
+        Op::Bootstrap { cluster_id, .. } => {
+            OutputLine::new(format!("cluster {cluster_id:032x} bootstrapped"))
         }
-        Op::Parcel(_) => return,
+        Op::Register { node, .. } => node_line(*node, "node started"),
+        Op::Retire { node, .. } => node_line(*node, "node session expired"),
+        Op::Unreachable { node, is_unreachable: true, .. } => node_line(*node, "node unreachable"),
+        Op::Unreachable { node, .. } => node_line(*node, "node reachable again"),
+        Op::Tick => OutputLine::new("tick"),
+        Op::Level(level) => OutputLine::new(format!("semantics level {level} activated")),
+        Op::Proposal(proposal) if proposal.part == BatchPart::More => {
+            let description = format!("{} bytes of a large request", proposal.bytes.len());
+            node_line(proposal.node, &description)
+        }
+        Op::Proposal(_) => return,
     });
 }
 
-/// A line for each call; those of a transaction say so.
-fn request_says(body: &Body<'_>, from: &Line, no_values: bool, lines: &mut Vec<Line>) {
-    let line = |what: &str, call: &Call<'_>| {
+/// Appends one line for each command of a request.
+fn push_request_lines(
+    body: &RequestBody<'_>,
+    from: &OutputLine,
+    no_values: bool,
+    lines: &mut Vec<OutputLine>,
+) {
+    let line = |description: &str, call: &Call<'_>| {
         let mut argv = Vec::new();
         call.argv_into(&mut argv);
-        let word = |(at, word): (usize, &&[u8])| {
-            if no_values && at > 0 { format!("({} bytes)", word.len()) } else { readable(word) }
+        let arg = |(at, value): (usize, &&[u8])| {
+            if no_values && at > 0 { format!("({} bytes)", value.len()) } else { escape(value) }
         };
-        let words = argv.iter().enumerate().map(word).collect();
-        Line { db: Some(usize::from(call.db)), what: what.to_owned(), words, ..from.clone() }
+        let args = argv.iter().enumerate().map(arg).collect();
+        OutputLine {
+            db: Some(usize::from(call.db)),
+            description: description.to_owned(),
+            args,
+            ..from.clone()
+        }
     };
     match body {
-        Body::Command(call) => lines.push(line("command", call)),
-        Body::Transaction(transaction) => {
+        RequestBody::Command(call) => lines.push(line("command", call)),
+        RequestBody::Transaction(transaction) => {
             lines.extend(transaction.calls().map(|call| line("in a transaction", &call)));
         }
-        Body::Unblock { client, .. } => {
-            let what = format!("client {client} waits no more");
-            lines.push(Line { what, ..from.clone() });
+        RequestBody::Unblock { client, .. } => {
+            let description = format!("unblock client {client}");
+            lines.push(OutputLine { description, ..from.clone() });
         }
     }
 }
 
-/// Bytes that are no printable ASCII as `\x..`.
-fn readable(bytes: &[u8]) -> String {
+/// Escapes bytes other than printable ASCII as `\x..`.
+fn escape(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string()
 }
 
-/// The newest snapshot, then each of its databases, or each key.
+/// Prints a summary of the newest snapshot, then one line per database or per key.
 fn print_snapshot(
     dir: &str,
     keys: bool,
-    print: &mut impl FnMut(&Line),
+    print: &mut impl FnMut(&OutputLine),
 ) -> Result<(), Box<dyn Error>> {
-    let found = recovered(&FileDisk::existing(dir)?)?;
-    let (meta, chunks) = found.snapshot.as_ref().ok_or(InspectError::NoSnapshot)?;
+    let recovered = dry_run_recovery(&FileDisk::existing(dir)?)?;
+    let (meta, chunks) = recovered.snapshot.as_ref().ok_or(InspectError::NoSnapshot)?;
     let machine = StateMachine::restore(&mut chunks.iter().map(|chunk| &chunk[..]));
     let machine = machine.map_err(InspectError::Snapshot)?;
-    let what = format!("the state in {} bytes", meta.bytes);
-    print(&Line { entry: Some(meta.index), term: Some(meta.term), ..Line::of(what) });
+    let description = format!("snapshot of {} bytes", meta.bytes);
+    print(&OutputLine {
+        entry: Some(meta.index),
+        term: Some(meta.term),
+        ..OutputLine::new(description)
+    });
     for db in machine.databases_in_use() {
-        // At the beginning of time nothing has ended: all that the snapshot holds is told.
-        let ask = |argv: &[&[u8]]| match machine.read(db, argv, UnixMillis(0), 0) {
+        // Read at time 0, so that expired keys in the snapshot are listed too.
+        let query = |argv: &[&[u8]]| match machine.read(db, argv, UnixMillis(0), 0) {
             ReadOutcome::Reply(reply) => reply,
             ReadOutcome::AwaitStamp(_) => Reply::Nil,
         };
-        let of_db = Line { db: Some(db), ..Line::default() };
-        match ask(&[b"DBSIZE"]) {
+        let db_line = OutputLine { db: Some(db), ..OutputLine::default() };
+        match query(&[b"DBSIZE"]) {
             Reply::Int(count) if count > 0 && !keys => {
-                print(&Line { keys: Some(count), ..of_db });
+                print(&OutputLine { keys: Some(count), ..db_line });
                 continue;
             }
             Reply::Int(count) if count > 0 => {}
             _ => continue,
         }
-        let Reply::Array(names) = ask(&[b"KEYS", b"*"]) else { continue };
+        let Reply::Array(names) = query(&[b"KEYS", b"*"]) else { continue };
         for name in &names {
             let Reply::Bulk(name) = name else { continue };
-            let Reply::Status(kind) = ask(&[b"TYPE", name]) else { continue };
-            let ends = match ask(&[b"PEXPIRETIME", name]) {
-                Reply::Int(ends) if ends >= 0 => Some(ends),
+            let Reply::Status(kind) = query(&[b"TYPE", name]) else { continue };
+            let expires_at = match query(&[b"PEXPIRETIME", name]) {
+                Reply::Int(time_ms) if time_ms >= 0 => Some(time_ms),
                 _ => None,
             };
-            print(&Line {
-                ends,
-                what: readable(&kind),
-                words: vec![readable(name)],
-                ..of_db.clone()
+            print(&OutputLine {
+                expires_at,
+                description: escape(&kind),
+                args: vec![escape(name)],
+                ..db_line.clone()
             });
         }
     }

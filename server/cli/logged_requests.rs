@@ -1,19 +1,22 @@
-//! Lists the requests in log entries without applying them, numbered as `steadfast recover --skip INDEX:N` numbers them.
+//! Lists the requests in log entries without applying them. The numbering matches
+//! `steadfast recover --skip INDEX:N`.
 
 use std::collections::BTreeMap;
 
-use steadfast_core::entry::{self, Body, Call, Op, Part, Request};
+use steadfast_core::entry::{self, BatchPart, Call, Op, Request, RequestBody};
 
-/// Bytes of a command's name and of its first argument that a summary shows.
+/// A summary truncates the command name and the first argument to this many bytes each.
 const SHOWN_BYTES_MAX: usize = 64;
-/// Commands of a transaction that a summary shows.
+/// A summary lists at most this many of a transaction's commands.
 const SHOWN_CALLS_MAX: usize = 8;
 
-/// Numbers requests within their entries. It must see consecutive entries, because a large batch arrives in parts and counts in the entry
-/// of its last part.
+/// Assigns each request a number within its entry. Entries must be visited consecutively, because a
+/// large batch is split across entries. Its requests are numbered in the entry that holds the last
+/// part.
 #[derive(Default)]
 pub(crate) struct RequestNumbers {
-    /// The parts received so far, by node and incarnation; none if the batch was dropped when its node's session expired.
+    /// The parts received so far, by node and incarnation. `None` if the batch was dropped when its
+    /// node's session expired.
     parts: BTreeMap<(u64, u64), Option<Vec<u8>>>,
     count: u64,
 }
@@ -24,11 +27,11 @@ impl RequestNumbers {
         self.count = 0;
     }
 
-    /// Calls `each` with every request that this operation runs, and its number. The request is none for a large batch whose first parts
-    /// are not readable.
+    /// Calls `each` with the number and contents of every request in this operation. The request is
+    /// `None` if it belongs to a large batch whose first parts are unreadable.
     pub(crate) fn visit(&mut self, op: &Op<'_>, mut each: impl FnMut(u64, Option<&Request<'_>>)) {
         let proposal = match *op {
-            Op::Parcel(proposal) => proposal,
+            Op::Proposal(proposal) => proposal,
             Op::Retire { node, incarnation } => {
                 self.parts.entry((node, incarnation)).and_modify(|parts| *parts = None);
                 return;
@@ -37,14 +40,14 @@ impl RequestNumbers {
         };
         let gateway = (proposal.node, proposal.incarnation);
         let mut parts = self.parts.remove(&gateway).unwrap_or_else(|| Some(Vec::new()));
-        if proposal.part != Part::Whole {
+        if proposal.part != BatchPart::Whole {
             parts.iter_mut().for_each(|parts| parts.extend_from_slice(proposal.bytes));
         }
         let batch = match (proposal.part, &parts) {
-            (Part::Whole, _) => proposal.bytes,
-            (Part::Last, Some(joined)) => joined,
-            (Part::Last, None) => return,
-            (Part::More, _) => return drop(self.parts.insert(gateway, parts)),
+            (BatchPart::Whole, _) => proposal.bytes,
+            (BatchPart::Last, Some(joined)) => joined,
+            (BatchPart::Last, None) => return,
+            (BatchPart::More, _) => return drop(self.parts.insert(gateway, parts)),
         };
         for request in entry::decode_batch(batch) {
             self.count += 1;
@@ -53,20 +56,21 @@ impl RequestNumbers {
     }
 }
 
-/// A request in one line: each command with its first argument, which is usually the key. Values are not shown.
+/// Summarizes a request in one line: each command with its first argument, which is usually the
+/// key. Values are not shown.
 pub(crate) fn summary(request: &Request<'_>) -> String {
-    let what = match &request.body {
-        Body::Command(call) => call_summary(call),
-        Body::Transaction(transaction) => {
+    let description = match &request.body {
+        RequestBody::Command(call) => call_summary(call),
+        RequestBody::Transaction(transaction) => {
             let shown = transaction.calls().take(SHOWN_CALLS_MAX).map(|call| call_summary(&call));
             let more = transaction.calls().count().saturating_sub(SHOWN_CALLS_MAX);
             let more = (more > 0).then(|| format!("{more} more commands"));
             format!("MULTI: {}", shown.chain(more).collect::<Vec<_>>().join(", "))
         }
-        Body::Unblock { client, .. } => format!("unblock client {client}"),
+        RequestBody::Unblock { client, .. } => format!("unblock client {client}"),
     };
-    let user = request.by.map_or(&b"default"[..], |by| by.user);
-    format!("{what} (user {})", user.escape_ascii())
+    let user = request.principal.map_or(&b"default"[..], |principal| principal.user);
+    format!("{description} (user {})", user.escape_ascii())
 }
 
 fn call_summary(call: &Call<'_>) -> String {

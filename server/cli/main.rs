@@ -1,7 +1,9 @@
-//! The `steadfast` binary: parses the command line, then runs a node or one of the tools in this folder.
+//! The `steadfast` binary. It parses the command line, then runs a node or one of the tools in this
+//! directory.
 //!
-//! Each tool declares its own flags, and `args` collects them. Tools do not import each other: they share `client` (a connection to a
-//! running node), and `replay` and `logged_requests` (the log of a stopped node).
+//! Each tool declares its own flags, and `args` collects them. Tools do not import each other. They
+//! share `client` for connecting to a running node, and `replay` and `logged_requests` for reading
+//! the log of a stopped node.
 
 mod args;
 mod check;
@@ -23,33 +25,34 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_replication::ports::Disk;
-use steadfast_server::config::{Config, LogFormat, Started};
+use steadfast_server::config::{Config, LoadedConfig, LogFormat};
 use steadfast_server::http;
-use steadfast_server::import::{self, Predecessor};
+use steadfast_server::import::{self, InitialImport};
 use steadfast_server::os::{
     ApplyTracker, ClientNet, Credentials, FileDisk, NullDisk, PeerNet, PidFile, SpillingAllocator,
-    SystemClock, SystemProcess, answer_parent, daemonize, draw_entropy, fit_open_files,
-    learn_memory_limit, logging, set_process_title, set_up_allocator, stop_signal,
+    SystemClock, SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, logging,
+    notify_parent, random_seed, set_process_title, set_up_allocator, stop_signal,
 };
 use steadfast_server::private_files::make_directory_private;
 use steadfast_server::replica::rdb_save::RdbDirectory;
-use steadfast_server::run::{Parts, Placement, run};
+use steadfast_server::run::{NodeDependencies, Placement, run};
 use tokio::runtime::{Builder, LocalOptions};
 
 use args::{Command, CommandLine, server_options, server_version};
 
 const _: () = assert!(
-    !steadfast_core::base::canary::POSSIBLE,
-    "the program is never built with planted bugs: leave the feature `canaries` to steadfast-sim"
+    !steadfast_core::base::canary::ENABLED,
+    "the binary must not be built with injected bugs: only steadfast-sim may enable the \
+     `canaries` feature"
 );
 
-/// A pause between scrubs that no process outlives.
+/// A scrub interval long enough to disable scrubbing.
 const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 #[global_allocator]
 static ALLOCATOR: SpillingAllocator = SpillingAllocator::new();
 
-/// The errors of a server's start that do not come from the library.
+/// Startup errors that do not come from the library.
 #[derive(Debug, thiserror::Error)]
 enum StartError {
     #[error("the environment variable {0} is not UTF-8. Set it to a text value")]
@@ -59,14 +62,15 @@ enum StartError {
 }
 
 fn main() -> ExitCode {
-    let command = CommandLine::of(std::env::args_os()).command;
+    let command = CommandLine::parse_argv(std::env::args_os()).command;
     if !matches!(command, Command::Server(_) | Command::Container(_)) && has_password_argument() {
-        let _ = set_process_title("(arguments hidden)"); // a warning would change the output that scripts read
+        // fail silently, because scripts parse the output
+        let _ = set_process_title("(arguments hidden)");
     }
     match command {
-        Command::Cli(args) => redis_cli::run(&args.words),
+        Command::Cli(args) => redis_cli::run(&args.args),
         Command::Check { dir } => check::run(&dir),
-        Command::Inspect(what) => inspect::run(&what),
+        Command::Inspect(target) => inspect::run(&target),
         Command::Cluster(args) => cluster::run(&args),
         Command::Import(args) => migrate::import(&args),
         Command::Backup(args) => redis_cli::backup(&args),
@@ -74,30 +78,31 @@ fn main() -> ExitCode {
         Command::Export(args) => migrate::export::run(&args),
         Command::Recover(args) => {
             let mut config = Config::default();
-            learn_memory_limit(&mut config);
-            // The output directory may not exist yet, and the input must not change.
-            let beside_output = args.output.parent().unwrap_or(&args.output);
-            let dir = if args.output.is_dir() { &args.output } else { beside_output };
+            detect_memory_limit(&mut config);
+            // Choose a directory for the allocator's spill file. The output directory may not exist
+            // yet, and the input directories must not be modified.
+            let output_parent = args.output.parent().unwrap_or(&args.output);
+            let dir = if args.output.is_dir() { &args.output } else { output_parent };
             limit_allocator(&config, dir);
             recover::run(&args)
         }
-        Command::Container(args) => entrypoint::run(&args.words),
-        Command::Server(args) => serve(&args.words),
+        Command::Container(args) => entrypoint::run(&args.args),
+        Command::Server(args) => serve(&args.args),
         Command::Completions { shell } => print(&CommandLine::completions(shell)),
         Command::Man { command } => print(&CommandLine::manual(command)),
     }
 }
 
-/// Whether the command line of a tool holds a password, as an option or in a URI.
+/// Returns whether a tool's command line contains a password, as an option or in a URI.
 fn has_password_argument() -> bool {
-    std::env::args_os().skip(1).any(|word| {
-        let word = word.to_string_lossy();
-        let is_option = ["-a", "--pass", "--from-pass"].iter().any(|name| word.starts_with(name));
-        is_option || word.contains("://") && word.contains('@')
+    std::env::args_os().skip(1).any(|arg| {
+        let text = arg.to_string_lossy();
+        let is_option = ["-a", "--pass", "--from-pass"].iter().any(|name| text.starts_with(name));
+        is_option || text.contains("://") && text.contains('@')
     })
 }
 
-/// Replaces the arguments of a server with its address, as Redis does.
+/// Replaces the server's arguments in the process title with its address, as Redis does.
 fn hide_arguments(config: &Config) {
     let host = config.bind.split_ascii_whitespace().next().unwrap_or("*");
     let title = match (config.port, config.tls.port) {
@@ -125,37 +130,39 @@ fn print(text: &[u8]) -> ExitCode {
     ExitCode::from(u8::from(io::stdout().write_all(text).is_err()))
 }
 
-fn serve(words: &[String]) -> ExitCode {
-    match words.first().map(String::as_str) {
+fn serve(args: &[String]) -> ExitCode {
+    match args.first().map(String::as_str) {
         Some("-v" | "-V" | "--version") => return print(server_version().as_bytes()),
-        Some(word @ ("-h" | "--help")) => {
-            server_options().get_matches_from(["steadfast server", word]);
+        Some(arg @ ("-h" | "--help")) => {
+            server_options().get_matches_from(["steadfast server", arg]);
         }
         _ => {}
     }
-    let started = read_config(words);
-    let started = started.and_then(|Started { mut config, notes, stdin }| {
-        if daemonize(&mut config, words, stdin.reveal())? {
+    let result = read_config(args);
+    let started = result.and_then(|LoadedConfig { mut config, notes, stdin }| {
+        if daemonize(&mut config, args, stdin.reveal())? {
             return Ok(());
         }
         let logs_in_dir = Path::new(&config.logs.file).parent() == Some(config.dir.as_ref());
         if logs_in_dir && !config.persistence.is_off() {
-            let _ = std::fs::create_dir_all(&config.dir); // opening the log file reports a failure
+            // any failure is reported when the log file is opened
+            let _ = std::fs::create_dir_all(&config.dir);
         }
         logging::start(&config.logs)?;
         notes.iter().for_each(|note| tracing::info!("{note}"));
-        // Who has started it reads it below; who reads the log elsewhere, or by machine, has to find it there.
-        let is_read = config.logs.file.is_empty() && config.logs.format == LogFormat::Text;
-        start(config).inspect_err(|why| {
-            if !is_read {
-                tracing::error!("{why}");
+        // The error is printed to stderr below. Also log it if the log goes to a file or is
+        // machine-readable.
+        let logs_to_console = config.logs.file.is_empty() && config.logs.format == LogFormat::Text;
+        start(config).inspect_err(|error| {
+            if !logs_to_console {
+                tracing::error!("{error}");
             }
         })
     });
     match started {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            answer_parent(&error.to_string());
+            notify_parent(&error.to_string());
             eprintln!("steadfast: {error}");
             ExitCode::FAILURE
         }
@@ -165,44 +172,44 @@ fn serve(words: &[String]) -> ExitCode {
 fn start(mut config: Config) -> Result<(), Box<dyn Error>> {
     hide_arguments(&config);
     set_up_allocator();
-    fit_open_files(&mut config);
-    learn_memory_limit(&mut config);
+    adjust_open_files_limit(&mut config);
+    detect_memory_limit(&mut config);
     let credentials = Credentials::new(&config.tls)?;
-    import::warn_of_dump_in_working_directory(&config);
+    import::warn_about_dump_in_working_directory(&config);
     if config.persistence.is_off() {
-        config.scrub_pause = NEVER; // there is nothing to read back
+        config.scrub_pause = NEVER; // no files to scrub
         let rdb_directory = RdbDirectory::new(&config.dir, None);
-        let predecessor = import::predecessor_in_memory(&config, &rdb_directory)?;
-        return run_on(NullDisk::default(), config, credentials, rdb_directory, predecessor);
+        let initial_import = import::start_in_memory_import(&config, &rdb_directory)?;
+        return run_on(NullDisk::default(), config, credentials, rdb_directory, initial_import);
     }
     let disk = FileDisk::open(&config.dir)?;
     make_directory_private(config.dir.as_ref(), config.unixsocket.as_ref());
     limit_allocator(&config, config.dir.as_ref());
     let handle = disk.handle().map_err(StartError::System)?;
     let rdb_directory = RdbDirectory::new(&config.dir, Some(handle));
-    let predecessor = import::predecessor(&config, &disk, &rdb_directory)?;
-    run_on(disk, config, credentials, rdb_directory, predecessor)
+    let initial_import = import::start_initial_import(&config, &disk, &rdb_directory)?;
+    run_on(disk, config, credentials, rdb_directory, initial_import)
 }
 
-/// Runs the node on `disk` until it ends.
+/// Runs the node on `disk` until it stops.
 fn run_on(
     disk: impl Disk,
     config: Config,
     credentials: Credentials,
     rdb_directory: RdbDirectory,
-    predecessor: Option<Predecessor>,
+    initial_import: Option<InitialImport>,
 ) -> Result<(), Box<dyn Error>> {
-    let questions = http::open(&config)?;
+    let http_requests = http::open(&config)?;
     let _pid_file = PidFile::write(&config.pidfile);
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
     let runtime = runtime.map_err(StartError::System)?;
     if std::process::id() == 1 {
-        runtime.spawn_local(entrypoint::bury_orphans());
+        runtime.spawn_local(entrypoint::reap_orphans());
     }
-    let seed = draw_entropy();
+    let seed = random_seed();
     let tracker = Rc::new(ApplyTracker::new((!config.persistence.is_off()).then_some(&config.dir)));
     let stop = stop_signal(config.dir.clone().into());
-    let parts = Parts {
+    let dependencies = NodeDependencies {
         net: ClientNet::new(credentials.clone(), config.tcp_backlog),
         peers: PeerNet::new(credentials, config.bind_source_addr),
         disk,
@@ -211,19 +218,20 @@ fn run_on(
         seed,
         observer: tracker.clone(),
         placement: Placement::Threads,
-        predecessor,
+        initial_import,
         rdb_directory: Some(rdb_directory),
-        questions,
+        http_requests,
     };
-    let ended = runtime.block_on(run(config, parts, stop));
+    let result = runtime.block_on(run(config, dependencies, stop));
     tracker.end_replay();
-    Ok(ended?)
+    Ok(result?)
 }
 
-/// Reads the configuration. A variable that is not UTF-8 is an error, so that such a password does not count as no password.
-fn read_config(words: &[String]) -> Result<Started, Box<dyn Error>> {
+/// Loads the configuration. An environment variable that is not valid UTF-8 is an error. Otherwise,
+/// a non-UTF-8 password would be treated as unset.
+fn read_config(args: &[String]) -> Result<LoadedConfig, Box<dyn Error>> {
     let invalid = std::cell::Cell::new(None);
-    let started = Config::start(words, &|name| {
+    let loaded = Config::load(args, &|name| {
         std::env::var_os(name)?
             .into_string()
             .inspect_err(|_| invalid.set(Some(name.to_owned())))
@@ -231,6 +239,6 @@ fn read_config(words: &[String]) -> Result<Started, Box<dyn Error>> {
     });
     match invalid.take() {
         Some(name) => Err(StartError::Environment(name).into()),
-        None => Ok(started?),
+        None => Ok(loaded?),
     }
 }

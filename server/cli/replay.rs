@@ -1,5 +1,6 @@
-//! Rebuilds a state from a data directory without running a node, for `steadfast recover` and `steadfast export`.
-//! The snapshot and the log are streamed, and only one state is in memory.
+//! Rebuilds the state from a data directory without running a node. Used by `steadfast recover` and
+//! `steadfast export`. The snapshot and the log are streamed, so only one copy of the state is held
+//! in memory.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -10,21 +11,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use steadfast_core::entry::{Body, EntryError, NODE_ITSELF, Request};
+use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
-use steadfast_core::snapshot::Restoring;
+use steadfast_core::snapshot::SnapshotDecoder;
 use steadfast_replication::storage::{Salvage, StoreError};
-use steadfast_server::import::UNDER_WAY;
+use steadfast_server::import::MARKER_FILE;
 use steadfast_server::os::{DirectoryError, FileDisk};
-use steadfast_server::replica::lazy_free::KEYS_AT_ONCE;
-use steadfast_server::replica::sandbox::LuaSurroundings;
+use steadfast_server::replica::lazy_free::KEYS_PER_STEP;
+use steadfast_server::replica::sandbox::LuaSandbox;
 
 use crate::logged_requests::summary;
 
-/// A request that runs for this long is named, so that the operator can skip it.
+/// A request that runs longer than this is reported, so that the operator can skip it.
 const SLOW_REQUEST: Duration = Duration::from_secs(3);
 
-/// Why a data directory cannot be read or replayed.
+/// An error from reading or replaying a data directory.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReplayError {
     #[error("{} is not valid UTF-8.", .0.display())]
@@ -33,10 +34,11 @@ pub(crate) enum ReplayError {
     Directory(#[from] DirectoryError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("{} holds no data of a node.", .0.display())]
+    #[error("{} holds no data from a Steadfast node.", .0.display())]
     NoData(PathBuf),
     #[error(
-        "the node in {} was stopped while it imported data from Redis, and holds only a part. Start it again to repeat the import.",
+        "the node in {} was stopped during an import from Redis, so its data is incomplete. Start \
+         it again to repeat the import.",
         .0.display()
     )]
     ImportUnfinished(PathBuf),
@@ -59,12 +61,13 @@ pub(crate) enum ReplayError {
     UnusedSkip { skip: Skip },
 }
 
-/// Requests to leave out of a replay: `INDEX` or `INDEX:N`.
+/// Requests to skip in a replay: `INDEX` or `INDEX:N`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Skip {
     /// The index of the log entry.
     pub(crate) index: u64,
-    /// The number of the request within the entry, from 1; none for all of its client requests.
+    /// The number of the request within the entry, starting at 1. `None` skips all client requests
+    /// of the entry.
     pub(crate) request: Option<u64>,
 }
 
@@ -94,43 +97,43 @@ impl fmt::Display for Skip {
     }
 }
 
-/// Reads a data directory. No node can start on it while the result exists.
+/// Opens a data directory for reading. The directory stays locked until the result is dropped.
 pub(crate) fn open(dir: &Path) -> Result<Salvage<FileDisk>, ReplayError> {
     let name = dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?;
     let log = Salvage::read(FileDisk::existing(name)?)?;
     log.ok_or_else(|| ReplayError::NoData(dir.into()))
 }
 
-/// Refuses the directory of a node that holds only part of the data of the Redis that it replaces.
+/// Rejects a directory whose initial import from Redis did not finish.
 pub(crate) fn check_import_finished(dir: &Path) -> Result<(), ReplayError> {
-    if dir.join(UNDER_WAY).exists() {
+    if dir.join(MARKER_FILE).exists() {
         return Err(ReplayError::ImportUnfinished(dir.into()));
     }
     Ok(())
 }
 
 /// The result of a replay.
-pub(crate) struct Replayed {
+pub(crate) struct ReplayResult {
     pub(crate) machine: StateMachine,
     /// One line for each request that was skipped.
     pub(crate) skipped: Vec<String>,
-    /// How many requests after the first skipped one were refused because memory was full.
-    pub(crate) refused_after_skip: u64,
+    /// The number of requests that were rejected for lack of memory after the first skip.
+    pub(crate) rejected_after_skip: u64,
 }
 
-/// Rebuilds the state after entry `to`. All skips must be at or before `to`.
+/// Rebuilds the state as of entry `to`. All skips must be at or before `to`.
 pub(crate) fn replay(
     log: &Salvage<FileDisk>,
     to: u64,
     skips: &BTreeSet<Skip>,
-) -> Result<Replayed, ReplayError> {
+) -> Result<ReplayResult, ReplayError> {
     let latest_start = skips.first().map_or(to, |skip| skip.index - 1);
     let ranges: Vec<_> = log.ranges().collect();
     let usable = ranges.iter().filter(|range| *range.start() <= latest_start && to <= *range.end());
     let mut failure = None;
     for start in usable.map(|range| *range.start()) {
         match restore(log, start) {
-            Ok(machine) => return watched(|running| apply(log, machine, to, skips, running)),
+            Ok(machine) => return with_watchdog(|current| apply(log, machine, to, skips, current)),
             Err(source) => failure = Some(ReplayError::Snapshot { index: start, source }),
         }
     }
@@ -144,11 +147,11 @@ fn restore(log: &Salvage<FileDisk>, index: u64) -> Result<StateMachine, Box<dyn 
     if index == 0 {
         return Ok(StateMachine::new());
     }
-    let mut restoring = Restoring::default();
+    let mut decoder = SnapshotDecoder::default();
     for chunk in log.snapshot(index) {
-        restoring.feed(&chunk?)?;
+        decoder.feed(&chunk?)?;
     }
-    Ok(restoring.finish().map(StateMachine::from)?)
+    Ok(decoder.finish().map(StateMachine::from)?)
 }
 
 fn apply(
@@ -156,21 +159,21 @@ fn apply(
     mut machine: StateMachine,
     to: u64,
     skips: &BTreeSet<Skip>,
-    running: &Running,
-) -> Result<Replayed, ReplayError> {
-    let mut lua = LuaSurroundings::new();
+    current: &CurrentRequest,
+) -> Result<ReplayResult, ReplayError> {
+    let mut lua = LuaSandbox::new();
     let mut sink =
-        Skipper { running, pending: Vec::new(), used: BTreeSet::new(), lines: Vec::new() };
-    let mut refused_before_skip = None;
+        SkippingSink { current, pending: Vec::new(), used: BTreeSet::new(), lines: Vec::new() };
+    let mut rejected_before_skip = None;
     for entry in log.entries(machine.applied_index() + 1..=to) {
         let entry = entry.map_err(ReplayError::ReadEntry)?;
         let index = entry.index;
-        running.index.store(index, Ordering::Relaxed);
-        running.request.store(0, Ordering::Relaxed);
+        current.index.store(index, Ordering::Relaxed);
+        current.request.store(0, Ordering::Relaxed);
         sink.pending.clear();
         sink.pending.extend(skips.iter().filter(|skip| skip.index == index));
-        if !sink.pending.is_empty() && refused_before_skip.is_none() {
-            refused_before_skip = Some(machine.statistics().refused_full);
+        if !sink.pending.is_empty() && rejected_before_skip.is_none() {
+            rejected_before_skip = Some(machine.statistics().rejected_oom);
         }
         // The payload of a membership change is for Raft, not for the state machine.
         let payload = if entry.kind == 0 { &entry.payload[..] } else { &[] };
@@ -180,37 +183,37 @@ fn apply(
         if let Some(unused) = sink.pending.iter().find(|skip| !sink.used.contains(skip)) {
             return Err(ReplayError::UnusedSkip { skip: *unused });
         }
-        while !machine.reclaim(KEYS_AT_ONCE) {}
+        while !machine.reclaim(KEYS_PER_STEP) {}
     }
-    let refused = machine.statistics().refused_full;
-    let refused_after_skip = refused - refused_before_skip.unwrap_or(refused);
-    Ok(Replayed { machine, skipped: sink.lines, refused_after_skip })
+    let rejected = machine.statistics().rejected_oom;
+    let rejected_after_skip = rejected - rejected_before_skip.unwrap_or(rejected);
+    Ok(ReplayResult { machine, skipped: sink.lines, rejected_after_skip })
 }
 
 /// The request that is being applied.
 #[derive(Default)]
-struct Running {
+struct CurrentRequest {
     index: AtomicU64,
     /// The number of the request within its entry; 0 before the first.
     request: AtomicU64,
 }
 
-impl Running {
+impl CurrentRequest {
     fn get(&self) -> Skip {
         let request = Some(self.request.load(Ordering::Relaxed)).filter(|request| *request > 0);
         Skip { index: self.index.load(Ordering::Relaxed), request }
     }
 }
 
-/// Runs `work` while another thread reports any request that makes no progress.
-fn watched<T>(work: impl FnOnce(&Running) -> T) -> T {
-    let running = &Running::default();
+/// Runs `work` with a watchdog thread that reports any request that appears to be stuck.
+fn with_watchdog<T>(work: impl FnOnce(&CurrentRequest) -> T) -> T {
+    let current = &CurrentRequest::default();
     std::thread::scope(|scope| {
         let (_keep_watching, stop) = mpsc::channel::<()>();
         scope.spawn(move || {
-            let (mut previous, mut reported) = (running.get(), None);
+            let (mut previous, mut reported) = (current.get(), None);
             while stop.recv_timeout(SLOW_REQUEST) == Err(RecvTimeoutError::Timeout) {
-                let now = running.get();
+                let now = current.get();
                 if now == previous && now.index > 0 && reported.replace(now) != Some(now) {
                     eprintln!(
                         "steadfast: entry {} is taking a long time. If it does not finish, run `steadfast recover` with --skip {now}.",
@@ -220,34 +223,35 @@ fn watched<T>(work: impl FnOnce(&Running) -> T) -> T {
                 previous = now;
             }
         });
-        work(running)
+        work(current)
     })
 }
 
-/// Counts the requests of an entry and leaves out the chosen ones.
-struct Skipper<'a> {
-    running: &'a Running,
-    /// The skips of the current entry.
+/// Counts the requests of an entry and skips the selected ones.
+struct SkippingSink<'a> {
+    current: &'a CurrentRequest,
+    /// The skips that apply to the current entry.
     pending: Vec<Skip>,
     /// The skips that have matched a request.
     used: BTreeSet<Skip>,
     lines: Vec<String>,
 }
 
-impl Sink for Skipper<'_> {
-    fn wants(&self, _node: u64, _incarnation: u64) -> bool {
+impl Sink for SkippingSink<'_> {
+    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
         false
     }
 
     fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
 
-    fn passed(&mut self, _sequence: u64) {}
+    fn proposal_applied(&mut self, _sequence: u64) {}
 
-    fn skips(&mut self, request: &Request<'_>) -> bool {
-        let number = self.running.request.fetch_add(1, Ordering::Relaxed) + 1;
-        // If the end of a blocked client were skipped, that client would take a later element with it.
-        let is_command =
-            request.client != NODE_ITSELF && !matches!(request.body, Body::Unblock { .. });
+    fn should_skip(&mut self, request: &Request<'_>) -> bool {
+        let number = self.current.request.fetch_add(1, Ordering::Relaxed) + 1;
+        // Keep unblock requests. Otherwise the client would stay blocked and consume a later
+        // element.
+        let is_command = request.client != INTERNAL_CLIENT
+            && !matches!(request.body, RequestBody::Unblock { .. });
         let mut matching = self
             .pending
             .iter()
@@ -264,11 +268,11 @@ impl Sink for Skipper<'_> {
 pub(crate) struct NoClients;
 
 impl Sink for NoClients {
-    fn wants(&self, _node: u64, _incarnation: u64) -> bool {
+    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
         false
     }
 
     fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
 
-    fn passed(&mut self, _sequence: u64) {}
+    fn proposal_applied(&mut self, _sequence: u64) {}
 }

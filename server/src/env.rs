@@ -1,4 +1,5 @@
-//! What every part of the event loop may use: the settings, the clocks, the process, and a way to request a flush.
+//! Resources shared by all parts of the event loop: the settings, the clocks, the process, and a
+//! way to request a flush.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use steadfast_replication::ports::Clock;
 use tokio::sync::Notify;
 
-use crate::config::start_values::Stated;
+use crate::config::start_values::ConfiguredValues;
 use crate::config::{Config, ConfigError};
 use crate::ports::Process;
 
@@ -32,9 +33,10 @@ impl Env {
         std::mem::replace(&mut self.config, config)
     }
 
-    /// Reads the config file and the ACL file again, and returns the values that a start would have now.
-    pub(crate) fn reread_config_files(&mut self) -> Result<Stated, ConfigError> {
-        self.config.read_stated_again()
+    /// Reads the config file and the ACL file again, and returns the values that a restart would
+    /// load.
+    pub(crate) fn reread_config_files(&mut self) -> Result<ConfiguredValues, ConfigError> {
+        self.config.reload_configured_values()
     }
 
     pub(crate) const fn clock(&self) -> &impl Clock {
@@ -52,7 +54,7 @@ impl Env {
         self.clock.wall_ms()
     }
 
-    /// When a request that arrives now times out, on the monotonic clock.
+    /// Returns the monotonic time at which a request that arrives now times out.
     pub(crate) fn deadline(&self) -> Duration {
         self.now() + self.config.request_timeout()
     }
@@ -61,19 +63,21 @@ impl Env {
         &*self.process
     }
 
-    /// Makes the event loop hand the queued requests to the Raft driver, once the other ready tasks have run.
+    /// Makes the event loop hand the queued requests to the Raft driver, once the other ready tasks
+    /// have run.
     #[inline]
     pub(crate) fn request_flush(&self) {
         self.flush.notify_one();
     }
 
-    /// Is notified by [`Self::request_flush`].
+    /// Returns the notifier that [`Self::request_flush`] signals.
     pub(crate) fn flush_requested(&self) -> Rc<Notify> {
         Rc::clone(&self.flush)
     }
 }
 
-/// A clock of any type. Command handlers are function pointers, so the parts that they use cannot be generic.
+/// A type-erased clock. Command handlers are function pointers, so the types that they use cannot
+/// be generic.
 struct BoxedClock(Box<dyn DynClock>);
 
 trait DynClock: Send {

@@ -1,17 +1,19 @@
-//! The error replies of a node, and [`RunError`], which says why a node has stopped.
+//! The error replies of a node, and [`RunError`], which describes why a node stopped.
 //!
-//! Clients act on the first word of an error reply (docs/consistency.md): `CLUSTERDOWN` and `TRYAGAIN` mean that the command was not
-//! applied, `LOADING` that the node does not serve yet, and `UNKNOWN` that this node cannot tell. The rest of the text says what failed,
-//! whether the command was applied, and what to do.
+//! Clients act on the first word of an error reply (docs/consistency.md). `CLUSTERDOWN` and
+//! `TRYAGAIN` mean that the command was not applied, `LOADING` that the node is not serving yet,
+//! and `UNKNOWN` that the outcome is unknown. The rest of the message states what failed, whether
+//! the command was applied, and what to do.
 
 use std::io;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
 use steadfast_replication::driver::OpenError;
 use steadfast_replication::types::StateHealth;
 
-/// Why a node could not start or had to stop. The text says what failed, what was not lost, and what to do.
+/// An error that prevented a node from starting or forced it to stop. The message states what
+/// failed, which data is safe, and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     /// A port or the Unix socket cannot be bound.
@@ -29,7 +31,8 @@ pub enum RunError {
     },
     /// A thread cannot be started.
     #[error(
-        "cannot start the thread {name}: {source}. Nothing was changed; free memory or raise the limit of threads."
+        "cannot start the thread {name}: {source}. Nothing was changed; free memory or raise the \
+         thread limit."
     )]
     Thread {
         /// The name of the thread.
@@ -45,321 +48,343 @@ pub enum RunError {
     Fatal(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// A connection from another machine.
-pub(crate) const PROTECTED: ReplyError = ReplyError::fixed(
-    "DENIED this server has no password, and serves its own machine only. Set one (--requirepass, or REDIS_PASSWORD in its environment); \
-     or start it with --protected-mode no, where the network keeps strangers out",
+/// Protected mode rejects a connection from another machine.
+pub(crate) const PROTECTED: ReplyError = ReplyError::from_static(
+    "DENIED this server has no password, so it accepts only local connections. Set a password \
+     (--requirepass or the REDIS_PASSWORD environment variable), or start it with \
+     --protected-mode no if the network is trusted",
 );
-/// What a Redis has left in the data directory comes first.
-pub(crate) const IMPORTING: ReplyError = ReplyError::fixed(
-    "LOADING this node is importing what Redis has left in its directory; nothing was applied. Try again shortly",
+/// The node is still importing Redis's files.
+pub(crate) const IMPORTING: ReplyError = ReplyError::from_static(
+    "LOADING this node is importing Redis data from its data directory; nothing was applied. Try \
+     again shortly",
 );
 /// REPLICAOF and SLAVEOF.
-pub(crate) const NO_REPLICAOF: ReplyError = ReplyError::fixed(
-    "ERR REPLICAOF is not needed here and changes nothing: the nodes named by --cluster replicate by themselves, and each takes writes",
+pub(crate) const NO_REPLICAOF: ReplyError = ReplyError::from_static(
+    "ERR REPLICAOF is not needed and has no effect: the nodes listed in --cluster replicate \
+     automatically, and each accepts writes",
 );
-/// PSYNC, and SYNC of whoever wants to follow this node.
-pub(crate) const NO_REPLICAS: ReplyError = ReplyError::fixed(
-    "ERR no Redis can follow this node: what it copies would be old at once, and nobody would tell it. `redis-cli --rdb FILE` and \
-     `steadfast backup FILE` write a file that Redis loads",
+/// PSYNC, or SYNC from a client that tries to become a replica.
+pub(crate) const NO_REPLICAS: ReplyError = ReplyError::from_static(
+    "ERR Redis replicas are not supported: they would receive no updates after the initial sync. \
+     Use `redis-cli --rdb FILE` or `steadfast backup FILE` to write a file that Redis can load",
 );
 /// REPLCONF rdb-filter-only.
-pub(crate) const DUMPS_ARE_WHOLE: ReplyError =
-    ReplyError::fixed("ERR a dump has all there is: a part of it can't be chosen");
+pub(crate) const FILTERED_DUMP_UNSUPPORTED: ReplyError =
+    ReplyError::from_static("ERR filtered RDB dumps are not supported");
 /// FAILOVER.
-pub(crate) const NO_FAILOVER: ReplyError = ReplyError::fixed(
-    "ERR FAILOVER is not needed here and changes nothing: `steadfast cluster stepdown` has another node lead, and a leader that is \
-     stopped (SIGTERM, SHUTDOWN) hands over first",
+pub(crate) const NO_FAILOVER: ReplyError = ReplyError::from_static(
+    "ERR FAILOVER is not needed and has no effect: use `steadfast cluster stepdown` to transfer \
+     leadership. A leader also transfers it before it stops (SIGTERM, SHUTDOWN)",
 );
-/// RAFT STEPDOWN of a node on its own.
-pub(crate) const NOBODY_ELSE: ReplyError =
-    ReplyError::fixed("ERR this node is on its own: nobody else can lead. Nothing was changed");
-/// RAFT TRANSFER.
-pub(crate) const NO_SUCH_NODE: ReplyError = ReplyError::fixed(
-    "ERR no node has that id: RAFT NODES and INFO raft tell them. Nothing was changed",
+/// RAFT STEPDOWN on a single node.
+pub(crate) const NO_OTHER_NODE: ReplyError = ReplyError::from_static(
+    "ERR there is no other node that could become the leader. Nothing was changed",
 );
-/// RAFT TRANSFER.
-pub(crate) const NODE_OUT_OF_REACH: ReplyError = ReplyError::fixed(
-    "ERR the leader has no link to that node: start it, or mend the network between them. Nothing was changed",
+/// RAFT TRANSFER to an unknown node.
+pub(crate) const NO_SUCH_NODE: ReplyError = ReplyError::from_static(
+    "ERR no node has that id: see RAFT NODES or INFO raft. Nothing was changed",
+);
+/// RAFT TRANSFER to an unreachable node.
+pub(crate) const NODE_UNREACHABLE: ReplyError = ReplyError::from_static(
+    "ERR the leader is not connected to that node: start the node, or check the network between \
+     them. Nothing was changed",
 );
 
-/// RAFT TRANSFER.
-pub(crate) const LEARNERS_DO_NOT_LEAD: ReplyError = ReplyError::fixed(
-    "ERR that node is a learner: it can lead once it is a voter (RAFT PROMOTE). Nothing was changed",
+/// RAFT TRANSFER to a learner.
+pub(crate) const LEARNER_CANNOT_LEAD: ReplyError = ReplyError::from_static(
+    "ERR that node is a learner and cannot become the leader until it is promoted (RAFT PROMOTE). \
+     Nothing was changed",
 );
-/// RAFT ADD.
-pub(crate) const NO_PEER_ADDRESS: ReplyError = ReplyError::fixed(
-    "ERR this node was started without --cluster, so no other could reach it: start it with --cluster 1=host:port, which names where \
-     others reach it, and add them then. Nothing was changed",
+/// RAFT ADD on a node that has no peer address.
+pub(crate) const NO_PEER_ADDRESS: ReplyError = ReplyError::from_static(
+    "ERR this node was started without --cluster, so other nodes cannot reach it: restart it with \
+     its peer address in --cluster 1=host:port, then add them. Nothing was changed",
 );
-/// RAFT ADD.
-pub(crate) const NO_NEW_MEMBER: ReplyError = ReplyError::fixed(
-    "ERR a node has an id from 1 to 4294967295 and a place host:port, where its peers reach it. Nothing was changed",
+/// RAFT ADD with an invalid id or address.
+pub(crate) const INVALID_MEMBER: ReplyError = ReplyError::from_static(
+    "ERR a node needs an id from 1 to 4294967295 and a peer address of the form host:port. \
+     Nothing was changed",
 );
-/// RAFT REMOVE.
-pub(crate) const LAST_ONE_STAYS: ReplyError =
-    ReplyError::fixed("ERR this node is the only one: nobody would be left. Nothing was changed");
-/// RAFT ADD.
-pub(crate) const REPLACES_ITSELF: ReplyError = ReplyError::fixed(
-    "ERR a node is replaced by another one, with an id that was never used. Nothing was changed",
+/// RAFT REMOVE of the last node.
+pub(crate) const CANNOT_REMOVE_LAST_NODE: ReplyError =
+    ReplyError::from_static("ERR cannot remove the only node of the cluster. Nothing was changed");
+/// RAFT ADD of a node as its own replacement.
+pub(crate) const REPLACES_ITSELF: ReplyError = ReplyError::from_static(
+    "ERR a node cannot replace itself: the replacement needs an id that was never used. Nothing \
+     was changed",
 );
 
 /// RAFT ADD of a former member.
-pub(crate) fn was_a_member(id: u64) -> ReplyError {
-    ReplyError::made(format!(
-        "ERR node {id} was a member once, and what it promised then must not be forgotten: choose an id that was never used. \
-         Nothing was changed"
+pub(crate) fn former_member(id: u64) -> ReplyError {
+    ReplyError::new(format!(
+        "ERR node {id} is a former member, and reusing its id is unsafe: choose an id that was \
+         never used. Nothing was changed"
     ))
 }
 
-/// RAFT ADD of a member.
-pub(crate) fn is_elsewhere(id: u64, place: &str) -> ReplyError {
-    ReplyError::made(format!(
-        "ERR node {id} is a member already, at {place}. If it has moved, start the others with a --cluster that says where it is. \
-         Nothing was changed"
+/// RAFT ADD of an existing member with a different address.
+pub(crate) fn member_at_other_address(id: u64, address: &str) -> ReplyError {
+    ReplyError::new(format!(
+        "ERR node {id} is already a member, at {address}. If it has moved, restart the other \
+         nodes with its new address in --cluster. Nothing was changed"
     ))
 }
 
-/// RAFT ADD of a learner that is none.
-pub(crate) fn votes_already(id: u64) -> ReplyError {
-    ReplyError::made(format!("ERR node {id} is a voter already. Nothing was changed"))
+/// RAFT ADD of a voter as a learner.
+pub(crate) fn already_voter(id: u64) -> ReplyError {
+    ReplyError::new(format!("ERR node {id} is already a voter. Nothing was changed"))
 }
 
-/// RAFT STEPDOWN and TRANSFER.
-pub(crate) fn does_not_lead(leader: u64) -> ReplyError {
-    let who = match leader {
-        0 => "nobody is known to lead".to_owned(),
-        leader => format!("node {leader} does: ask it"),
+/// RAFT STEPDOWN or TRANSFER on a node that is not the leader.
+pub(crate) fn not_leader(leader: u64) -> ReplyError {
+    let hint = match leader {
+        0 => "no leader is known".to_owned(),
+        leader => format!("send the command to node {leader}"),
     };
-    ReplyError::made(format!("ERR this node does not lead, {who}. Nothing was changed"))
+    ReplyError::new(format!("ERR this node is not the leader: {hint}. Nothing was changed"))
 }
 
 /// BGSAVE and SAVE while a snapshot is being taken.
-pub(crate) const SAVING_ALREADY: ReplyError =
-    ReplyError::fixed("ERR Background save already in progress");
+pub(crate) const SAVE_IN_PROGRESS: ReplyError =
+    ReplyError::from_static("ERR Background save already in progress");
 /// SAVE, when the RDB file could not be written.
-pub(crate) fn save_failed(why: &str) -> ReplyError {
-    ReplyError::made(format!("ERR {why}. The previous file and the node's data are unchanged"))
+pub(crate) fn save_failed(reason: &str) -> ReplyError {
+    ReplyError::new(format!("ERR {reason}. The previous file and the node's data are unchanged"))
 }
-/// WAITAOF on a node without persistence, in Redis's words.
-pub(crate) const NO_LOCAL_DISK: ReplyError = ReplyError::fixed(
+/// WAITAOF on a node without persistence. The text matches Redis's.
+pub(crate) const NO_LOCAL_DISK: ReplyError = ReplyError::from_static(
     "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
 );
 /// RAFT ADD on a node without persistence.
-pub(crate) const NO_CLUSTER_WITHOUT_DISK: ReplyError = ReplyError::fixed(
-    "ERR this node runs without persistence, and members of a cluster need a disk. Nothing was changed. To keep its data, run SAVE, \
-     restart it with --node-id 1 --cluster 1=host:port, and add the others then",
+pub(crate) const NO_CLUSTER_WITHOUT_DISK: ReplyError = ReplyError::from_static(
+    "ERR this node runs without persistence, which cluster members require. Nothing was changed. \
+     To keep its data, run SAVE, restart it with --node-id 1 --cluster 1=host:port, and then add \
+     the other nodes",
 );
-/// SYNC.
-pub(crate) const NOT_SAVED: ReplyError = ReplyError::fixed(
-    "ERR the snapshot could not be saved, and this node's own log says why; every acknowledged write is in the log all the same",
+/// SYNC, when the snapshot could not be saved.
+pub(crate) const SNAPSHOT_FAILED: ReplyError = ReplyError::from_static(
+    "ERR the snapshot could not be saved; see this node's server log for the cause. No \
+     acknowledged write was lost",
 );
-/// What a client is told that another one has had waiting no more.
+/// The reply to a client that CLIENT UNBLOCK has unblocked.
 pub(crate) const UNBLOCKED: ReplyError =
-    ReplyError::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+    ReplyError::from_static("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
 /// A script has run past `busy-reply-threshold`.
-pub(crate) const BUSY_WITH_SCRIPT: ReplyError = ReplyError::fixed(
+pub(crate) const BUSY_WITH_SCRIPT: ReplyError = ReplyError::from_static(
     "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
 );
 /// A function has run past `busy-reply-threshold`.
-pub(crate) const BUSY_WITH_FUNCTION: ReplyError = ReplyError::fixed(
+pub(crate) const BUSY_WITH_FUNCTION: ReplyError = ReplyError::from_static(
     "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.",
 );
 /// SCRIPT KILL or FUNCTION KILL of a script that is in the log.
-pub(crate) const UNKILLABLE: ReplyError = ReplyError::fixed(
+pub(crate) const UNKILLABLE: ReplyError = ReplyError::from_static(
     "UNKILLABLE The script is in the replicated log, so every node must run it to the same end. Wait until it finishes or exceeds \
      script-instructions-max.",
 );
 /// The error that ends a killed script or function.
 pub(crate) const SCRIPT_KILLED: ReplyError =
-    ReplyError::fixed("ERR Script killed by user with SCRIPT KILL...");
+    ReplyError::from_static("ERR Script killed by user with SCRIPT KILL...");
 
 /// WATCH between MULTI and EXEC.
 pub(crate) const WATCH_IN_MULTI: ReplyError =
-    ReplyError::fixed("ERR WATCH inside MULTI is not allowed");
-/// MONITOR in a transaction, in Redis's words.
+    ReplyError::from_static("ERR WATCH inside MULTI is not allowed");
+/// MONITOR in a transaction. The text matches Redis's.
 pub(crate) const MONITOR_IN_MULTI: ReplyError =
-    ReplyError::fixed("ERR MONITOR isn't allowed for DENY BLOCKING client");
-/// A client that has said MONITOR.
-pub(crate) const ONLY_MONITORS: ReplyError =
-    ReplyError::fixed("ERR Replica can't interact with the keyspace");
+    ReplyError::from_static("ERR MONITOR isn't allowed for DENY BLOCKING client");
+/// A keyspace command from a client in MONITOR mode.
+pub(crate) const MONITOR_MODE: ReplyError =
+    ReplyError::from_static("ERR Replica can't interact with the keyspace");
 /// A command that can't be queued.
 pub(crate) const NOT_IN_MULTI: ReplyError =
-    ReplyError::fixed("ERR Command not allowed inside a transaction");
-/// Subscriptions at the port of the sentinel that it has none of.
-pub(crate) const NOT_AT_SENTINEL: ReplyError = ReplyError::fixed(
-    "ERR at this port there are events of the sentinel alone, without shard channels and transactions; nothing was subscribed to",
+    ReplyError::from_static("ERR Command not allowed inside a transaction");
+/// A sharded subscription, or a subscription in a transaction, on the Sentinel port.
+pub(crate) const NOT_AT_SENTINEL: ReplyError = ReplyError::from_static(
+    "ERR this port only serves Sentinel events, and supports neither shard channels nor \
+     transactions; no subscription was made",
 );
-/// EXEC alone.
-pub(crate) const EXEC_WITHOUT_MULTI: ReplyError = ReplyError::fixed("ERR EXEC without MULTI");
-/// DISCARD alone.
-pub(crate) const DISCARD_WITHOUT_MULTI: ReplyError = ReplyError::fixed("ERR DISCARD without MULTI");
-/// MULTI twice.
-pub(crate) const NESTED_MULTI: ReplyError = ReplyError::fixed("ERR MULTI calls can not be nested");
-/// A queued command was refused.
+/// EXEC outside a transaction.
+pub(crate) const EXEC_WITHOUT_MULTI: ReplyError = ReplyError::from_static("ERR EXEC without MULTI");
+/// DISCARD outside a transaction.
+pub(crate) const DISCARD_WITHOUT_MULTI: ReplyError =
+    ReplyError::from_static("ERR DISCARD without MULTI");
+/// MULTI inside a transaction.
+pub(crate) const NESTED_MULTI: ReplyError =
+    ReplyError::from_static("ERR MULTI calls can not be nested");
+/// EXEC after a queued command was rejected.
 pub(crate) const EXEC_ABORTED: ReplyError =
-    ReplyError::fixed("EXECABORT Transaction discarded because of previous errors.");
+    ReplyError::from_static("EXECABORT Transaction discarded because of previous errors.");
 
-/// What MULTI has queued is more than one request may be.
-pub(crate) const TRANSACTION_TOO_LARGE: ReplyError = ReplyError::fixed(
-    "ERR the transaction is larger than one request may be (--max-request); EXEC will refuse it, nothing was applied. Send it in parts",
+/// The queued commands exceed the maximum request size.
+pub(crate) const TRANSACTION_TOO_LARGE: ReplyError = ReplyError::from_static(
+    "ERR the transaction is larger than --max-request; nothing was applied, and EXEC will fail. \
+     Send it in parts",
 );
 
 /// A request does not fit into the memory budget for clients.
-pub(crate) const NO_MEMORY_FOR_REQUEST: ReplyError = ReplyError::fixed(
+pub(crate) const NO_MEMORY_FOR_REQUEST: ReplyError = ReplyError::from_static(
     "OOM this node does not have enough free memory for the request; it was not applied. Send it in parts, or give the node more memory",
 );
 /// The reply to a read does not fit into the memory budget for clients.
-pub(crate) const NO_MEMORY_FOR_REPLY: ReplyError = ReplyError::fixed(
+pub(crate) const NO_MEMORY_FOR_REPLY: ReplyError = ReplyError::from_static(
     "OOM this node does not have enough free memory for the reply; nothing was changed. Read less at once, or give the node more memory",
 );
 /// Another connection does not fit into the memory budget for clients.
-pub(crate) const NO_MEMORY_FOR_CONNECTION: ReplyError = ReplyError::fixed(
+pub(crate) const NO_MEMORY_FOR_CONNECTION: ReplyError = ReplyError::from_static(
     "ERR max number of clients reached: this node does not have enough free memory for another connection",
 );
 
-/// A WATCH before it was refused.
-pub(crate) const EXEC_WITHOUT_ITS_WATCH: ReplyError = ReplyError::fixed(
-    "EXECABORT Transaction discarded because a WATCH before it could not be carried out; nothing was applied. Begin again with WATCH",
+/// EXEC after a WATCH was rejected.
+pub(crate) const EXEC_AFTER_FAILED_WATCH: ReplyError = ReplyError::from_static(
+    "EXECABORT Transaction discarded because a preceding WATCH failed; nothing was applied. Try \
+     again, starting with WATCH",
 );
 
-/// EXEC itself was refused.
+/// EXEC itself was rejected with `error`.
 pub(crate) fn exec_aborted_by(error: &ReplyError) -> ReplyError {
     let text = String::from_utf8_lossy(error.text());
     let reason = text.strip_prefix("ERR ").unwrap_or(&text);
-    ReplyError::made(format!("EXECABORT Transaction discarded because of: {reason}"))
+    ReplyError::new(format!("EXECABORT Transaction discarded because of: {reason}"))
 }
 
-/// A RESP2 client with subscriptions runs another command.
-pub(crate) fn only_listens(name: &str) -> ReplyError {
+/// A RESP2 subscriber sent a command that is not allowed in subscriber mode.
+pub(crate) fn subscriber_mode(name: &str) -> ReplyError {
     let name = name.to_ascii_lowercase();
-    ReplyError::made(format!(
+    ReplyError::new(format!(
         "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
     ))
 }
 
-/// No password was given yet.
+/// The client has not authenticated.
 pub(crate) const fn no_auth() -> ReplyError {
-    ReplyError::fixed("NOAUTH Authentication required.")
+    ReplyError::from_static("NOAUTH Authentication required.")
 }
 
-/// This node does not serve yet.
-pub(crate) fn loading(waiting: &str) -> ReplyError {
-    if waiting.is_empty() {
-        return ReplyError::fixed(
-            "LOADING this node is joining its cluster; nothing was applied. Try again shortly, or on another node. If this lasts, \
-             read the log of this node",
+/// This node is not serving yet. `reason` describes what it is waiting for, or is empty.
+pub(crate) fn loading(reason: &str) -> ReplyError {
+    if reason.is_empty() {
+        return ReplyError::from_static(
+            "LOADING this node is joining its cluster; nothing was applied. Try again shortly, or \
+             on another node. If this persists, check this node's server log",
         );
     }
-    ReplyError::made(format!(
-        "LOADING {waiting}; nothing was applied. Try again later, or on another node"
+    ReplyError::new(format!(
+        "LOADING {reason}; nothing was applied. Try again later, or on another node"
     ))
 }
 
-/// The state of this node differs from that of another voter, and there is no verdict yet.
-pub(crate) const STATE_DISPUTED: ReplyError = ReplyError::fixed(
+/// This node's state differs from another voter's, and it is not yet known which one is correct.
+pub(crate) const STATE_DISPUTED: ReplyError = ReplyError::from_static(
     "LOADING this node's data differs from another node's, and more voters must report to decide which is right; the command was not \
      applied. Try again later, or on another node",
 );
 
 /// The state of this node has diverged, and is being replaced.
-pub(crate) const STATE_DIVERGED: ReplyError = ReplyError::fixed(
+pub(crate) const STATE_DIVERGED: ReplyError = ReplyError::from_static(
     "LOADING this node's data has diverged from the cluster's and is being replaced; the command was not applied. Try again later, or on \
      another node",
 );
 
-/// A command was already in the log, or on its way there, when this node stopped serving its state.
+/// This node stopped trusting its own state after the command had been proposed.
 pub(crate) fn reply_untrusted(health: StateHealth) -> ReplyError {
-    let why = if health == StateHealth::Diverged {
+    let reason = if health == StateHealth::Diverged {
         "has diverged from the cluster's"
     } else {
         "differs from another node's"
     };
-    ReplyError::made(format!(
-        "UNKNOWN the command was handed to the cluster and may be applied, but this node cannot give its reply because its data {why}. \
-         Check on another node whether it was applied before you retry"
+    ReplyError::new(format!(
+        "UNKNOWN the command was submitted to the cluster and may be applied, but this node \
+         cannot return its reply because its data {reason}. Check on another node whether it was \
+         applied before you retry"
     ))
 }
 
-/// A write waited for a leader and was never handed over.
+/// A write timed out while waiting for a leader, and was never proposed.
 pub(crate) const fn no_quorum() -> ReplyError {
-    ReplyError::fixed(
-        "CLUSTERDOWN no quorum can be reached; the command was not applied. Try again, also on another node",
+    ReplyError::from_static(
+        "CLUSTERDOWN no quorum can be reached; the command was not applied. Try again, or use \
+         another node",
     )
 }
 
-/// A write timed out before it was handed over, although a leader is known.
+/// A write timed out before it was proposed, although a leader is known.
 pub(crate) const fn no_progress() -> ReplyError {
-    ReplyError::fixed(
-        "TRYAGAIN the log has made no progress for --request-timeout; the command was not applied. Try again, also on another node",
+    ReplyError::from_static(
+        "TRYAGAIN the log has made no progress for --request-timeout; the command was not \
+         applied. Try again, or use another node",
     )
 }
 
 /// The disk is full.
 pub(crate) const fn disk_full() -> ReplyError {
-    ReplyError::fixed(
-        "TRYAGAIN the disk is full; the command was not applied, and nothing that was acknowledged is lost. Deletes are still \
-         taken: free space on the disk, and try again",
+    ReplyError::from_static(
+        "TRYAGAIN the disk is full; the command was not applied, and no acknowledged write was \
+         lost. Deletes are still accepted. Free disk space and try again",
     )
 }
 
-/// The state machine met the command after its time.
-pub(crate) const fn too_late() -> ReplyError {
-    ReplyError::fixed(
-        "TRYAGAIN the command came to the log after its time (--request-timeout); it was not applied. Try again",
+/// The command reached the state machine after its deadline.
+pub(crate) const fn deadline_passed() -> ReplyError {
+    ReplyError::from_static(
+        "TRYAGAIN the command reached the log after its deadline (--request-timeout); it was not \
+         applied. Try again",
     )
 }
 
-/// The node is going down.
+/// The node is shutting down.
 pub(crate) const fn shutting_down() -> ReplyError {
-    ReplyError::fixed(
-        "CLUSTERDOWN this node is shutting down; the command was not applied. Go on with another node, or when it is back",
+    ReplyError::from_static(
+        "CLUSTERDOWN this node is shutting down; the command was not applied. Try again on \
+         another node, or after this node has restarted",
     )
 }
 
-/// The node has ended, and how: what those are told whose commands it will not take on any more.
-pub(crate) const fn ended<E>(end: &Result<(), E>) -> ReplyError {
-    match end {
+/// The reply to commands that will not be run because the node has stopped with the given result.
+pub(crate) const fn node_stopped<E>(result: &Result<(), E>) -> ReplyError {
+    match result {
         Ok(()) => shutting_down(),
-        Err(_) => ReplyError::fixed(
-            "CLUSTERDOWN this node had to stop, and its own log says why; the command was not applied. Go on with another \
-             node, or when it is back",
+        Err(_) => ReplyError::from_static(
+            "CLUSTERDOWN this node had to stop because of an error (see its server log); the \
+             command was not applied. Try again on another node, or after this node has restarted",
         ),
     }
 }
 
-/// A read found no quorum in time.
+/// A read timed out while waiting for a quorum.
 pub(crate) const fn read_timed_out() -> ReplyError {
-    ReplyError::fixed(
-        "CLUSTERDOWN no quorum answered in time; nothing was read or changed. Try again, also on another node",
+    ReplyError::from_static(
+        "CLUSTERDOWN no quorum answered in time; nothing was read or changed. Try again, or use \
+         another node",
     )
 }
 
-/// A write was handed over and nothing was heard of it.
+/// A write was proposed, and timed out before its outcome was known.
 pub(crate) const fn unknown_outcome() -> ReplyError {
-    ReplyError::fixed(
-        "UNKNOWN the command was handed to the cluster, and whether it is applied was not heard in time; what was answered \
-         before holds. Look before you send it again",
+    ReplyError::from_static(
+        "UNKNOWN the command was submitted to the cluster but timed out, so it may or may not be \
+         applied; earlier replies remain valid. Check whether it was applied before you retry",
     )
 }
 
-/// A snapshot took the place of the replies.
+/// The node installed a snapshot instead of applying the entry that held the command.
 pub(crate) fn reply_lost() -> ReplyError {
-    if is_planted(Canary::LostReplyRefused) {
+    if is_injected(Canary::LostReplyRejected) {
         return no_quorum();
     }
-    ReplyError::fixed(
-        "UNKNOWN the command was applied or came too late, and its reply was lost when this node caught up by a snapshot; \
-         what was answered before holds. Look before you send it again",
+    ReplyError::from_static(
+        "UNKNOWN the command was either applied or timed out, and its reply was lost when this \
+         node caught up from a snapshot; earlier replies remain valid. Check whether it was \
+         applied before you retry",
     )
 }
 
-/// It waited for a key while this node was silent.
-pub(crate) const fn given_up() -> ReplyError {
-    ReplyError::fixed(
-        "CLUSTERDOWN this node was cut off for so long that the others gave up who waits here; nothing was taken. Try again, also on \
-         another node",
+/// A blocking command was cancelled because this node's session expired.
+pub(crate) const fn session_expired() -> ReplyError {
+    ReplyError::from_static(
+        "CLUSTERDOWN this node's session expired while it was unreachable; the blocking command \
+         was cancelled and not applied. Try again, or use another node",
     )
 }
 
@@ -367,9 +392,8 @@ pub(crate) const fn given_up() -> ReplyError {
 mod tests {
     use super::*;
 
-    /// Every refusal says by its first word what clients may assume, then what became of the command and what to do.
     #[test]
-    fn refusals_say_what_to_do() {
+    fn errors_state_outcome_and_advice() {
         let failed = Err("the disk failed".to_owned());
         let definite = [
             ("LOADING ", loading("")),
@@ -380,37 +404,40 @@ mod tests {
             ("CLUSTERDOWN ", no_quorum()),
             ("TRYAGAIN ", no_progress()),
             ("TRYAGAIN ", disk_full()),
-            ("TRYAGAIN ", too_late()),
+            ("TRYAGAIN ", deadline_passed()),
             ("CLUSTERDOWN ", shutting_down()),
-            ("CLUSTERDOWN ", ended(&failed)),
+            ("CLUSTERDOWN ", node_stopped(&failed)),
             ("CLUSTERDOWN ", read_timed_out()),
-            ("CLUSTERDOWN ", given_up()),
-            ("EXECABORT ", EXEC_WITHOUT_ITS_WATCH),
+            ("CLUSTERDOWN ", session_expired()),
+            ("EXECABORT ", EXEC_AFTER_FAILED_WATCH),
             ("ERR ", TRANSACTION_TOO_LARGE),
             ("OOM ", NO_MEMORY_FOR_REQUEST),
         ];
         let text = |error: &ReplyError| String::from_utf8_lossy(error.text()).into_owned();
-        let advice = ["Try again", "try again", "Go on", "Begin again", "Send it in parts"];
-        for (word, error) in definite {
+        let advice = [
+            "Try again",
+            "try again",
+            "use another node",
+            "starting with WATCH",
+            "Send it in parts",
+        ];
+        for (prefix, error) in definite {
             let text = text(&error);
-            assert!(text.starts_with(word), "{text}");
+            assert!(text.starts_with(prefix), "{text}");
             assert!(text.contains("not applied") || text.contains("nothing was"), "{text}");
             assert!(advice.iter().any(|advice| text.contains(advice)), "{text}");
         }
         for error in [unknown_outcome(), reply_lost()] {
             let text = text(&error);
-            assert!(
-                text.starts_with("UNKNOWN ") && text.contains("what was answered before holds")
-            );
-            assert!(text.ends_with("Look before you send it again"), "{text}");
+            assert!(text.starts_with("UNKNOWN ") && text.contains("earlier replies remain valid"));
+            assert!(text.ends_with("Check whether it was applied before you retry"), "{text}");
         }
     }
 
-    /// A node that ends says why, and blames no quorum.
     #[test]
-    fn the_end_has_its_cause() {
-        assert_eq!(ended::<()>(&Ok(())), shutting_down());
-        let failed = ended(&Err("the disk failed".to_owned()));
+    fn node_stopped_error_reflects_the_cause() {
+        assert_eq!(node_stopped::<()>(&Ok(())), shutting_down());
+        let failed = node_stopped(&Err("the disk failed".to_owned()));
         assert!(failed != shutting_down() && failed != no_quorum());
     }
 }

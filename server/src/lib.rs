@@ -1,5 +1,6 @@
 //! The Steadfast server as a library: the Redis protocol, the event loop and node-local commands.
-//! `run::run` runs one node until it stops; the binary (`server/cli`) and the simulator both call it.
+//! `run::run` runs one node until it stops; the binary (`server/cli`) and the simulator both call
+//! it.
 
 pub mod commands;
 pub mod config;

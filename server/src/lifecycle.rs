@@ -1,60 +1,65 @@
-//! The phases of a node's life: starting, importing Redis's files, serving, shutting down, and stopped.
+//! The lifecycle of a node: starting, importing Redis files, serving, shutting down, and stopped.
 
 use std::rc::Rc;
 
 use steadfast_core::entry::EntryError;
-use steadfast_core::state::scrub::Decay;
+use steadfast_core::state::scrub::Corruption;
 use tokio::sync::Notify;
 
-/// Why a running node had to stop. The text says what happened, what was not lost, and what to do.
+/// An error that stops a running node. The message states what happened, which data is safe, and
+/// what to do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FatalError {
     #[error(transparent)]
     Replication(#[from] steadfast_replication::api::FatalError),
     #[error(
-        "the replication thread takes nothing any more. Every acknowledged write is in the log; start this node again, and look at its \
-         disk if it comes back."
+        "the replication thread is no longer accepting requests. Every acknowledged write is in \
+         the log. Restart this node, and check its disk if this happens again."
     )]
     ReplicationOverloaded,
     #[error(
-        "the replication thread ended unexpectedly. Every acknowledged write is in the log; start this node again."
+        "the replication thread ended unexpectedly. Every acknowledged write is in the log. \
+         Restart this node."
     )]
     ReplicationGone,
     #[error(
-        "internal error: a part of this node has stopped (see above). Every acknowledged write is in the log; start this node again."
+        "internal error: a task of this node panicked (see above). Every acknowledged write is in \
+         the log. Restart this node."
     )]
     TaskPanicked,
     #[error(
-        "the log entry {index} can't be applied: {source}. It was committed and is kept in the log; nothing was changed or lost. It may \
-         come from a newer release: start that one here."
+        "cannot apply log entry {index}: {source}. The entry is committed and remains in the log; \
+         nothing was changed or lost. It may come from a newer release: upgrade this node."
     )]
     Apply { index: u64, source: EntryError },
     #[error(
-        "{0}: the memory of this machine has failed, or this is a bug. The log and the newest snapshot on disk are as they were written, \
-         and hold all that was acknowledged: test the memory of this machine, then start this node again."
+        "{0}: this machine's memory is faulty, or this is a bug. The log and the newest snapshot \
+         on disk are intact and contain every acknowledged write. Test the machine's memory, then \
+         restart this node."
     )]
-    MemoryCorrupted(#[from] Decay),
+    MemoryCorrupted(#[from] Corruption),
     #[error(
-        "this node could not apply its settings and ACL users to the cluster, and must not serve with older ones. Nothing was changed. \
-         Start it again; if its ACL users take megabytes, check that all nodes have free memory for them."
+        "this node could not apply its settings and ACL users to the cluster, and must not serve \
+         with outdated ones. Nothing was changed. Restart it. If its ACL users take several \
+         megabytes, check that all nodes have enough free memory."
     )]
     StartConfigNotApplied,
     /// The RDB file could not be written during a shutdown.
-    #[error("{0}. This node had no persistence, so its data are lost")]
+    #[error("{0}. This node had no persistence, so its data is lost")]
     FinalSave(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The import of Redis's files has failed.
     #[error(transparent)]
     Import(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// How far a shutdown has come.
+/// The progress of a shutdown.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Shutdown {
     #[default]
     None,
-    /// New commands are refused, and those in flight are finished.
+    /// New commands are rejected, and commands in flight are completed.
     Draining,
-    /// The Raft driver was asked to close the log.
+    /// The Raft driver is closing the log.
     ClosingLog,
 }
 
@@ -71,7 +76,8 @@ pub(crate) struct Lifecycle {
 }
 
 impl Lifecycle {
-    /// Whether the node has registered and applied its flags and files, so that it serves clients or the importer.
+    /// Returns whether the node has registered and has applied its flags and files. After that, it
+    /// serves either the clients or the importer.
     pub(crate) const fn has_started(&self) -> bool {
         self.has_started
     }
@@ -104,7 +110,7 @@ impl Lifecycle {
         self.importer = Some(client);
     }
 
-    /// Returns to the start, because flags and files must override the imported settings.
+    /// Returns to the startup phase, because flags and files must override the imported settings.
     pub(crate) const fn end_import(&mut self) {
         (self.importer, self.has_started) = (None, false);
     }
@@ -118,12 +124,12 @@ impl Lifecycle {
         self.is_shutdown_requested
     }
 
-    /// Whether new commands are refused, because the node shuts down or has failed.
+    /// Returns whether new commands are rejected, because the node is shutting down or has failed.
     pub(crate) fn is_closing(&self) -> bool {
         self.shutdown != Shutdown::None
     }
 
-    /// Whether the node shuts down and its log is still open.
+    /// Returns whether the node is shutting down and its log is still open.
     pub(crate) fn is_draining(&self) -> bool {
         self.shutdown == Shutdown::Draining
     }
@@ -143,7 +149,7 @@ impl Lifecycle {
         self.result.is_some()
     }
 
-    /// Records how the node has ended, and wakes `run`.
+    /// Records the node's exit result, and wakes `run`.
     pub(crate) fn stop(&mut self, result: Result<(), FatalError>) {
         assert!(!self.has_stopped(), "the first reason to stop is kept");
         if result.is_err() {
@@ -153,12 +159,12 @@ impl Lifecycle {
         self.stopped.notify_one();
     }
 
-    /// Is notified when the node has stopped.
+    /// Returns a notifier that is signaled when the node has stopped.
     pub(crate) fn stopped(&self) -> Rc<Notify> {
         Rc::clone(&self.stopped)
     }
 
-    /// How the node has ended. Call it after [`Self::stopped`] was notified.
+    /// Takes the node's exit result. Call this after [`Self::stopped`] was notified.
     pub(crate) fn take_result(&mut self) -> Result<(), FatalError> {
         self.result.take().expect("the result is stored before the notification")
     }

@@ -1,5 +1,6 @@
-//! The traits through which a node reaches its surroundings, besides those of `steadfast_replication::ports`. `os` implements them for
-//! the real system, and the simulator has its own implementations.
+//! The server's interfaces to the operating system, in addition to those in
+//! `steadfast_replication::ports`. `os` implements them for the real system, and the simulator has
+//! its own implementations.
 
 use std::borrow::Cow;
 use std::future::Future;
@@ -13,28 +14,31 @@ use steadfast_replication::ports::Net;
 
 use crate::config::{Config, TlsError, TlsSettings};
 
-/// The process that a node runs in. INFO and MEMORY report its usage, and a long script learns here that the process is to stop.
+/// The process that a node runs in. INFO and MEMORY report its resource usage, and long-running
+/// scripts poll it for stop requests.
 pub trait Process {
-    /// As it is now; nothing where there is nobody to ask.
-    fn usage(&self) -> Usage {
-        Usage::default()
+    /// Returns the current resource usage, or zeros if it is not available.
+    fn usage(&self) -> ProcessUsage {
+        ProcessUsage::default()
     }
 
-    /// The longest that the disk took to make the log durable, since this was asked last.
+    /// Returns the duration of the slowest log sync since the previous call.
     fn take_longest_sync(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Has the allocator give back to the system what is not used.
+    /// Makes the allocator return unused memory to the OS.
     fn release_memory(&self) {}
 
-    /// Reports to the program that has started this process that the start has succeeded. It may be called more than once.
+    /// Notifies the parent process or service manager that startup succeeded. It may be called more
+    /// than once.
     fn report_ready(&self) {}
 
     /// Blocks the calling thread, for DEBUG SLEEP.
     fn sleep(&self, _duration: Duration) {}
 
-    /// Stops the process for `SHUTDOWN NOSAVE` as SIGTERM does, which works even if a script blocks the event loop.
+    /// Stops the process the same way as SIGTERM. `SHUTDOWN NOSAVE` uses this because it works even
+    /// while a script blocks the event loop.
     fn request_stop(&self) {}
 
     /// Whether SIGTERM or SIGINT has arrived, even if the event loop has not noticed yet.
@@ -42,7 +46,7 @@ pub trait Process {
         false
     }
 
-    /// Why the process is stopping, if a signal or [`Self::request_stop`] has asked for that.
+    /// Returns why the process is stopping, if a signal or [`Self::request_stop`] requested it.
     fn stop_cause(&self) -> Option<StopCause> {
         None
     }
@@ -61,34 +65,36 @@ pub enum StopCause {
 
 impl Process for () {}
 
-/// The resource usage of a process, and facts about its machine.
+/// The resource usage of a process, and information about its machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Usage {
-    /// Memory that it has, in bytes.
+pub struct ProcessUsage {
+    /// The resident set size, in bytes.
     pub resident_bytes: u64,
     /// Memory of the machine, in bytes.
     pub total_bytes: u64,
-    /// Time on a processor: of all threads, for itself and in the system.
+    /// The user and system CPU time of all threads.
     pub cpu: (Duration, Duration),
-    /// The same for the thread of the event loop.
+    /// The user and system CPU time of the event loop thread.
     pub main_cpu: (Duration, Duration),
-    /// Name and release of the system, and the kind of machine.
+    /// The OS name and release, and the machine architecture.
     pub system: String,
     /// The program's path.
     pub executable: String,
 }
 
-/// Follows the entries that are applied: the simulator checks them, and the `steadfast` program records which one is running.
+/// Observes log entries as they are applied. The simulator uses it to check the entries, and the
+/// `steadfast` binary uses it to record which entry is being applied.
 pub trait Observer {
-    /// The data directory was opened, and this start's incarnation drawn.
+    /// The data directory was opened, and this run's incarnation was chosen.
     fn opened(&self, _incarnation: u64) {}
     /// The entry at `index` is about to be applied.
     fn applying(&self, _index: u64) {}
-    /// The next request of the entry is about to run, or with `None`, a batch has ended.
+    /// The next request in the entry is about to run. `None` marks the end of a batch.
     fn running(&self, _request: Option<&Request<'_>>) {}
     /// The log has been replayed, and the node serves clients from now on.
     fn serving(&self) {}
-    /// The bytes that the state machine gets for an entry. The simulator alters them on one node to make that node diverge.
+    /// Returns the bytes that the state machine receives for an entry. The simulator alters them on
+    /// one node to make that node diverge.
     fn payload_to_apply<'p>(&self, _index: u64, payload: &'p [u8]) -> Cow<'p, [u8]> {
         Cow::Borrowed(payload)
     }
@@ -101,14 +107,17 @@ pub trait Observer {
 impl Observer for () {}
 
 /// Activates the certificates that [`Listeners::read_tls`] has read.
-pub type Renewal = Box<dyn FnOnce()>;
+pub type TlsActivation = Box<dyn FnOnce()>;
 
-/// Accepts a waiting connection without the event loop, or fails with `WouldBlock`.
+/// Accepts a pending connection, bypassing the event loop. Fails with `WouldBlock` if there is
+/// none.
 pub type Acceptor<S> = Box<dyn Fn() -> io::Result<(S, SocketAddr)>>;
 
-/// The network for clients: plain TCP, and optionally TLS, Unix sockets and I/O without the event loop. The simulator has only TCP.
+/// The client-facing network. Plain TCP is required. TLS, Unix sockets and I/O that bypasses the
+/// event loop are optional, and the simulator does not implement them.
 pub trait Listeners: Net {
-    /// As `bind`, for clients that speak TLS. A stream that is accepted shakes hands when it is first used, and fails if that takes long.
+    /// Like `bind`, but for TLS clients. An accepted stream performs its handshake on first use,
+    /// and fails if the handshake times out.
     fn bind_tls(
         &self,
         _host: &str,
@@ -116,15 +125,17 @@ pub trait Listeners: Net {
     ) -> impl Future<Output = io::Result<Self::Listener>> {
         std::future::ready(Err(io::ErrorKind::Unsupported.into()))
     }
-    /// Like `bind` or `bind_tls`, but without the event loop, for CONFIG SET. It blocks while it resolves a host name.
+    /// Like `bind` or `bind_tls`, but synchronous, for CONFIG SET. It blocks while it resolves a
+    /// host name.
     ///
     /// # Errors
-    /// The system's reason why it cannot listen there.
-    fn bind_now(&self, _host: &str, _port: u16, _speaks_tls: bool) -> io::Result<Self::Listener> {
+    /// The address cannot be bound.
+    fn bind_now(&self, _host: &str, _port: u16, _uses_tls: bool) -> io::Result<Self::Listener> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// A Unix socket at this path, with these permissions from its beginning; 0 leaves them to the umask. It goes with the listener. The
-    /// address of what is accepted there says nothing.
+    /// Binds a Unix socket at the given path. The socket has the given permissions from the moment
+    /// it is created; 0 uses the umask. Dropping the listener removes the socket. The peer address
+    /// of an accepted connection is meaningless.
     fn bind_unix(
         &self,
         _path: &str,
@@ -136,21 +147,24 @@ pub trait Listeners: Net {
     ///
     /// # Errors
     /// The certificates cannot be used. The previous ones stay in use.
-    fn read_tls(&self, _settings: &TlsSettings) -> Result<Renewal, TlsError> {
+    fn read_tls(&self, _settings: &TlsSettings) -> Result<TlsActivation, TlsError> {
         Ok(Box::new(|| ()))
     }
-    /// Returns a function that accepts connections of `listener` while a script blocks the event loop.
+    /// Returns a function that accepts connections on `listener` while a script blocks the event
+    /// loop.
     fn acceptor(&self, _listener: &Self::Listener) -> Acceptor<Self::Stream> {
         Box::new(|| Err(io::ErrorKind::WouldBlock.into()))
     }
-    /// Reads while a script blocks the event loop. Returns 0 at the end of the stream. The caller must wake the stream's task afterwards.
+    /// Reads while a script blocks the event loop. Returns 0 at the end of the stream. The caller
+    /// must wake the stream's task afterwards.
     ///
     /// # Errors
     /// `WouldBlock` if nothing has arrived.
     fn read_now(&self, _stream: &mut Self::Stream, _buffer: &mut [u8]) -> io::Result<usize> {
         Err(io::ErrorKind::WouldBlock.into())
     }
-    /// Writes while a script blocks the event loop. The caller must wake the stream's task afterwards.
+    /// Writes while a script blocks the event loop. The caller must wake the stream's task
+    /// afterwards.
     ///
     /// # Errors
     /// `WouldBlock` if the socket is full. The next write must then begin with the same bytes.
@@ -159,13 +173,13 @@ pub trait Listeners: Net {
     }
 }
 
-/// Changes the client listeners from one configuration to another. Open connections stay.
+/// Switches the client listeners from one configuration to another. Existing connections stay open.
 pub(crate) trait Reconfigure {
-    /// Tests whether `apply` would succeed now, and changes nothing.
+    /// Checks whether `apply` would succeed now, without changing anything.
     fn check(&self, _before: &Config, _after: &Config) -> Result<(), ListenError> {
         Ok(())
     }
-    /// Makes the whole change, or none of it.
+    /// Applies the change atomically.
     fn apply(&mut self, _before: &Config, _after: &Config) -> Result<(), ListenError> {
         Ok(())
     }
@@ -180,14 +194,14 @@ pub(crate) enum ListenError {
     /// The certificates cannot be used.
     #[error(transparent)]
     Tls(TlsError),
-    /// The node cannot listen at the `address` that `setting` asks for.
+    /// The node cannot listen on the `address` that `setting` specifies.
     #[error("cannot listen for clients on {address}: {source}")]
     Bind {
         /// The name of the setting.
         setting: &'static str,
         /// The host and the port.
         address: String,
-        /// The system's reason.
+        /// The OS error.
         source: io::Error,
     },
 }

@@ -1,4 +1,4 @@
-//! Keeps data and passwords on disk from other users of the machine.
+//! Protects data and passwords on disk from other users of the machine.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io;
@@ -12,35 +12,41 @@ pub(crate) const DIRECTORY_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 const PERMISSION_BITS: u32 = 0o7777;
 const GROUP_AND_OTHERS: u32 = 0o077;
-/// Lets other users reach a Unix socket in the directory.
+/// The search (execute) bits, which other users need to reach a Unix socket in the directory.
 const SEARCH: u32 = 0o011;
-/// Marks a directory that users share, such as /tmp.
+/// The sticky bit, which marks a shared directory such as /tmp.
 const STICKY: u32 = 0o1000;
-/// A directory with any other subdirectory, such as a home directory, is not only a data directory.
+/// The subdirectories expected in a data directory. Any other subdirectory suggests that the
+/// directory has other uses, for example as a home directory.
 const EXPECTED_SUBDIRECTORIES: [&str; 2] = ["appendonlydir", "lost+found"];
 
-/// Options that open a file for writing. If they create the file, only its owner can read it.
+/// Returns options that open a file for writing. A newly created file is readable only by its
+/// owner.
 pub(crate) fn private_file() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).mode(FILE_MODE);
     options
 }
 
-/// Creates an empty file that only its owner can read. A file of that name is removed first, because it would keep its permissions.
+/// Creates an empty file that only its owner can read. An existing file is removed first, because
+/// it would otherwise keep its old permissions.
 pub fn create_private_file(path: &Path) -> io::Result<File> {
-    let _ = fs::remove_file(path); // usually there is none, and one that stays makes the next step fail
+    // usually the file does not exist; any other failure also makes `open` fail
+    let _ = fs::remove_file(path);
     private_file().create_new(true).open(path)
 }
 
-/// Creates a directory that only its owner can use, unless it exists.
+/// Creates a directory that only its owner can access. Does nothing if it already exists.
 pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)
 }
 
-/// Creates the file `new`, which is to replace `original`, with the group and the permissions of the original.
+/// Creates the file `new`, which is to replace `original`, with the group and the permissions of
+/// the original.
 pub(crate) fn create_replacement(new: &Path, original: &Path) -> io::Result<File> {
     let file = private_file().create(true).truncate(true).open(new)?;
-    // Without the original's group, its permissions would admit different users.
+    // Copy the permissions only if the group could be set, because otherwise they would grant
+    // access to different users.
     if let Ok(original) = fs::metadata(original)
         && fchown(&file, None, Some(original.gid())).is_ok()
     {
@@ -49,17 +55,20 @@ pub(crate) fn create_replacement(new: &Path, original: &Path) -> io::Result<File
     Ok(file)
 }
 
-/// Removes the permissions of other users from an existing data directory. A directory that belongs to another user or has other uses
-/// stays as it is; the node's files in it are private anyway. `unix_socket` is the path of the node's socket, or empty.
+/// Removes other users' permissions from an existing data directory. A directory that belongs to
+/// another user or has other uses is left unchanged, because the node's files in it are private
+/// anyway. `unix_socket` is the path of the node's socket, or empty.
 pub fn make_directory_private(directory: &Path, unix_socket: &Path) {
-    let shown = directory.display();
+    let display_path = directory.display();
     match restrict(directory, unix_socket) {
         Ok(true) => {}
         Ok(false) => tracing::info!(
-            "other users can list the data directory {shown}, which is shared or belongs to another user. This node's files in it are private"
+            "other users can list the data directory {display_path}, which is shared or belongs \
+             to another user. This node's files in it are private"
         ),
         Err(error) => tracing::warn!(
-            "cannot make the data directory {shown} private: {error}. Check that other users cannot read the files in it"
+            "cannot make the data directory {display_path} private: {error}. Check that other \
+             users cannot read the files in it"
         ),
     }
 }
@@ -67,9 +76,9 @@ pub fn make_directory_private(directory: &Path, unix_socket: &Path) {
 /// Returns whether the directory is private now.
 fn restrict(directory: &Path, unix_socket: &Path) -> io::Result<bool> {
     let (metadata, directory) = (fs::metadata(directory)?, directory.canonicalize()?);
-    let socket_folder =
+    let socket_dir =
         unix_socket.parent().and_then(|it| Path::new(".").join(it).canonicalize().ok());
-    let holds_socket = socket_folder.is_some_and(|folder| folder.starts_with(&directory));
+    let holds_socket = socket_dir.is_some_and(|dir| dir.starts_with(&directory));
     let removed = if holds_socket { GROUP_AND_OTHERS & !SEARCH } else { GROUP_AND_OTHERS };
     let mode = metadata.mode() & PERMISSION_BITS;
     if mode & removed == 0 {

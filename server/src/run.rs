@@ -1,7 +1,9 @@
-//! `run`: one node, from its parts to its end. The simulator calls this very function with simulated parts.
+//! Starts a node and runs it until it stops. The simulator calls the same `run` function with
+//! simulated dependencies.
 //!
-//! One thread owns the state machine and the connections (`EventLoop`); replication runs beside it. Where its loops run is
-//! `Placement`; what they do is the same everywhere. Must be called where tasks may be local.
+//! One thread owns the state machine and the connections (`EventLoop`), and replication runs
+//! concurrently with it. `Placement` selects the threads for the replication loops and does not
+//! change their behavior. `run` must be called in a context that can spawn local tasks.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -9,73 +11,75 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, Status};
-use steadfast_replication::driver::{self, Writer};
+use steadfast_replication::driver::{self, LogWriterTask};
 use steadfast_replication::ports::{Clock, Disk, Net};
-use steadfast_replication::storage::Workers;
+use steadfast_replication::storage::StorageWorkers;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_local};
 
-use crate::banner::greet;
+use crate::banner::log_banner;
 use crate::config::Config;
 use crate::env::Env;
 use crate::errors::RunError;
 use crate::event_loop::{EventLoop, listeners, tasks};
-use crate::http::metrics::{self, Question};
-use crate::import::{Predecessor, serve_first};
+use crate::http::metrics::{self, ReportRequest};
+use crate::import::{InitialImport, serve_initial_import};
 use crate::lifecycle::FatalError;
 use crate::os::spawn_thread;
 use crate::ports::{Listeners, Observer, Process};
 use crate::replica::rdb_save::RdbDirectory;
-use crate::replica::{Origin, Raft};
+use crate::replica::{Origin, RaftHandle};
 
-/// What a node is made of.
-pub struct Parts<N, P, D, C> {
-    /// TCP for clients, and whatever else they may come by.
+/// The real or simulated dependencies of a node.
+pub struct NodeDependencies<N, P, D, C> {
+    /// The network for client connections.
     pub net: N,
-    /// What nodes speak to each other over.
+    /// The network for connections between nodes.
     pub peers: P,
     /// The data directory.
     pub disk: D,
-    /// Time.
+    /// The clock.
     pub clock: C,
-    /// What the system knows of this process.
+    /// The operating system's interface to this process.
     pub process: Rc<dyn Process>,
-    /// All randomness of this start: cluster id, hash key and election jitter are drawn from it, and the storage id unless the
-    /// disk draws one.
+    /// The seed for all of the node's randomness: the cluster ID, the hash key, election jitter,
+    /// and the storage ID (unless the disk generates one).
     pub seed: u64,
-    /// Sees what is applied: `os::ApplyTracker` in the product, the checkers in the simulator.
+    /// Observes applied entries: `os::ApplyTracker` in production, the checkers in the simulator.
     pub observer: Rc<dyn Observer>,
-    /// Where the loops run.
+    /// Where the replication loops run.
     pub placement: Placement,
-    /// What was in the data directory before this node, and comes in first.
-    pub predecessor: Option<Predecessor>,
-    /// Where SAVE writes the RDB file; none in the simulator.
+    /// Redis data found in the data directory, which is imported before clients are served.
+    pub initial_import: Option<InitialImport>,
+    /// Where SAVE writes the RDB file; `None` in the simulator.
     pub rdb_directory: Option<RdbDirectory>,
-    /// What the port for figures asks (`http::open`), if there is one.
-    pub questions: Option<mpsc::Receiver<Question>>,
+    /// Requests from the metrics port (`http::open`), if it is enabled.
+    pub http_requests: Option<mpsc::Receiver<ReportRequest>>,
 }
 
 /// Where the replication driver and the log writer run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Placement {
-    /// Threads of their own, so that a long command costs latency and never leadership. A node without peers has no leadership
-    /// to lose: its loops run on the event loop's thread, without a hand-over. Who waits for the disk still has a thread: one writes
-    /// snapshots, one syncs the log.
+    /// On dedicated threads, so that a long command adds latency but never causes the node to lose
+    /// leadership. A node without peers cannot lose leadership, so its loops run on the event
+    /// loop's thread to avoid context switches. Snapshot writes and log syncs block on the disk, so
+    /// each always has its own thread.
     Threads,
-    /// Tasks of the calling runtime.
+    /// As tasks of the calling runtime.
     Tasks,
 }
 
-/// Runs one node until `shutdown` resolves, a client says SHUTDOWN, or it must stop.
+/// Runs a node until `shutdown` resolves, a client sends SHUTDOWN, or a fatal error occurs. On
+/// `Ok`, all acknowledged writes are on disk and the log is closed.
 ///
 /// # Errors
-/// See `RunError`. On `Ok` everything acknowledged is on disk and the log is closed.
+/// See `RunError`.
 pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
     config: Config,
-    parts: Parts<N, P, D, C>,
+    parts: NodeDependencies<N, P, D, C>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
-    let Parts {
+    let NodeDependencies {
         net,
         peers,
         disk,
@@ -84,48 +88,48 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
         seed,
         observer,
         placement,
-        predecessor,
+        initial_import,
         rdb_directory,
-        questions,
+        http_requests,
     } = parts;
-    let entrances = listeners::open(&net, &config).await?;
+    let bound_listeners = listeners::open(&net, &config).await?;
 
     let replication = config.replication(seed);
-    let alone = replication.members.is_empty();
+    let is_single_node = replication.members.is_empty();
     let opened = driver::open(replication, disk).await.map_err(RunError::Open)?;
     let origin = Origin { node: opened.node_id(), incarnation: opened.incarnation() };
     observer.opened(opened.incarnation());
     let status = Arc::new(Status::default());
-    let (intake, intake_received) = mpsc::channel(CHANNEL_MESSAGES_MAX);
-    let (outlet, outlet_received) = mpsc::channel(CHANNEL_MESSAGES_MAX);
+    let (request_sender, request_receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
+    let (event_sender, event_receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
     let (workers, writer, driver) = opened.into_parts();
     let drive = {
         let (clock, status) = (clock.clone(), Arc::clone(&status));
-        move || driver.run(peers, clock, intake_received, outlet, status)
+        move || driver.run(peers, clock, request_receiver, event_sender, status)
     };
-    place(placement, alone, workers, writer, drive)?;
-    greet(&config);
-    if !alone {
+    spawn_replication(placement, is_single_node, workers, writer, drive)?;
+    log_banner(&config);
+    if !is_single_node {
         process.report_ready(); // a quorum may need nodes that are started after this one
     }
 
     let env = Env::new(config, clock, process);
-    let raft = Raft::new(&env, status, intake, origin);
+    let raft = RaftHandle::new(&env, status, request_sender, origin);
     let event_loop = Rc::new(RefCell::new(EventLoop::new(env, raft, observer, rdb_directory)));
     let stopped = event_loop.borrow().stopped();
     let mut tasks = JoinSet::new();
-    if let Some(predecessor) = predecessor {
-        tasks.spawn_local(serve_first(Rc::clone(&event_loop), predecessor));
+    if let Some(import) = initial_import {
+        tasks.spawn_local(serve_initial_import(Rc::clone(&event_loop), import));
     }
-    tasks::spawn(&mut tasks, &event_loop, outlet_received);
-    listeners::spawn(&mut tasks, &event_loop, &net, entrances);
-    if let Some(questions) = questions {
-        tasks.spawn_local(metrics::answer(Rc::clone(&event_loop), questions));
+    tasks::spawn(&mut tasks, &event_loop, event_receiver);
+    listeners::spawn(&mut tasks, &event_loop, &net, bound_listeners);
+    if let Some(requests) = http_requests {
+        tasks.spawn_local(metrics::serve_reports(Rc::clone(&event_loop), requests));
     }
     tokio::select! {
-        biased; // a fatal error must not be hidden by a shutdown that can't finish any more
+        biased; // a fatal error must not be hidden by a shutdown that can no longer finish
         () = stopped.notified() => {}
-        () = a_panic(tasks) => return Err(RunError::Fatal(FatalError::TaskPanicked.into())),
+        () = wait_for_panic(tasks) => return Err(RunError::Fatal(FatalError::TaskPanicked.into())),
         () = async {
             shutdown.await;
             event_loop.borrow_mut().begin_shutdown();
@@ -136,8 +140,9 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
     result.map_err(|error| RunError::Fatal(error.into()))
 }
 
-/// Ends when one of the tasks has panicked: what it was for would never be done again, and nobody would notice. All end with this.
-async fn a_panic(mut tasks: JoinSet<()>) {
+/// Resolves when one of the tasks panics. Without this, the task's work would stop silently.
+/// Dropping the future aborts all tasks.
+async fn wait_for_panic(mut tasks: JoinSet<()>) {
     while let Some(ended) = tasks.join_next().await {
         if ended.is_err_and(|error| error.is_panic()) {
             return;
@@ -146,19 +151,20 @@ async fn a_panic(mut tasks: JoinSet<()>) {
     std::future::pending::<()>().await;
 }
 
-/// Starts the workers, the log writer and the replication driver where they belong. All end by themselves: the workers when
-/// the writer is gone, the writer when the driver is, the driver when the event loop is.
-fn place<D: Disk, F: Future<Output = ()> + 'static>(
+/// Starts the storage workers, the log writer and the replication driver according to `placement`.
+/// They shut down in sequence: the driver stops when the event loop ends, followed by the writer
+/// and then the workers.
+fn spawn_replication<D: Disk, F: Future<Output = ()> + 'static>(
     placement: Placement,
-    alone: bool,
-    workers: Workers<D>,
-    writer: Writer<D>,
+    is_single_node: bool,
+    workers: StorageWorkers<D>,
+    writer: LogWriterTask<D>,
     drive: impl FnOnce() -> F + Send + 'static,
 ) -> Result<(), RunError> {
     match placement {
         Placement::Tasks => drop(spawn_local(workers.run())),
         Placement::Threads => {
-            let Workers { snapshots, syncer } = workers;
+            let StorageWorkers { snapshots, syncer } = workers;
             spawn_thread("steadfast-snap", move || snapshots.run())?;
             spawn_thread("steadfast-sync", move || syncer.run())?;
         }
@@ -168,7 +174,7 @@ fn place<D: Disk, F: Future<Output = ()> + 'static>(
             drop(spawn_local(writer.run()));
             drop(spawn_local(drive()));
         }
-        Placement::Threads if alone => {
+        Placement::Threads if is_single_node => {
             drop(spawn_local(writer.run()));
             drop(spawn_local(drive()));
         }

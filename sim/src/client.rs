@@ -1,5 +1,6 @@
-//! A client of the simulation: a connection to one node, requests one at a time or as a pipeline, and a history of what became
-//! of each. It never retries a request whose outcome it does not know, and leaves a connection that has become doubtful.
+//! A simulated client. It connects to one node, sends requests one at a time or pipelined, and
+//! records each outcome in the history. If the outcome of a request is unknown, the client drops
+//! the connection and does not retry the request.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -12,38 +13,39 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::history::value::{Extent, Parsed, Value, argv, encode_command, parse};
+use crate::history::value::{Parsed, ReplyScanner, Value, argv, encode_command, parse};
 use crate::history::{
-    CUT_OFF, ConnectionId, Listening, Outcome, Request, SLOW_BYTES, SLOWNESS, SharedHistory,
+    ConnectionId, Outcome, Request, SLOW_READ_BYTES, SLOW_READ_PAUSE, SharedHistory,
+    SubscriptionRecord, TRUNCATED_BY_CLIENT,
 };
 
 use crate::base::Violation;
-use crate::check::client_cache::Copies;
-use crate::check::observer::Evidence;
+use crate::check::client_cache::ClientCache;
+use crate::check::observer::Observations;
 use crate::ports::net::ClientStream;
-use crate::trace::{SharedTrace, What, Who, note, readable};
+use crate::trace::{Actor, EventKind, SharedTrace, readable, record_event};
 
-/// Longer than any request may wait in a node.
-const PATIENCE: Duration = Duration::from_secs(12);
-/// What stands for a reply that is none. No node refuses anything with these words.
+/// Exceeds the longest time that a node may keep a request waiting.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(12);
+/// The error that stands in for an unparsable reply. No node ever sends this text.
 pub const MALFORMED: &str = "MALFORMED reply";
-const CONNECT_PATIENCE: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Where clients note down what they do.
+/// Shared handles through which clients record their activity.
 #[derive(Clone)]
-pub struct Notebook {
-    /// The operations.
+pub struct Recorder {
+    /// The history of client operations.
     pub history: SharedHistory,
-    /// What the nodes have applied.
-    pub evidence: Rc<RefCell<Evidence>>,
-    /// The trace.
+    /// The record of what the nodes have applied.
+    pub observations: Rc<RefCell<Observations>>,
+    /// The event trace.
     pub trace: SharedTrace,
 }
 
-impl Notebook {
-    /// Simulated time, and the highest index that any node has applied.
+impl Recorder {
+    /// Returns the simulated time and the highest index that any node has applied.
     fn now(&self) -> (Duration, u64) {
-        (turmoil::sim_elapsed().unwrap_or_default(), self.evidence.borrow().highest())
+        (turmoil::sim_elapsed().unwrap_or_default(), self.observations.borrow().highest_index())
     }
 }
 
@@ -51,281 +53,297 @@ struct Connection {
     stream: ClientStream,
     id: ConnectionId,
     input: Vec<u8>,
-    /// What a transaction was answered that no server may answer.
-    wrong: Option<String>,
+    /// Describes a protocol violation in the replies to the last request.
+    violation: Option<String>,
     reads_slowly: bool,
 }
 
-/// See the file's head.
+/// A simulated client with at most one connection to a node.
 pub struct Client {
     name: String,
     node: u64,
     connection: Option<Connection>,
-    /// Whether new connections speak RESP3. Its nil and maps are read as RESP2 has them.
+    /// Whether new connections use RESP3. RESP3 nulls and maps are converted to their RESP2 forms.
     pub resp3: bool,
-    /// Whether it takes its time over each piece of a reply.
+    /// Whether the client reads replies in small chunks, with a pause before each.
     pub reads_slowly: bool,
-    notebook: Notebook,
+    recorder: Recorder,
 }
 
 impl Client {
-    /// A client of one node.
-    pub fn new(name: String, node: u64, notebook: Notebook) -> Self {
-        Self { name, node, connection: None, resp3: false, reads_slowly: false, notebook }
+    /// Creates a client of `node`. It connects on first use.
+    pub fn new(name: String, node: u64, recorder: Recorder) -> Self {
+        Self { name, node, connection: None, resp3: false, reads_slowly: false, recorder }
     }
 
-    /// Where it is.
+    /// Returns the id of the node that this client uses.
     pub fn node(&self) -> u64 {
         self.node
     }
 
-    /// The connection that it has, if it has one.
+    /// Returns the id of the open connection, if any.
     pub fn connection(&self) -> Option<ConnectionId> {
         self.connection.as_ref().map(|connection| connection.id)
     }
 
-    /// Goes to another node.
+    /// Drops the connection and uses `node` from now on.
     pub fn move_to(&mut self, node: u64) {
         (self.node, self.connection) = (node, None);
     }
 
-    /// From now on the nodes show what they hold.
-    pub fn ask_for_final_states(&self) {
-        self.notebook.evidence.borrow_mut().closing = true;
+    /// Makes the nodes report their final state from now on.
+    pub fn request_final_states(&self) {
+        self.recorder.observations.borrow_mut().closing = true;
     }
 
-    /// Sends one request and waits for what becomes of it.
+    /// Sends one request and waits for its outcome.
     pub async fn call(&mut self, request: Request) -> Outcome {
         let outcomes = self.pipeline(vec![request]).await;
         outcomes.into_iter().next().expect("one outcome for each request")
     }
 
-    /// Sends requests at once and waits for what becomes of each.
+    /// Sends `requests` as one pipeline and waits for all outcomes.
     pub async fn pipeline(&mut self, requests: Vec<Request>) -> Vec<Outcome> {
-        let mut connection = self.connected().await;
+        let mut connection = self.take_connection().await;
         if let Some(connection) = &mut connection {
-            self.demand_silence(connection).await;
+            self.check_no_unsolicited_data(connection).await;
         }
         let Some(mut connection) = connection else {
             return requests.iter().map(|_| Outcome::NotApplied("no connection".into())).collect();
         };
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + REPLY_TIMEOUT;
         connection.reads_slowly = self.reads_slowly;
         let mut bytes = Vec::new();
         requests.iter().for_each(|request| encode(&mut bytes, request));
-        let tickets: Vec<usize> =
+        let op_indexes: Vec<usize> =
             requests.iter().map(|request| self.invoke(connection.id, request)).collect();
-        let mut sound = connection.stream.write_all(&bytes).await.is_ok();
+        let mut is_connected = connection.stream.write_all(&bytes).await.is_ok();
         let mut outcomes = Vec::with_capacity(requests.len());
-        for (request, ticket) in requests.iter().zip(tickets) {
-            let outcome = if sound {
-                let answer = timeout_at(until, connection.outcome(request)).await;
-                answer.ok().and_then(Result::ok)
+        for (request, op_index) in requests.iter().zip(op_indexes) {
+            let outcome = if is_connected {
+                let reply = timeout_at(until, connection.read_outcome(request)).await;
+                reply.ok().and_then(Result::ok)
             } else {
                 None
             };
-            if let Some(text) = connection.wrong.take() {
-                self.violated(&format!("{}: {text}", request.readable()));
+            if let Some(text) = connection.violation.take() {
+                self.report_violation(&format!("{}: {text}", request.readable()));
             }
-            sound &= outcome.is_some();
-            // Also what stays open has its time: that at which the client gave up.
-            let outcome = outcome.unwrap_or_else(|| Outcome::Unknown("no answer".into()));
-            let now = self.notebook.now();
-            self.notebook.history.borrow_mut().complete(ticket, outcome.clone(), now);
+            is_connected &= outcome.is_some();
+            // An unknown outcome also has a return time: the time at which the client gave up.
+            let outcome = outcome.unwrap_or_else(|| Outcome::Unknown("no reply".into()));
+            let now = self.recorder.now();
+            self.recorder.history.borrow_mut().complete(op_index, outcome.clone(), now);
             outcomes.push(outcome);
         }
-        self.note(&requests, &outcomes);
-        if sound && !outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unknown(_))) {
+        self.trace_outcomes(&requests, &outcomes);
+        if is_connected && !outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unknown(_))) {
             self.connection = Some(connection);
         }
         outcomes
     }
 
-    /// Sends requests, the last of them without its last `short` bytes, and hangs up: it must never be executed. `twice` is a planted bug:
-    /// the last whole request is sent again.
-    pub async fn hang_up_inside(&mut self, requests: Vec<Request>, short: usize, twice: bool) {
-        let Some(mut connection) = self.connected().await else { return };
+    /// Sends `requests` without the last `missing_bytes` bytes of the last request, and
+    /// disconnects. The truncated request must never be executed. `send_twice` injects a bug that
+    /// resends the last complete request.
+    pub async fn disconnect_mid_request(
+        &mut self,
+        requests: Vec<Request>,
+        missing_bytes: usize,
+        send_twice: bool,
+    ) {
+        let Some(mut connection) = self.take_connection().await else { return };
         let mut bytes = Vec::new();
-        let mut whole = 0;
+        let mut last_start = 0;
         for request in &requests {
-            whole = bytes.len();
+            last_start = bytes.len();
             encode(&mut bytes, request);
         }
-        bytes.truncate(bytes.len().saturating_sub(short.max(1)).max(whole));
-        if twice && let [.., again, _] = &requests[..] {
-            bytes.truncate(whole);
+        bytes.truncate(bytes.len().saturating_sub(missing_bytes.max(1)).max(last_start));
+        if send_twice && let [.., again, _] = &requests[..] {
+            bytes.truncate(last_start);
             encode(&mut bytes, again);
         }
-        let tickets: Vec<usize> =
+        let op_indexes: Vec<usize> =
             requests.iter().map(|request| self.invoke(connection.id, request)).collect();
-        // Whether the bytes leave or not: nobody waits for an answer.
+        // A write error does not matter, because no reply is awaited.
         let _ = connection.stream.write_all(&bytes).await;
-        if let Some(last) = tickets.last() {
-            let outcome = Outcome::NotApplied(CUT_OFF.into());
-            let now = self.notebook.now();
-            self.notebook.history.borrow_mut().complete(*last, outcome, now);
+        if let Some(last) = op_indexes.last() {
+            let outcome = Outcome::NotApplied(TRUNCATED_BY_CLIENT.into());
+            let now = self.recorder.now();
+            self.recorder.history.borrow_mut().complete(*last, outcome, now);
         }
-        self.say(format!("hangs up inside {}", listed(&requests)));
+        self.trace_note(format!("disconnects in the middle of {}", format_requests(&requests)));
     }
 
-    /// Subscribes, takes what it is told for a while, and ends: in words, so that nothing may be missing, or by hanging up. Answers what
-    /// became of its requests.
+    /// Subscribes by sending `begin` and collects messages for the duration `time`. Then it sends
+    /// `end`, or disconnects if `end` is `None`. If the node confirms `end`, the client must have
+    /// received every message. Returns the outcomes of the requests.
     pub async fn listen(
         &mut self,
         begin: Request,
         end: Option<Request>,
         time: Duration,
     ) -> Vec<Outcome> {
-        let Some(mut connection) = self.connected().await else {
+        let Some(mut connection) = self.take_connection().await else {
             return vec![Outcome::NotApplied("no connection".into())];
         };
-        self.demand_silence(&mut connection).await;
-        let mut one = Listening {
+        self.check_no_unsolicited_data(&mut connection).await;
+        let mut record = SubscriptionRecord {
             client: self.name.clone(),
             connection: connection.id,
             messages: Vec::new(),
-            is_whole: false,
+            is_complete: false,
         };
-        let mut outcomes = vec![self.ask(&mut connection, &begin, &mut one.messages).await];
-        let is_told = |outcome: &Outcome| matches!(outcome, Outcome::Reply(Value::Array(_)));
-        if outcomes.iter().all(is_told) {
+        let mut outcomes = vec![
+            self.call_collecting_messages(&mut connection, &begin, &mut record.messages).await,
+        ];
+        let is_confirmed = |outcome: &Outcome| matches!(outcome, Outcome::Reply(Value::Array(_)));
+        if outcomes.iter().all(is_confirmed) {
             let until = Instant::now() + time;
-            let mut holds = true;
-            while holds && Instant::now() < until {
-                match timeout_at(until, connection.value()).await {
-                    Ok(Ok(message)) => one.messages.push(message),
-                    Ok(Err(_)) => holds = false,
+            let mut is_open = true;
+            while is_open && Instant::now() < until {
+                match timeout_at(until, connection.read_value()).await {
+                    Ok(Ok(message)) => record.messages.push(message),
+                    Ok(Err(_)) => is_open = false,
                     Err(_) => break,
                 }
             }
-            if let Some(end) = end.filter(|_| holds) {
-                let outcome = self.ask(&mut connection, &end, &mut one.messages).await;
-                one.is_whole = is_told(&outcome);
+            if let Some(end) = end.filter(|_| is_open) {
+                let outcome = self
+                    .call_collecting_messages(&mut connection, &end, &mut record.messages)
+                    .await;
+                record.is_complete = is_confirmed(&outcome);
                 outcomes.push(outcome);
             }
-            self.say(format!("n{}: heard {} messages", self.node, one.messages.len()));
+            self.trace_note(format!("n{}: received {} messages", self.node, record.messages.len()));
         }
-        if one.is_whole {
-            self.connection = Some(connection); // it is as good as any other again
+        if record.is_complete {
+            self.connection = Some(connection); // the connection has left subscriber mode
         }
-        self.notebook.history.borrow_mut().listenings.push(one);
+        self.recorder.history.borrow_mut().subscriptions.push(record);
         outcomes
     }
 
-    /// Reads these keys, keeps what it is answered, and drops what it is told to be old (CLIENT TRACKING, in this mode); after each pause
-    /// it reads them again. What has changed by then it must have been told, on the same connection and before the answer.
-    pub async fn keep_copies(
+    /// Reads `keys` into a client-side cache, using `CLIENT TRACKING` with the given mode, and
+    /// reads them again after each pause. If a value has changed, its invalidation must have
+    /// arrived on the same connection before the reply.
+    pub async fn read_with_cache(
         &mut self,
-        how: &[&[u8]],
+        mode: &[&[u8]],
         keys: &[Vec<u8>],
         pauses: &[Duration],
     ) -> Vec<Outcome> {
-        let Some(mut connection) = self.connected().await else {
+        let Some(mut connection) = self.take_connection().await else {
             return vec![Outcome::NotApplied("no connection".into())];
         };
         let mut outcomes = Vec::new();
-        let mut copies = Copies::default();
-        let who = format!("{} on n{}", self.name, self.node);
-        if !connection.begin_to_track(how).await {
-            return outcomes; // the node is about to end
+        let mut cache = ClientCache::default();
+        let label = format!("{} on n{}", self.name, self.node);
+        if !connection.enable_tracking(mode).await {
+            return outcomes; // the node is shutting down
         }
         for pause in pauses {
             for key in keys {
-                let (read, mut told) = (Request::command([b"GET", &key[..]]), Vec::new());
-                let outcome = self.ask(&mut connection, &read, &mut told).await;
-                told.iter().for_each(|message| copies.hear(message));
+                let (read, mut pushed) = (Request::command([b"GET", &key[..]]), Vec::new());
+                let outcome =
+                    self.call_collecting_messages(&mut connection, &read, &mut pushed).await;
+                pushed.iter().for_each(|message| cache.invalidate(message));
                 outcomes.push(outcome.clone());
                 match outcome {
                     Outcome::Reply(value) => {
-                        let wrong = copies.read(&who, key, &value);
-                        self.notebook.evidence.borrow_mut().violations.extend(wrong);
+                        let violation = cache.read(&label, key, &value);
+                        self.recorder.observations.borrow_mut().violations.extend(violation);
                     }
-                    Outcome::NotApplied(_) => {} // it knows no better
+                    Outcome::NotApplied(_) => {} // the cached value stays as it is
                     Outcome::Unknown(_) => return outcomes,
                 }
             }
             let until = Instant::now() + *pause;
-            while let Ok(told) = timeout_at(until, connection.value()).await {
-                let Ok(message) = told else { return outcomes };
-                copies.hear(&message);
+            while let Ok(pushed) = timeout_at(until, connection.read_value()).await {
+                let Ok(message) = pushed else { return outcomes };
+                cache.invalidate(&message);
             }
         }
         outcomes
     }
 
-    /// Sends one request; messages that come before its answer are kept apart.
-    async fn ask(
+    /// Sends one request. Messages that arrive before the reply are appended to `messages`.
+    async fn call_collecting_messages(
         &mut self,
         connection: &mut Connection,
         request: &Request,
         messages: &mut Vec<Value>,
     ) -> Outcome {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + REPLY_TIMEOUT;
         let mut bytes = Vec::new();
         encode(&mut bytes, request);
-        let ticket = self.invoke(connection.id, request);
-        let mut outcome = Outcome::Unknown("no answer".into());
+        let op_index = self.invoke(connection.id, request);
+        let mut outcome = Outcome::Unknown("no reply".into());
         if connection.stream.write_all(&bytes).await.is_ok() {
-            while let Ok(Ok(value)) = timeout_at(until, connection.value()).await {
+            while let Ok(Ok(value)) = timeout_at(until, connection.read_value()).await {
                 if is_message(&value) {
                     messages.push(value);
                 } else {
-                    outcome = Outcome::of(value);
+                    outcome = Outcome::from_reply(value);
                     break;
                 }
             }
         }
-        let now = self.notebook.now();
-        self.notebook.history.borrow_mut().complete(ticket, outcome.clone(), now);
-        self.note(std::slice::from_ref(request), std::slice::from_ref(&outcome));
+        let now = self.recorder.now();
+        self.recorder.history.borrow_mut().complete(op_index, outcome.clone(), now);
+        self.trace_outcomes(std::slice::from_ref(request), std::slice::from_ref(&outcome));
         outcome
     }
 
-    /// Between two requests a server has nothing to say: a reply too many would be taken for the answer to the next request.
-    async fn demand_silence(&self, connection: &mut Connection) {
-        connection.read_what_has_come().await;
+    /// Reports a violation if the server sent data between two requests. An extra reply would be
+    /// mistaken for the reply to the next request.
+    async fn check_no_unsolicited_data(&self, connection: &mut Connection) {
+        connection.read_available().await;
         if !connection.input.is_empty() {
             let text = readable(&connection.input);
-            self.violated(&format!("{text} came although nothing had been asked"));
+            self.report_violation(&format!("received {text} with no request outstanding"));
         }
     }
 
-    fn violated(&self, what: &str) {
-        let text = format!("{} on n{}: {what}", self.name, self.node);
-        let mut evidence = self.notebook.evidence.borrow_mut();
-        evidence.violations.push(Violation::new("protocol", text));
+    fn report_violation(&self, description: &str) {
+        let text = format!("{} on n{}: {description}", self.name, self.node);
+        let mut observations = self.recorder.observations.borrow_mut();
+        observations.violations.push(Violation::new("protocol", text));
     }
 
     fn invoke(&self, connection: ConnectionId, request: &Request) -> usize {
-        let now = self.notebook.now();
-        let mut history = self.notebook.history.borrow_mut();
+        let now = self.recorder.now();
+        let mut history = self.recorder.history.borrow_mut();
         history.invoke(&self.name, connection, request.clone(), now)
     }
 
-    fn note(&self, requests: &[Request], outcomes: &[Outcome]) {
+    fn trace_outcomes(&self, requests: &[Request], outcomes: &[Outcome]) {
         for (request, outcome) in requests.iter().zip(outcomes) {
-            let what = format!("n{}: {} -> {}", self.node, request.readable(), outcome.readable());
-            self.say(what);
+            let description =
+                format!("n{}: {} -> {}", self.node, request.readable(), outcome.readable());
+            self.trace_note(description);
         }
     }
 
-    /// Into the trace.
-    fn say(&self, what: String) {
+    /// Adds a note from this client to the trace.
+    fn trace_note(&self, description: String) {
         let number = self.name.trim_start_matches('c').parse().unwrap_or_default();
-        note(&self.notebook.trace, Who::Client(number), What::Note(what));
+        record_event(&self.recorder.trace, Actor::Client(number), EventKind::Note(description));
     }
 
-    /// The connection, taken out; a new one first asks who it is there and whether the node serves.
-    async fn connected(&mut self) -> Option<Connection> {
+    /// Takes the open connection, or opens a new one. After connecting, the client fetches its
+    /// client id and checks that the node is serving requests.
+    async fn take_connection(&mut self) -> Option<Connection> {
         if let Some(connection) = self.connection.take() {
             return Some(connection);
         }
         let connect = ClientStream::connect(self.node);
-        let stream = timeout(CONNECT_PATIENCE, connect).await.ok()?.ok()?;
+        let stream = timeout(CONNECT_TIMEOUT, connect).await.ok()?.ok()?;
         let id = ConnectionId { node: self.node, incarnation: 0, client: 0 };
         let mut connection =
-            Connection { stream, id, input: Vec::new(), wrong: None, reads_slowly: false };
-        let greeting = async {
+            Connection { stream, id, input: Vec::new(), violation: None, reads_slowly: false };
+        let handshake = async {
             let mut bytes = Vec::new();
             if self.resp3 {
                 encode_command(&mut bytes, &argv([b"HELLO", b"3"]));
@@ -334,42 +352,42 @@ impl Client {
             encode_command(&mut bytes, &argv([b"PING"]));
             connection.stream.write_all(&bytes).await?;
             if self.resp3 {
-                connection.value().await?;
+                connection.read_value().await?;
             }
-            let id = connection.value().await?;
-            io::Result::Ok((id, connection.value().await?))
+            let id = connection.read_value().await?;
+            io::Result::Ok((id, connection.read_value().await?))
         };
         let (Value::Int(client), Value::Simple(_)) =
-            timeout(CONNECT_PATIENCE, greeting).await.ok()?.ok()?
+            timeout(CONNECT_TIMEOUT, handshake).await.ok()?.ok()?
         else {
             return None;
         };
-        let incarnation = self.notebook.evidence.borrow().incarnation_of(self.node);
+        let incarnation = self.recorder.observations.borrow().incarnation_of(self.node);
         connection.id = ConnectionId { node: self.node, incarnation, client: client as u64 };
         Some(connection)
     }
 }
 
 impl Connection {
-    /// The next reply.
-    async fn value(&mut self) -> io::Result<Value> {
+    /// Reads the next reply.
+    async fn read_value(&mut self) -> io::Result<Value> {
         read_reply(&mut self.stream, &mut self.input, self.reads_slowly).await
     }
 
-    /// Has the node tell it what is old of what it reads from now on; whether it does.
-    async fn begin_to_track(&mut self, how: &[&[u8]]) -> bool {
-        let words = [&b"CLIENT"[..], b"TRACKING", b"ON"].into_iter().chain(how.iter().copied());
+    /// Enables `CLIENT TRACKING` with the given mode. Returns whether the node accepted it.
+    async fn enable_tracking(&mut self, mode: &[&[u8]]) -> bool {
+        let args = [&b"CLIENT"[..], b"TRACKING", b"ON"].into_iter().chain(mode.iter().copied());
         let mut bytes = Vec::new();
-        encode_command(&mut bytes, &words.map(<[u8]>::to_vec).collect::<Vec<_>>());
-        let answered = async {
+        encode_command(&mut bytes, &args.map(<[u8]>::to_vec).collect::<Vec<_>>());
+        let exchange = async {
             self.stream.write_all(&bytes).await?;
-            self.value().await
+            self.read_value().await
         };
-        matches!(timeout(PATIENCE, answered).await, Ok(Ok(value)) if value == Value::ok())
+        matches!(timeout(REPLY_TIMEOUT, exchange).await, Ok(Ok(reply)) if reply == Value::ok())
     }
 
-    /// Takes what lies there without waiting for more. An end of the stream shows with the next request.
-    async fn read_what_has_come(&mut self) {
+    /// Reads buffered input without waiting. A closed stream is detected by the next request.
+    async fn read_available(&mut self) {
         let mut bytes = [0; 4096];
         let mut buffer = ReadBuf::new(&mut bytes);
         let stream = &mut self.stream;
@@ -381,52 +399,54 @@ impl Connection {
         }
     }
 
-    /// What became of a request: of a transaction, what EXEC says.
-    async fn outcome(&mut self, request: &Request) -> io::Result<Outcome> {
+    /// Reads the outcome of `request`. The outcome of a transaction is the reply to `EXEC` or
+    /// `DISCARD`.
+    async fn read_outcome(&mut self, request: &Request) -> io::Result<Outcome> {
         let calls = match request {
-            Request::Command(_) => return self.value().await.map(Outcome::of),
-            Request::Stale(_) => return self.stale_outcome().await,
+            Request::Command(_) => return self.read_value().await.map(Outcome::from_reply),
+            Request::Stale(_) => return self.read_stale_outcome().await,
             Request::Transaction(calls) | Request::Discarded(calls) => calls,
         };
         let mut before = Vec::with_capacity(calls.len() + 1);
         for _ in 0..=calls.len() {
-            before.push(self.value().await?);
+            before.push(self.read_value().await?);
         }
-        let exec = self.value().await?;
-        self.wrong = match request {
-            Request::Discarded(_) => judge_discard(&before, &exec),
-            _ => judge_transaction(&before, &exec),
+        let exec = self.read_value().await?;
+        self.violation = match request {
+            Request::Discarded(_) => check_discard_replies(&before, &exec),
+            _ => check_transaction_replies(&before, &exec),
         };
-        Ok(Outcome::of(exec))
+        Ok(Outcome::from_reply(exec))
     }
 
-    /// What a read answered that stands between two commands which switch its connection. A node that is about to end refuses them, too.
-    async fn stale_outcome(&mut self) -> io::Result<Outcome> {
-        let before = self.value().await?;
-        let outcome = Outcome::of(self.value().await?);
-        for switched in [before, self.value().await?] {
+    /// Reads the outcome of a read that was sent between two `CLIENT CONSISTENCY` commands. A node
+    /// that is shutting down may reject those commands too.
+    async fn read_stale_outcome(&mut self) -> io::Result<Outcome> {
+        let before = self.read_value().await?;
+        let outcome = Outcome::from_reply(self.read_value().await?);
+        for switched in [before, self.read_value().await?] {
             if switched != Value::ok() && !matches!(switched, Value::Error(_)) {
-                let text = format!("CLIENT CONSISTENCY answered {}", switched.readable());
-                self.wrong = Some(text);
+                let text = format!("CLIENT CONSISTENCY returned {}", switched.readable());
+                self.violation = Some(text);
             }
         }
         Ok(outcome)
     }
 }
 
-/// The next reply of a stream. `input` is what has been read of it and not used yet.
+/// Reads the next reply from `stream`. `input` holds bytes that were read but not yet consumed.
 ///
 /// # Errors
-/// Those of the stream; `UnexpectedEof` if it ends before the reply does.
+/// Returns any error of the stream, or `UnexpectedEof` if the stream ends within the reply.
 pub async fn read_reply(
     stream: &mut ClientStream,
     input: &mut Vec<u8>,
     slowly: bool,
 ) -> io::Result<Value> {
-    let mut extent = Extent::default();
+    let mut scanner = ReplyScanner::default();
     loop {
-        if !extent.goes_on(input) {
-            // If it is no reply at all the witness will find that no command answers so.
+        if !scanner.needs_more(input) {
+            // No command returns this error, so the log checker will report it as a violation.
             let Parsed::Value(value, used) = parse(input) else {
                 return Ok(Value::Error(MALFORMED.into()));
             };
@@ -434,12 +454,12 @@ pub async fn read_reply(
             return Ok(value);
         }
         let mut buffer = [0; 4096];
-        let mut room = buffer.len();
+        let mut limit = buffer.len();
         if slowly {
-            sleep(SLOWNESS).await;
-            room = SLOW_BYTES;
+            sleep(SLOW_READ_PAUSE).await;
+            limit = SLOW_READ_BYTES;
         }
-        let read = stream.read(buffer.get_mut(..room).unwrap_or_default()).await?;
+        let read = stream.read(buffer.get_mut(..limit).unwrap_or_default()).await?;
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -447,35 +467,39 @@ pub async fn read_reply(
     }
 }
 
-/// MULTI is answered OK and every call QUEUED; a call that is refused instead makes EXEC refuse, too. A node that is about to end refuses
-/// MULTI already: then it must refuse all that follows, which would run on its own otherwise. Answers what is wrong.
-fn judge_transaction(before: &[Value], exec: &Value) -> Option<String> {
+/// Checks the replies to a transaction, and returns a description of the first problem.
+///
+/// `MULTI` must return OK, and each command must return QUEUED. If a command is rejected, `EXEC`
+/// must fail too. A node that is shutting down may reject `MULTI` itself. The node must then also
+/// reject all following commands, which would otherwise run outside the transaction.
+fn check_transaction_replies(before: &[Value], exec: &Value) -> Option<String> {
     let queued = Value::Simple("QUEUED".to_owned());
     let (multi, calls) = before.split_first()?;
     let is_error = |reply: &Value| matches!(reply, Value::Error(_));
     let refused = calls.iter().any(is_error);
-    let strange = calls.iter().find(|reply| **reply != queued && !is_error(reply));
+    let unexpected = calls.iter().find(|reply| **reply != queued && !is_error(reply));
     if is_error(multi) && calls.iter().all(is_error) && is_error(exec) {
         None
     } else if *multi != Value::ok() {
-        Some(format!("MULTI answered {}", multi.readable()))
-    } else if let Some(reply) = strange {
-        Some(format!("a call inside MULTI answered {}", reply.readable()))
+        Some(format!("MULTI returned {}", multi.readable()))
+    } else if let Some(reply) = unexpected {
+        Some(format!("a command inside MULTI returned {}", reply.readable()))
     } else if refused && !is_error(exec) {
-        Some(format!("a call inside MULTI was refused, and EXEC answered {}", exec.readable()))
+        Some(format!("a command inside MULTI was rejected, but EXEC returned {}", exec.readable()))
     } else {
         None
     }
 }
 
-/// As with EXEC; DISCARD is answered OK, unless MULTI was refused already.
-fn judge_discard(before: &[Value], discard: &Value) -> Option<String> {
-    let strange = || format!("DISCARD answered {}", discard.readable());
+/// Like `check_transaction_replies`, but for `DISCARD`, which must return OK unless `MULTI` was
+/// rejected.
+fn check_discard_replies(before: &[Value], discard: &Value) -> Option<String> {
+    let unexpected = || format!("DISCARD returned {}", discard.readable());
     let refused = Value::Error(String::new());
-    let none_begun =
+    let multi_rejected =
         [before.first(), Some(discard)].iter().all(|reply| matches!(reply, Some(Value::Error(_))));
-    let is_due = none_begun || *discard == Value::ok();
-    judge_transaction(before, &refused).or_else(|| (!is_due).then(strange))
+    let is_expected = multi_rejected || *discard == Value::ok();
+    check_transaction_replies(before, &refused).or_else(|| (!is_expected).then(unexpected))
 }
 
 fn encode(out: &mut Vec<u8>, request: &Request) {
@@ -507,7 +531,7 @@ fn is_message(value: &Value) -> bool {
         .any(|it| kind == Some(&Value::Bulk(it.to_vec())))
 }
 
-fn listed(requests: &[Request]) -> String {
+fn format_requests(requests: &[Request]) -> String {
     requests.iter().map(Request::readable).collect::<Vec<_>>().join(" | ")
 }
 
@@ -515,28 +539,28 @@ fn listed(requests: &[Request]) -> String {
 mod tests {
     use super::*;
 
-    /// Each reply inside a transaction has its one form; a refused call must end the transaction.
     #[test]
-    fn replies_inside_a_transaction_are_demanded() {
+    fn transaction_replies_are_validated() {
         let (ok, queued) = (Value::ok(), Value::Simple("QUEUED".into()));
         let (refused, ran) = (Value::Error("LOADING".into()), Value::Array(Vec::new()));
         let aborted = Value::Error("EXECABORT".into());
-        let judge = |multi: &Value, call: &Value, exec: &Value| {
-            judge_transaction(&[multi.clone(), call.clone()], exec).is_none()
+        let is_valid = |multi: &Value, call: &Value, exec: &Value| {
+            check_transaction_replies(&[multi.clone(), call.clone()], exec).is_none()
         };
-        assert!(judge(&ok, &queued, &ran) && judge(&ok, &queued, &Value::Nil));
-        assert!(judge(&ok, &refused, &aborted));
-        assert!(!judge(&ok, &refused, &ran));
-        assert!(judge(&refused, &refused, &aborted));
-        assert!(!judge(&refused, &queued, &aborted) && !judge(&refused, &refused, &ran));
-        assert!(!judge(&refused, &ran, &aborted), "it ran outside of any transaction");
-        assert!(!judge(&queued, &queued, &ran));
-        assert!(!judge(&ok, &ok, &ran));
-        assert!(!judge(&ok, &Value::Int(1), &ran));
-        let discard =
-            |call: &Value, last: &Value| judge_discard(&[ok.clone(), call.clone()], last).is_none();
+        assert!(is_valid(&ok, &queued, &ran) && is_valid(&ok, &queued, &Value::Nil));
+        assert!(is_valid(&ok, &refused, &aborted));
+        assert!(!is_valid(&ok, &refused, &ran));
+        assert!(is_valid(&refused, &refused, &aborted));
+        assert!(!is_valid(&refused, &queued, &aborted) && !is_valid(&refused, &refused, &ran));
+        assert!(!is_valid(&refused, &ran, &aborted), "the command ran outside a transaction");
+        assert!(!is_valid(&queued, &queued, &ran));
+        assert!(!is_valid(&ok, &ok, &ran));
+        assert!(!is_valid(&ok, &Value::Int(1), &ran));
+        let discard = |call: &Value, last: &Value| {
+            check_discard_replies(&[ok.clone(), call.clone()], last).is_none()
+        };
         assert!(discard(&queued, &ok) && discard(&refused, &ok));
         assert!(!discard(&queued, &ran) && !discard(&ok, &ok) && !discard(&queued, &refused));
-        assert!(judge_discard(&[refused.clone(), refused.clone()], &refused).is_none());
+        assert!(check_discard_replies(&[refused.clone(), refused.clone()], &refused).is_none());
     }
 }

@@ -1,4 +1,5 @@
-//! The simulator: the product's own `server::run::run` on a simulated network, disks and clocks, broken by a seed.
+//! The deterministic simulator. It runs the production `server::run::run` on a simulated network,
+//! disks and clocks, and injects faults chosen by a seed.
 
 pub mod base;
 pub mod canary;

@@ -1,29 +1,31 @@
-//! The simulator on the command line. Without arguments: a minute of new seeds of the swarm.
+//! The simulator's command-line interface. Without arguments, it runs the swarm scenario with fresh
+//! seeds for one minute.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use steadfast_sim::base::heap::Tagged;
+use steadfast_sim::base::heap::TaggingAllocator;
 use steadfast_sim::plan::Plan;
-use steadfast_sim::tool::marks::{self, Source};
-use steadfast_sim::tool::minimize::Limit;
-use steadfast_sim::tool::replay::{self, Show};
+use steadfast_sim::tool::marks::{self, OutcomeSource};
+use steadfast_sim::tool::minimize::SearchLimit;
+use steadfast_sim::tool::replay::{self, OutputMode};
 use steadfast_sim::tool::run::{self, Sweep};
-use steadfast_sim::tool::runs::{Runs, Seeds, scenario_named, scenarios_named};
-use steadfast_sim::tool::sweep::Setting;
+use steadfast_sim::tool::runs::{RunSelection, Seeds, scenario_named, scenarios_named};
+use steadfast_sim::tool::sweep::RunOptions;
 use steadfast_sim::tool::{
-    Exit, ToolError, diff, minimize, output, planted, range, replay_command,
+    ExitStatus, ToolError, canaries, diff, minimize, output, parse_seed_range, replay_command,
 };
 use steadfast_sim::{outputln, view};
 
-/// A run allocates much and in one thread; mimalloc took a tenth off it. No run depends on where its memory lies, and how much of it a
-/// node holds is counted.
+/// A run is single-threaded and allocates heavily, so mimalloc makes it about 10% faster. The
+/// allocator does not affect determinism, because runs do not depend on memory addresses. The
+/// wrapper tracks the heap usage of each node.
 #[global_allocator]
-static ALLOCATOR: Tagged<mimalloc::MiMalloc> = Tagged(mimalloc::MiMalloc);
+static ALLOCATOR: TaggingAllocator<mimalloc::MiMalloc> = TaggingAllocator(mimalloc::MiMalloc);
 
-/// Breaks a Steadfast cluster in simulation and holds it to its promises.
+/// Injects faults into a simulated Steadfast cluster and checks its guarantees.
 #[derive(Debug, Parser)]
 #[command(name = "steadfast-sim", version)]
 struct CommandLine {
@@ -33,101 +35,105 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Run one seed or many, and print a summary and the verdict.
+    /// Run one or more seeds and print a summary.
     Run {
         #[command(flatten)]
         run: RunArgs,
     },
-    /// Run a plan from a file (`-`: standard input).
+    /// Run a plan from a file.
     Replay {
-        /// The file.
+        /// The plan file, or `-` for standard input.
         plan: PathBuf,
-        /// The outcome, as a line of JSON.
+        /// Print the outcome as one line of JSON.
         #[arg(long)]
         json: bool,
         /// Print every event before the summary.
         #[arg(long, conflicts_with = "json")]
         trace: bool,
-        /// Plant this bug (`canary list`).
+        /// Inject this bug (see `canary list`).
         #[arg(long)]
-        planted: Option<String>,
+        bug: Option<String>,
     },
-    /// Cut a failing plan down to few faults and little work.
+    /// Reduce a failing plan to as few faults and operations as possible.
     Minimize {
         #[command(flatten)]
-        which: Which,
-        /// Where to put the smaller plan.
+        source: PlanSource,
+        /// The output file for the minimized plan.
         #[arg(long, short, default_value = "min.plan")]
         out: PathBuf,
-        /// How long to try, in seconds.
+        /// Stop after about this many seconds.
         #[arg(long, default_value_t = 60)]
-        patience: u64,
-        /// Stop after about this many runs, however long they take.
-        #[arg(long, conflicts_with = "patience")]
+        timeout: u64,
+        /// Stop after about this many runs instead of after a timeout.
+        #[arg(long, conflicts_with = "timeout")]
         max_runs: Option<u64>,
-        /// Runs at once.
+        /// The number of parallel runs.
         #[arg(long, default_value_t = 2)]
         jobs: usize,
     },
-    /// Draw a run: one page of HTML that shows what broke and why.
+    /// Render a run as an HTML page that shows what failed and why.
     View {
         #[command(flatten)]
-        which: Which,
-        /// Where to put the page.
+        source: PlanSource,
+        /// The output file for the page.
         #[arg(long, short, default_value = "run.html")]
         out: PathBuf,
     },
-    /// Planted bugs: does the simulator find them?
+    /// Verify that the simulator detects injected bugs.
     Canary {
         #[command(subcommand)]
         action: CanaryAction,
     },
-    /// Which marks of the product seeds reach, and which none does.
+    /// Report which coverage marks are reached and which are not.
     Marks {
         #[command(flatten)]
         runs: RunsArgs,
-        /// Outcomes that were written by `run --json`, instead of seeds.
+        /// Read outcomes written by `run --json` instead of running seeds.
         #[arg(long, conflicts_with_all = ["scenario", "seeds", "seconds"])]
         file: Option<PathBuf>,
     },
-    /// Run each seed twice, in other surroundings, and show where two runs part.
+    /// Run each seed twice in different process environments and show where the runs diverge.
     Diff {
-        /// The scenario.
+        /// The scenario to run.
         #[arg(long, default_value = "swarm")]
         scenario: String,
         /// A range of seeds, such as 0..100.
         #[arg(long, default_value = "0..50")]
         seeds: String,
-        /// Runs at once.
+        /// The number of parallel runs.
         #[arg(long, default_value_t = 2)]
         jobs: usize,
     },
 }
 
-/// Many runs.
+/// Selects the scenarios and seeds to run.
 #[derive(Debug, Args)]
 struct RunsArgs {
-    /// The scenario, or several with commas between them; `designed`: all that are made for one thing.
+    /// A comma-separated list of scenarios. `designed` selects all targeted scenarios.
     #[arg(long, default_value = "swarm")]
     scenario: String,
-    /// A range of seeds, such as 0..1000. Without: new seeds, for a minute.
+    /// A range of seeds, such as 0..1000. By default, fresh seeds are run for the time given by
+    /// `--for`.
     #[arg(long, conflicts_with = "seconds")]
     seeds: Option<String>,
-    /// How long to run new seeds, in seconds.
+    /// How long to keep running fresh seeds, in seconds.
     #[arg(long = "for", default_value_t = 60)]
     seconds: u64,
-    /// Runs at once.
+    /// The number of parallel runs.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
 }
 
 impl RunsArgs {
-    fn runs(&self) -> Result<Runs, ToolError> {
+    fn runs(&self) -> Result<RunSelection, ToolError> {
         let new = || Seeds::For(Duration::from_secs(self.seconds));
-        let seeds =
-            self.seeds.as_deref().map(|seeds| range(seeds).map(Seeds::Range)).transpose()?;
+        let seeds = self
+            .seeds
+            .as_deref()
+            .map(|seeds| parse_seed_range(seeds).map(Seeds::Range))
+            .transpose()?;
         let scenarios = scenarios_named(&self.scenario)?;
-        Ok(Runs { scenarios, seeds: seeds.unwrap_or_else(new) })
+        Ok(RunSelection { scenarios, seeds: seeds.unwrap_or_else(new) })
     }
 }
 
@@ -135,47 +141,47 @@ impl RunsArgs {
 struct RunArgs {
     #[command(flatten)]
     runs: RunsArgs,
-    /// One seed.
+    /// Run only this seed.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Print every event of the seed before the summary.
+    /// Print every event of the run before the summary.
     #[arg(long, requires = "seed", conflicts_with_all = ["json", "seeds"])]
     trace: bool,
-    /// Outcomes as lines of JSON.
+    /// Print each outcome as one line of JSON.
     #[arg(long)]
     json: bool,
-    /// Plant this bug (`canary list`).
+    /// Inject this bug (see `canary list`).
     #[arg(long)]
-    planted: Option<String>,
-    /// Put the plans of failures into this folder.
+    bug: Option<String>,
+    /// Write the plans of failed runs to this directory.
     #[arg(long)]
     plans: Option<PathBuf>,
-    /// End at the first failure.
+    /// Stop at the first failure.
     #[arg(long)]
     until_failure: bool,
 }
 
-/// One plan: from a file, or of a seed.
+/// Selects one plan, either from a file or by seed.
 #[derive(Debug, Args)]
-struct Which {
-    /// The plan's file (`-`: standard input).
+struct PlanSource {
+    /// The plan file, or `-` for standard input.
     #[arg(required_unless_present = "seed", conflicts_with = "seed")]
     plan: Option<PathBuf>,
-    /// The scenario of the seed.
+    /// The scenario that generates the plan from `--seed`.
     #[arg(long, default_value = "swarm")]
     scenario: String,
-    /// The seed.
+    /// Generate the plan from this seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Plant this bug (`canary list`).
+    /// Inject this bug (see `canary list`).
     #[arg(long)]
-    planted: Option<String>,
+    bug: Option<String>,
 }
 
-impl Which {
+impl PlanSource {
     fn plan(&self) -> Result<Plan, ToolError> {
         match (&self.plan, self.seed) {
-            (Some(path), _) => replay::read(path),
+            (Some(path), _) => replay::read_plan(path),
             (None, seed) => Ok(scenario_named(&self.scenario)?.plan(seed.unwrap_or_default())),
         }
     }
@@ -183,17 +189,17 @@ impl Which {
 
 #[derive(Debug, Subcommand)]
 enum CanaryAction {
-    /// What there is to be found, and by which checks.
+    /// List the injectable bugs and the checkers that must detect them.
     List,
-    /// Plant one, or all one after the other, and run seeds until it is found.
+    /// Inject a bug and run seeds until it is detected.
     Run {
-        /// Its name.
+        /// The name of the bug.
         #[arg(required_unless_present = "all", conflicts_with = "all")]
         name: Option<String>,
-        /// All of them.
+        /// Inject every bug, one after another.
         #[arg(long)]
         all: bool,
-        /// Runs at once.
+        /// The number of parallel runs.
         #[arg(long, default_value_t = 2)]
         jobs: usize,
     },
@@ -202,97 +208,111 @@ enum CanaryAction {
 fn main() -> ExitCode {
     let exit = match CommandLine::parse().command.unwrap_or_else(run_new_seeds) {
         Action::Run { run } => run_seeds(run),
-        Action::Replay { plan, json, trace, planted } => {
-            let show = show(json, trace);
-            replay::read(&plan).and_then(|plan| replay::replay(&plan, planted.as_deref(), show))
+        Action::Replay { plan, json, trace, bug } => {
+            let output_mode = select_output_mode(json, trace);
+            replay::read_plan(&plan)
+                .and_then(|plan| replay::replay(&plan, bug.as_deref(), output_mode))
         }
-        Action::Minimize { which, out, patience, max_runs, jobs } => {
-            let limit =
-                max_runs.map_or_else(|| Limit::Time(Duration::from_secs(patience)), Limit::Runs);
-            shrink(&which, &out, limit, jobs)
+        Action::Minimize { source, out, timeout, max_runs, jobs } => {
+            let limit = max_runs
+                .map_or_else(|| SearchLimit::Time(Duration::from_secs(timeout)), SearchLimit::Runs);
+            minimize_plan(&source, &out, limit, jobs)
         }
-        Action::View { which, out } => draw(&which, &out),
-        Action::Canary { action: CanaryAction::List } => Ok(planted::list()),
+        Action::View { source, out } => render_view(&source, &out),
+        Action::Canary { action: CanaryAction::List } => Ok(canaries::list()),
         Action::Canary { action: CanaryAction::Run { name, jobs, .. } } => {
-            planted::find(name.as_deref(), jobs)
+            canaries::find(name.as_deref(), jobs)
         }
-        Action::Marks { file: Some(file), .. } => marks::marks(&Source::File(file)),
-        Action::Marks { runs, .. } => {
-            runs.runs().and_then(|of| marks::marks(&Source::Runs(of, runs.jobs)))
+        Action::Marks { file: Some(file), .. } => {
+            marks::report_coverage(&OutcomeSource::File(file))
         }
-        Action::Diff { scenario, seeds, jobs } => scenario_named(&scenario)
-            .and_then(|scenario| diff::twins(scenario, range(&seeds)?, jobs)),
+        Action::Marks { runs, .. } => runs.runs().and_then(|selection| {
+            marks::report_coverage(&OutcomeSource::Runs(selection, runs.jobs))
+        }),
+        Action::Diff { scenario, seeds, jobs } => scenario_named(&scenario).and_then(|scenario| {
+            diff::check_determinism(scenario, parse_seed_range(&seeds)?, jobs)
+        }),
     };
     let exit = exit.unwrap_or_else(|error| {
         output::error(&error.to_string());
-        Exit::Impossible
+        ExitStatus::Error
     });
     exit.into()
 }
 
-/// What no command at all means: `run`, with all its defaults.
+/// Returns the default action, which is `run` with default options.
 fn run_new_seeds() -> Action {
     let run = CommandLine::parse_from(["steadfast-sim", "run"]);
-    run.command.expect("the command was just given")
+    run.command.expect("the arguments contain a subcommand")
 }
 
-fn show(json: bool, trace: bool) -> Show {
+fn select_output_mode(json: bool, trace: bool) -> OutputMode {
     match (json, trace) {
-        (true, _) => Show::Json,
-        (false, true) => Show::Events,
-        (false, false) => Show::Verdict,
+        (true, _) => OutputMode::Json,
+        (false, true) => OutputMode::Events,
+        (false, false) => OutputMode::Summary,
     }
 }
 
-fn run_seeds(args: RunArgs) -> Result<Exit, ToolError> {
+fn run_seeds(args: RunArgs) -> Result<ExitStatus, ToolError> {
     if let Some(seed) = args.seed {
         let plan = scenario_named(&args.runs.scenario)?.plan(seed);
-        return replay::replay(&plan, args.planted.as_deref(), show(args.json, args.trace));
+        return replay::replay(
+            &plan,
+            args.bug.as_deref(),
+            select_output_mode(args.json, args.trace),
+        );
     }
     let runs = args.runs.runs()?;
-    let setting = Setting { jobs: args.runs.jobs, planted: args.planted, ..Setting::default() };
+    let options = RunOptions { jobs: args.runs.jobs, bug: args.bug, ..RunOptions::default() };
     run::run(&Sweep {
         runs,
-        setting,
+        options,
         json: args.json,
         plans: args.plans,
         until_failure: args.until_failure,
     })
 }
 
-fn draw(which: &Which, out: &Path) -> Result<Exit, ToolError> {
-    let (planted, plan) = (which.planted.as_deref(), which.plan()?);
-    let (report, _) = replay::timed(&plan, planted)?;
-    let file = which.plan.as_ref().map_or_else(|| "PLAN".into(), |path| path.display().to_string());
-    let command = replay_command(&plan, planted).replace("PLAN", &file);
-    let cannot = ToolError::at(out);
-    std::fs::write(out, view::page(&report, &command)).map_err(cannot)?;
-    outputln!("{} shows {plan}", out.display());
+fn render_view(source: &PlanSource, out: &Path) -> Result<ExitStatus, ToolError> {
+    let (bug, plan) = (source.bug.as_deref(), source.plan()?);
+    let (report, _) = replay::run_timed(&plan, bug)?;
+    let file =
+        source.plan.as_ref().map_or_else(|| "PLAN".into(), |path| path.display().to_string());
+    let command = replay_command(&plan, bug).replace("PLAN", &file);
+    let file_error = ToolError::at(out);
+    std::fs::write(out, view::page(&report, &command)).map_err(file_error)?;
+    outputln!("wrote {} for {plan}", out.display());
     replay::print_violations(&report);
-    Ok(replay::verdict(&report))
+    Ok(replay::exit_status(&report))
 }
 
-fn shrink(which: &Which, out: &Path, limit: Limit, jobs: usize) -> Result<Exit, ToolError> {
-    let plan = which.plan()?;
-    let setting = Setting { jobs, planted: which.planted.clone(), ..Setting::default() };
-    let small = minimize::minimize(&plan, &setting, limit)?;
-    let cannot = ToolError::at(out);
-    std::fs::write(out, small.plan.to_text()).map_err(cannot)?;
-    let outcome = &small.outcome;
+fn minimize_plan(
+    source: &PlanSource,
+    out: &Path,
+    limit: SearchLimit,
+    jobs: usize,
+) -> Result<ExitStatus, ToolError> {
+    let plan = source.plan()?;
+    let options = RunOptions { jobs, bug: source.bug.clone(), ..RunOptions::default() };
+    let minimized = minimize::minimize(&plan, &options, limit)?;
+    let file_error = ToolError::at(out);
+    std::fs::write(out, minimized.plan.to_text()).map_err(file_error)?;
+    let outcome = &minimized.outcome;
     outputln!(
-        "{} of {} faults and {} of {} clients are left after {} runs; {} operations",
-        small.plan.faults.len(),
+        "{} of {} faults and {} of {} clients remain after {} runs; {} operations",
+        minimized.plan.faults.len(),
         plan.faults.len(),
-        small.plan.head.clients,
-        plan.head.clients,
-        small.runs,
+        minimized.plan.header.clients,
+        plan.header.clients,
+        minimized.runs,
         outcome.operations()
     );
-    small.plan.faults.iter().for_each(|planned| outputln!("  {:4} {planned}", planned.number));
-    for found in &outcome.violations {
-        outputln!("VIOLATED {}: {}", found.check, found.text);
+    minimized.plan.faults.iter().for_each(|planned| outputln!("  {:4} {planned}", planned.number));
+    for violation in &outcome.violations {
+        outputln!("VIOLATED {}: {}", violation.check, violation.text);
     }
-    let command = replay_command(&small.plan, which.planted.as_deref());
+    let command = replay_command(&minimized.plan, source.bug.as_deref());
     outputln!("{}", command.replace("PLAN", &out.display().to_string()));
-    Ok(Exit::Violated)
+    Ok(ExitStatus::Violated)
 }

@@ -1,14 +1,16 @@
-//! Commands with extreme sizes, counts and offsets, and large values for them to work on.
+//! Generates commands with extreme sizes, counts and offsets, along with large values for those
+//! commands to operate on.
 
 use steadfast_core::commands::TABLE;
-use steadfast_core::spec::{CommandSpec, Group};
+use steadfast_core::spec::{CommandGroup, CommandSpec};
 use steadfast_core::txn::Handler;
 
+use crate::args::fill;
 use crate::grammar::{Slot, repeating_sentence};
-use crate::words::fill;
-use crate::{Dice, Words};
+use crate::{Argv, GeneratorRng};
 
-/// Numbers at the edges of what arguments accept, and some that ask for megabytes or for all memory.
+/// Boundary values for numeric arguments, and sizes ranging from megabytes to more than any
+/// machine's memory.
 const NUMBERS: [&str; 12] = [
     "0",
     "-1",
@@ -24,80 +26,86 @@ const NUMBERS: [&str; 12] = [
     "-9223372036854775807",
 ];
 
-/// Commands that create two keys of each type: one with `elements` short elements, and one with a few elements of `bytes` bytes.
-pub fn large_data(elements: usize, bytes: usize) -> Vec<Words> {
-    let line = |text: &str| -> Words { text.split(' ').map(Into::into).collect() };
+/// Returns commands that create two keys of each type: one with `elements` short elements, and one
+/// with a few elements of `bytes` bytes.
+pub fn large_data(elements: usize, bytes: usize) -> Vec<Argv> {
+    let parse = |text: &str| -> Argv { text.split(' ').map(Into::into).collect() };
     let long = |letter: char| letter.to_string().repeat(bytes);
-    let many = |head: &str, each: &dyn Fn(usize) -> String| {
-        line(&(0..elements).fold(head.to_owned(), |all, number| all + " " + &each(number)))
+    let many = |prefix: &str, each: &dyn Fn(usize) -> String| {
+        parse(
+            &(0..elements).fold(prefix.to_owned(), |command, number| command + " " + &each(number)),
+        )
     };
     let (a, b) = (long('a'), long('b'));
     let mut commands = vec![
-        line(&format!("SET string:many {}", "ab".repeat(300))),
-        line(&format!("SET string:long {a}")),
-        line("PFADD sketch:many a b c"),
-        line(&format!("SET sketch:long HYLL\u{1}{a}")),
+        parse(&format!("SET string:many {}", "ab".repeat(300))),
+        parse(&format!("SET string:long {a}")),
+        parse("PFADD sketch:many a b c"),
+        parse(&format!("SET sketch:long HYLL\u{1}{a}")),
         many("RPUSH list:many", &|number| (number % 2 * number).to_string()),
-        line(&format!("RPUSH list:long {a} {b}")),
+        parse(&format!("RPUSH list:long {a} {b}")),
         many("HSET hash:many", &|number| format!("{number} v")),
-        line(&format!("HSET hash:long 0 {a} {b} v")),
+        parse(&format!("HSET hash:long 0 {a} {b} v")),
         many("SADD set:many", &|number| number.to_string()),
-        line(&format!("SADD set:long {a} {b}")),
+        parse(&format!("SADD set:long {a} {b}")),
         many("GEOADD zset:many", &|number| format!("13.{number:06} 38 {number}")),
-        line(&format!("GEOADD zset:long 13 38 {a} 14 38 {b}")),
-        line(&format!("XADD stream:long 1 f {a}")),
+        parse(&format!("GEOADD zset:long 13 38 {a} 14 38 {b}")),
+        parse(&format!("XADD stream:long 1 f {a}")),
         many("XADD stream:long 2", &|_| "f 1".to_owned()),
     ];
-    commands.extend((1..=elements / 4).map(|id| line(&format!("XADD stream:many {id} f v"))));
+    commands.extend((1..=elements / 4).map(|id| parse(&format!("XADD stream:many {id} f v"))));
     for stream in ["stream:many", "stream:long"] {
-        commands.push(line(&format!("XGROUP CREATE {stream} new 0")));
-        commands.push(line(&format!("XGROUP CREATE {stream} read 0")));
-        commands.push(line(&format!("XREADGROUP GROUP read c STREAMS {stream} >")));
+        commands.push(parse(&format!("XGROUP CREATE {stream} new 0")));
+        commands.push(parse(&format!("XGROUP CREATE {stream} read 0")));
+        commands.push(parse(&format!("XREADGROUP GROUP read c STREAMS {stream} >")));
     }
     commands
 }
 
-/// A call of `spec` on the keys of [`large_data`]. Repeatable arguments occur up to `repeats` times, and one argument may be `bytes` long.
+/// Generates a call to `spec` that uses the keys created by [`large_data`]. Repeatable arguments
+/// occur up to `repeats` times, and one argument may be `bytes` bytes long.
 pub fn extreme_call(
-    dice: &mut Dice<'_>,
+    rng: &mut GeneratorRng<'_>,
     spec: &'static CommandSpec<Handler>,
     repeats: usize,
     bytes: usize,
-) -> Words {
-    // `fill` removes most GET patterns of SORT, one by one.
-    let most = if spec.name.starts_with("SORT") { 8 } else { repeats };
-    let times = [0, 0, 1, 4, most][dice.below(5)];
-    let mut slots = repeating_sentence(dice, spec.syntax, times);
-    // `fill` has no names of functions.
+) -> Argv {
+    // Limit the repeats for SORT, because `fill` removes excess GET patterns one at a time.
+    let max_repeats = if spec.name.starts_with("SORT") { 8 } else { repeats };
+    let times = [0, 0, 1, 4, max_repeats][rng.below(5)];
+    let mut slots = repeating_sentence(rng, spec.syntax, times);
+    // `fill` does not generate function names.
     for slot in slots.iter_mut().filter(|slot| **slot == Slot::Value("function")) {
         *slot = Slot::Value("sha1");
     }
-    let mut arguments = fill(dice, spec, &mut slots);
-    let long_at = dice.one_in(4).then(|| dice.below(slots.len().max(1)));
+    let mut arguments = fill(rng, spec, &mut slots);
+    let long_index = rng.one_in(4).then(|| rng.below(slots.len().max(1)));
     let has = |option| slots.contains(&Slot::Option(option));
     let (lowest, highest) = match TABLE.group_of(spec.name) {
-        Some(Group::Stream) => ("-", "+"),
+        Some(CommandGroup::Stream) => ("-", "+"),
         _ if has("BYLEX") || spec.name.contains("LEX") => ("-", "+"),
         _ if has("BYSCORE") || spec.name.contains("BYSCORE") => ("-inf", "+inf"),
-        _ => ("0", dice.of(&["-1", "-2"])),
+        _ => ("0", rng.choose(&["-1", "-2"])),
     };
-    let (kind, is_same) = (kind_of(dice, spec), dice.one_in(4));
-    for (at, (slot, argument)) in slots.iter().zip(&mut arguments).enumerate() {
+    let (key_type, repeat_same_value) = (key_type_for(rng, spec), rng.one_in(4));
+    for (index, (slot, argument)) in slots.iter().zip(&mut arguments).enumerate() {
         let Slot::Value(name) = *slot else { continue };
-        let number = if is_same { 0 } else { at };
+        let number = if repeat_same_value { 0 } else { index };
         let text = match name {
-            _ if long_at == Some(at) => "x".repeat(bytes),
+            _ if long_index == Some(index) => "x".repeat(bytes),
             "destination" | "dst" | "destkey" | "newkey" => "new".to_owned(),
-            "key" if times == repeats && at > 2 => format!("key:{at}"),
+            "key" if times == repeats && index > 2 => format!("key:{index}"),
             "key" | "key1" | "key2" | "source" | "sourcekey" | "src" => {
-                format!("{kind}:{}", dice.of(&["many", "many", "long"]))
+                format!("{key_type}:{}", rng.choose(&["many", "many", "long"]))
             }
             "member" | "field" | "element" | "channel" | "shardchannel" => number.to_string(),
-            "pattern" if spec.name.starts_with("SORT") => dice.of(&["#", "*", "nosort"]).to_owned(),
+            "pattern" if spec.name.starts_with("SORT") => {
+                rng.choose(&["#", "*", "nosort"]).to_owned()
+            }
             "pattern" if times == 0 => "*".to_owned(),
-            "id" if spec.name.starts_with("XREAD") => dice.of(&["0", ">"]).to_owned(),
+            "id" if spec.name.starts_with("XREAD") => rng.choose(&["0", ">"]).to_owned(),
             "id" if times > 0 => (1 + number).to_string(),
-            "group" => dice.of(&["new", "read"]).to_owned(),
+            "group" => rng.choose(&["new", "read"]).to_owned(),
             "consumer" => "c".to_owned(),
             "min" | "start" => lowest.to_owned(),
             "max" | "stop" | "end" => highest.to_owned(),
@@ -106,9 +114,9 @@ pub fn extreme_call(
             "longitude" => "13".to_owned(),
             "latitude" => "38".to_owned(),
             "score" | "value" if times > 1 => "1".to_owned(),
-            // These must fit the rest of the command.
+            // Counts such as `numkeys` must match the rest of the command.
             _ if name.starts_with("num") && name != "num-matches" => continue,
-            _ if parses_as_number(argument) && times <= 1 => dice.of(&NUMBERS).to_owned(),
+            _ if parses_as_number(argument) && times <= 1 => rng.choose(&NUMBERS).to_owned(),
             _ => continue,
         };
         *argument = text.into_bytes();
@@ -116,21 +124,21 @@ pub fn extreme_call(
     spec.name.split('|').map(Into::into).chain(arguments).collect()
 }
 
-/// The type of the keys that a command works on. A command of any other group gets keys of any type.
-fn kind_of(dice: &mut Dice<'_>, spec: &CommandSpec<Handler>) -> &'static str {
+/// Returns the key type that a command operates on, or a random type for a generic command.
+fn key_type_for(rng: &mut GeneratorRng<'_>, spec: &CommandSpec<Handler>) -> &'static str {
     match TABLE.group_of(spec.name) {
-        Some(Group::String | Group::Bitmap) => "string",
-        Some(Group::HyperLogLog) => "sketch",
-        Some(Group::List) => "list",
-        Some(Group::Hash) => "hash",
-        Some(Group::Set) => "set",
-        Some(Group::SortedSet | Group::Geo) => "zset",
-        Some(Group::Stream) => "stream",
-        _ => dice.of(&["string", "list", "hash", "set", "zset", "stream"]),
+        Some(CommandGroup::String | CommandGroup::Bitmap) => "string",
+        Some(CommandGroup::HyperLogLog) => "sketch",
+        Some(CommandGroup::List) => "list",
+        Some(CommandGroup::Hash) => "hash",
+        Some(CommandGroup::Set) => "set",
+        Some(CommandGroup::SortedSet | CommandGroup::Geo) => "zset",
+        Some(CommandGroup::Stream) => "stream",
+        _ => rng.choose(&["string", "list", "hash", "set", "zset", "stream"]),
     }
 }
 
-/// Whether an argument is a number other than a bit.
+/// Returns whether an argument is an integer other than 0 and 1.
 fn parses_as_number(argument: &[u8]) -> bool {
     let number = std::str::from_utf8(argument).ok().and_then(|text| text.parse::<i64>().ok());
     number.is_some_and(|number| !(0..=1).contains(&number))

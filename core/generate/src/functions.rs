@@ -1,9 +1,11 @@
-//! Libraries of functions: a few that call the command they are given, and some that are wrong.
+//! Generates function libraries, both valid and invalid. Most valid functions run the command
+//! passed in their arguments.
 
-use crate::Dice;
+use crate::GeneratorRng;
 use crate::payload::finish;
 
-/// Good ones. No two functions of one library differ by case alone: Redis 7 ends when it deletes such.
+/// Valid libraries. Function names within a library must not differ only by case, because Redis 7
+/// crashes when it deletes such a library.
 const LIBRARIES: [&str; 6] = [
     "#!lua name=caller\nredis.register_function('call', function(_, args) return redis.call(unpack(args)) end)",
     "#!lua name=caller\nlocal function call(_, args) return {redis.pcall(unpack(args)), args[1]} end\n\
@@ -14,8 +16,8 @@ const LIBRARIES: [&str; 6] = [
     "#!lua name=Other\nredis.register_function('CALL', function(_, args) return redis.call(unpack(args)) end)",
     "#!lua name=keys\nredis.register_function('keys', function(keys, args) return {keys, args, #keys} end)",
 ];
-/// Each has an error text of its own, as far as one depends on the library alone.
-const WRONG: [&str; 20] = [
+/// Invalid libraries, one for each error that depends only on the library's source.
+const INVALID_LIBRARIES: [&str; 20] = [
     "return 1",
     "#!lua name=x",
     "#!lua\nreturn 1",
@@ -37,54 +39,60 @@ const WRONG: [&str; 20] = [
     "#!lua name=x\nredis.register_function{function_name = {}, callback = function() end}",
     "#!lua name=x\nlocal f = function() end redis.register_function('f', f) redis.register_function('f', f)",
 ];
-const NAMES: [&str; 5] = ["caller", "reader", "Other", "keys", "none"];
-/// Names of functions; the first ones call what they are given.
+const LIBRARY_NAMES: [&str; 5] = ["caller", "reader", "Other", "keys", "none"];
+/// Names of the functions that run the command passed in their arguments.
 const CALLERS: [&str; 4] = ["call", "call", "Call", "pcall"];
 
-/// What stands for a value of the syntax of what functions are managed by; none for all others.
-pub(crate) fn word(dice: &mut Dice<'_>, name: &str, word: &str) -> Option<Vec<u8>> {
-    Some(match word {
-        "serialized-value" if name == "FUNCTION|RESTORE" => payload(dice),
-        "function-code" => library(dice),
-        "library-name" => library_name(dice),
-        "library-name-pattern" => dice.word(&["*", "C*", "other", "?e*", "none"]),
+/// Generates an argument for a placeholder of a FUNCTION subcommand. Returns `None` for other
+/// placeholders.
+pub(crate) fn placeholder(
+    rng: &mut GeneratorRng<'_>,
+    command: &str,
+    placeholder: &str,
+) -> Option<Vec<u8>> {
+    Some(match placeholder {
+        "serialized-value" if command == "FUNCTION|RESTORE" => payload(rng),
+        "function-code" => library(rng),
+        "library-name" => library_name(rng),
+        "library-name-pattern" => rng.choose_bytes(&["*", "C*", "other", "?e*", "none"]),
         _ => return None,
     })
 }
 
-/// The text of a library.
-pub(crate) fn library(dice: &mut Dice<'_>) -> Vec<u8> {
-    if dice.one_in(4) { dice.word(&WRONG) } else { dice.word(&LIBRARIES) }
+/// Generates the source of a library.
+pub(crate) fn library(rng: &mut GeneratorRng<'_>) -> Vec<u8> {
+    if rng.one_in(4) { rng.choose_bytes(&INVALID_LIBRARIES) } else { rng.choose_bytes(&LIBRARIES) }
 }
 
-pub(crate) fn library_name(dice: &mut Dice<'_>) -> Vec<u8> {
-    dice.word(&NAMES)
+pub(crate) fn library_name(rng: &mut GeneratorRng<'_>) -> Vec<u8> {
+    rng.choose_bytes(&LIBRARY_NAMES)
 }
 
-/// A function that calls what it is given, if it is there.
-pub(crate) fn caller(dice: &mut Dice<'_>, only_reads: bool) -> Vec<u8> {
-    match dice.below(12) {
-        0 => dice.word(&["none", "keys"]),
+/// Generates a function name. It usually names a function that runs the command passed in its
+/// arguments.
+pub(crate) fn caller(rng: &mut GeneratorRng<'_>, read_only: bool) -> Vec<u8> {
+    match rng.below(12) {
+        0 => rng.choose_bytes(&["none", "keys"]),
         1 => b"read".to_vec(),
-        _ if only_reads => b"read".to_vec(),
-        _ => dice.word(&CALLERS),
+        _ if read_only => b"read".to_vec(),
+        _ => rng.choose_bytes(&CALLERS),
     }
 }
 
-/// A library as FUNCTION RESTORE takes it, or none. Behind it may stand a wrong one, and no other: Redis reports any of those that it
-/// can't take.
-pub(crate) fn payload(dice: &mut Dice<'_>) -> Vec<u8> {
+/// Generates a FUNCTION RESTORE payload with up to two libraries. The second library is always
+/// invalid, because Redis could report either of two valid libraries in a conflict error.
+pub(crate) fn payload(rng: &mut GeneratorRng<'_>) -> Vec<u8> {
     let mut body = Vec::new();
-    let first = (!dice.one_in(8)).then(|| library(dice));
-    let wrong = dice.one_in(6).then(|| dice.word(&WRONG));
-    for text in first.into_iter().chain(wrong) {
+    let first = (!rng.one_in(8)).then(|| library(rng));
+    let invalid = rng.one_in(6).then(|| rng.choose_bytes(&INVALID_LIBRARIES));
+    for text in first.into_iter().chain(invalid) {
         body.extend([245, 0x40 | (text.len() >> 8) as u8, text.len() as u8]);
         body.extend(text);
     }
-    match dice.below(6) {
-        0 => body.push(99), // a type that there is not
+    match rng.below(6) {
+        0 => body.push(99), // an unknown type
         1 => body.push(245),
         _ => {}
     }
-    finish(dice, body)
+    finish(rng, body)
 }

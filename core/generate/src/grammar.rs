@@ -1,4 +1,6 @@
-//! The syntax of the command table as a grammar, `key [NX | XX] [COUNT count] <LEFT | RIGHT> member [member ...]`, and sentences of it.
+//! Parses the syntax strings in the command table as a grammar, and generates random sentences from
+//! that grammar. An example syntax string is `key [NX | XX] [COUNT count] <LEFT | RIGHT> member
+//! [member ...]`.
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
@@ -7,39 +9,39 @@ use std::str::SplitWhitespace;
 use steadfast_core::spec::CommandSpec;
 use steadfast_core::txn::Handler;
 
-use crate::Dice;
+use crate::GeneratorRng;
 
-/// Times that what may come again comes at most in a long command.
-const LONG: usize = 300;
+/// The limit on repetitions in a long command.
+const LONG_REPEATS_MAX: usize = 300;
 
-/// A part of a syntax.
+/// A node of a parsed syntax string.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
-    /// A word that stands for itself, in capitals.
+enum SyntaxNode {
+    /// A literal keyword, in upper case.
     Option(&'static str),
-    /// What a value is.
+    /// A placeholder for a value.
     Value(&'static str),
-    /// One of these, or none.
-    Maybe(Vec<Vec<Self>>),
-    /// One of these.
-    One(Vec<Vec<Self>>),
-    /// Any number of times.
-    Again(Vec<Self>),
+    /// At most one of the alternatives.
+    Optional(Vec<Vec<Self>>),
+    /// Exactly one of the alternatives.
+    OneOf(Vec<Vec<Self>>),
+    /// A sequence that occurs any number of times.
+    Repeated(Vec<Self>),
 }
 
-/// A place in a sentence: a word, or what value stands there.
+/// One argument of a sentence: a keyword or a placeholder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Slot {
-    /// A word that stands for itself.
+    /// A literal keyword.
     Option(&'static str),
-    /// What a value is.
+    /// A placeholder for a value, such as `key`.
     Value(&'static str),
 }
 
-/// Words of a syntax; brackets stand by themselves.
-struct Reader(Peekable<std::vec::IntoIter<&'static str>>);
+/// Parses a syntax string. Each bracket is a separate token.
+struct SyntaxParser(Peekable<std::vec::IntoIter<&'static str>>);
 
-impl Reader {
+impl SyntaxParser {
     fn new(syntax: &'static str) -> Self {
         let mut tokens = Vec::new();
         let words: SplitWhitespace<'static> = syntax.split_whitespace();
@@ -55,60 +57,61 @@ impl Reader {
         Self(tokens.into_iter().peekable())
     }
 
-    /// Alternatives up to a closing bracket or the end, and whether they may come again.
-    fn alternatives(&mut self) -> (Vec<Vec<Part>>, bool) {
-        let (mut all, mut now, mut again) = (Vec::new(), Vec::new(), false);
+    /// Parses alternatives up to a closing bracket or the end. Also returns whether they may
+    /// repeat.
+    fn alternatives(&mut self) -> (Vec<Vec<SyntaxNode>>, bool) {
+        let (mut all, mut current, mut repeats) = (Vec::new(), Vec::new(), false);
         while let Some(token) = self.0.next() {
             match token {
                 "]" | ">" => break,
-                "|" => all.push(std::mem::take(&mut now)),
-                "..." => again = true,
-                "[" => now.push(match self.alternatives() {
-                    (alternatives, true) => Part::Again(alternatives.concat()),
-                    (alternatives, false) => Part::Maybe(alternatives),
+                "|" => all.push(std::mem::take(&mut current)),
+                "..." => repeats = true,
+                "[" => current.push(match self.alternatives() {
+                    (alternatives, true) => SyntaxNode::Repeated(alternatives.concat()),
+                    (alternatives, false) => SyntaxNode::Optional(alternatives),
                 }),
-                "<" => now.push(Part::One(self.alternatives().0)),
+                "<" => current.push(SyntaxNode::OneOf(self.alternatives().0)),
                 word if word.bytes().all(|byte| byte.is_ascii_uppercase()) => {
-                    now.push(Part::Option(word));
+                    current.push(SyntaxNode::Option(word));
                 }
-                word => now.push(Part::Value(word)),
+                word => current.push(SyntaxNode::Value(word)),
             }
         }
-        all.push(now);
-        (all, again)
+        all.push(current);
+        (all, repeats)
     }
 }
 
-fn parse(syntax: &'static str) -> Part {
-    Part::One(Reader::new(syntax).alternatives().0)
+fn parse(syntax: &'static str) -> SyntaxNode {
+    SyntaxNode::OneOf(SyntaxParser::new(syntax).alternatives().0)
 }
 
-/// The options of a command: the words of its syntax that stand for themselves.
+/// Returns the option keywords in a command's syntax.
 pub fn options(spec: &CommandSpec<Handler>) -> BTreeSet<&'static str> {
-    let tokens = Reader::new(spec.syntax).0;
+    let tokens = SyntaxParser::new(spec.syntax).0;
     tokens.filter(|token| token.bytes().all(|byte| byte.is_ascii_uppercase())).collect()
 }
 
-/// A sentence: mostly one that the syntax allows, now and then one with two options that exclude each other.
-pub(crate) fn sentence(dice: &mut Dice<'_>, syntax: &'static str) -> Vec<Slot> {
+/// Generates a sentence. It is usually valid, but sometimes has two mutually exclusive options.
+pub(crate) fn sentence(rng: &mut GeneratorRng<'_>, syntax: &'static str) -> Vec<Slot> {
     let mut slots = Vec::new();
-    let length = if dice.one_in(12) { Length::Long } else { Length::Short };
-    expand(dice, &parse(syntax), length, &mut slots);
+    let length = if rng.one_in(12) { Length::Long } else { Length::Short };
+    expand(rng, &parse(syntax), length, &mut slots);
     slots
 }
 
-/// A sentence in which every part that may be repeated occurs `times` more.
+/// Generates a sentence in which every repeatable part occurs `times` extra times.
 pub(crate) fn repeating_sentence(
-    dice: &mut Dice<'_>,
+    rng: &mut GeneratorRng<'_>,
     syntax: &'static str,
     times: usize,
 ) -> Vec<Slot> {
     let mut slots = Vec::new();
-    expand(dice, &parse(syntax), Length::Repeated(times), &mut slots);
+    expand(rng, &parse(syntax), Length::Repeated(times), &mut slots);
     slots
 }
 
-/// How often the parts of a sentence occur that may be repeated.
+/// How many times the repeatable parts of a sentence occur.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Length {
     Short,
@@ -116,76 +119,97 @@ enum Length {
     Repeated(usize),
 }
 
-fn expand(dice: &mut Dice<'_>, part: &Part, length: Length, slots: &mut Vec<Slot>) {
-    match part {
-        Part::Option(word) => slots.push(Slot::Option(word)),
-        Part::Value(word) => slots.push(Slot::Value(word)),
-        Part::One(alternatives) => one_of(dice, alternatives, length, slots),
-        Part::Maybe(alternatives) => {
-            if dice.one_in(2) {
-                one_of(dice, alternatives, length, slots);
+fn expand(rng: &mut GeneratorRng<'_>, node: &SyntaxNode, length: Length, slots: &mut Vec<Slot>) {
+    match node {
+        SyntaxNode::Option(word) => slots.push(Slot::Option(word)),
+        SyntaxNode::Value(word) => slots.push(Slot::Value(word)),
+        SyntaxNode::OneOf(alternatives) => expand_one_of(rng, alternatives, length, slots),
+        SyntaxNode::Optional(alternatives) => {
+            if rng.one_in(2) {
+                expand_one_of(rng, alternatives, length, slots);
             }
-            if dice.one_in(10) {
-                one_of(dice, alternatives, length, slots);
+            if rng.one_in(10) {
+                expand_one_of(rng, alternatives, length, slots);
             }
         }
-        Part::Again(parts) => {
-            // Nobody names a hundred keys, but where each has a value.
+        SyntaxNode::Repeated(nodes) => {
+            // Long lists of bare keys are unrealistic, so a key is repeated many times only if it
+            // comes with a value.
             let (times, inner) = match length {
                 Length::Repeated(times) => (times, Length::Short),
-                Length::Long if parts != &[Part::Value("key")] => (dice.below(LONG), length),
-                Length::Long | Length::Short => (dice.below(4), Length::Short),
+                Length::Long if nodes != &[SyntaxNode::Value("key")] => {
+                    (rng.below(LONG_REPEATS_MAX), length)
+                }
+                Length::Long | Length::Short => (rng.below(4), Length::Short),
             };
             for _ in 0..times {
-                all(dice, parts, inner, slots);
+                expand_sequence(rng, nodes, inner, slots);
             }
         }
     }
 }
 
-fn one_of(dice: &mut Dice<'_>, alternatives: &[Vec<Part>], length: Length, slots: &mut Vec<Slot>) {
-    let chosen = alternatives.get(dice.below(alternatives.len()));
-    all(dice, chosen.expect("a syntax has an alternative at least"), length, slots);
+fn expand_one_of(
+    rng: &mut GeneratorRng<'_>,
+    alternatives: &[Vec<SyntaxNode>],
+    length: Length,
+    slots: &mut Vec<Slot>,
+) {
+    let chosen = alternatives.get(rng.below(alternatives.len()));
+    expand_sequence(
+        rng,
+        chosen.expect("a syntax string has at least one alternative"),
+        length,
+        slots,
+    );
 }
 
-/// Parts in their order, but that options which follow each other may trade places.
-fn all(dice: &mut Dice<'_>, parts: &[Part], length: Length, slots: &mut Vec<Slot>) {
-    let mut parts: Vec<&Part> = parts.iter().collect();
-    for options in parts.chunk_by_mut(|one, other| is_free(one) && is_free(other)) {
+/// Expands a sequence in order, except that adjacent options may be reordered.
+fn expand_sequence(
+    rng: &mut GeneratorRng<'_>,
+    nodes: &[SyntaxNode],
+    length: Length,
+    slots: &mut Vec<Slot>,
+) {
+    let mut ordered: Vec<&SyntaxNode> = nodes.iter().collect();
+    for options in ordered.chunk_by_mut(|one, other| is_reorderable(one) && is_reorderable(other)) {
         let count = options.len();
-        options.rotate_left(dice.below(count));
+        options.rotate_left(rng.below(count));
     }
-    for part in parts {
-        expand(dice, part, length, slots);
+    for node in ordered {
+        expand(rng, node, length, slots);
     }
 }
 
-/// Whether it is an option that may stand anywhere among others.
-fn is_free(part: &Part) -> bool {
-    let Part::Maybe(alternatives) = part else { return false };
-    alternatives.iter().all(|parts| matches!(parts.first(), Some(Part::Option(_))))
+/// Returns whether the node is an option that may appear in any order among other options.
+fn is_reorderable(node: &SyntaxNode) -> bool {
+    let SyntaxNode::Optional(alternatives) = node else { return false };
+    alternatives.iter().all(|nodes| matches!(nodes.first(), Some(SyntaxNode::Option(_))))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Brackets, alternatives and repetitions are read as Redis means them.
     #[test]
-    fn a_syntax_is_read() {
-        let Part::One(mut all) = parse("key [NX | EX seconds] <LEFT | RIGHT> member [member ...]")
+    fn parses_brackets_alternatives_and_repetitions() {
+        let SyntaxNode::OneOf(mut all) =
+            parse("key [NX | EX seconds] <LEFT | RIGHT> member [member ...]")
         else {
-            panic!("it is one sentence");
+            panic!("the root is not a list of alternatives");
         };
-        let (value, option) = (Part::Value, Part::Option);
+        let (value, option) = (SyntaxNode::Value, SyntaxNode::Option);
         assert_eq!(
-            all.pop().expect("it has one"),
+            all.pop().expect("there is one alternative"),
             [
                 value("key"),
-                Part::Maybe(vec![vec![option("NX")], vec![option("EX"), value("seconds")]]),
-                Part::One(vec![vec![option("LEFT")], vec![option("RIGHT")]]),
+                SyntaxNode::Optional(vec![
+                    vec![option("NX")],
+                    vec![option("EX"), value("seconds")]
+                ]),
+                SyntaxNode::OneOf(vec![vec![option("LEFT")], vec![option("RIGHT")]]),
                 value("member"),
-                Part::Again(vec![value("member")]),
+                SyntaxNode::Repeated(vec![value("member")]),
             ]
         );
     }

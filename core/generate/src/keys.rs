@@ -1,117 +1,131 @@
-//! Names of keys that say what is kept there, so that most commands find what they are for, and some names where all types meet.
+//! Generates key names. Most names are reserved for one type, so that commands usually find the
+//! type they expect. A few names are shared by all types.
 
 use steadfast_core::commands::TABLE;
-use steadfast_core::spec::{CommandSpec, Group};
+use steadfast_core::spec::{CommandGroup, CommandSpec};
 use steadfast_core::txn::Handler;
 
-use crate::Dice;
+use crate::GeneratorRng;
 
-/// What is kept under a name.
+/// The kind of value that is stored under a set of key names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
-    /// Strings of any bytes.
+pub(crate) enum KeyClass {
+    /// Arbitrary strings.
     Text,
     /// Integers.
-    Number,
-    /// Numbers with a fraction.
-    Fraction,
+    Integer,
+    /// Floating-point numbers.
+    Float,
     /// Hashes.
     Hash,
     /// Lists.
     List,
     /// Sets.
     Set,
-    /// Sorted sets of any scores.
-    Sorted,
-    /// Sorted sets whose scores are all 0: only of these does Redis promise ranges of members.
-    Flat,
-    /// HyperLogLogs. Redis keeps an estimate in them that we do not, so nobody else reads them.
-    Sketch,
-    /// Sorted sets of places.
-    Places,
+    /// Sorted sets with arbitrary scores.
+    SortedSet,
+    /// Sorted sets whose scores are all 0. Redis defines lexicographic ranges only for equal
+    /// scores.
+    LexSortedSet,
+    /// HyperLogLogs. Redis caches an estimate in the value and Steadfast does not, so only
+    /// HyperLogLog commands read these keys.
+    HyperLogLog,
+    /// Sorted sets of geographic points.
+    Geo,
     /// Streams.
     Stream,
-    /// Whatever was written last.
+    /// Any type.
     Any,
 }
 
-/// Classes of the commands that take every type; the collections as often as the strings.
-const ALL: [Class; 10] = [
-    Class::Text,
-    Class::Number,
-    Class::Fraction,
-    Class::Hash,
-    Class::List,
-    Class::Set,
-    Class::Sorted,
-    Class::Flat,
-    Class::Any,
-    Class::Stream,
+/// The classes used by commands that accept any type. They include both strings and collections.
+const GENERIC_CLASSES: [KeyClass; 10] = [
+    KeyClass::Text,
+    KeyClass::Integer,
+    KeyClass::Float,
+    KeyClass::Hash,
+    KeyClass::List,
+    KeyClass::Set,
+    KeyClass::SortedSet,
+    KeyClass::LexSortedSet,
+    KeyClass::Any,
+    KeyClass::Stream,
 ];
 
-impl Class {
-    /// Its names; `w` is for wide ones, which grow large.
+impl KeyClass {
+    /// Returns the key names of this class. Keys that end in `w` grow large.
     const fn names(self) -> &'static [&'static str] {
         match self {
             Self::Text => &["s0", "s1", "s2", "s3"],
-            Self::Number => &["n0", "n1", "n2"],
-            Self::Fraction => &["f0", "f1"],
+            Self::Integer => &["n0", "n1", "n2"],
+            Self::Float => &["f0", "f1"],
             Self::Hash => &["h0", "h1", "h2", "hw"],
             Self::List => &["l0", "l1", "l2", "lw"],
             Self::Set => &["t0", "t1", "ti", "to", "tj", "tw"],
-            Self::Sorted => &["z0", "z1", "zw"],
-            Self::Flat => &["e0", "e1", "ew"],
-            Self::Sketch => &["p0", "p1", "p2", "pw"],
-            Self::Places => &["g0", "g1", "g2", "gw"],
+            Self::SortedSet => &["z0", "z1", "zw"],
+            Self::LexSortedSet => &["e0", "e1", "ew"],
+            Self::HyperLogLog => &["p0", "p1", "p2", "pw"],
+            Self::Geo => &["g0", "g1", "g2", "gw"],
             Self::Stream => &["q0", "q1", "q2", "qw"],
             Self::Any => &["x", "y", "{x}"],
         }
     }
 
-    /// The class of the keys that a command is for. `by_member` says that it asks for a range of members.
-    pub(crate) fn of(dice: &mut Dice<'_>, spec: &CommandSpec<Handler>, by_member: bool) -> Self {
+    /// Chooses a key class that suits the command. `by_lex` is true if the command uses a
+    /// lexicographic range.
+    pub(crate) fn for_command(
+        rng: &mut GeneratorRng<'_>,
+        spec: &CommandSpec<Handler>,
+        by_lex: bool,
+    ) -> Self {
         let group = TABLE.group_of(spec.name).expect("the command is in the table");
         let choices: &[Self] = match (group, spec.name) {
-            (_, "SORT" | "SORT_RO") => &[Self::List, Self::List, Self::Set, Self::Sorted],
-            (Group::String, "INCR" | "DECR" | "INCRBY" | "DECRBY") => &[Self::Number],
-            (Group::String, "INCRBYFLOAT") => &[Self::Fraction],
-            (Group::String, "APPEND" | "SETRANGE") | (Group::Bitmap, _) => &[Self::Text],
-            (Group::String, "LCS") => &[Self::Text, Self::Text, Self::Text, Self::Any],
-            (Group::String, _) => &[Self::Text, Self::Text, Self::Number, Self::Fraction],
-            (Group::Geo, _) => &[Self::Places],
-            (Group::Hash, _) => &[Self::Hash],
-            (Group::HyperLogLog, _) => &[Self::Sketch],
-            (Group::List, _) => &[Self::List],
-            (Group::Set, _) => &[Self::Set],
-            (Group::SortedSet, _) if by_member => &[Self::Flat],
-            (Group::SortedSet, "ZADD" | "ZREM") => &[Self::Sorted, Self::Flat],
-            (Group::SortedSet, _) => &[Self::Sorted, Self::Sorted, Self::Sorted, Self::Flat],
-            (Group::Stream, _) => &[Self::Stream],
-            // Redis 7.4 forgets how many entries a stream has had when it copies one.
-            (_, "COPY") => ALL.split_last().expect("there are some").1,
-            _ => &ALL,
+            (_, "SORT" | "SORT_RO") => &[Self::List, Self::List, Self::Set, Self::SortedSet],
+            (CommandGroup::String, "INCR" | "DECR" | "INCRBY" | "DECRBY") => &[Self::Integer],
+            (CommandGroup::String, "INCRBYFLOAT") => &[Self::Float],
+            (CommandGroup::String, "APPEND" | "SETRANGE") | (CommandGroup::Bitmap, _) => {
+                &[Self::Text]
+            }
+            (CommandGroup::String, "LCS") => &[Self::Text, Self::Text, Self::Text, Self::Any],
+            (CommandGroup::String, _) => &[Self::Text, Self::Text, Self::Integer, Self::Float],
+            (CommandGroup::Geo, _) => &[Self::Geo],
+            (CommandGroup::Hash, _) => &[Self::Hash],
+            (CommandGroup::HyperLogLog, _) => &[Self::HyperLogLog],
+            (CommandGroup::List, _) => &[Self::List],
+            (CommandGroup::Set, _) => &[Self::Set],
+            (CommandGroup::SortedSet, _) if by_lex => &[Self::LexSortedSet],
+            (CommandGroup::SortedSet, "ZADD" | "ZREM") => &[Self::SortedSet, Self::LexSortedSet],
+            (CommandGroup::SortedSet, _) => {
+                &[Self::SortedSet, Self::SortedSet, Self::SortedSet, Self::LexSortedSet]
+            }
+            (CommandGroup::Stream, _) => &[Self::Stream],
+            // Exclude streams, because COPY in Redis 7.4 does not preserve a stream's
+            // `entries-added` counter.
+            (_, "COPY") => GENERIC_CLASSES.split_last().expect("the list is not empty").1,
+            _ => &GENERIC_CLASSES,
         };
-        *choices.get(dice.below(choices.len())).expect("none is empty")
+        *choices.get(rng.below(choices.len())).expect("there is at least one choice")
     }
 
-    /// A key of this class where much is kept.
-    pub(crate) fn wide(self, dice: &mut Dice<'_>) -> Vec<u8> {
+    /// Returns a key of this class that holds a large value.
+    pub(crate) fn large_key(self, rng: &mut GeneratorRng<'_>) -> Vec<u8> {
         let names: &[&str] = match self {
             Self::Set => &["tj", "tw"],
             _ => self.names().last_chunk::<1>().expect("every class has names"),
         };
-        dice.word(names)
+        rng.choose_bytes(names)
     }
 
-    /// A key of this class; now and then one where another type may stand.
-    pub(crate) fn key(self, dice: &mut Dice<'_>) -> Vec<u8> {
-        let stays = matches!(self, Self::Any | Self::Flat | Self::Places | Self::Sketch);
-        let strays = !stays && dice.one_in(20);
-        if strays { Self::Any.own_key(dice) } else { self.own_key(dice) }
+    /// Returns a key of this class, or occasionally a key that may hold another type.
+    pub(crate) fn key(self, rng: &mut GeneratorRng<'_>) -> Vec<u8> {
+        let is_strict =
+            matches!(self, Self::Any | Self::LexSortedSet | Self::Geo | Self::HyperLogLog);
+        let use_any = !is_strict && rng.one_in(20);
+        if use_any { Self::Any.exact_key(rng) } else { self.exact_key(rng) }
     }
 
-    /// A key of this class.
-    pub(crate) fn own_key(self, dice: &mut Dice<'_>) -> Vec<u8> {
-        dice.word(self.names())
+    /// Returns a key of exactly this class.
+    pub(crate) fn exact_key(self, rng: &mut GeneratorRng<'_>) -> Vec<u8> {
+        rng.choose_bytes(self.names())
     }
 }

@@ -1,9 +1,13 @@
-//! Random commands of every kind that the core knows, made from the command table: what a command takes is read from its documented
-//! syntax, so a new command is drawn, and its options are, as soon as it stands in the table. It has no chance of its own: whoever
-//! draws brings the numbers, and equal numbers make equal steps. No step depends on the one before it, so that a stream can be
-//! cut down to those that matter. For tests and the simulator only; nothing that ships may depend on it.
+//! Generates random commands from the core's command table.
+//!
+//! Arguments are derived from each command's documented syntax, so a new command and its options
+//! are covered as soon as they are in the table. The caller supplies the random numbers, and the
+//! same numbers produce the same steps. Steps are independent of each other, so a failing sequence
+//! can be minimized.
+//!
+//! This crate is only for tests and the simulator. Shipped code must not depend on it.
 
-mod dice;
+mod args;
 mod extreme;
 mod functions;
 mod grammar;
@@ -11,18 +15,21 @@ mod keys;
 mod lua;
 mod payload;
 mod program;
+mod rng;
 mod step;
 mod streams;
-mod words;
 
-pub use dice::Dice;
 pub use extreme::{extreme_call, large_data};
 pub use grammar::options;
 pub use program::lua_program;
-pub use step::{Call, Step, call, is_by_chance, is_dealt, is_ever_dealt, is_judged, step};
+pub use rng::GeneratorRng;
+pub use step::{
+    Call, Step, call, has_random_reply, is_generated, is_generated_for_redis, is_redis_comparable,
+    step,
+};
 
-/// A command, as its words.
-pub type Words = Vec<Vec<u8>>;
+/// A command's name and arguments.
+pub type Argv = Vec<Vec<u8>>;
 
-/// Databases that commands are about.
+/// The number of databases that generated commands use.
 pub const DATABASES: u16 = 3;

@@ -1,9 +1,10 @@
-//! Random Lua programs that use the whole language and all libraries. `program/grammar.txt` describes their statements.
+//! Generates random Lua programs that use the whole language and all libraries. The grammar is in
+//! `program/grammar.txt`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use crate::Dice;
+use crate::GeneratorRng;
 
 const PRELUDE: &str = include_str!("program/prelude.lua");
 /// At this depth, a recursive rule always takes its base case.
@@ -14,24 +15,27 @@ const STEPS_MAX: usize = 24;
 static GRAMMAR: LazyLock<Grammar> =
     LazyLock::new(|| Grammar::parse(include_str!("program/grammar.txt")));
 
-/// Returns a script that expects two keys and two arguments. It runs a series of steps, each in a `pcall`, and records values and errors.
+/// Returns a script that expects two keys and two arguments. The script runs a series of steps,
+/// each in a `pcall`, and records the resulting values and errors.
 ///
-/// The reply is an array: the number of steps that succeeded, the number that failed, the array of records, and one more random value.
-/// The script also stores a hash of the records in the key `trace`.
+/// The reply is an array of four elements: the number of steps that succeeded, the number that
+/// failed, the array of records, and one more random value. The script also stores a hash of the
+/// records in the key `trace`.
 ///
-/// With [`Dice::new`] the script ends, and Redis 7.4 defines its reply. With [`Dice::of_all`] the reply may depend on the order of keys,
-/// on garbage collection and on the names of objects, and a few scripts run until a budget stops them.
-pub fn lua_program(dice: &mut Dice<'_>) -> String {
+/// With [`GeneratorRng::new`], the script terminates and its reply is well defined in Redis 7.4.
+/// With [`GeneratorRng::unrestricted`], the reply may depend on table iteration order, garbage
+/// collection and the string form of objects, and a few scripts run until they exhaust a budget.
+pub fn lua_program(rng: &mut GeneratorRng<'_>) -> String {
     let step = "try(function() $block end)\n";
-    let mut template = step.repeat(STEPS_MIN + dice.below(STEPS_MAX - STEPS_MIN + 1));
-    if !dice.is_judged {
+    let mut template = step.repeat(STEPS_MIN + rng.below(STEPS_MAX - STEPS_MIN + 1));
+    if !rng.redis_comparable {
         template += "pcall(walk, mixed) pcall(walk, weak) pcall(walk, map)\n";
     }
     template += "out(n1, n2, n3, s1, s2, s3, numbers, strings, map, mixed)\n\
         redis.call('SET', 'trace', redis.sha1hex(table.concat(trace)))\n\
         return {passed, failed, trace, $result}";
     let mut program = PRELUDE.to_owned();
-    GRAMMAR.expand(&template, 0, dice, &mut program);
+    GRAMMAR.expand(&template, 0, rng, &mut program);
     program
 }
 
@@ -39,7 +43,7 @@ pub fn lua_program(dice: &mut Dice<'_>) -> String {
 struct Rule {
     /// The alternative that ends the recursion, if the rule is recursive.
     base: Option<&'static str>,
-    /// The alternatives whose result Redis defines.
+    /// The alternatives whose result is well defined in Redis.
     defined: Vec<&'static str>,
     all: Vec<&'static str>,
 }
@@ -56,10 +60,10 @@ impl Rule {
         }
     }
 
-    fn choose(&self, depth: usize, dice: &mut Dice<'_>) -> &'static str {
+    fn choose(&self, depth: usize, rng: &mut GeneratorRng<'_>) -> &'static str {
         match self.base {
-            Some(base) if dice.below(DEPTH_MAX) < depth => base,
-            _ => dice.of(if dice.is_judged { &self.defined } else { &self.all }),
+            Some(base) if rng.below(DEPTH_MAX) < depth => base,
+            _ => rng.choose(if rng.redis_comparable { &self.defined } else { &self.all }),
         }
     }
 }
@@ -81,19 +85,25 @@ impl Grammar {
         Self(rules)
     }
 
-    /// Appends `template` to `program`, with a random expansion in place of each `$name`.
-    fn expand(&self, template: &str, depth: usize, dice: &mut Dice<'_>, program: &mut String) {
-        let mut pieces = template.split('$');
-        program.extend(pieces.next());
-        for piece in pieces {
-            let rest = piece.trim_start_matches(|letter: char| letter.is_ascii_lowercase());
-            let name = &piece[..piece.len() - rest.len()];
+    /// Appends `template` to `program`, replacing each `$name` with a random expansion.
+    fn expand(
+        &self,
+        template: &str,
+        depth: usize,
+        rng: &mut GeneratorRng<'_>,
+        program: &mut String,
+    ) {
+        let mut segments = template.split('$');
+        program.extend(segments.next());
+        for segment in segments {
+            let rest = segment.trim_start_matches(|letter: char| letter.is_ascii_lowercase());
+            let name = &segment[..segment.len() - rest.len()];
             if name.is_empty() {
                 program.push('$'); // the anchor of a Lua pattern
             } else {
                 let rule = self.0.get(name).unwrap_or_else(|| panic!("no rule is named {name}"));
                 let deeper = depth + usize::from(rule.base.is_some());
-                self.expand(rule.choose(depth, dice), deeper, dice, program);
+                self.expand(rule.choose(depth, rng), deeper, rng, program);
             }
             program.push_str(rest);
         }

@@ -1,35 +1,37 @@
-//! Steps of a stream: which command, in which database, alone, in a transaction or in a script.
+//! Generates test steps. A step runs a command in one of the databases, either directly, in a
+//! transaction or in a script.
 
 use steadfast_core::commands::{FAMILIES, lookup, resolve};
 use steadfast_core::script::sha1_hex;
 use steadfast_core::spec::{CommandSpec, Flags};
 use steadfast_core::txn::Handler;
 
+use crate::args::fill;
 use crate::grammar::{Slot, sentence};
-use crate::words::fill;
-use crate::{DATABASES, Dice, Words, functions, lua};
+use crate::{Argv, DATABASES, GeneratorRng, functions, lua};
 
-/// Commands that are never drawn, or not with an option, and why.
-const NOT_DEALT: &[(&str, &str, &str)] = &[
-    ("FENCED", "", "nobody who draws knows a token"),
-    ("FUNCTION|HELP", "", "says what there is here"),
-    ("FUNCTION|KILL", "", "no function ever runs beside another command"),
-    ("MEMORY|USAGE", "", "what a key takes is our own business"),
-    ("PSUBSCRIBE", "", MESSAGES),
-    ("PUNSUBSCRIBE", "", MESSAGES),
-    ("SCRIPT|DEBUG", "", "there is no debugger"),
-    ("SCRIPT|KILL", "", "no script ever runs beside another command"),
-    ("PFSELFTEST", "", "takes Redis a second"),
-    ("SCRIPT|HELP", "", "says what there is here"),
-    ("SSUBSCRIBE", "", MESSAGES),
-    ("SUBSCRIBE", "", MESSAGES),
-    ("SUNSUBSCRIBE", "", MESSAGES),
-    ("TIME", "", "nobody who compares has the same clock"),
-    ("UNSUBSCRIBE", "", MESSAGES),
+/// Commands that are never generated, as `(command, option, reason)`. An empty `option` excludes
+/// the whole command.
+const EXCLUDED: &[(&str, &str, &str)] = &[
+    ("FENCED", "", "the generator has no valid fencing token"),
+    ("FUNCTION|HELP", "", "the help text differs from Redis's"),
+    ("FUNCTION|KILL", "", "functions never run concurrently with another command"),
+    ("MEMORY|USAGE", "", "memory usage is implementation-specific"),
+    ("PSUBSCRIBE", "", SUBSCRIBER_MODE),
+    ("PUNSUBSCRIBE", "", SUBSCRIBER_MODE),
+    ("SCRIPT|DEBUG", "", "script debugging is not supported"),
+    ("SCRIPT|KILL", "", "scripts never run concurrently with another command"),
+    ("PFSELFTEST", "", "takes a second in Redis"),
+    ("SCRIPT|HELP", "", "the help text differs from Redis's"),
+    ("SSUBSCRIBE", "", SUBSCRIBER_MODE),
+    ("SUBSCRIBE", "", SUBSCRIBER_MODE),
+    ("SUNSUBSCRIBE", "", SUBSCRIBER_MODE),
+    ("TIME", "", "the compared servers have different clocks"),
+    ("UNSUBSCRIBE", "", SUBSCRIBER_MODE),
 ];
-const MESSAGES: &str = "a connection that waits for messages takes few commands";
+const SUBSCRIBER_MODE: &str = "a subscribed connection accepts only a few commands";
 
-/// Options that Redis 7.4 does not have, of commands that it has.
+/// Options that were added to existing commands after Redis 7.4.
 const NEWER_OPTIONS: &[(&str, &[&str])] = &[
     ("SET", &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]),
     ("XADD", &["KEEPREF", "DELREF", "ACKED"]),
@@ -37,66 +39,79 @@ const NEWER_OPTIONS: &[(&str, &[&str])] = &[
     ("XTRIM", &["KEEPREF", "DELREF", "ACKED"]),
 ];
 
-/// Whether Redis 7.4 has a command, which judges ours. What began with a 0 is of a module. Not judged are deadlines of fields either, which
-/// came with 7.4: there a field that has ended counts until somebody has looked for it.
-pub fn is_judged(spec: &CommandSpec<Handler>) -> bool {
+/// Returns whether a command can be compared with Redis 7.4.
+///
+/// A `since` version that starts with 0 belongs to a Redis module. The hash field expiry commands
+/// of 7.4 are also excluded, because Redis keeps counting an expired field until that field is
+/// accessed.
+pub fn is_redis_comparable(spec: &CommandSpec<Handler>) -> bool {
     !["7.4", "8.", "9.", "0."].iter().any(|newer| spec.since.starts_with(newer))
 }
 
-/// Whether a command is drawn that Redis 7.4 judges; with an option, whether that is. The option `""` stands for the command itself.
-pub fn is_dealt(name: &str, option: &str) -> bool {
-    is_ever_dealt(name, option)
-        && lookup(name.as_bytes()).is_none_or(is_judged)
-        && !NEWER_OPTIONS.iter().any(|(own, newer)| *own == name && newer.contains(&option))
+/// Returns whether a command's option is generated for comparisons with Redis 7.4. Pass `""` as the
+/// option to check the command itself.
+pub fn is_generated_for_redis(name: &str, option: &str) -> bool {
+    is_generated(name, option)
+        && lookup(name.as_bytes()).is_none_or(is_redis_comparable)
+        && !NEWER_OPTIONS.iter().any(|(command, newer)| *command == name && newer.contains(&option))
 }
 
-/// Whether a command is drawn at all.
-pub fn is_ever_dealt(name: &str, option: &str) -> bool {
-    !NOT_DEALT.iter().any(|(own, its, _)| *own == name && (its.is_empty() || *its == option))
+/// Returns whether a command's option is generated in any mode. Pass `""` as the option to check
+/// the command itself.
+pub fn is_generated(name: &str, option: &str) -> bool {
+    !EXCLUDED.iter().any(|(command, excluded_option, _)| {
+        *command == name && (excluded_option.is_empty() || *excluded_option == option)
+    })
 }
 
-impl Dice<'_> {
-    fn deals(&self, name: &str, option: &str) -> bool {
-        if self.is_judged { is_dealt(name, option) } else { is_ever_dealt(name, option) }
+impl GeneratorRng<'_> {
+    fn generates(&self, name: &str, option: &str) -> bool {
+        if self.redis_comparable {
+            is_generated_for_redis(name, option)
+        } else {
+            is_generated(name, option)
+        }
     }
 }
 
-/// Whether a command answers by chance.
-pub fn is_by_chance(name: &str) -> bool {
+/// Returns whether a command's reply is random.
+pub fn has_random_reply(name: &str) -> bool {
     ["HRANDFIELD", "RANDOMKEY", "SPOP", "SRANDMEMBER", "ZRANDMEMBER"].contains(&name)
 }
 
-/// Whether a command stands neither in transactions nor in scripts: whoever compares its answer has to look behind it.
-fn is_alone(name: &str) -> bool {
-    is_by_chance(name)
+/// Returns whether a command must not be used in transactions or scripts, because comparing its
+/// reply needs special handling.
+fn must_run_alone(name: &str) -> bool {
+    has_random_reply(name)
         || ["BITCOUNT", "BITPOS", "DBSIZE", "DUMP", "FUNCTION|DUMP", "PFCOUNT"].contains(&name)
 }
 
-/// One command with all that it was made of.
+/// A generated command and its components.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// Its entry in the table.
+    /// The entry in the command table.
     pub spec: &'static CommandSpec<Handler>,
-    /// Its words.
-    pub argv: Words,
-    /// The options among them.
+    /// The name and arguments.
+    pub argv: Argv,
+    /// The option keywords in `argv`.
     pub options: Vec<&'static str>,
-    /// What a script calls.
+    /// The command that the script or function runs, if any.
     pub inner: Option<Box<Self>>,
 }
 
-/// One step of a stream.
+/// One step of a generated sequence.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// A command by itself.
-    Ask(u16, Call),
-    /// A transaction; none of its commands is refused before it runs.
+    /// A single command in the given database.
+    Command(u16, Call),
+    /// A transaction in the given database. None of its commands is rejected when queued.
     Exec(u16, Vec<Call>),
-    /// Time goes on by so many milliseconds.
+    /// Advances the clock by this many milliseconds.
     Advance(u64),
 }
 
-/// How often a command is drawn: what makes values more often than what takes them away, and what empties everything seldom.
+/// Returns a command's relative frequency. Commands that add data are more frequent than those that
+/// remove it, and flushes are rare.
 fn weight(name: &str) -> usize {
     match name {
         "FLUSHALL" | "FLUSHDB" | "OBJECT|HELP" | "PUBSUB|HELP" => 4,
@@ -109,99 +124,101 @@ fn weight(name: &str) -> usize {
     }
 }
 
-/// Every command that is drawn, as often as it should be.
-fn draw(dice: &mut Dice<'_>) -> &'static CommandSpec<Handler> {
+/// Chooses a command by weight.
+fn choose_command(rng: &mut GeneratorRng<'_>) -> &'static CommandSpec<Handler> {
     let all = FAMILIES.iter().flat_map(|family| family.commands);
-    let dealt = all.filter(|spec| dice.deals(spec.name, ""));
-    let dealt: Vec<_> = dealt.map(|spec| (spec, weight(spec.name))).collect();
-    let mut at = dice.below(dealt.iter().map(|(_, weight)| weight).sum());
-    for (spec, weight) in dealt {
-        if at < weight {
+    let candidates = all.filter(|spec| rng.generates(spec.name, ""));
+    let weighted: Vec<_> = candidates.map(|spec| (spec, weight(spec.name))).collect();
+    let mut remaining = rng.below(weighted.iter().map(|(_, weight)| weight).sum());
+    for (spec, weight) in weighted {
+        if remaining < weight {
             return spec;
         }
-        at -= weight;
+        remaining -= weight;
     }
     unreachable!("the number is below the sum of the weights")
 }
 
-/// The next step.
-pub fn step(dice: &mut Dice<'_>) -> Step {
-    if dice.one_in(300) {
-        // One more than whole seconds: a deadline is never met to the millisecond, where Redis keeps the key for that one.
-        return Step::Advance(1 + 1000 * dice.below(40) as u64);
+/// Generates the next step.
+pub fn step(rng: &mut GeneratorRng<'_>) -> Step {
+    if rng.one_in(300) {
+        // The extra millisecond keeps the clock from landing exactly on a deadline, where Redis
+        // would still treat the key as live.
+        return Step::Advance(1 + 1000 * rng.below(40) as u64);
     }
-    let first = any_call(dice);
+    let first = any_call(rng);
     let db = match first.spec.name {
-        "FLUSHDB" => DATABASES - 1, // the others have time to grow
-        _ if dice.one_in(6) => dice.below(usize::from(DATABASES)) as u16,
+        "FLUSHDB" => DATABASES - 1, // flush only the last database, so that the others can grow
+        _ if rng.one_in(6) => rng.below(usize::from(DATABASES)) as u16,
         _ => 0,
     };
-    let may_wait = first.spec.flags.contains(Flags::BLOCKING);
-    if !may_join(&first) || !(may_wait || dice.one_in(20)) {
-        return Step::Ask(db, first);
+    let may_block = first.spec.flags.contains(Flags::BLOCKING);
+    if !can_nest(&first) || !(may_block || rng.one_in(20)) {
+        return Step::Command(db, first);
     }
-    let others = (0..dice.below(4)).map(|_| any_call(dice)).filter(may_join);
+    let others = (0..rng.below(4)).map(|_| any_call(rng)).filter(can_nest);
     let mut calls: Vec<Call> = others.collect();
     calls.push(first);
     Step::Exec(db, calls)
 }
 
-/// Whether a call may stand in a transaction or a script: what it does there is known beforehand.
-fn may_join(call: &Call) -> bool {
-    let words: Vec<&[u8]> = call.argv.iter().map(Vec::as_slice).collect();
-    !is_alone(call.spec.name) && resolve(&words).is_ok()
+/// Returns whether a call has a predictable result inside a transaction or a script.
+fn can_nest(call: &Call) -> bool {
+    let argv: Vec<&[u8]> = call.argv.iter().map(Vec::as_slice).collect();
+    !must_run_alone(call.spec.name) && resolve(&argv).is_ok()
 }
 
-fn any_call(dice: &mut Dice<'_>) -> Call {
-    let spec = draw(dice);
-    call(dice, spec)
+fn any_call(rng: &mut GeneratorRng<'_>) -> Call {
+    let spec = choose_command(rng);
+    call(rng, spec)
 }
 
-/// A call of this command: mostly as it should be, now and then with a word too few or too many.
-pub fn call(dice: &mut Dice<'_>, spec: &'static CommandSpec<Handler>) -> Call {
+/// Generates a call to `spec`. The call is usually well formed, but occasionally has a missing or
+/// extra argument.
+pub fn call(rng: &mut GeneratorRng<'_>, spec: &'static CommandSpec<Handler>) -> Call {
     if spec.name.starts_with("EVAL") || spec.name.starts_with("FCALL") {
-        return eval(dice, spec);
+        return eval(rng, spec);
     }
-    let mut slots = sentence(dice, spec.syntax);
-    let mut lacks_option = false; // then its operand goes, too
+    let mut slots = sentence(rng, spec.syntax);
+    let mut skip_operand = false; // set after dropping an option that has an operand
     slots.retain(|slot| match slot {
-        Slot::Option(word) => {
-            let is_dealt = dice.deals(spec.name, word);
-            lacks_option = !is_dealt && (word.starts_with("IF") || *word == "CLAIM");
-            is_dealt
+        Slot::Option(keyword) => {
+            let is_kept = rng.generates(spec.name, keyword);
+            skip_operand = !is_kept && (keyword.starts_with("IF") || *keyword == "CLAIM");
+            is_kept
         }
-        Slot::Value(_) => !std::mem::take(&mut lacks_option),
+        Slot::Value(_) => !std::mem::take(&mut skip_operand),
     });
-    let mut argv: Words = spec.name.split('|').map(|word| word.as_bytes().to_vec()).collect();
-    argv.extend(fill(dice, spec, &mut slots));
+    let mut argv: Argv = spec.name.split('|').map(|keyword| keyword.as_bytes().to_vec()).collect();
+    argv.extend(fill(rng, spec, &mut slots));
     let options = slots.iter().filter_map(|slot| match slot {
-        Slot::Option(word) => Some(*word),
+        Slot::Option(keyword) => Some(*keyword),
         Slot::Value(_) => None,
     });
     let options = options.collect();
-    match dice.below(120) {
+    match rng.below(120) {
         0 if argv.len() > 1 + usize::from(spec.name.contains('|')) => drop(argv.pop()),
         1 => argv.push(b"MORE".to_vec()),
         2 => argv[0].make_ascii_lowercase(),
-        3 if dice.one_in(10) => argv[0] = b"NONE".to_vec(),
+        3 if rng.one_in(10) => argv[0] = b"NONE".to_vec(),
         _ => {}
     }
     Call { spec, argv, options, inner: None }
 }
 
-/// A script, by its body or its digest; or a function.
-fn eval(dice: &mut Dice<'_>, spec: &'static CommandSpec<Handler>) -> Call {
-    let only_reads = spec.name.ends_with("_RO");
-    let (mut body, mut inner, mut args) = (lua::script(dice), None, Vec::new());
-    if !dice.one_in(3) {
+/// Generates a call to EVAL, EVALSHA, FCALL or one of their read-only variants.
+fn eval(rng: &mut GeneratorRng<'_>, spec: &'static CommandSpec<Handler>) -> Call {
+    let read_only = spec.name.ends_with("_RO");
+    let (mut body, mut inner, mut args) = (lua::script(rng), None, Vec::new());
+    if !rng.one_in(3) {
         let call = loop {
-            let call = any_call(dice);
-            let fits = !only_reads || !call.spec.handler.is_write();
-            if call.inner.is_none() && !is_alone(call.spec.name) && (fits || dice.one_in(20)) {
+            let call = any_call(rng);
+            let fits = !read_only || !call.spec.handler.is_write();
+            if call.inner.is_none() && !must_run_alone(call.spec.name) && (fits || rng.one_in(20)) {
                 break call;
             }
         };
-        body = lua::caller(dice, only_reads).into();
+        body = lua::caller(rng, read_only).into();
         args.clone_from(&call.argv);
         inner = Some(Box::new(call));
     }
@@ -209,9 +226,10 @@ fn eval(dice: &mut Dice<'_>, spec: &'static CommandSpec<Handler>) -> Call {
         body = sha1_hex(&body).to_vec();
     }
     if spec.name.starts_with("FCALL") {
-        body = functions::caller(dice, only_reads);
+        body = functions::caller(rng, read_only);
     }
-    let keys = if dice.one_in(30) { dice.word(&["-1", "x", "1000", ""]) } else { b"0".to_vec() };
+    let keys =
+        if rng.one_in(30) { rng.choose_bytes(&["-1", "x", "1000", ""]) } else { b"0".to_vec() };
     let argv = [vec![spec.name.into(), body, keys], args].concat();
     Call { spec, argv, options: Vec::new(), inner }
 }

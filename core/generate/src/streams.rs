@@ -1,65 +1,82 @@
-//! Words of commands on streams: ids that are met again, few groups, few consumers.
+//! Generates the arguments of stream commands. IDs, groups and consumers come from small sets, so
+//! that commands often refer to the same ones.
 
-use crate::Dice;
+use crate::GeneratorRng;
 
-/// Streams whose ids are times; those of the others are small.
-const TIMED: &[u8] = b"q0";
-/// The highest number in front of the dash of a small id: entries soon have no other.
-const LAST: usize = 9;
+/// The stream whose IDs are timestamps. The other streams have small IDs.
+const AUTO_ID_KEY: &[u8] = b"q0";
+/// The maximum milliseconds part of a small ID. Streams reach this value quickly, so most entries
+/// share it.
+const SMALL_ID_MS_MAX: usize = 9;
 
-/// No id is behind it.
-const HIGHEST: &[u8] = b"18446744073709551615-18446744073709551615";
+/// The largest possible ID.
+const ID_MAX: &[u8] = b"18446744073709551615-18446744073709551615";
 
-/// What stands for a value of a command's syntax. `by_id` says that a threshold is an id, `key` is the last key.
-pub(crate) fn word(
-    dice: &mut Dice<'_>,
-    name: &str,
-    word: &str,
+/// Generates an argument for a placeholder of a stream command. `by_id` is true if a trim threshold
+/// is an ID, and `key` is the most recent key argument.
+pub(crate) fn placeholder(
+    rng: &mut GeneratorRng<'_>,
+    command: &str,
+    placeholder: &str,
     key: &[u8],
     by_id: bool,
 ) -> Option<Vec<u8>> {
-    Some(match word {
-        // For `MINID ~`, Redis also looks at the deleted entries of a node.
-        "~" if dice.is_judged => b"=".to_vec(),
-        "~" | "=" | "$" => word.as_bytes().to_vec(),
+    Some(match placeholder {
+        // Avoid approximate trimming in comparisons, because for `MINID ~` Redis also considers the
+        // deleted entries of a node.
+        "~" if rng.redis_comparable => b"=".to_vec(),
+        "~" | "=" | "$" => placeholder.as_bytes().to_vec(),
         "id" | "last-id" | "lastid" | "max-deleted-id" | "start" | "end" | "*"
-            if dice.one_in(60) =>
+            if rng.one_in(60) =>
         {
-            dice.word(&["x", "", "-", "+", "$", ">", "0-0", "0", "5-", "18446744073709551615-*"])
+            rng.choose_bytes(&[
+                "x",
+                "",
+                "-",
+                "+",
+                "$",
+                ">",
+                "0-0",
+                "0",
+                "5-",
+                "18446744073709551615-*",
+            ])
         }
         "id" | "min-idle-time" | "ms" | "unix-time-milliseconds" | "count"
-            if name == "XCLAIM" && dice.one_in(8) =>
+            if command == "XCLAIM" && rng.one_in(8) =>
         {
             b"x".to_vec()
         }
-        "start" if dice.one_in(20) => [&b"("[..], HIGHEST].concat(),
-        "end" if dice.one_in(20) => b"(0-0".to_vec(),
-        "*" if key == TIMED => b"*".to_vec(),
-        "*" | "id" if name == "XADD" => format!("{}-*", dice.below(LAST + 1)).into_bytes(),
-        "id" if name == "XREADGROUP" && !dice.one_in(3) => b">".to_vec(),
-        "id" if name.starts_with("XREAD") && dice.one_in(3) => b"0".to_vec(),
-        "id" if name == "XREAD" && dice.one_in(8) => b"$".to_vec(),
-        "start" if dice.one_in(2) => b"-".to_vec(),
-        "end" if dice.one_in(2) => b"+".to_vec(),
-        "start" | "end" if dice.one_in(4) => [b"(", &*id(dice)].concat(),
-        "threshold" if !by_id => dice.named("", 40),
-        "id" | "last-id" | "lastid" | "start" | "end" | "threshold" => id(dice),
-        "max-deleted-id" => dice.word(&["0-1", "1-1", "5-0"]),
-        "numids" => dice.word(&["1", "2"]),
-        "group" => dice.named("g", 3),
-        "consumer" => dice.named("c", 4),
-        "min-idle-time" | "ms" => dice.word(&["0", "0", "1000", "40000", "-1"]),
-        "entries-added" | "entries-read" if dice.one_in(6) => dice.word(&["-1", "-5"]),
-        "entries-added" | "entries-read" => dice.named("", 90),
+        "start" if rng.one_in(20) => [&b"("[..], ID_MAX].concat(),
+        "end" if rng.one_in(20) => b"(0-0".to_vec(),
+        "*" if key == AUTO_ID_KEY => b"*".to_vec(),
+        "*" | "id" if command == "XADD" => {
+            format!("{}-*", rng.below(SMALL_ID_MS_MAX + 1)).into_bytes()
+        }
+        "id" if command == "XREADGROUP" && !rng.one_in(3) => b">".to_vec(),
+        "id" if command.starts_with("XREAD") && rng.one_in(3) => b"0".to_vec(),
+        "id" if command == "XREAD" && rng.one_in(8) => b"$".to_vec(),
+        "start" if rng.one_in(2) => b"-".to_vec(),
+        "end" if rng.one_in(2) => b"+".to_vec(),
+        "start" | "end" if rng.one_in(4) => [b"(", &*id(rng)].concat(),
+        "threshold" if !by_id => rng.numbered("", 40),
+        "id" | "last-id" | "lastid" | "start" | "end" | "threshold" => id(rng),
+        "max-deleted-id" => rng.choose_bytes(&["0-1", "1-1", "5-0"]),
+        "numids" => rng.choose_bytes(&["1", "2"]),
+        "group" => rng.numbered("g", 3),
+        "consumer" => rng.numbered("c", 4),
+        "min-idle-time" | "ms" => rng.choose_bytes(&["0", "0", "1000", "40000", "-1"]),
+        "entries-added" | "entries-read" if rng.one_in(6) => rng.choose_bytes(&["-1", "-5"]),
+        "entries-added" | "entries-read" => rng.numbered("", 90),
         _ => return None,
     })
 }
 
-/// An id that an entry may have.
-fn id(dice: &mut Dice<'_>) -> Vec<u8> {
-    let front = if dice.one_in(4) { dice.below(LAST + 2) } else { LAST };
-    if dice.one_in(6) {
-        return front.to_string().into_bytes();
+/// Generates an ID that is likely to exist.
+fn id(rng: &mut GeneratorRng<'_>) -> Vec<u8> {
+    let ms = if rng.one_in(4) { rng.below(SMALL_ID_MS_MAX + 2) } else { SMALL_ID_MS_MAX };
+    if rng.one_in(6) {
+        return ms.to_string().into_bytes();
     }
-    format!("{front}-{}", dice.below(40)).into_bytes()
+    format!("{ms}-{}", rng.below(40)).into_bytes()
 }

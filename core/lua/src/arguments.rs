@@ -1,31 +1,32 @@
-//! Checks and converts the arguments of library functions, with the error messages of Lua's own functions.
+//! Checks and converts the arguments of library functions. The error messages match those of Lua's
+//! built-in functions.
 
 use smallvec::smallvec;
 
 use crate::numbers::{DIGITS, is_space, print_general, read_number, truncate};
 use crate::vm::{Arguments, Error, Lua, Native, Results, Str, Table, Value};
 
-/// The result of a library function, or of a part of one.
+/// The result type of library functions and their helpers.
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
-/// An error that names the caller's line.
+/// Returns an error whose message is prefixed with the caller's line number.
 pub(crate) fn error(text: impl Into<String>) -> Error {
     Error::Message(text.into())
 }
 
-/// An error about the argument at `position`, counted from 1.
+/// Returns an error about the argument at the 1-based `position`.
 pub(crate) fn bad_argument(position: usize, text: impl Into<String>) -> Error {
     Error::Argument(position, text.into())
 }
 
 /// Returns one value from a library function.
 #[inline]
-pub(crate) fn one(value: Value<'_>) -> Result<Results<'_>> {
+pub(crate) fn return_one(value: Value<'_>) -> Result<Results<'_>> {
     Ok(Results::from_buf([value]))
 }
 
 /// Returns no value from a library function.
-pub(crate) fn nothing<'a>() -> Result<Results<'a>> {
+pub(crate) fn return_none<'a>() -> Result<Results<'a>> {
     Ok(smallvec![])
 }
 
@@ -37,7 +38,7 @@ impl<'a> Lua<'a> {
         }
     }
 
-    /// Converts a number, or a string that holds one, as Lua's `tonumber` does.
+    /// Converts a number or a numeric string, as Lua's `tonumber` does.
     pub(crate) fn to_number(self, value: Value<'a>) -> Option<f64> {
         match value {
             Value::Number(number) => Some(number),
@@ -66,7 +67,7 @@ impl<'a> Lua<'a> {
 }
 
 impl<'a> Arguments<'a> {
-    /// Whether the argument is missing or nil.
+    /// Returns whether the argument is missing or nil.
     pub(crate) fn is_nil(&self, position: usize) -> bool {
         self.get(position).is_none_or(Value::is_nil)
     }
@@ -76,29 +77,29 @@ impl<'a> Arguments<'a> {
         bad_argument(position, format!("{expected} expected, got {found}"))
     }
 
-    /// A number, or a string that holds one.
+    /// Returns the argument as a number. Numeric strings are converted.
     pub(crate) fn number(&self, position: usize) -> Result<f64> {
         let number = self.get(position).and_then(|value| self.lua.to_number(value));
         number.ok_or_else(|| self.unexpected(position, "number"))
     }
 
-    /// A number, rounded toward zero.
+    /// Returns the argument as an integer, rounded toward zero.
     pub(crate) fn integer(&self, position: usize) -> Result<i64> {
         self.number(position).map(truncate)
     }
 
-    /// An integer, or `default` if the argument is missing or nil.
+    /// Returns the argument as an integer, or `default` if it is missing or nil.
     pub(crate) fn integer_or(&self, position: usize, default: i64) -> Result<i64> {
         if self.is_nil(position) { Ok(default) } else { self.integer(position) }
     }
 
-    /// A string, or a number as a string.
+    /// Returns the argument as a string. Numbers are converted.
     pub(crate) fn string(&self, position: usize) -> Result<&'a [u8]> {
         let text = self.get(position).and_then(|value| self.lua.to_str(value));
         text.map(Str::bytes).ok_or_else(|| self.unexpected(position, "string"))
     }
 
-    /// The index in `options` of a string argument.
+    /// Returns the index of a string argument in `options`.
     pub(crate) fn option(&self, position: usize, options: &[&str]) -> Result<usize> {
         let name = self.string(position)?;
         options
@@ -108,7 +109,7 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// The start of a script's string, for an error message.
+/// Returns the first 256 bytes of a script-supplied string, for use in an error message.
 pub(crate) fn quoted(text: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(&text[..text.len().min(256)])
 }

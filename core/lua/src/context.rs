@@ -7,27 +7,31 @@ use steadfast_core::script::functions::Function;
 
 use crate::meter::Meter;
 
-/// Everything that library functions can read or change outside the Lua state. Each run has a new one.
-pub(crate) struct Context<'h> {
+/// Everything outside the Lua state that library functions can read or change. A new context is
+/// created for each run.
+pub(crate) struct RunContext<'h> {
     pub(crate) meter: Meter<'h>,
     /// Whether the script has called `redis.setresp(3)`.
     pub(crate) resp3: Cell<bool>,
-    /// Whether `redis.log` is ignored, because a call repeats the top-level code of its library.
-    pub(crate) mutes_log: Cell<bool>,
+    /// Set while a function call re-runs the top-level code of its library. `redis.log` is a no-op
+    /// during that time.
+    pub(crate) log_muted: Cell<bool>,
     /// The state of `math.random`, once it has been seeded.
     pub(crate) random: Cell<Option<u64>>,
-    /// The settings of `cjson` and of each result of `cjson.new`. Those beyond the end have the defaults.
+    /// The settings of the default `cjson` instance and of each instance created by `cjson.new`.
+    /// Instances without an entry use the defaults.
     pub(crate) json: RefCell<Vec<JsonSettings>>,
-    /// The functions that a library has registered so far. `None` unless the library's top-level code is running.
+    /// The functions that a library has registered so far. `None` unless the library's top-level
+    /// code is running.
     pub(crate) registered: RefCell<Option<Vec<Function>>>,
 }
 
-impl<'h> Context<'h> {
+impl<'h> RunContext<'h> {
     pub(crate) fn new(host: &'h mut dyn ScriptHost, instructions_max: u64) -> Self {
         Self {
             meter: Meter::new(host, instructions_max),
             resp3: Cell::new(false),
-            mutes_log: Cell::new(false),
+            log_muted: Cell::new(false),
             random: Cell::new(None),
             json: RefCell::default(),
             registered: RefCell::default(),
@@ -35,7 +39,7 @@ impl<'h> Context<'h> {
     }
 }
 
-/// The settings of one instance of `cjson`. The manual of Lua CJSON 2.1 describes them.
+/// The settings of one `cjson` instance, as described in the Lua CJSON 2.1 manual.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JsonSettings {
     pub(crate) sparse_to_object: bool,
@@ -52,7 +56,7 @@ pub(crate) struct JsonSettings {
 /// How `cjson.encode` treats infinities and NaN.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum InvalidNumbers {
-    Refused,
+    Rejected,
     Written,
     Null,
 }
@@ -67,7 +71,7 @@ impl Default for JsonSettings {
             decode_depth_max: 1000,
             precision: 14,
             keep_buffer: true,
-            encode_invalid: InvalidNumbers::Refused,
+            encode_invalid: InvalidNumbers::Rejected,
             decode_invalid: true,
         }
     }

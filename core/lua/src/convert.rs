@@ -1,4 +1,5 @@
-//! Converts replies to Lua values and back, by the rules of <https://redis.io/docs/latest/develop/programmability/lua-api/>.
+//! Converts replies to Lua values and back, following the rules at
+//! <https://redis.io/docs/latest/develop/programmability/lua-api/>.
 
 use std::borrow::Cow;
 
@@ -11,26 +12,27 @@ use crate::meter::VALUE_INSTRUCTIONS;
 use crate::numbers::{canonical, print_score, truncate};
 use crate::vm::{Lua, Str, Table, Value};
 
-/// The deepest nesting of a script's result.
+/// The maximum nesting depth of a script's result.
 const DEPTH_MAX: usize = 128;
 /// The cost of printing a double when the reply is encoded.
 const DOUBLE_INSTRUCTIONS: u64 = 100;
 
-/// Converts the reply of a command. The reply's memory is charged until it has been converted.
+/// Converts a command's reply to a Lua value. The reply's memory counts against the script's budget
+/// until the conversion is done.
 pub(crate) fn to_lua<'a>(lua: Lua<'a>, reply: Reply<'static>) -> Value<'a> {
     let mut converter =
-        ToLua { lua, resp3: lua.context.resp3.get(), held: reply.allocated_bytes() };
-    lua.meter().hold(converter.held);
+        ToLua { lua, resp3: lua.context.resp3.get(), held_bytes: reply.allocated_bytes() };
+    lua.meter().hold(converter.held_bytes);
     let value = converter.value(reply);
-    lua.meter().free(converter.held);
+    lua.meter().free(converter.held_bytes);
     value
 }
 
 struct ToLua<'a> {
     lua: Lua<'a>,
     resp3: bool,
-    /// Bytes of the reply that are not yet freed.
-    held: usize,
+    /// Bytes of the reply that have not been freed yet.
+    held_bytes: usize,
 }
 
 impl<'a> ToLua<'a> {
@@ -60,9 +62,10 @@ impl<'a> ToLua<'a> {
             | Reply::Decimal(bytes)
             | Reply::Verbatim(bytes)
             | Reply::VerbatimAs(_, bytes) => self.string(bytes),
-            Reply::Set(members) if resp3 => {
-                tagged("set", self.map(members.into_iter().map(|it| (it, Reply::Bool(true)))))
-            }
+            Reply::Set(members) if resp3 => tagged(
+                "set",
+                self.map(members.into_iter().map(|element| (element, Reply::Bool(true)))),
+            ),
             Reply::Array(replies)
             | Reply::Set(replies)
             | Reply::Push(replies)
@@ -86,8 +89,8 @@ impl<'a> ToLua<'a> {
     fn string(&mut self, bytes: Cow<'static, [u8]>) -> Value<'a> {
         let value = self.lua.string(&bytes);
         if let Cow::Owned(bytes) = bytes {
-            let freed = self.held.min(bytes.len() + ALLOCATION_BYTES);
-            self.held -= freed;
+            let freed = self.held_bytes.min(bytes.len() + ALLOCATION_BYTES);
+            self.held_bytes -= freed;
             self.lua.meter().free(freed);
         }
         value
@@ -105,7 +108,8 @@ impl<'a> ToLua<'a> {
         let table = self.lua.table(0);
         for (key, value) in pairs {
             let (key, value) = (self.value(key), self.value(value));
-            // A reply's numbers are integers, so nil is the only key that a table cannot have.
+            // Numbers in a reply are integers and cannot be NaN, so nil is the only invalid table
+            // key that can occur.
             if !key.is_nil() {
                 self.lua.set(table, key, value);
             }
@@ -120,7 +124,8 @@ impl<'a> ToLua<'a> {
     }
 }
 
-/// Converts the result of a script. The reply's memory is charged before it is allocated, because one table may occur in it many times.
+/// Converts a script's result to a reply. Memory is charged before it is allocated, because the
+/// same table may appear many times in the result.
 pub(crate) fn to_reply<'a>(lua: Lua<'a>, value: Value<'a>) -> Reply<'static> {
     ToReply { lua }.value(value, DEPTH_MAX)
 }
@@ -133,7 +138,7 @@ struct ToReply<'a> {
 impl<'a> ToReply<'a> {
     fn value(self, value: Value<'a>, depth: usize) -> Reply<'static> {
         let Some(depth) = depth.checked_sub(1) else {
-            return Reply::Error(ReplyError::fixed("ERR reached lua stack limit"));
+            return Reply::Error(ReplyError::from_static("ERR reached lua stack limit"));
         };
         self.lua.meter().charge(VALUE_INSTRUCTIONS);
         match value {
@@ -142,13 +147,18 @@ impl<'a> ToReply<'a> {
             Value::Number(number) => Reply::Int(truncate(number)),
             Value::String(text) => Reply::bulk_owned(copy(self.lua, text)),
             Value::Table(table) => self.tagged(table, depth).unwrap_or_else(|| {
-                Reply::Array(self.collect(|| table.elements(), 1, |it| self.value(it, depth)))
+                Reply::Array(self.collect(
+                    || table.elements(),
+                    1,
+                    |element| self.value(element, depth),
+                ))
             }),
             _ => Reply::Nil,
         }
     }
 
-    /// Converts the items of an iterator, each into `replies` elements. The iterator is created twice, to count them first.
+    /// Converts each item of an iterator. Each converted item contains `replies` replies. `items`
+    /// is called twice, first to count the items and then to convert them.
     fn collect<I: Iterator, T>(
         self,
         items: impl Fn() -> I,
@@ -162,31 +172,35 @@ impl<'a> ToReply<'a> {
         converted
     }
 
-    /// Copies a string, with spaces in place of line ends.
-    fn line(self, text: Str<'a>) -> Vec<u8> {
-        let mut line = copy(self.lua, text);
-        line.iter_mut().filter(|byte| matches!(byte, b'\r' | b'\n')).for_each(|byte| *byte = b' ');
-        line
+    /// Copies a string, replacing CR and LF with spaces.
+    fn single_line(self, text: Str<'a>) -> Vec<u8> {
+        let mut single_line = copy(self.lua, text);
+        single_line
+            .iter_mut()
+            .filter(|byte| matches!(byte, b'\r' | b'\n'))
+            .for_each(|byte| *byte = b' ');
+        single_line
     }
 
-    /// Converts a table that names a reply type with a field.
+    /// Converts a table that has a reply-type field such as `err` or `ok`. Returns `None` for other
+    /// tables.
     fn tagged(self, table: Table<'a>, depth: usize) -> Option<Reply<'static>> {
         if !table.may_have_fields() {
             return None;
         }
         let field = |name| self.lua.field(table, name);
         if let Value::String(text) = field("err") {
-            return Some(Reply::Error(ReplyError::made(copy(self.lua, text))));
+            return Some(Reply::Error(ReplyError::new(copy(self.lua, text))));
         }
         if let Value::String(text) = field("ok") {
-            return Some(Reply::Status(self.line(text).into()));
+            return Some(Reply::Status(self.single_line(text).into()));
         }
         if let Value::Number(number) = field("double") {
             self.lua.meter().charge(DOUBLE_INSTRUCTIONS);
             return Some(Reply::Double(canonical(number)));
         }
         if let Value::String(digits) = field("big_number") {
-            return Some(Reply::BigNumber(self.line(digits).into()));
+            return Some(Reply::BigNumber(self.single_line(digits).into()));
         }
         if let Value::Table(verbatim) = field("verbatim_string")
             && let Value::String(format) = self.lua.field(verbatim, "format")
@@ -212,19 +226,21 @@ impl<'a> ToReply<'a> {
     }
 }
 
-/// Copies a string out of the Lua state. The copy is charged until the run ends.
+/// Copies a string out of the Lua state. The copy counts against the memory budget until the run
+/// ends.
 pub(crate) fn copy(lua: Lua<'_>, text: Str<'_>) -> Vec<u8> {
     lua.meter().allocate(text.bytes().len() + ALLOCATION_BYTES);
     lua.meter().charge_bytes(text.bytes().len());
     text.bytes().to_vec()
 }
 
-/// The error reply for a value that a script has thrown: `before`, the value's text as Redis 7 shows it, and `after`.
+/// Builds the error reply for a value that a script threw. The value is formatted as in Redis 7 and
+/// placed between `prefix` and `suffix`.
 pub(crate) fn to_error<'a>(
     lua: Lua<'a>,
     thrown: Value<'a>,
-    before: &str,
-    after: &str,
+    prefix: &str,
+    suffix: &str,
 ) -> ReplyError {
     let (code, text) = match thrown {
         Value::Table(table) => ("", lua.field(table, "err")),
@@ -236,5 +252,5 @@ pub(crate) fn to_error<'a>(
     };
     lua.meter().allocate(text.len());
     lua.meter().charge_bytes(text.len());
-    ReplyError::made([before.as_bytes(), code.as_bytes(), text, after.as_bytes()].concat())
+    ReplyError::new([prefix.as_bytes(), code.as_bytes(), text, suffix.as_bytes()].concat())
 }

@@ -1,11 +1,12 @@
-//! The Lua 5.1 engine that runs scripts and functions: [`Engine`] implements the core's [`ScriptEngine`].
+//! The Lua 5.1 engine that runs scripts and functions: [`LuaEngine`] implements the core's
+//! [`ScriptEngine`].
 //!
-//! A script's result and cost depend only on the script, its arguments, its budgets and the replies of its commands. Each run has a new
-//! Lua state, which shares an immutable sandbox and immutable compiled code. All work and all memory are charged as they occur. See
-//! `docs/decisions/2026-12-26-one-lua-engine.md`.
+//! A script's result and cost depend only on the script, its arguments, its budgets and the replies
+//! of its commands. Each run gets a fresh Lua state. The sandbox and the compiled code are
+//! immutable and shared between runs. Instructions and memory are charged as they are used.
 //!
-//! From the bottom up: `meter` and `context` hold the budgets of a run, `vm` wraps the interpreter, `libraries` and `sandbox` are what a
-//! script sees, and `compiler` caches compiled code.
+//! From the bottom up: `meter` and `context` hold the budgets of a run, `vm` wraps the interpreter,
+//! `libraries` and `sandbox` define the script's environment, and `compiler` caches compiled code.
 
 mod arguments;
 mod compiler;
@@ -22,41 +23,43 @@ use std::rc::Rc;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::script::functions::Function;
-use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost};
+use steadfast_core::script::{FunctionRef, ScriptEngine, ScriptFailure, ScriptHost};
 
-use crate::compiler::{Compiled, Compiler, Failed};
-use crate::context::Context;
+use crate::compiler::{CompileFailure, Compiled, Compiler};
+use crate::context::RunContext;
 use crate::meter::OUT_OF_INSTRUCTIONS;
-use crate::sandbox::Kind;
+use crate::sandbox::SourceKind;
 use crate::vm::{Lua, Root, State, Table, Thrown, Value};
 
-/// Begins with Redis's text for a library that takes too long to load.
-const LOAD_TIMEOUT: ReplyError = ReplyError::fixed(
-    "ERR FUNCTION LOAD timeout: it used up its budget of instructions (script-instructions-max); nothing was loaded",
+/// The error for a library that takes too long to load. It begins with Redis's message for that
+/// case.
+const LOAD_TIMEOUT: ReplyError = ReplyError::from_static(
+    "ERR FUNCTION LOAD timeout: the library exceeded its instruction budget \
+     (script-instructions-max); nothing was loaded",
 );
 
 /// The cost of creating and discarding a state, in instructions.
 const STATE_INSTRUCTIONS: u64 = 100;
 
 /// Runs scripts and functions. Only one engine can be running on a thread at a time.
-pub struct Engine {
+pub struct LuaEngine {
     scripts: Compiler,
     libraries: Compiler,
     last_instructions: u64,
 }
 
-impl Default for Engine {
+impl Default for LuaEngine {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Engine {
-    /// Creates an engine. It allocates nothing until the first script arrives.
+impl LuaEngine {
+    /// Creates an engine. Nothing is allocated until the first script is compiled.
     pub const fn new() -> Self {
         Self {
-            scripts: Compiler::new(Kind::Script),
-            libraries: Compiler::new(Kind::Library),
+            scripts: Compiler::new(SourceKind::Script),
+            libraries: Compiler::new(SourceKind::Library),
             last_instructions: 0,
         }
     }
@@ -64,13 +67,13 @@ impl Engine {
     /// Runs `work` in a new child state of the compiled code, and records the cost.
     fn execute<T>(
         &mut self,
-        compiled: Result<Rc<Compiled>, Failed>,
+        compiled: Result<Rc<Compiled>, CompileFailure>,
         instructions_max: u64,
         host: &mut dyn ScriptHost,
         work: impl FnOnce(&mut State<'_>) -> Result<T, ReplyError>,
     ) -> Result<T, ScriptFailure> {
         let compiled = self.record_compilation(compiled)?;
-        let context = Context::new(host, instructions_max);
+        let context = RunContext::new(host, instructions_max);
         let outcome = context.meter.contain(|| {
             context.meter.charge(STATE_INSTRUCTIONS + compiled.instructions_per_run());
             context.meter.hold(compiled.bytes);
@@ -82,14 +85,14 @@ impl Engine {
 
     fn record_compilation(
         &mut self,
-        compiled: Result<Rc<Compiled>, Failed>,
+        compiled: Result<Rc<Compiled>, CompileFailure>,
     ) -> Result<Rc<Compiled>, ScriptFailure> {
         self.last_instructions = compiled.as_ref().map_or_else(|(_, it)| *it, |it| it.instructions);
         compiled.map_err(|(failure, _)| failure)
     }
 }
 
-impl ScriptEngine for Engine {
+impl ScriptEngine for LuaEngine {
     fn check(
         &mut self,
         sha: &str,
@@ -115,7 +118,7 @@ impl ScriptEngine for Engine {
             state.bind(globals, "KEYS", Root::Keys);
             state.bind(globals, "ARGV", Root::Arguments);
             let (lua, outcome) = state.call_script();
-            reply(lua, outcome, sha, Kind::Script)
+            reply(lua, outcome, sha, SourceKind::Script)
         })
     }
 
@@ -137,7 +140,7 @@ impl ScriptEngine for Engine {
 
     fn call(
         &mut self,
-        Callee { name, sha, code }: Callee<'_>,
+        FunctionRef { name, sha, code }: FunctionRef<'_>,
         keys: &[&[u8]],
         argv: &[&[u8]],
         instructions_max: u64,
@@ -145,16 +148,16 @@ impl ScriptEngine for Engine {
     ) -> Result<Reply<'static>, ScriptFailure> {
         let compiled = self.libraries.get(sha, code, host);
         self.execute(compiled, instructions_max, host, |state| {
-            state.lua().context.mutes_log.set(true);
+            state.lua().context.log_muted.set(true);
             register_functions(state)?;
             let lua = state.lua();
-            lua.context.mutes_log.set(false);
+            lua.context.log_muted.set(false);
             let functions = lua.root_table(Root::Functions);
             lua.set_root(Root::Callback, lua.field(functions, &name.to_ascii_lowercase()));
             set_arguments(lua, keys, argv);
             state.bind(|lua| lua.root_table(Root::Environment), "__index", Root::CallGlobals);
             let (lua, outcome) = state.call_callback();
-            reply(lua, outcome, name, Kind::Library)
+            reply(lua, outcome, name, SourceKind::Library)
         })
     }
 
@@ -166,7 +169,7 @@ impl ScriptEngine for Engine {
         self.scripts.memory_bytes() + self.libraries.memory_bytes()
     }
 
-    fn forget(&mut self) {
+    fn flush_cache(&mut self) {
         self.scripts.clear();
         self.libraries.clear();
     }
@@ -190,7 +193,7 @@ fn register_functions(state: &mut State<'_>) -> Result<Vec<Function>, ReplyError
     lua.set_root(Root::Functions, Value::Table(lua.table(0)));
     lua.context.registered.replace(Some(Vec::new()));
     match state.call_script() {
-        (lua, Ok(_)) => Ok(lua.context.registered.take().expect("it was set above")),
+        (lua, Ok(_)) => Ok(lua.context.registered.take().expect("`registered` was set above")),
         (lua, Err(Thrown { value, .. })) => {
             Err(convert::to_error(lua, value, "ERR Error registering functions: ", ""))
         }
@@ -202,7 +205,7 @@ fn reply<'a>(
     lua: Lua<'a>,
     outcome: Result<Value<'a>, Thrown<'a>>,
     name: &str,
-    kind: Kind,
+    kind: SourceKind,
 ) -> Result<Reply<'static>, ReplyError> {
     outcome.map(|value| convert::to_reply(lua, value)).map_err(|Thrown { value, line }| {
         let location =

@@ -1,6 +1,8 @@
-//! Counts the instructions and the memory of one run, and stops the script when a budget is used up.
+//! Tracks the instruction count and memory usage of one run, and stops the script when it exhausts
+//! a budget.
 //!
-//! A script is stopped by unwinding to [`Meter::contain`], so `pcall` cannot catch the stop and library code needs no checks.
+//! A script is stopped by unwinding to [`Meter::contain`]. As a result, `pcall` cannot intercept
+//! it, and library code does not need to check for budget errors.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -11,36 +13,38 @@ use steadfast_core::script::ScriptHost;
 
 /// The cost of converting one value between Lua and another format, in instructions.
 pub(crate) const VALUE_INSTRUCTIONS: u64 = 6;
-/// The cost of allocating and later freeing a block, in instructions, apart from its size.
+/// The fixed cost of allocating and later freeing a block, in instructions. A size-dependent cost
+/// is added to it.
 const ALLOCATION_INSTRUCTIONS: u64 = 12;
-/// The host is polled after this many instructions.
+/// The number of instructions between polls of the host.
 const POLL_INSTRUCTIONS: u64 = 100_000;
-/// Memory is reserved from the host in multiples of this. The first step is free, so that a small script can run on a full node.
+/// Memory is reserved from the host in multiples of this size. The first step is free, so that a
+/// small script can still run on a node that has reached its memory limit.
 const STEP_BYTES: usize = 32 << 10;
-/// While memory is plentiful, less garbage than this is not collected.
+/// The minimum heap growth that triggers a collection when memory is plentiful.
 const GARBAGE_BYTES_MIN: usize = 256 << 10;
 
-pub(crate) const OUT_OF_INSTRUCTIONS: ReplyError = ReplyError::fixed(
+pub(crate) const OUT_OF_INSTRUCTIONS: ReplyError = ReplyError::from_static(
     "ERR the script was stopped: it used up its budget of instructions (script-instructions-max); nothing that it wrote was kept",
 );
 
-/// The payload with which a stopped script unwinds.
-struct Stop(ReplyError);
+/// The unwind payload used to stop a script.
+struct StopPayload(ReplyError);
 
 /// The budgets of one run.
 pub(crate) struct Meter<'h> {
     host: RefCell<&'h mut dyn ScriptHost>,
     instructions: Cell<u64>,
     instructions_max: u64,
-    /// The count above which the limit is checked and the host is polled.
+    /// The instruction count at which the limit is next checked and the host is polled.
     next_check: Cell<u64>,
     /// Bytes in use, including garbage.
     used_bytes: Cell<usize>,
-    /// Bytes that the host has reserved, plus the free first step.
+    /// Bytes reserved from the host, plus the free first step.
     reserved_bytes: Cell<usize>,
     /// Bytes that were in use after the last collection.
     live_bytes: Cell<usize>,
-    wants_collection: Cell<bool>,
+    collection_requested: Cell<bool>,
 }
 
 impl<'h> Meter<'h> {
@@ -53,14 +57,15 @@ impl<'h> Meter<'h> {
             used_bytes: Cell::new(0),
             reserved_bytes: Cell::new(STEP_BYTES),
             live_bytes: Cell::new(0),
-            wants_collection: Cell::new(false),
+            collection_requested: Cell::new(false),
         }
     }
 
-    /// Runs `work`, and then returns all reserved memory to the host. Any other panic passes through.
+    /// Runs `work`, then releases all reserved memory back to the host. Catches the unwind that
+    /// stops a script, and propagates any other panic.
     ///
     /// # Errors
-    /// The script was stopped.
+    /// Fails if the script was stopped.
     pub(crate) fn contain<T>(&self, work: impl FnOnce() -> T) -> Result<T, ReplyError> {
         let outcome = catch_unwind(AssertUnwindSafe(work));
         let reserved = self.reserved_bytes.replace(STEP_BYTES) - STEP_BYTES;
@@ -70,7 +75,7 @@ impl<'h> Meter<'h> {
         match outcome {
             Ok(_) if self.instructions() > self.instructions_max => Err(OUT_OF_INSTRUCTIONS),
             Ok(result) => Ok(result),
-            Err(payload) => match payload.downcast::<Stop>() {
+            Err(payload) => match payload.downcast::<StopPayload>() {
                 Ok(stop) => Err(stop.0),
                 Err(panic) => resume_unwind(panic),
             },
@@ -80,7 +85,7 @@ impl<'h> Meter<'h> {
     /// Stops the running script with `error`.
     #[cold]
     pub(crate) fn stop(error: ReplyError) -> ! {
-        resume_unwind(Box::new(Stop(error)))
+        resume_unwind(Box::new(StopPayload(error)))
     }
 
     /// Calls the host. `work` must not use the meter or the Lua state.
@@ -88,7 +93,7 @@ impl<'h> Meter<'h> {
         work(&mut **self.host.borrow_mut())
     }
 
-    /// The instructions that have been counted.
+    /// Returns the number of instructions counted so far.
     pub(crate) const fn instructions(&self) -> u64 {
         self.instructions.get()
     }
@@ -123,24 +128,26 @@ impl<'h> Meter<'h> {
         self.with_host(|host| host.poll()).unwrap_or_else(|error| Self::stop(error));
     }
 
-    /// Bytes in use, including garbage.
+    /// Returns the bytes in use, including garbage.
     pub(crate) const fn used_bytes(&self) -> usize {
         self.used_bytes.get()
     }
 
-    /// The additional cost of a table lookup, in instructions. The larger the heap, the more lookups miss the processor's caches.
+    /// Returns the additional cost of a table lookup, in instructions. It grows with the heap,
+    /// because more lookups miss the CPU caches.
     pub(crate) fn lookup_cost(&self) -> u64 {
         (self.used_bytes() as u64 >> 22).min(10)
     }
 
-    /// Charges the time and the memory of a new block, before it is allocated.
+    /// Charges the instructions and memory for a new block. Call this before allocating the block.
     #[inline]
     pub(crate) fn allocate(&self, bytes: usize) {
         self.hold(bytes);
         self.charge(ALLOCATION_INSTRUCTIONS + bytes as u64 / (2 * BYTES_PER_INSTRUCTION));
     }
 
-    /// Charges memory until [`Self::free`], and stops the script if the host has none left.
+    /// Counts `bytes` as in use until [`Self::free`] is called. Stops the script if the host is out
+    /// of memory.
     #[inline]
     pub(crate) fn hold(&self, bytes: usize) {
         self.used_bytes.set(self.used_bytes() + bytes);
@@ -151,9 +158,10 @@ impl<'h> Meter<'h> {
 
     #[cold]
     fn reserve(&self) {
-        let missing = (self.used_bytes() - self.reserved_bytes.get()).next_multiple_of(STEP_BYTES);
-        self.with_host(|host| host.reserve(missing)).unwrap_or_else(|error| Self::stop(error));
-        self.reserved_bytes.set(self.reserved_bytes.get() + missing);
+        let shortfall =
+            (self.used_bytes() - self.reserved_bytes.get()).next_multiple_of(STEP_BYTES);
+        self.with_host(|host| host.reserve(shortfall)).unwrap_or_else(|error| Self::stop(error));
+        self.reserved_bytes.set(self.reserved_bytes.get() + shortfall);
         self.plan_collection();
     }
 
@@ -167,12 +175,13 @@ impl<'h> Meter<'h> {
         }
     }
 
-    /// Requests a collection if memory has doubled since the last one, or if garbage may take more than is still available. Must also be
-    /// called after a command, which may have used memory.
+    /// Requests a collection if memory usage has doubled since the last collection, or has grown by
+    /// more than half of the available memory. This must also be called after each command, because
+    /// the command may have reduced the available memory.
     pub(crate) fn plan_collection(&self) {
         let live = self.live_bytes.get();
         let growth = self.used_bytes().saturating_sub(live);
-        // The lower bound limits how often a script that is close to its limit collects.
+        // This threshold keeps a script that is close to its limit from collecting constantly.
         if growth > STEP_BYTES.max(live / 16) {
             let available = self.with_host(|host| host.available_bytes());
             if growth > GARBAGE_BYTES_MIN.max(live).min(available / 2) {
@@ -182,30 +191,30 @@ impl<'h> Meter<'h> {
     }
 
     pub(crate) fn request_collection(&self) {
-        self.wants_collection.set(true);
+        self.collection_requested.set(true);
     }
 
     #[inline]
-    pub(crate) const fn wants_collection(&self) -> bool {
-        self.wants_collection.get()
+    pub(crate) const fn collection_requested(&self) -> bool {
+        self.collection_requested.get()
     }
 
     pub(crate) fn finish_collection(&self) {
-        self.wants_collection.set(false);
+        self.collection_requested.set(false);
         self.live_bytes.set(self.used_bytes());
         // The collector's loops are metered, but each live object may also cost a cache miss.
         self.charge(self.used_bytes() as u64 / 32);
     }
 }
 
-/// Bytes that a library function builds for the script. Their memory and time are charged as they grow.
-pub(crate) struct Output<'a> {
+/// The output buffer of a library function. Memory and time are charged as it grows.
+pub(crate) struct MeteredBuffer<'a> {
     meter: &'a Meter<'a>,
     bytes: Vec<u8>,
     charged: usize,
 }
 
-impl<'a> Output<'a> {
+impl<'a> MeteredBuffer<'a> {
     pub(crate) const fn new(meter: &'a Meter<'a>) -> Self {
         Self { meter, bytes: Vec::new(), charged: 0 }
     }
@@ -243,7 +252,7 @@ impl<'a> Output<'a> {
     }
 }
 
-impl Drop for Output<'_> {
+impl Drop for MeteredBuffer<'_> {
     fn drop(&mut self) {
         self.meter.free(self.charged);
     }

@@ -1,4 +1,5 @@
-//! Prints and parses numbers as C and Redis do, without the C library, so that every platform gives the same results.
+//! Prints and parses numbers as C and Redis do, without the C library, so that every platform gives
+//! the same results.
 
 use smallvec::SmallVec;
 use steadfast_core::base::number::print_double;
@@ -15,7 +16,8 @@ const LONG_NUMBER_INSTRUCTIONS: u64 = 2000;
 /// A printed number.
 pub(crate) type Digits = SmallVec<[u8; 32]>;
 
-/// Replaces any NaN by the positive quiet one. Processors differ in the sign and payload of the NaN that an operation produces.
+/// Replaces any NaN with the positive quiet NaN. CPUs differ in the sign and payload of the NaNs
+/// they produce.
 pub(crate) const fn canonical(value: f64) -> f64 {
     if value.is_nan() { f64::from_bits(0x7FF8 << 48) } else { value }
 }
@@ -26,12 +28,13 @@ pub(crate) fn truncate(number: f64) -> i64 {
     if (-LIMIT..LIMIT).contains(&number) { number as i64 } else { i64::MIN }
 }
 
-/// The exponent field of `value`, without its bias.
+/// Returns the unbiased exponent field of `value`.
 pub(crate) const fn binary_exponent(value: f64) -> i32 {
     ((value.to_bits() >> 52) & 0x7FF) as i32 - 1023
 }
 
-/// Prints `value` directly if it is a whole number below `limit`, and otherwise with `print`.
+/// Takes a fast path if `value` is an integer whose magnitude is below `limit`, and otherwise calls
+/// `print`.
 #[inline]
 fn print(value: f64, limit: f64, meter: &Meter<'_>, print: impl FnOnce() -> String) -> Digits {
     let whole = value as i64;
@@ -44,18 +47,19 @@ fn print(value: f64, limit: f64, meter: &Meter<'_>, print: impl FnOnce() -> Stri
     Digits::from_slice(print().as_bytes())
 }
 
-/// Prints an argument of a command by the rules of Redis 7.2 and later: a whole number keeps all its digits.
+/// Prints a command argument as Redis 7.2 and later do, so that an integer keeps all its digits.
 pub(crate) fn print_argument(value: f64, meter: &Meter<'_>) -> Digits {
     let value = value + 0.0; // removes the sign of zero
     print(value, ((1_u64 << 62) as f64).next_up(), meter, || print_double(value))
 }
 
-/// Prints a double of a reply as RESP2 does.
+/// Prints a double in a reply as RESP2 does.
 pub(crate) fn print_score(value: f64, meter: &Meter<'_>) -> Digits {
     print(value, 1e15, meter, || print_double(value))
 }
 
-/// Prints as `printf("%.{precision}g")`, for a precision from 1 to 14. NaN has no sign.
+/// Prints like `printf("%.{precision}g")`, for a precision from 1 to 14. NaN is printed without a
+/// sign.
 pub(crate) fn print_general(value: f64, precision: usize, meter: &Meter<'_>) -> Digits {
     print(value, 10_u64.pow(precision as u32) as f64, meter, || {
         general(canonical(value), precision)
@@ -90,9 +94,9 @@ fn general(value: f64, precision: usize) -> String {
     }
 }
 
-/// Equal as C compares numbers, exactly.
-pub(crate) fn is_equal(one: f64, other: f64) -> bool {
-    one.partial_cmp(&other) == Some(std::cmp::Ordering::Equal)
+/// Compares two numbers exactly, like `==` in C.
+pub(crate) fn is_equal(left: f64, right: f64) -> bool {
+    left.partial_cmp(&right) == Some(std::cmp::Ordering::Equal)
 }
 
 /// C's `isspace`.
@@ -100,15 +104,18 @@ pub(crate) const fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }
 
-/// Parses the number at the start of `text` as `strtod` does. Returns it with the count of bytes that were read.
+/// Parses the number at the start of `text` as `strtod` does. Returns the number and how many bytes
+/// were consumed.
 pub(crate) fn read_number(text: &[u8], meter: &Meter<'_>) -> Option<(f64, usize)> {
     let spaces = text.iter().take_while(|byte| is_space(**byte)).count();
     let text = &text[spaces..];
-    // The parser may look at all of these bytes, even if they turn out not to be part of the number.
+    // The parser may look at all of these bytes, even if they turn out not to be part of the
+    // number.
     let candidate =
         text.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.(_".contains(byte));
-    let (scanned, digits) = candidate
-        .fold((0, 0), |(all, digits), byte| (all + 1, digits + u64::from(byte.is_ascii_digit())));
+    let (scanned, digits) = candidate.fold((0, 0), |(scanned_bytes, digits), byte| {
+        (scanned_bytes + 1, digits + u64::from(byte.is_ascii_digit()))
+    });
     meter.charge(VALUE_INSTRUCTIONS + spaces as u64 + scanned);
     let (value, length) = parse(text)?;
     if digits > 19 {
@@ -121,7 +128,8 @@ pub(crate) fn read_number(text: &[u8], meter: &Meter<'_>) -> Option<(f64, usize)
 fn parse(text: &[u8]) -> Option<(f64, usize)> {
     let sign = usize::from(matches!(text.first(), Some(b'-' | b'+')));
     let rest = text.get(sign..)?;
-    let (value, length) = named(rest).or_else(|| hexadecimal(rest)).or_else(|| decimal(rest))?;
+    let (value, length) =
+        infinity_or_nan(rest).or_else(|| hexadecimal(rest)).or_else(|| decimal(rest))?;
     let value = if text.first() == Some(&b'-') { -value } else { value };
     Some((value, sign + length))
 }
@@ -130,7 +138,7 @@ fn starts_with(text: &[u8], word: &[u8]) -> bool {
     text.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
 }
 
-fn named(text: &[u8]) -> Option<(f64, usize)> {
+fn infinity_or_nan(text: &[u8]) -> Option<(f64, usize)> {
     if starts_with(text, b"infinity") {
         return Some((f64::INFINITY, 8));
     }
@@ -152,7 +160,8 @@ fn digits(text: &[u8], from: usize) -> usize {
     text.iter().skip(from).take_while(|byte| byte.is_ascii_digit()).count()
 }
 
-/// The bytes of an exponent that begins with this letter at `at`, and its value.
+/// Parses an exponent that starts with `letter` at offset `at`. Returns its length in bytes and its
+/// value, or zeros if there is none.
 fn exponent(text: &[u8], at: usize, letter: u8) -> (usize, i32) {
     if !text.get(at).is_some_and(|byte| byte.eq_ignore_ascii_case(&letter)) {
         return (0, 0);
@@ -172,9 +181,9 @@ fn decimal(text: &[u8]) -> Option<(f64, usize)> {
     let whole = digits(text, 0);
     let mut length = whole;
     if text.get(whole) == Some(&b'.') {
-        let behind = digits(text, whole + 1);
-        if whole + behind > 0 {
-            length += 1 + behind;
+        let fraction = digits(text, whole + 1);
+        if whole + fraction > 0 {
+            length += 1 + fraction;
         }
     }
     if length == 0 {
@@ -189,34 +198,34 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
     if !starts_with(text, b"0x") {
         return None;
     }
-    let (mut mantissa, mut scale, mut seen, mut point) = (0_u64, 0_i32, 0_usize, false);
+    let (mut mantissa, mut scale, mut digit_count, mut seen_point) = (0_u64, 0_i32, 0_usize, false);
     let mut at = 2;
     while let Some(&byte) = text.get(at) {
         match char::from(byte).to_digit(16) {
             Some(digit) if mantissa >> 59 == 0 => {
                 mantissa = (mantissa << 4) | u64::from(digit);
-                scale = scale.saturating_sub(if point { 4 } else { 0 });
-                seen += 1;
+                scale = scale.saturating_sub(if seen_point { 4 } else { 0 });
+                digit_count += 1;
             }
             Some(digit) => {
-                // What is cut off only says whether it was nothing.
+                // Excess digits only set a sticky bit, for correct rounding.
                 mantissa |= u64::from(digit != 0);
-                scale = scale.saturating_add(if point { 0 } else { 4 });
-                seen += 1;
+                scale = scale.saturating_add(if seen_point { 0 } else { 4 });
+                digit_count += 1;
             }
-            None if byte == b'.' && !point => point = true,
+            None if byte == b'.' && !seen_point => seen_point = true,
             None => break,
         }
         at += 1;
     }
-    if seen == 0 {
-        return None; // The zero alone is a decimal number.
+    if digit_count == 0 {
+        return None; // Only the leading zero is parsed, as a decimal number.
     }
     let (length, power) = exponent(text, at, b'p');
     Some((scaled(mantissa as f64, scale.saturating_add(power)), at + length))
 }
 
-/// `value` · 2^`power`.
+/// Returns `value` · 2^`power`.
 fn scaled(mut value: f64, mut power: i32) -> f64 {
     power = power.clamp(-3000, 3000);
     while power != 0 && value != 0.0 && value.is_finite() {
@@ -231,9 +240,8 @@ fn scaled(mut value: f64, mut power: i32) -> f64 {
 mod tests {
     use super::*;
 
-    /// As `%.17g` and `%.14g` print.
     #[test]
-    fn numbers_as_printf() {
+    fn formats_numbers_like_printf() {
         for (value, text) in [
             (1.0, "1"),
             (-3.0, "-3"),
@@ -259,9 +267,8 @@ mod tests {
         assert_eq!(general(99.0, 1), "1e+02");
     }
 
-    /// As `strtod` reads.
     #[test]
-    fn numbers_as_strtod() {
+    fn parses_numbers_like_strtod() {
         for (text, value, length) in [
             ("1", 1.0, 1),
             ("-1.5e3x", -1500.0, 6),

@@ -1,29 +1,32 @@
-//! Builds the frozen state that all scripts, or all libraries of functions, share: their globals and Lua's libraries.
+//! Builds a frozen state that holds the globals and Lua's libraries. One such state is shared by
+//! all scripts, and another by all function libraries.
 
 use std::convert::Infallible;
 use std::ffi::CStr;
 
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::script::{Called, ScriptHost};
+use steadfast_core::script::{CallResult, ScriptHost};
 
 use crate::arguments::{Result, error, quoted};
-use crate::context::Context;
+use crate::context::RunContext;
 use crate::libraries::{self, functions, redis};
 use crate::vm::{self, Arguments, Frozen, Lua, Results, Root, Table, Value};
 
-/// The globals of Lua's base library that Redis 7.4 does not offer. The last three are those of CVE-2025-46818.
-const REMOVED: [&str; 6] = ["dofile", "loadfile", "print", "getfenv", "setfenv", "newproxy"];
+/// The globals of Lua's base library that Redis 7.4 does not provide. The last three are removed
+/// because of CVE-2025-46818.
+const REMOVED_GLOBALS: [&str; 6] =
+    ["dofile", "loadfile", "print", "getfenv", "setfenv", "newproxy"];
 
-/// The two kinds of source text, which see different globals.
+/// The two kinds of source text. Each kind sees different globals.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum SourceKind {
     /// For `EVAL`.
     Script,
     /// For `FUNCTION LOAD`.
     Library,
 }
 
-impl Kind {
+impl SourceKind {
     /// The name of the source text in error messages.
     pub(crate) const fn chunk_name(self) -> &'static CStr {
         match self {
@@ -33,10 +36,11 @@ impl Kind {
     }
 }
 
-/// Builds the sandbox. The work is the same each time, and no script is charged for it. Also returns the size in bytes.
-pub(crate) fn build(kind: Kind) -> (Frozen, usize) {
-    let mut host = Unlimited;
-    let context = Context::new(&mut host, u64::MAX);
+/// Builds the sandbox and returns it with its size in bytes. The result is the same every time, and
+/// no script is charged for the work.
+pub(crate) fn build(kind: SourceKind) -> (Frozen, usize) {
+    let mut host = UnlimitedHost;
+    let context = RunContext::new(&mut host, u64::MAX);
     let Ok(sandbox) = vm::freeze(None, &context, |state| {
         install(state.lua(), kind);
         Ok::<(), Infallible>(())
@@ -44,9 +48,9 @@ pub(crate) fn build(kind: Kind) -> (Frozen, usize) {
     (sandbox, context.meter.used_bytes())
 }
 
-fn install(lua: Lua<'_>, kind: Kind) {
+fn install(lua: Lua<'_>, kind: SourceKind) {
     let globals = lua.globals();
-    for name in REMOVED {
+    for name in REMOVED_GLOBALS {
         lua.set_field(globals, name, Value::Nil);
     }
     libraries::install(lua, globals);
@@ -54,18 +58,19 @@ fn install(lua: Lua<'_>, kind: Kind) {
     lua.set_field(globals, "redis", Value::Table(redis));
     reject_unknown_names(lua, globals);
     match kind {
-        Kind::Script => {
+        SourceKind::Script => {
             redis::add_script_functions(lua, redis);
             // Each run binds these to its own tables.
             lua.set_field(globals, "KEYS", Value::Boolean(false));
             lua.set_field(globals, "ARGV", Value::Boolean(false));
         }
-        Kind::Library => {
+        SourceKind::Library => {
             let api = functions::library(lua);
             let load_globals = lua.table_with("redis", Value::Table(api));
             reject_unknown_names(lua, api);
             reject_unknown_names(lua, load_globals);
-            // The environment is empty. Its metatable leads to the globals for loading, until a run binds it to those for a call.
+            // The environment is empty. Its `__index` points to the load-time globals until a run
+            // binds it to the call-time globals.
             let (environment, metatable) =
                 (lua.table(0), lua.table_with("__index", Value::Table(load_globals)));
             lua.set_metatable(environment, metatable);
@@ -87,11 +92,11 @@ fn unknown_name(arguments: Arguments<'_>) -> Result<Results<'_>> {
     Err(error(format!("Script attempted to access nonexistent global variable '{}'", quoted(name))))
 }
 
-/// The host of the code that builds the sandbox.
-struct Unlimited;
+/// The host that is used while building the sandbox.
+struct UnlimitedHost;
 
-impl ScriptHost for Unlimited {
-    fn call(&mut self, _: &[&[u8]]) -> std::result::Result<Called, ReplyError> {
+impl ScriptHost for UnlimitedHost {
+    fn call(&mut self, _: &[&[u8]]) -> std::result::Result<CallResult, ReplyError> {
         unreachable!("no script runs while the sandbox is built")
     }
 

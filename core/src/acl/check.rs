@@ -1,4 +1,4 @@
-//! Whether a user may run a command, asked in one way everywhere: by gateways before anything else, at apply, and of what scripts call.
+//! The permission check for a command. Gateways, apply and scripts all use this same check.
 
 use alloc::format;
 use alloc::string::String;
@@ -8,12 +8,12 @@ use super::selector::Selector;
 use crate::base::error::ReplyError;
 use crate::spec::{Categories, CommandSpec, Flags, KeyAccess, Keys};
 
-/// Bytes of a key or channel that the ACL log keeps.
+/// The maximum length in bytes of a key or channel name in the ACL log.
 const OBJECT_BYTES_MAX: usize = 1024;
 
-/// A command that somebody wants to run.
+/// A command whose permissions are to be checked.
 #[derive(Clone, Debug)]
-pub struct Asked<'a> {
+pub struct AclRequest<'a> {
     name: &'static str,
     categories: Categories,
     flags: Flags,
@@ -24,25 +24,28 @@ pub struct Asked<'a> {
     argv: &'a [&'a [u8]],
 }
 
-/// What is denied. Of several selectors' answers the greatest is told.
+/// The reason why a command is denied. If several selectors deny it, the reason that sorts highest
+/// is reported.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Denied {
-    /// The command.
+pub enum DenialReason {
+    /// The command is not allowed.
     Command,
-    /// The key that stands at this word.
+    /// The key at this argument index is not allowed.
     Key(usize),
-    /// The channel that stands at this word.
+    /// The channel at this argument index is not allowed.
     Channel(usize),
-    /// SORT reads keys that can't be told beforehand, by its option BY.
+    /// The BY option of SORT reads keys that cannot be determined in advance.
     SortBy,
-    /// The same by GET.
+    /// The GET option of SORT reads keys that cannot be determined in advance.
     SortGet,
-    /// Matching the command's keys or channels against the user's patterns would exceed the limit on work.
+    /// Matching the command's keys or channels against the user's patterns would exceed the work
+    /// limit.
     TooMuchWork,
 }
 
-impl<'a> Asked<'a> {
-    /// A call of the command that `spec` declares. A call whose keys cannot be found has none here: its handler will refuse it.
+impl<'a> AclRequest<'a> {
+    /// Creates a request to run the command that `spec` declares. If the keys cannot be located,
+    /// none are checked, because the handler will reject the call.
     pub fn new<H>(spec: &CommandSpec<H>, argv: &'a [&'a [u8]]) -> Self {
         let keys =
             spec.keys.with_flags(argv).into_iter().flatten().filter(|(_, flags)| flags.is_key());
@@ -56,27 +59,27 @@ impl<'a> Asked<'a> {
         }
     }
 
-    /// Its name, as errors and the ACL log have it.
+    /// Returns the command name as it appears in errors and in the ACL log.
     pub fn name(&self) -> String {
         self.name.to_ascii_lowercase()
     }
 
-    /// Whether a selector allows it.
-    pub(super) fn by(&self, selector: &Selector) -> Result<(), Denied> {
+    /// Checks whether `selector` allows the command with all its keys and channels.
+    pub(super) fn check_selector(&self, selector: &Selector) -> Result<(), DenialReason> {
         if !self.flags.contains(Flags::NO_AUTH)
             && !selector.allows_command(self.name, self.categories, self.argv)
         {
-            return Err(Denied::Command);
+            return Err(DenialReason::Command);
         }
         for (at, access) in &self.keys {
             if !selector.allows_key(self.argv[*at], *access) {
-                return Err(Denied::Key(*at));
+                return Err(DenialReason::Key(*at));
             }
         }
         for at in self.channels() {
             if !selector.allows_channel(self.argv[at], self.flags.contains(Flags::CHANNEL_PATTERNS))
             {
-                return Err(Denied::Channel(at));
+                return Err(DenialReason::Channel(at));
             }
         }
         Ok(())
@@ -88,7 +91,7 @@ impl<'a> Asked<'a> {
         positions.map(|position| 32 + 4 * self.argv[position].len()).sum()
     }
 
-    /// Where the channels stand that it names; those of commands that end subscriptions do not matter.
+    /// Returns the argument indexes of the channels to check. Unsubscribing is not checked.
     fn channels(&self) -> core::ops::Range<usize> {
         if self.flags.contains(Flags::PUBLISHES) {
             1..self.argv.len().min(2)
@@ -99,28 +102,31 @@ impl<'a> Asked<'a> {
         }
     }
 
-    /// Elements name the keys that SORT reads by BY and GET: that takes a selector which may read all.
-    pub(super) fn sorts_within<'s>(
+    /// The BY and GET options of SORT derive key names from elements, so they require a selector
+    /// that may read all keys.
+    pub(super) fn check_sort_patterns<'s>(
         &self,
         mut selectors: impl Iterator<Item = &'s Selector>,
-    ) -> Result<(), Denied> {
-        let Some(denied) = self.reads_by_pattern() else { return Ok(()) };
-        let reads_all = |own: &Selector| own.reads_all_keys() && self.by(own).is_ok();
-        if selectors.any(reads_all) { Ok(()) } else { Err(denied) }
+    ) -> Result<(), DenialReason> {
+        let Some(reason) = self.reads_by_pattern() else { return Ok(()) };
+        let reads_all = |selector: &Selector| {
+            selector.reads_all_keys() && self.check_selector(selector).is_ok()
+        };
+        if selectors.any(reads_all) { Ok(()) } else { Err(reason) }
     }
 
-    fn reads_by_pattern(&self) -> Option<Denied> {
+    fn reads_by_pattern(&self) -> Option<DenialReason> {
         if !self.is_sort {
             return None;
         }
         let mut at = 2;
-        while let Some(word) = self.argv.get(at) {
-            let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+        while let Some(arg) = self.argv.get(at) {
+            let is = |option: &str| arg.eq_ignore_ascii_case(option.as_bytes());
             if is("GET") {
-                return Some(Denied::SortGet);
+                return Some(DenialReason::SortGet);
             }
             if is("BY") && self.argv.get(at + 1).is_some_and(|pattern| pattern.contains(&b'*')) {
-                return Some(Denied::SortBy);
+                return Some(DenialReason::SortBy);
             }
             at += match () {
                 () if is("LIMIT") => 3,
@@ -131,47 +137,48 @@ impl<'a> Asked<'a> {
         None
     }
 
-    /// What a user is told.
-    pub fn refusal(&self, user: &[u8], denied: Denied) -> ReplyError {
-        match denied {
-            Denied::SortBy | Denied::SortGet | Denied::TooMuchWork => {
-                ReplyError::made(denied.why())
+    /// Returns the error reply for a denied command.
+    pub fn error(&self, user: &[u8], reason: DenialReason) -> ReplyError {
+        match reason {
+            DenialReason::SortBy | DenialReason::SortGet | DenialReason::TooMuchWork => {
+                ReplyError::new(reason.text())
             }
-            _ => ReplyError::made([&b"NOPERM "[..], &self.sentence(user, denied)].concat()),
+            _ => ReplyError::new([&b"NOPERM "[..], &self.message(user, reason)].concat()),
         }
     }
 
-    /// The same where a script has called it.
-    pub fn refusal_in_script(&self, user: &[u8], denied: Denied) -> ReplyError {
-        match denied {
-            Denied::SortBy | Denied::SortGet | Denied::TooMuchWork => {
-                ReplyError::made(denied.why())
+    /// Returns the error reply for a denied command that a script called.
+    pub fn error_in_script(&self, user: &[u8], reason: DenialReason) -> ReplyError {
+        match reason {
+            DenialReason::SortBy | DenialReason::SortGet | DenialReason::TooMuchWork => {
+                ReplyError::new(reason.text())
             }
             _ => {
-                let text = self.sentence(user, denied);
-                ReplyError::made([&b"ERR ACL failure in script: "[..], &text].concat())
+                let text = self.message(user, reason);
+                ReplyError::new([&b"ERR ACL failure in script: "[..], &text].concat())
             }
         }
     }
 
-    /// The same where it was allowed when it was queued for an EXEC.
-    pub fn refusal_in_exec(denied: Denied) -> ReplyError {
-        match denied {
-            Denied::SortBy | Denied::SortGet | Denied::TooMuchWork => {
-                ReplyError::made(denied.why())
+    /// Returns the error reply for a command that was allowed when it was queued but is denied at
+    /// EXEC.
+    pub fn error_in_exec(reason: DenialReason) -> ReplyError {
+        match reason {
+            DenialReason::SortBy | DenialReason::SortGet | DenialReason::TooMuchWork => {
+                ReplyError::new(reason.text())
             }
-            _ => ReplyError::made(format!(
+            _ => ReplyError::new(format!(
                 "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer \
                  allowed for the following reason: {}",
-                denied.why()
+                reason.text()
             )),
         }
     }
 
-    fn sentence(&self, user: &[u8], denied: Denied) -> Vec<u8> {
-        match denied {
-            Denied::Key(_) => b"No permissions to access a key".to_vec(),
-            Denied::Channel(_) => b"No permissions to access a channel".to_vec(),
+    fn message(&self, user: &[u8], reason: DenialReason) -> Vec<u8> {
+        match reason {
+            DenialReason::Key(_) => b"No permissions to access a key".to_vec(),
+            DenialReason::Channel(_) => b"No permissions to access a channel".to_vec(),
             _ => {
                 let name = self.name();
                 [b"User ", user, b" has no permissions to run the '", name.as_bytes(), b"' command"]
@@ -180,32 +187,34 @@ impl<'a> Asked<'a> {
         }
     }
 
-    /// What ACL DRYRUN says, which names the key or channel.
-    pub fn explained(&self, user: &[u8], denied: Denied) -> Vec<u8> {
-        let (at, kind) = match denied {
-            Denied::Key(at) => (at, &b"' key"[..]),
-            Denied::Channel(at) => (at, &b"' channel"[..]),
-            Denied::Command => return self.sentence(user, denied),
-            Denied::SortBy | Denied::SortGet | Denied::TooMuchWork => return denied.why().into(),
+    /// Returns the reply of ACL DRYRUN, which names the denied key or channel.
+    pub fn dry_run_message(&self, user: &[u8], reason: DenialReason) -> Vec<u8> {
+        let (at, kind) = match reason {
+            DenialReason::Key(at) => (at, &b"' key"[..]),
+            DenialReason::Channel(at) => (at, &b"' channel"[..]),
+            DenialReason::Command => return self.message(user, reason),
+            DenialReason::SortBy | DenialReason::SortGet | DenialReason::TooMuchWork => {
+                return reason.text().into();
+            }
         };
-        let word = self.argv[at];
-        [b"User ", user, b" has no permissions to access the '", word, kind].concat()
+        let arg = self.argv[at];
+        [b"User ", user, b" has no permissions to access the '", arg, kind].concat()
     }
 
-    /// What the ACL log names: the command, the key or the channel, or the beginning of a long one.
-    pub fn object(&self, denied: Denied) -> Vec<u8> {
-        match denied {
-            Denied::Key(at) | Denied::Channel(at) => {
-                let word = self.argv[at];
-                word.get(..OBJECT_BYTES_MAX).unwrap_or(word).to_vec()
+    /// Returns the denied command, key or channel for the ACL log. Long names are truncated.
+    pub fn object(&self, reason: DenialReason) -> Vec<u8> {
+        match reason {
+            DenialReason::Key(at) | DenialReason::Channel(at) => {
+                let arg = self.argv[at];
+                arg.get(..OBJECT_BYTES_MAX).unwrap_or(arg).to_vec()
             }
             _ => self.name().into_bytes(),
         }
     }
 }
 
-impl Denied {
-    const fn why(self) -> &'static str {
+impl DenialReason {
+    const fn text(self) -> &'static str {
         match self {
             Self::Command => "no permission to execute the command or subcommand",
             Self::Key(_) => "no permission to touch the specified keys",
@@ -221,7 +230,8 @@ impl Denied {
         }
     }
 
-    /// Whether the ACL log has it: SORT refuses by itself.
+    /// Returns whether the denial is recorded in the ACL log. Denials caused by SORT options or by
+    /// the work limit are not logged.
     pub const fn is_logged(self) -> bool {
         !matches!(self, Self::SortBy | Self::SortGet | Self::TooMuchWork)
     }

@@ -1,13 +1,14 @@
-//! The three parts of the ACL users that can be replaced separately. `requirepass` sets one of them, and a node that starts with changed
-//! flags or files replaces only the parts that changed.
+//! Splits the ACL configuration into three parts that can be replaced independently. `requirepass`
+//! sets one of them. A node that restarts with different flags or files replaces only the parts
+//! that changed.
 
 use alloc::sync::Arc;
 
-use super::{DEFAULT, User, Users, hash_of_password};
+use super::{DEFAULT, User, Users, hash_password};
 
-/// A part of the ACL users.
+/// A part of the ACL configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Part {
+pub enum AclPart {
     /// All users except `default`.
     OtherUsers,
     /// The permissions of `default`, and whether it is enabled.
@@ -16,7 +17,7 @@ pub enum Part {
     DefaultPasswords,
 }
 
-impl Part {
+impl AclPart {
     /// All parts.
     pub const ALL: [Self; 3] = [Self::OtherUsers, Self::DefaultRules, Self::DefaultPasswords];
 
@@ -29,35 +30,36 @@ impl Part {
         }
     }
 
-    /// The part with this name.
-    pub fn named(name: &[u8]) -> Option<Self> {
+    /// Returns the part with this name.
+    pub fn from_name(name: &[u8]) -> Option<Self> {
         Self::ALL.into_iter().find(|part| part.name().as_bytes() == name)
     }
 }
 
 impl Users {
-    /// The users of a server that has only `requirepass`. An empty password is none.
-    pub fn of_password(password: &[u8]) -> Self {
+    /// Returns the users of a server that is configured only with `requirepass`. An empty password
+    /// means no password.
+    pub fn from_password(password: &[u8]) -> Self {
         if password.is_empty() {
             return Self::default();
         }
-        Self::default().with_default(User::first().with_password(hash_of_password(password)))
+        Self::default().with_default(User::initial().with_password(hash_password(password)))
     }
 
-    /// Replaces one part with that of `source`.
+    /// Replaces `part` with the corresponding part of `source`.
     #[must_use]
-    pub fn with(self, part: Part, source: &Self) -> Self {
-        let (own, other) = (self.default_user().clone(), source.default_user());
+    pub fn with(self, part: AclPart, source: &Self) -> Self {
+        let (current, other) = (self.default_user().clone(), source.default_user());
         match part {
-            Part::OtherUsers => source.clone().with_default(own),
-            Part::DefaultRules => self.with_default(other.clone().with_passwords_of(&own)),
-            Part::DefaultPasswords => self.with_default(own.with_passwords_of(other)),
+            AclPart::OtherUsers => source.clone().with_default(current),
+            AclPart::DefaultRules => self.with_default(other.clone().with_passwords_of(&current)),
+            AclPart::DefaultPasswords => self.with_default(current.with_passwords_of(other)),
         }
     }
 
-    /// Whether these users differ from those of a new server at most in the passwords of `default`.
+    /// Returns whether these users match the defaults, ignoring the passwords of `default`.
     pub fn have_only_requirepass(&self) -> bool {
-        *self == Self::default().with(Part::DefaultPasswords, self)
+        *self == Self::default().with(AclPart::DefaultPasswords, self)
     }
 
     fn with_default(mut self, user: User) -> Self {

@@ -1,14 +1,15 @@
-//! What apply reports to gateways about ACL users: denials for their ACL logs, and changed users whose connections may have to end.
+//! ACL events that the state machine reports to gateways: denials for the ACL log, and changed
+//! users whose connections may have to be closed.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{Denied, User};
-use crate::entry::By;
+use super::{DenialReason, User};
+use crate::entry::Principal;
 
 /// Where a command was called.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Context {
+pub enum AclContext {
     /// Directly by a client.
     Toplevel,
     /// In a transaction.
@@ -17,16 +18,16 @@ pub enum Context {
     Lua,
 }
 
-/// The caller of a command that is checked at apply.
+/// The caller of a command whose permissions are checked at apply time.
 #[derive(Clone, Copy)]
-pub(crate) struct Attempt<'a> {
-    pub(crate) by: Option<By<'a>>,
+pub(crate) struct AclCaller<'a> {
+    pub(crate) principal: Option<Principal<'a>>,
     pub(crate) node: u64,
     pub(crate) client: u64,
-    pub(crate) context: Context,
+    pub(crate) context: AclContext,
 }
 
-/// A command that was denied at apply.
+/// A command that was denied at apply time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Denial {
     /// The node id of the client's gateway.
@@ -34,9 +35,9 @@ pub struct Denial {
     /// The client's id at its gateway.
     pub client: u64,
     /// Where the command was called.
-    pub context: Context,
+    pub context: AclContext,
     /// The reason.
-    pub denied: Denied,
+    pub reason: DenialReason,
     /// The name of the command, key or channel that was denied.
     pub object: Vec<u8>,
     /// The user's name.
@@ -45,11 +46,11 @@ pub struct Denial {
 
 /// A user that was created, changed or deleted.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Changed {
+pub struct UserChange {
     /// The user's name.
     pub name: Vec<u8>,
     /// The user before the change, if it existed.
     pub before: Option<Arc<User>>,
     /// The user after the change, unless it was deleted.
-    pub now: Option<Arc<User>>,
+    pub after: Option<Arc<User>>,
 }

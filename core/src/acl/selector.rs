@@ -1,5 +1,5 @@
-//! What a user may do, or may do beside that by a selector of its own: commands, keys and channels. It is written as the rules that make
-//! it, in the form in which ACL LIST shows them, and the last rule that speaks of a command decides.
+//! A selector: a set of permissions for commands, keys and channels. It is stored as rules in the
+//! form that ACL LIST shows. The last rule that matches a command decides whether it is allowed.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -8,25 +8,25 @@ use alloc::vec::Vec;
 use super::RuleError;
 use crate::base::glob;
 use crate::spec::args::keyword;
-use crate::spec::local_commands::{Named, named, speaks_of};
+use crate::spec::local_commands::{CommandKind, command_kind, rule_matches};
 use crate::spec::{Categories, KeyAccess, Table};
 
-/// `+get`, `-@dangerous` or `+select|0`.
+/// A command rule, such as `+get`, `-@dangerous` or `+select|0`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Rule {
     allows: bool,
-    /// Behind the sign, in lower case.
+    /// The text after the sign, in lower case.
     text: String,
-    of: Of,
+    target: RuleTarget,
 }
 
-/// What a rule speaks of.
+/// The commands that a rule applies to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Of {
+enum RuleTarget {
     Category(Categories),
     /// A command, or a subcommand.
     Command,
-    /// A command whose first argument is what stands behind the last `|`.
+    /// A command whose first argument equals the text after the last `|`.
     FirstArgument,
 }
 
@@ -43,23 +43,26 @@ pub(super) struct Selector {
     keys: Vec<KeyPattern>,
     all_channels: bool,
     channels: Vec<Box<[u8]>>,
-    /// Whether what no rule speaks of is allowed: commands of later releases as well.
+    /// Whether commands that match no rule are allowed, including commands added in later releases.
     all_commands: bool,
     rules: Vec<Rule>,
 }
 
-/// Words of ACL rules end at blanks, and Redis's at a NUL.
-pub(super) fn has_spaces(word: &[u8]) -> bool {
-    word.iter().any(|byte| matches!(*byte, 0 | b' ' | 9..=13))
+/// Returns whether `text` contains whitespace or a NUL, either of which would end a token in an ACL
+/// rule.
+pub(super) fn has_spaces(text: &[u8]) -> bool {
+    text.iter().any(|byte| matches!(*byte, 0 | b' ' | 9..=13))
 }
 
-/// The name of a command or category in a rule. It may be of any length, so callers copy it only after they have found it valid.
-fn as_name(word: &[u8]) -> Result<&str, RuleError> {
-    core::str::from_utf8(word).map_err(|_| RuleError::Unknown)
+/// Returns the name of a command or category in a rule. It may be of any length, so callers
+/// validate it before copying it.
+fn as_name(text: &[u8]) -> Result<&str, RuleError> {
+    core::str::from_utf8(text).map_err(|_| RuleError::Unknown)
 }
 
 impl Selector {
-    /// One that allows nothing, or all channels where that is the default (`acl-pubsub-default`).
+    /// Creates a selector that allows nothing, except all channels if `all_channels` is set
+    /// (`acl-pubsub-default`).
     pub(crate) fn new(all_channels: bool) -> Self {
         Self { all_channels, ..Self::default() }
     }
@@ -83,49 +86,55 @@ impl Selector {
             (_, [b'~' | b'%', ..]) => self.add_keys(rule)?,
             (_, [b'&', pattern @ ..]) => self.add_channels(pattern)?,
             (_, [sign @ (b'+' | b'-'), b'@', category @ ..]) => {
-                let found = Categories::named(category).ok_or(RuleError::Unknown)?;
+                let found = Categories::parse_category(category).ok_or(RuleError::Unknown)?;
                 let text = as_name(&rule[1..])?.to_ascii_lowercase();
-                self.add(Rule { allows: *sign == b'+', text, of: Of::Category(found) });
+                self.add(Rule { allows: *sign == b'+', text, target: RuleTarget::Category(found) });
             }
             (_, [b'+', name @ ..]) => self.allow(name, commands)?,
             (_, [b'-', name @ ..]) => {
                 let name = as_name(name)?;
-                named(name, commands).ok_or(RuleError::Unknown)?;
-                self.add(Rule { allows: false, text: name.to_ascii_lowercase(), of: Of::Command });
+                command_kind(name, commands).ok_or(RuleError::Unknown)?;
+                self.add(Rule {
+                    allows: false,
+                    text: name.to_ascii_lowercase(),
+                    target: RuleTarget::Command,
+                });
             }
             _ => return Err(RuleError::Syntax),
         }
         Ok(())
     }
 
-    /// `+command`, `+container|subcommand` or `+command|first-argument`.
+    /// Adds `+command`, `+container|subcommand` or `+command|first-argument`.
     fn allow<H>(&mut self, name: &[u8], commands: &Table<H>) -> Result<(), RuleError> {
         let name = as_name(name)?;
-        let of = match name.rsplit_once('|') {
-            None => named(name, commands).map(|_| Of::Command).ok_or(RuleError::Unknown)?,
+        let target = match name.rsplit_once('|') {
+            None => command_kind(name, commands)
+                .map(|_| RuleTarget::Command)
+                .ok_or(RuleError::Unknown)?,
             Some((command, argument)) => {
-                match named(command, commands).ok_or(RuleError::Unknown)? {
-                    Named::Subcommand => return Err(RuleError::ArgumentOfSubcommand),
+                match command_kind(command, commands).ok_or(RuleError::Unknown)? {
+                    CommandKind::Subcommand => return Err(RuleError::ArgumentOfSubcommand),
                     _ if argument.is_empty() => return Err(RuleError::Syntax),
-                    Named::Container => {
-                        named(name, commands).map(|_| Of::Command).ok_or(RuleError::Unknown)?
-                    }
-                    Named::Plain => Of::FirstArgument,
+                    CommandKind::Container => command_kind(name, commands)
+                        .map(|_| RuleTarget::Command)
+                        .ok_or(RuleError::Unknown)?,
+                    CommandKind::Plain => RuleTarget::FirstArgument,
                 }
             }
         };
-        self.add(Rule { allows: true, text: name.to_ascii_lowercase(), of });
+        self.add(Rule { allows: true, text: name.to_ascii_lowercase(), target });
         Ok(())
     }
 
-    /// Puts a rule behind the others. Those that it makes void go.
+    /// Appends a rule and removes the earlier rules that it supersedes.
     fn add(&mut self, rule: Rule) {
-        let is_void = |old: &Rule| {
+        let is_superseded = |old: &Rule| {
             old.text
                 .strip_prefix(&*rule.text)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
         };
-        self.rules.retain(|old| !is_void(old));
+        self.rules.retain(|old| !is_superseded(old));
         self.rules.push(rule);
     }
 
@@ -137,26 +146,27 @@ impl Selector {
         let (letters, pattern) = (rule.get(1..at).unwrap_or_default(), &rule[at + 1..]);
         let mut access = if at == 0 { KeyAccess::all() } else { KeyAccess::empty() };
         for letter in letters {
-            let more = match letter.to_ascii_uppercase() {
+            let permission = match letter.to_ascii_uppercase() {
                 b'R' => KeyAccess::READ,
                 b'W' => KeyAccess::WRITE,
                 _ => return Err(RuleError::Syntax),
             };
-            if access.contains(more) {
+            if access.contains(permission) {
                 return Err(RuleError::Syntax);
             }
-            access |= more;
+            access |= permission;
         }
         if access == KeyAccess::empty() || has_spaces(pattern) {
             return Err(RuleError::Syntax);
         }
         glob::check(pattern).map_err(|_| RuleError::PatternTooComplex)?;
-        match self.keys.iter_mut().find(|own| *own.pattern == *pattern) {
-            Some(own) => own.access |= access,
+        match self.keys.iter_mut().find(|entry| *entry.pattern == *pattern) {
+            Some(entry) => entry.access |= access,
             None => self.keys.push(KeyPattern { access, pattern: pattern.into() }),
         }
-        // What is shown as `~*` has to be the same as that rule.
-        if self.keys.iter().any(|own| own.access == KeyAccess::all() && *own.pattern == *b"*") {
+        // This pattern is displayed as `~*`, so it must behave exactly like `allkeys`.
+        if self.keys.iter().any(|entry| entry.access == KeyAccess::all() && *entry.pattern == *b"*")
+        {
             (self.all_keys, self.keys) = (true, Vec::new());
         }
         Ok(())
@@ -170,7 +180,7 @@ impl Selector {
             return Err(RuleError::Syntax);
         }
         glob::check(pattern).map_err(|_| RuleError::PatternTooComplex)?;
-        if !self.channels.iter().any(|own| **own == *pattern) {
+        if !self.channels.iter().any(|entry| **entry == *pattern) {
             self.channels.push(pattern.into());
         }
         Ok(())
@@ -186,10 +196,10 @@ impl Selector {
         self.pattern_count() + self.rules.len()
     }
 
-    // ---- what it allows --------------------------------------------------------------------------------------
+    // ---- permission checks ----
 
-    /// Whether it allows everything.
-    pub(super) fn is_free(&self) -> bool {
+    /// Returns whether the selector allows everything.
+    pub(super) fn is_unrestricted(&self) -> bool {
         let all_commands = self.all_commands && self.rules.iter().all(|rule| rule.allows);
         all_commands && self.all_keys && self.all_channels
     }
@@ -200,47 +210,52 @@ impl Selector {
         categories: Categories,
         argv: &[&[u8]],
     ) -> bool {
-        let decides = |rule: &&Rule| match rule.of {
-            Of::Category(category) => categories.intersects(category),
-            Of::Command => speaks_of(&rule.text, name),
-            Of::FirstArgument => rule.text.rsplit_once('|').is_some_and(|(command, argument)| {
-                command.eq_ignore_ascii_case(name)
-                    && argv
-                        .get(1)
-                        .is_some_and(|first| first.eq_ignore_ascii_case(argument.as_bytes()))
-            }),
+        let applies = |rule: &&Rule| match rule.target {
+            RuleTarget::Category(category) => categories.intersects(category),
+            RuleTarget::Command => rule_matches(&rule.text, name),
+            RuleTarget::FirstArgument => {
+                rule.text.rsplit_once('|').is_some_and(|(command, argument)| {
+                    command.eq_ignore_ascii_case(name)
+                        && argv
+                            .get(1)
+                            .is_some_and(|first| first.eq_ignore_ascii_case(argument.as_bytes()))
+                })
+            }
         };
-        self.rules.iter().rev().find(decides).map_or(self.all_commands, |rule| rule.allows)
+        self.rules.iter().rev().find(applies).map_or(self.all_commands, |rule| rule.allows)
     }
 
     pub(super) fn allows_key(&self, key: &[u8], access: KeyAccess) -> bool {
-        let fits =
-            |own: &KeyPattern| own.access.contains(access) && glob::matches(&own.pattern, key);
-        self.all_keys || self.keys.iter().any(fits)
+        let is_match = |entry: &KeyPattern| {
+            entry.access.contains(access) && glob::matches(&entry.pattern, key)
+        };
+        self.all_keys || self.keys.iter().any(is_match)
     }
 
     /// Whether all keys may be read.
     pub(super) fn reads_all_keys(&self) -> bool {
         let is_all =
-            |own: &KeyPattern| own.access.contains(KeyAccess::READ) && *own.pattern == *b"*";
+            |entry: &KeyPattern| entry.access.contains(KeyAccess::READ) && *entry.pattern == *b"*";
         self.all_keys || self.keys.iter().any(is_all)
     }
 
-    /// Whether a channel is allowed, or the very pattern that somebody wants to subscribe to.
+    /// Returns whether a channel is allowed. A subscription pattern is allowed only if it is
+    /// identical to an allowed pattern.
     pub(super) fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
-        let fits =
-            |own: &[u8]| if is_pattern { own == channel } else { glob::matches(own, channel) };
-        self.all_channels || self.channels.iter().any(|own| fits(own))
+        let is_match = |entry: &[u8]| {
+            if is_pattern { entry == channel } else { glob::matches(entry, channel) }
+        };
+        self.all_channels || self.channels.iter().any(|entry| is_match(entry))
     }
 
-    /// What it allows of channels: all, or these patterns.
+    /// Returns whether all channels are allowed, and the allowed patterns.
     pub(super) const fn channels(&self) -> (bool, &Vec<Box<[u8]>>) {
         (self.all_channels, &self.channels)
     }
 
-    // ---- as it is shown ----------------------------------------------------------------------------------------
+    // ---- formatting ----
 
-    /// Rules about commands; the first one is `+@all` or `-@all`.
+    /// Returns the command rules. The first is `+@all` or `-@all`.
     pub(super) fn command_rules(&self) -> Vec<Vec<u8>> {
         let base = if self.all_commands { "+@all" } else { "-@all" };
         let sign = |rule: &Rule| if rule.allows { "+" } else { "-" };
@@ -248,23 +263,23 @@ impl Selector {
         core::iter::once(base.into()).chain(rules).collect()
     }
 
-    /// Rules about keys.
+    /// Returns the key rules.
     pub(super) fn key_rules(&self) -> Vec<Vec<u8>> {
         if self.all_keys {
             return alloc::vec![b"~*".to_vec()];
         }
-        let shown = |own: &KeyPattern| {
-            let kind: &[u8] = match own.access {
+        let to_rule = |entry: &KeyPattern| {
+            let kind: &[u8] = match entry.access {
                 KeyAccess::READ => b"%R~",
                 KeyAccess::WRITE => b"%W~",
                 _ => b"~",
             };
-            [kind, &own.pattern].concat()
+            [kind, &entry.pattern].concat()
         };
-        self.keys.iter().map(shown).collect()
+        self.keys.iter().map(to_rule).collect()
     }
 
-    /// Rules about channels.
+    /// Returns the channel rules.
     pub(super) fn channel_rules(&self) -> Vec<Vec<u8>> {
         if self.all_channels {
             return alloc::vec![b"&*".to_vec()];
@@ -272,7 +287,7 @@ impl Selector {
         self.channels.iter().map(|pattern| [b"&", &**pattern].concat()).collect()
     }
 
-    /// All of them, by which it can be made again.
+    /// Returns the rules that recreate this selector.
     pub(super) fn rules(&self) -> Vec<Vec<u8>> {
         let reset = (!self.all_channels).then(|| b"resetchannels".to_vec());
         let mut rules = self.key_rules();

@@ -1,48 +1,50 @@
-//! A user: whether and how one can be it, and its selectors. It is changed by rules, one after the other, and shown as rules that make it
-//! again: ACL LIST, snapshots and the ACL file have that one form.
+//! An ACL user: its status, passwords and selectors. A user is modified by applying rules in order,
+//! and is serialized as the rules that recreate it. ACL LIST, snapshots and the ACL file all use
+//! that form.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use sha2::{Digest, Sha256};
 
-use super::check::{Asked, Denied};
+use super::check::{AclRequest, DenialReason};
 use super::selector::Selector;
 use crate::base::cost::{self, FREE_PASSES};
 use crate::spec::Table;
 use crate::spec::args::keyword;
 
-/// Limit on the passwords, selectors, patterns and command rules of one user. Adding a rule or checking a key visits all of them.
+/// The maximum total number of passwords, selectors, patterns and command rules per user. Adding a
+/// rule or checking a key takes time linear in this number.
 const RULES_MAX: usize = 4096;
 
-/// SHA-256 of a password. The password itself is nowhere in the state.
+/// The SHA-256 of a password. The state never contains the password itself.
 pub type PasswordHash = [u8; 32];
 
-/// Why a rule can't be followed, in Redis's words.
+/// The reason why an ACL rule is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RuleError {
-    /// There is no such command or category.
+    /// The command or category does not exist.
     Unknown,
-    /// It is none.
+    /// The rule has invalid syntax.
     Syntax,
-    /// All keys are allowed already.
+    /// All keys are already allowed.
     AllKeysAlready,
-    /// All channels are allowed already.
+    /// All channels are already allowed.
     AllChannelsAlready,
-    /// There is no such password to be removed.
+    /// The password to remove does not exist.
     NoSuchPassword,
-    /// It is no hash.
-    NoHash,
-    /// `+config|get|x`.
+    /// The password hash is malformed.
+    InvalidHash,
+    /// The rule restricts the first argument of a subcommand, as in `+config|get|x`.
     ArgumentOfSubcommand,
     /// The pattern fails `base::glob::check`.
     PatternTooComplex,
-    /// The user would have more rules than the limit.
+    /// The user would exceed the maximum number of rules.
     TooManyRules,
 }
 
 impl RuleError {
-    /// Redis's text.
+    /// Returns the error message, which matches Redis where Redis has the same error.
     pub const fn text(self) -> &'static str {
         match self {
             Self::Unknown => "Unknown command or category name in ACL",
@@ -58,7 +60,7 @@ impl RuleError {
             Self::NoSuchPassword => {
                 "The password you are trying to remove from the user does not exist"
             }
-            Self::NoHash => {
+            Self::InvalidHash => {
                 "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
             }
             Self::ArgumentOfSubcommand => "Allowing first-arg of a subcommand is not supported",
@@ -75,20 +77,21 @@ impl RuleError {
 /// An ACL user: its passwords and its permissions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct User {
-    is_on: bool,
+    is_enabled: bool,
     needs_no_password: bool,
     skips_sanitizing: bool,
     passwords: Vec<PasswordHash>,
-    /// The user's own permissions come first.
+    /// The root permissions, which are checked before the other selectors.
     root: Selector,
     selectors: Vec<Selector>,
 }
 
 impl User {
-    /// One that can't do anything, but hear all channels where that is the default (`acl-pubsub-default`).
+    /// Creates a disabled user without permissions, except all channels if `all_channels` is set
+    /// (`acl-pubsub-default`).
     pub fn new(all_channels: bool) -> Self {
         Self {
-            is_on: false,
+            is_enabled: false,
             needs_no_password: false,
             skips_sanitizing: false,
             passwords: Vec::new(),
@@ -97,21 +100,23 @@ impl User {
         }
     }
 
-    /// `default` as it is at first: everybody is it, and may do everything.
-    pub fn first() -> Self {
+    /// Returns the initial `default` user, which is enabled, needs no password and has all
+    /// permissions.
+    pub fn initial() -> Self {
         Self {
-            is_on: true,
+            is_enabled: true,
             needs_no_password: true,
             root: Selector::unrestricted(),
             ..Self::new(false)
         }
     }
 
-    /// Applies a rule, which may name the commands in `commands` and those of `spec::local_commands`. With `all_channels`, new selectors
-    /// and a user that is reset may use all channels.
+    /// Applies a rule, which may name the commands in `commands` and in `spec::local_commands`. If
+    /// `all_channels` is set, new selectors and reset users may use all channels.
     ///
     /// # Errors
-    /// It can't be followed. A selector may be followed in part then: whoever asks throws the user away.
+    /// The rule is invalid. It may have been partially applied, so the caller must discard the
+    /// user.
     pub fn set<H>(
         &mut self,
         rule: &[u8],
@@ -120,8 +125,8 @@ impl User {
     ) -> Result<(), RuleError> {
         match (keyword(rule).as_slice(), rule) {
             (_, []) => {}
-            (b"ON", _) => self.is_on = true,
-            (b"OFF", _) => self.is_on = false,
+            (b"ON", _) => self.is_enabled = true,
+            (b"OFF", _) => self.is_enabled = false,
             (b"SKIP-SANITIZE-PAYLOAD", _) => self.skips_sanitizing = true,
             (b"SANITIZE-PAYLOAD", _) => self.skips_sanitizing = false,
             (b"NOPASS", _) => (self.needs_no_password, self.passwords) = (true, Vec::new()),
@@ -129,22 +134,22 @@ impl User {
             (b"RESET", _) => *self = Self::new(all_channels),
             (b"CLEARSELECTORS", _) => self.selectors.clear(),
             (_, [b'>' | b'#', ..]) => {
-                let hash = hash_in(rule)?;
+                let hash = parse_password_rule(rule)?;
                 if !self.passwords.contains(&hash) {
                     self.passwords.push(hash);
                 }
                 self.needs_no_password = false;
             }
             (_, [b'<' | b'!', ..]) => {
-                let hash = hash_in(rule)?;
-                let at = self.passwords.iter().position(|own| *own == hash);
+                let hash = parse_password_rule(rule)?;
+                let at = self.passwords.iter().position(|stored| *stored == hash);
                 self.passwords.remove(at.ok_or(RuleError::NoSuchPassword)?);
             }
             (_, [b'(', rules @ .., b')']) => {
                 let mut selector = Selector::new(all_channels);
-                let words = rules.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-                for word in words {
-                    selector.set(word, commands)?;
+                let tokens = rules.split(u8::is_ascii_whitespace).filter(|token| !token.is_empty());
+                for token in tokens {
+                    selector.set(token, commands)?;
                     if selector.rule_count() > RULES_MAX {
                         return Err(RuleError::TooManyRules);
                     }
@@ -161,26 +166,28 @@ impl User {
         self.passwords.len() + self.selectors.len() + rules
     }
 
-    /// Estimates the work of copying this user and applying `rules`, each of which is compared with the rules that precede it.
+    /// Estimates the work of copying this user and applying `rules`, each of which is compared with
+    /// the rules that precede it.
     pub(crate) fn work_to_set(&self, rules: &[&[u8]]) -> usize {
-        let words = rules.iter().flat_map(|rule| rule.split(u8::is_ascii_whitespace));
+        let tokens = rules.iter().flat_map(|rule| rule.split(u8::is_ascii_whitespace));
         let (count, bytes) =
-            words.fold((0, 0), |(count, bytes), word| (count + 1, bytes + word.len()));
-        let own_bytes: usize = self.rules().iter().map(|rule| cost::SEARCH + 8 * rule.len()).sum();
-        own_bytes + (self.rule_count() + count).min(RULES_MAX) * (16 * count + bytes)
+            tokens.fold((0, 0), |(count, bytes), token| (count + 1, bytes + token.len()));
+        let copy_work: usize = self.rules().iter().map(|rule| cost::SEARCH + 8 * rule.len()).sum();
+        copy_work + (self.rule_count() + count).min(RULES_MAX) * (16 * count + bytes)
     }
 
-    /// Estimates the work of [`Self::check`] beyond a few passes over the command's keys and channels.
-    pub(crate) fn excess_work_to_check(&self, asked: &Asked<'_>) -> usize {
+    /// Estimates the work of [`Self::check`], excluding the first `FREE_PASSES` passes over the
+    /// command's keys and channels.
+    pub(crate) fn excess_work_to_check(&self, request: &AclRequest<'_>) -> usize {
         let passes =
             self.all_selectors().map(|selector| selector.pattern_count() + 1).sum::<usize>();
         match passes.saturating_sub(FREE_PASSES) {
             0 => 0,
-            passes => passes.saturating_mul(asked.work_per_pattern()),
+            passes => passes.saturating_mul(request.work_per_pattern()),
         }
     }
 
-    /// Adds a password by its hash, beside which others go on to count.
+    /// Adds a password hash. Existing passwords remain valid.
     #[must_use]
     pub fn with_password(mut self, hash: PasswordHash) -> Self {
         if !self.passwords.contains(&hash) {
@@ -200,140 +207,146 @@ impl User {
         }
     }
 
-    /// Whether a client can log in as this user with the password of this hash.
+    /// Returns whether a client can log in as this user with the password that hashes to `hash`.
     pub fn accepts(&self, hash: &PasswordHash) -> bool {
-        self.is_on && (self.has_password(hash) || self.needs_no_password)
+        self.is_enabled && (self.has_password(hash) || self.needs_no_password)
     }
 
-    /// Whether one can become it.
-    pub const fn is_on(&self) -> bool {
-        self.is_on
+    /// Returns whether the user is enabled (`on`).
+    pub const fn is_enabled(&self) -> bool {
+        self.is_enabled
     }
 
-    /// Whether any password will do.
+    /// Returns whether any password is accepted (`nopass`).
     pub const fn needs_no_password(&self) -> bool {
         self.needs_no_password
     }
 
-    /// Whether it has this password. All that it has are compared to the end, so that the time it takes tells nothing.
+    /// Returns whether the user has this password. All hashes are compared in constant time to
+    /// prevent timing attacks.
     pub fn has_password(&self, hash: &PasswordHash) -> bool {
-        self.passwords.iter().fold(false, |found, own| found | is_same(own, hash))
+        self.passwords.iter().fold(false, |found, stored| found | constant_time_eq(stored, hash))
     }
 
-    /// Whether it may do everything.
-    pub fn is_free(&self) -> bool {
-        self.root.is_free()
+    /// Returns whether the user has all permissions.
+    pub fn is_unrestricted(&self) -> bool {
+        self.root.is_unrestricted()
     }
 
     fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
         core::iter::once(&self.root).chain(&self.selectors)
     }
 
-    /// Whether it may run a command. One selector has to allow all of it.
+    /// Checks whether the user may run a command. A single selector must allow the command and all
+    /// its keys and channels.
     ///
     /// # Errors
-    /// What it may not: the command, or the last key or channel that no selector allows.
-    pub fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
-        if self.excess_work_to_check(asked) as u64 > cost::EXCESS_MAX {
-            return Err(Denied::TooMuchWork);
+    /// Returns what was denied: the command, or the last key or channel that a selector rejected.
+    pub fn check(&self, request: &AclRequest<'_>) -> Result<(), DenialReason> {
+        if self.excess_work_to_check(request) as u64 > cost::EXCESS_MAX {
+            return Err(DenialReason::TooMuchWork);
         }
         let mut denied = None;
         for selector in self.all_selectors() {
-            match asked.by(selector) {
-                Ok(()) => return asked.sorts_within(self.all_selectors()),
-                Err(why) => denied = denied.max(Some(why)),
+            match request.check_selector(selector) {
+                Ok(()) => return request.check_sort_patterns(self.all_selectors()),
+                Err(reason) => denied = denied.max(Some(reason)),
             }
         }
         Err(denied.expect("every user has its root selector"))
     }
 
-    /// Whether it may hear a channel, or subscribe to this very pattern.
-    pub fn hears(&self, channel: &[u8], is_pattern: bool) -> bool {
+    /// Returns whether the user may access a channel, or subscribe to exactly this pattern.
+    pub fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.all_selectors().any(|selector| selector.allows_channel(channel, is_pattern))
     }
 
-    /// Whether another user may subscribe to something that this one may not.
-    pub fn hears_less_than(&self, other: &Self) -> bool {
-        let hears_all = |user: &Self| user.all_selectors().any(|own| own.channels().0);
-        if hears_all(self) {
+    /// Returns whether `other` may subscribe to something that this user may not.
+    pub fn is_missing_channels_of(&self, other: &Self) -> bool {
+        let allows_all = |user: &Self| {
+            user.all_selectors().any(|allowed_patterns| allowed_patterns.channels().0)
+        };
+        if allows_all(self) {
             return false;
         }
-        let own: BTreeSet<_> = self.all_selectors().flat_map(|own| own.channels().1).collect();
-        let mut all = other.all_selectors().flat_map(|own| own.channels().1);
-        hears_all(other) || all.any(|pattern| !own.contains(pattern))
+        let allowed_patterns: BTreeSet<_> =
+            self.all_selectors().flat_map(|allowed| allowed.channels().1).collect();
+        let mut all = other.all_selectors().flat_map(|allowed| allowed.channels().1);
+        allows_all(other) || all.any(|pattern| !allowed_patterns.contains(pattern))
     }
 
-    // ---- as it is shown ----------------------------------------------------------------------------------------
+    // ---- formatting ----
 
-    /// `on`, `nopass` and the like.
+    /// Returns the user's flags, such as `on` and `nopass`.
     pub fn flags(&self) -> Vec<&'static str> {
-        let mut flags = alloc::vec![if self.is_on { "on" } else { "off" }];
+        let mut flags = alloc::vec![if self.is_enabled { "on" } else { "off" }];
         flags.extend(self.needs_no_password.then_some("nopass"));
         let sanitize = ["sanitize-payload", "skip-sanitize-payload"];
         flags.push(sanitize[usize::from(self.skips_sanitizing)]);
         flags
     }
 
-    /// Hashes of its passwords, in hex.
+    /// Returns the password hashes in hex.
     pub fn passwords(&self) -> impl Iterator<Item = Vec<u8>> {
         self.passwords.iter().map(hex)
     }
 
-    /// For its own permissions, and each of its selectors: rules about commands, about keys, and about channels.
+    /// Returns the command, key and channel rules of the root permissions and of each selector.
     pub fn permissions(&self) -> Vec<[Vec<u8>; 3]> {
-        let shown = |own: &Selector| {
-            let rules = [own.command_rules(), own.key_rules(), own.channel_rules()];
+        let describe = |selector: &Selector| {
+            let rules = [selector.command_rules(), selector.key_rules(), selector.channel_rules()];
             rules.map(|rules| rules.join(&b' '))
         };
-        self.all_selectors().map(shown).collect()
+        self.all_selectors().map(describe).collect()
     }
 
-    /// The rules that make it of a new one. A selector is one of them.
+    /// Returns the rules that recreate this user. Each selector is one rule.
     pub fn rules(&self) -> Vec<Vec<u8>> {
         let mut rules: Vec<Vec<u8>> = self.flags().into_iter().map(Vec::from).collect();
         rules.extend(self.passwords().map(|hash| [&b"#"[..], &hash].concat()));
         rules.extend(self.root.rules());
-        let selectors = self.selectors.iter().map(|own| own.rules().join(&b' '));
+        let selectors = self.selectors.iter().map(|selector| selector.rules().join(&b' '));
         rules.extend(selectors.map(|rules| [&b"("[..], &rules, b")"].concat()));
         rules
     }
 }
 
-fn is_same(one: &PasswordHash, other: &PasswordHash) -> bool {
+fn constant_time_eq(one: &PasswordHash, other: &PasswordHash) -> bool {
     one.iter().zip(other).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0
 }
 
-/// SHA-256 of a password.
-pub fn hash_of_password(password: &[u8]) -> PasswordHash {
+/// Returns the SHA-256 of a password.
+pub fn hash_password(password: &[u8]) -> PasswordHash {
     Sha256::digest(password).into()
 }
 
-/// A hash as ACL rules have it.
+/// Formats a hash as lower-case hex, as in ACL rules.
 pub fn hex(hash: &PasswordHash) -> Vec<u8> {
     let digits = b"0123456789abcdef";
     let pair = |byte: &u8| [digits[usize::from(byte >> 4)], digits[usize::from(byte & 15)]];
     hash.iter().flat_map(pair).collect()
 }
 
-/// The hash that a rule about passwords means: `>` and `<` stand before a password, `#` and `!` before a hash.
-fn hash_in(rule: &[u8]) -> Result<PasswordHash, RuleError> {
-    let (kind, word) = rule.split_at(1);
+/// Returns the hash for a password rule. `>` and `<` are followed by a password, and `#` and `!` by
+/// a hash.
+fn parse_password_rule(rule: &[u8]) -> Result<PasswordHash, RuleError> {
+    let (kind, token) = rule.split_at(1);
     if matches!(kind, b">" | b"<") {
-        return Ok(hash_of_password(word));
+        return Ok(hash_password(token));
     }
     let mut hash = [0; 32];
-    let (pairs, rest) = word.as_chunks::<2>();
+    let (pairs, rest) = token.as_chunks::<2>();
     let digit = |byte: u8| match byte {
         b'0'..=b'9' => Some(byte - b'0'),
         b'a'..=b'f' => Some(byte - b'a' + 10),
         _ => None,
     };
     if pairs.len() != hash.len() || !rest.is_empty() {
-        return Err(RuleError::NoHash);
+        return Err(RuleError::InvalidHash);
     }
     for (byte, [high, low]) in hash.iter_mut().zip(pairs) {
         let (high, low) = (digit(*high), digit(*low));
-        *byte = high.zip(low).map(|(high, low)| (high << 4) | low).ok_or(RuleError::NoHash)?;
+        *byte = high.zip(low).map(|(high, low)| (high << 4) | low).ok_or(RuleError::InvalidHash)?;
     }
     Ok(hash)
 }

@@ -1,11 +1,12 @@
 //! The memory budget of the running request.
 //!
-//! A command reserves memory before it allocates it. The first reservation that exceeds the limit fails, and the budget remembers the
-//! failure. The state machine then discards the command's result and rolls the request back, so a command that cannot return an error at
-//! that point may simply stop early.
+//! A command reserves memory before it allocates it. The first reservation that exceeds the limit
+//! fails, and the budget remembers the failure. The state machine then discards the command's
+//! result and rolls the request back, so a command that cannot return an error at that point may
+//! simply stop early.
 //!
-//! Every amount is an estimate that depends only on the state and the request, never on capacities or addresses. All replicas therefore
-//! reach the same verdict on a write. See `docs/decisions/2026-12-26-requests-have-a-memory-budget.md`.
+//! Every amount is an estimate that depends only on the state and the request, never on capacities
+//! or addresses. All replicas therefore agree on whether a write fits.
 
 use alloc::vec::Vec;
 use core::cell::Cell;
@@ -13,11 +14,11 @@ use core::cell::Cell;
 use super::error::{ReplyError, Result};
 use super::reply::Reply;
 
-/// Bytes that one element of a reply takes, without its contents.
+/// The size of one reply element in bytes, excluding its contents.
 pub const REPLY_BYTES: usize = 32;
-/// Bytes that the allocator adds to an allocation.
+/// The allocator's overhead per allocation, in bytes.
 pub const ALLOCATION_BYTES: usize = 24;
-/// Bytes that a collection needs for an element, beside the element's own.
+/// A collection's overhead per element, in bytes.
 pub(crate) const ELEMENT_BYTES: usize = 16;
 
 const _: () = assert!(size_of::<Reply<'_>>() <= REPLY_BYTES);
@@ -25,15 +26,16 @@ const _: () = assert!(size_of::<Reply<'_>>() <= REPLY_BYTES);
 /// Counts the memory of the running request against a limit. The default has no limit.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
-    /// The most that `held` and `reserved` may add up to.
+    /// The limit on the sum of `held` and `reserved`.
     limit: Cell<u64>,
-    /// The limit of all replicas. `limit` is lower while this replica holds memory that it would have to release first.
+    /// The limit that all replicas share. `limit` is lower than this if the replica would first
+    /// have to release memory of its own.
     shared_limit: Cell<u64>,
     /// Bytes of the state and the undo list when the running command began.
     held: Cell<u64>,
-    /// Bytes that the running command has reserved, and the script or transaction around it.
+    /// Bytes reserved by the running command and by the enclosing script or transaction.
     reserved: Cell<u64>,
-    /// The total that the first failed reservation asked for; 0 if none has failed.
+    /// The total that the first failed reservation would have reached, or 0 if none has failed.
     needed: Cell<u64>,
     /// The highest total at the end of a command.
     peak: Cell<u64>,
@@ -42,7 +44,7 @@ pub(crate) struct Budget {
 /// The reservations that existed before a command began. They outlive the command.
 #[derive(Clone, Copy, Debug, Default)]
 #[must_use]
-pub(crate) struct Enclosing(u64);
+pub(crate) struct OuterReservations(u64);
 
 impl Default for Budget {
     fn default() -> Self {
@@ -53,8 +55,9 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// The error of a failed reservation. The state machine replaces it with a text that has the numbers.
-    pub(crate) const EXCEEDED: ReplyError = ReplyError::fixed(
+    /// The error for a failed reservation. The state machine replaces it with a message that
+    /// includes the amounts.
+    pub(crate) const EXCEEDED: ReplyError = ReplyError::from_static(
         "OOM the command needs more memory than is available; it was not applied",
     );
 
@@ -74,7 +77,7 @@ impl Budget {
         self.limit.set(self.limit.get().min(limit));
     }
 
-    /// Continues the request of which `saved` is a clone.
+    /// Resumes a request from `saved`, an earlier clone of this budget.
     pub(crate) fn resume(&self, saved: &Self) {
         let inner_peak = self.peak();
         self.limit.set(saved.limit.get());
@@ -87,16 +90,17 @@ impl Budget {
 
     /// Starts a command of the request.
     #[inline]
-    pub(crate) fn enter(&self) -> Enclosing {
-        Enclosing(self.reserved.get())
+    pub(crate) fn enter(&self) -> OuterReservations {
+        OuterReservations(self.reserved.get())
     }
 
-    /// Ends a command and releases its reservations. The memory that it kept is now part of `held`.
+    /// Ends a command and releases its reservations. `held` now includes any memory that the
+    /// command kept.
     ///
     /// # Errors
     /// A reservation has failed, or `held` is over the limit.
     #[inline]
-    pub(crate) fn leave(&self, enclosing: Enclosing, held: u64) -> Result<()> {
+    pub(crate) fn leave(&self, enclosing: OuterReservations, held: u64) -> Result<()> {
         debug_assert!(
             self.reserved.get() >= enclosing.0,
             "a command releases only its own reservations"
@@ -114,7 +118,7 @@ impl Budget {
         self.reserve(0)
     }
 
-    /// Bytes that can still be reserved, apart from the restriction of this replica.
+    /// Returns the bytes that can still be reserved, ignoring this replica's local restriction.
     pub(crate) const fn available(&self) -> u64 {
         self.shared_limit.get().saturating_sub(self.held.get() + self.reserved.get())
     }
@@ -128,7 +132,7 @@ impl Budget {
 
     /// Reserves `bytes` until the command ends, and returns whether they fit.
     #[inline]
-    pub(crate) fn admits(&self, bytes: usize) -> bool {
+    pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
         let reserved = self.reserved.get().saturating_add(bytes as u64);
         let total = self.held.get().saturating_add(reserved);
         if self.is_exceeded() {
@@ -143,14 +147,14 @@ impl Budget {
     }
 
     /// Returns whether `bytes` would fit, without reserving them.
-    pub(crate) const fn has_room(&self, bytes: usize) -> bool {
+    pub(crate) const fn would_fit(&self, bytes: usize) -> bool {
         (self.held.get() + self.reserved.get()).saturating_add(bytes as u64) <= self.limit.get()
     }
 
     /// Reserves `bytes` until the command ends.
     #[inline]
     pub(crate) fn reserve(&self, bytes: usize) -> Result<()> {
-        if self.admits(bytes) { Ok(()) } else { Err(Self::EXCEEDED) }
+        if self.try_reserve(bytes) { Ok(()) } else { Err(Self::EXCEEDED) }
     }
 
     /// Reserves `count` items of `bytes` each.
@@ -159,39 +163,44 @@ impl Budget {
         self.reserve(count.saturating_mul(bytes))
     }
 
-    /// Returns whether `bytes` fit that are freed again before the next reservation.
-    pub(crate) fn admits_briefly(&self, bytes: usize) -> bool {
+    /// Returns whether a temporary allocation of `bytes` fits. The caller frees it before the next
+    /// reservation.
+    pub(crate) fn try_reserve_temporary(&self, bytes: usize) -> bool {
         let before = self.reserved.get();
-        let fits = self.admits(bytes);
+        let fits = self.try_reserve(bytes);
         self.peak.set(self.peak());
         self.reserved.set(before);
         fits
     }
 
-    /// Returns whether there is memory to look `member` up in a collection, which copies it into a search key.
-    pub(crate) fn admits_lookup(&self, member: &[u8]) -> bool {
-        self.admits_briefly(member.len())
+    /// Returns whether there is enough memory to look up `member` in a collection. The lookup
+    /// copies `member` into a search key.
+    pub(crate) fn try_reserve_lookup(&self, member: &[u8]) -> bool {
+        self.try_reserve_temporary(member.len())
     }
 
-    /// Reserves an element of `length` bytes that is stored `copies` times in a collection, and returns whether it fits.
-    pub(crate) fn admits_element(&self, length: usize, copies: usize) -> bool {
+    /// Reserves an element of `length` bytes that is stored `copies` times in a collection, and
+    /// returns whether it fits.
+    pub(crate) fn try_reserve_element(&self, length: usize, copies: usize) -> bool {
         // The collection first builds the entry in a buffer.
-        self.admits(copies * (length + ELEMENT_BYTES)) && self.admits_briefly(2 * length)
+        self.try_reserve(copies * (length + ELEMENT_BYTES))
+            && self.try_reserve_temporary(2 * length)
     }
 
     /// Reserves a copy of `bytes` as an element of a reply, and returns whether it fits.
-    pub(crate) fn admits_copy(&self, bytes: &[u8]) -> bool {
-        self.admits(bytes.len() + ALLOCATION_BYTES + 2 * REPLY_BYTES)
+    pub(crate) fn try_reserve_copy(&self, bytes: &[u8]) -> bool {
+        self.try_reserve(bytes.len() + ALLOCATION_BYTES + 2 * REPLY_BYTES)
     }
 
-    /// Collects the elements of a reply until the budget is exceeded. The caller reserves what the elements contain.
+    /// Collects the elements of a reply until the budget is exceeded. The caller reserves memory
+    /// for their contents.
     pub(crate) fn collect<'a>(&self, elements: impl Iterator<Item = Reply<'a>>) -> Vec<Reply<'a>> {
-        elements.take_while(|_| self.admits(REPLY_BYTES)).collect()
+        elements.take_while(|_| self.try_reserve(REPLY_BYTES)).collect()
     }
 
     /// Copies the bytes that a reply borrows. Returns nil if the copies do not fit.
-    pub(crate) fn own(&self, reply: Reply<'_>) -> Reply<'static> {
-        if self.admits(reply.borrowed_bytes()) { reply.into_owned() } else { Reply::Nil }
+    pub(crate) fn to_owned_reply(&self, reply: Reply<'_>) -> Reply<'static> {
+        if self.try_reserve(reply.borrowed_bytes()) { reply.into_owned() } else { Reply::Nil }
     }
 
     /// Whether a reservation of this request has failed.
@@ -200,7 +209,7 @@ impl Budget {
         self.needed.get() > 0
     }
 
-    /// The total that the first failed reservation asked for.
+    /// Returns the total that the first failed reservation would have reached.
     #[inline]
     pub(crate) fn needed(&self) -> Option<u64> {
         Some(self.needed.get()).filter(|needed| *needed > 0)
@@ -212,7 +221,8 @@ impl Budget {
     }
 }
 
-/// Makes room for `additional` bytes. The capacity grows by an eighth, so that little of a large buffer is unused.
+/// Reserves capacity for `additional` bytes. The capacity grows by an eighth instead of doubling,
+/// so large buffers waste little space.
 pub(crate) fn grow(bytes: &mut Vec<u8>, additional: usize) {
     if bytes.capacity() - bytes.len() < additional {
         bytes.reserve_exact(additional.max(bytes.len() / 8));

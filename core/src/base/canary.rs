@@ -1,363 +1,378 @@
-//! Planted bugs: mistakes that systems like this one have made, each a line at the place where it would be made. The simulator
-//! switches one on and must find it; a check that finds none proves nothing. Only builds with the feature `canaries` hold
-//! them: without it `is_planted` is the constant false, and the `steadfast` program does not compile with it.
+//! Canaries: injected bugs that verify the simulator's checkers.
+//!
+//! Each canary reproduces a mistake that similar systems have made. It is guarded by `is_injected`
+//! at the line where the mistake would occur. The simulator enables one canary at a time and must
+//! detect it. Canaries exist only in builds with the `canaries` feature, and the `steadfast` binary
+//! does not compile with that feature. In other builds, `is_injected` is always false.
 
-/// A mistake that can be switched on. Which check must find it is the simulator's business (`sim/src/canary/list.rs`).
+/// A bug that can be injected. `sim/src/canary/list.rs` lists the checkers that must detect each
+/// one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Canary {
-    /// Entries count as durable as soon as they are handed to the log.
+    /// Entries count as durable as soon as they are passed to the log.
     AckBeforeFsync = 1,
-    /// A follower's answers and votes leave before what they promise is durable.
-    AnswerBeforeFsync,
+    /// A follower sends responses and votes before the state that they acknowledge is durable.
+    RespondBeforeFsync,
     /// The first batch after a restart from a snapshot is executed twice.
-    EntryTwice,
-    /// Reads are answered from whatever was applied, on every node.
+    EntryAppliedTwice,
+    /// Every node serves reads from its applied state, without a read index.
     ReadWithoutIndex,
-    /// A write does not take the reads before it on its connection along.
+    /// A write overtakes earlier reads on the same connection.
     WriteOvertakesRead,
-    /// The number of a batch that timed out is given to the next one.
-    NumberRebound,
-    /// Keys end by the node's own clock instead of the log's.
+    /// The sequence number of a batch that timed out is reused for the next batch.
+    SequenceReused,
+    /// Keys expire by the node's local clock instead of log time.
     LocalClockExpiry,
-    /// A batch that was sent again is executed again.
+    /// A resent batch is executed again.
     ResendApplied,
-    /// A leader restarted from a snapshot forgets the parcels that it handed out while the state was being restored, and takes
-    /// the gateways' next ones for gaps, for ever. (This one was real; seeds 9, 22, 77 and 230 showed it at commit 36edf18.)
-    RestoreForgets,
-    /// Answers to heartbeats wait for what is being written.
-    BeatsAwaitDisk,
+    /// A leader that restarts from a snapshot forgets the proposals that it delivered during the
+    /// restore, and then treats all further proposals as gaps. This was a real bug, found by seeds
+    /// 9, 22, 77 and 230 at commit 36edf18.
+    RestoreLosesSequences,
+    /// Heartbeat responses wait for pending disk writes.
+    HeartbeatsAwaitDisk,
     /// A leader whose disk stays slower than a follower's keeps its leadership.
     SlowLeaderStays,
 
-    // ---- elections and the log among peers ---------------------------------------------------------------------
-    /// Votes, and requests for them, leave before the hard state is durable; answers to appends wait for it.
+    // ---- elections and log replication ----
+    /// Votes and vote requests are sent before the hard state is durable. Append responses still
+    /// wait for it.
     VoteBeforeFsync,
-    /// The vote of the last term is not found again after a restart.
+    /// The vote of the last term is lost on restart.
     VoteForgotten,
-    /// A vote in a term that the disk knows already counts as no change of the hard state.
-    VoteNotVital,
-    /// A refused vote is read as a granted one.
-    VoteRefusalLost,
-    /// A refused append is read as a confirmed one.
-    AppendRefusalLost,
-    /// A leader that no quorum answers does not step down.
+    /// A vote is not treated as a change to the hard state if its term is already on disk.
+    VoteNotPersisted,
+    /// A rejected vote is decoded as granted.
+    VoteRejectionLost,
+    /// A rejected append is decoded as acknowledged.
+    AppendRejectionLost,
+    /// A leader that has lost contact with a quorum does not step down.
     NoCheckQuorum,
-    /// A node that heard nobody raises the term without asking whether it could win.
+    /// An isolated node increments its term without a pre-vote.
     NoPreVote,
-    /// Where an append overwrites a conflicting suffix, the first entry of the old suffix stays.
+    /// When an append overwrites a conflicting suffix, the first entry of the old suffix is kept.
     ConflictKeepsOne,
-    /// A parcel that was refused while leadership was handed over counts as logged.
-    RefusedCountsAsLogged,
-    /// A leader takes an entry of an earlier term for committed as soon as it lies on a quorum.
+    /// A proposal that was rejected during a leadership transfer counts as logged.
+    RejectedCountsAsLogged,
+    /// A leader commits an entry of an earlier term as soon as a quorum has stored it.
     OldTermCounted,
-    /// What a script has written stays when it is stopped by its budget.
-    StoppedScriptStays,
-    /// A setting that all nodes share holds on the node alone that was told.
-    SettingOfOneNode,
-    /// The settings that a starting node applies change only on that node.
-    StartValuesOfOneNode,
-    /// Locks are evicted like all else.
+    /// The writes of a script that exceeds its budget are not rolled back.
+    ScriptNotRolledBack,
+    /// A replicated setting changes only on the node that received the command.
+    SettingNotReplicated,
+    /// The settings that a node applies at startup take effect only on that node.
+    StartupSettingsNotReplicated,
+    /// Locks are evicted like any other key.
     LocksEvicted,
-    /// Keys that match `evict-protect-keys` are evicted like all others.
+    /// Keys that match `evict-protect-keys` are evicted like any other key.
     ProtectedKeysEvicted,
     /// Lists, sorted sets and streams are protected even if they have a TTL.
     ExpiringListsKept,
-    /// Fencing tokens have six bits.
-    TokensBeginAnew,
-    /// What a group of a stream is given is not pending.
-    JobUnnoted,
-    /// What a group's worker gets that may wait for it stays new to the group.
-    GivenStaysNew,
-    /// What comes into a stream is told to the first that waits for it.
+    /// Fencing tokens wrap around after six bits.
+    TokensWrapAround,
+    /// Stream entries that are delivered to a consumer group are not added to its pending list.
+    DeliveryNotPending,
+    /// Entries that are delivered by a blocking group read still count as new for the group.
+    GroupCursorNotAdvanced,
+    /// A new stream entry wakes only the first waiter.
     OneReaderWoken,
-    /// A key is evicted whatever was written to it since it was chosen.
-    ChangedEvicted,
-    /// Who waits on a node that is away is served like all others.
-    AwayServed,
-    /// Messages of one entry come in the opposite order.
-    MessagesTurned,
-    /// What a snapshot says of who waits for a key is taken in the opposite order.
-    WaitersTurned,
-    /// What is sent again to the next leader begins one parcel too late.
+    /// A key is evicted even if it was modified after it was chosen.
+    ModifiedKeyEvicted,
+    /// Waiters on an unreachable node are served like any other waiter.
+    UnreachableWaiterServed,
+    /// The pub/sub messages of one entry are delivered in reverse order.
+    MessagesReversed,
+    /// Waiters are restored from a snapshot in reverse order.
+    WaitersReversed,
+    /// Resending to a new leader skips the first proposal.
     ResendSkipsOne,
-    /// A cluster forms as soon as a majority of its members was heard.
-    FormsByMajority,
-    /// An older copy of a member's directory is taken for the member.
-    OlderCopyTaken,
-    /// A member starts from a copy of its directory as if it were the directory.
-    CopyTaken,
-    /// A member with an empty disk is taken for the member that it was.
-    WipedNodeTaken,
-    /// A node that is named alone forms a cluster without having listened whether one knows it.
-    FoundsUnheard,
-    /// A node does not store the generated cluster secret with the record of its cluster.
+    /// A cluster bootstraps as soon as a majority of its members has responded.
+    BootstrapByMajority,
+    /// A node that runs on an older copy of a member's directory is accepted as that member.
+    OlderCopyAccepted,
+    /// A member starts from a copy of its directory as if it were the original.
+    CopyAccepted,
+    /// A node with an empty disk is accepted under its former identity.
+    WipedNodeAccepted,
+    /// A node that is the only configured member bootstraps a new cluster without waiting to see
+    /// whether an existing cluster contacts it.
+    BootstrapWithoutWaiting,
+    /// A node does not save the generated cluster secret in its bootstrap record.
     ClusterSecretNotStored,
-    /// A leader whose newest snapshot can't be read waits until another is due anyhow. (This one was real; seed 13258 showed it at
-    /// commit b527f01.)
+    /// A leader whose newest snapshot is unreadable waits for the next scheduled one. This was a
+    /// real bug, found by seed 13258 at commit b527f01.
     UnreadableSnapshotKept,
 
-    // ---- who is a member ---------------------------------------------------------------------------------------------
-    /// A snapshot names the members of the one before it.
-    SnapshotOfEarlierMembers,
-    /// A new set of voters counts alone as soon as the change to it is committed.
-    JointSkipped,
-    /// A newcomer is sent whatever snapshot there is.
+    // ---- membership ----
+    /// A snapshot contains the member list of the previous snapshot.
+    SnapshotHasStaleMembers,
+    /// A new voter set takes effect without joint consensus as soon as the change is committed.
+    JointConsensusSkipped,
+    /// A new member is sent any existing snapshot, however old.
     AnySnapshotSent,
-    /// A leader that finds itself removed goes on.
+    /// A leader that has been removed keeps leading.
     RemovedLeaderStays,
-    /// A node that finds itself removed in its own log ends, whether the others know it or not.
-    EndsByItsOwnLog,
-    /// A node that was away while members changed goes by what it knew.
-    RosterNotHeard,
-    /// A member is told that it was removed before that is known for ever.
-    ChangeUnsettled,
-    /// A member that was removed is not told so.
-    RemovalNotTold,
+    /// A node exits as soon as its own log contains its removal, even if the other members do not
+    /// have that entry yet.
+    ExitsBeforeRemovalConfirmed,
+    /// A node that was unreachable during a membership change keeps using its old member list.
+    MemberGossipIgnored,
+    /// A member is notified of its removal before the removal is final.
+    RemovalSentEarly,
+    /// A removed member is not notified.
+    RemovalNotSent,
 
-    // ---- reads -----------------------------------------------------------------------------------------------------
-    /// Where a quorum should be asked, raft trusts that whoever leads by its ticks still leads.
+    // ---- reads ----
+    /// Raft trusts its tick-based lease when it should confirm leadership with a quorum.
     ReadLease,
-    /// A lease holds for longer than voters abstain.
+    /// A lease outlasts the period during which the voters withhold their votes.
     LeaseTooLong,
-    /// A lease runs from when its round was answered.
-    LeaseFromAnswer,
-    /// A new leader has a lease at once, before it knows what is committed.
+    /// A lease starts when the responses to a round arrive, rather than when the round was sent.
+    LeaseStartsAtResponse,
+    /// A new leader has a lease immediately, before it knows the commit index.
     LeaseAtElection,
-    /// A lease survives that leadership is handed over.
+    /// A lease survives a leadership transfer.
     LeaseInTransfer,
-    /// A read does not look at the clock before it relies on a lease.
+    /// A read relies on a lease without checking the clock.
     LeaseWithoutClock,
-    /// A read under a lease is served from what is applied, not from what is committed.
+    /// A lease read uses the applied index instead of the commit index.
     LeaseReadsApplied,
-    /// A node that has just started votes at once.
+    /// A node votes immediately after startup.
     VoteAfterStart,
-    /// Each round numbers its contexts from the beginning.
+    /// Each read round restarts the numbering of its contexts.
     ReadContextReused,
-    /// An answer to an earlier round's context ends the round under way.
-    EarlierReadAnswer,
-    /// A read joins the round that is under way.
+    /// A response to an earlier read round completes the current round.
+    StaleReadResponse,
+    /// A read joins a round that is already in flight.
     ReadJoinsRound,
-    /// The read index is fetched, and not waited for.
+    /// A read does not wait until its read index is applied.
     ReadBeforeApplied,
-    /// Clients are served before the own registration was applied.
+    /// A node serves clients before its own registration is applied.
     ServesTooEarly,
-    /// A read does not wait for the log at a deadline that its clock has passed.
+    /// A read does not wait for log time to reach a deadline that has already passed by the local
+    /// clock.
     ReadPastDeadline,
-    /// A read takes a key for gone when its own clock says so.
-    ReadEndsByClock,
-    /// A read that may be stale does not wait for the writes before it on its connection.
+    /// A read treats a key as expired based on the local clock.
+    ReadExpiresByClock,
+    /// A stale read does not wait for earlier writes on its connection.
     StaleReadOvertakes,
-    /// A read that may be stale asks for a read index like any other.
-    StaleReadAsks,
+    /// A stale read requests a read index like a linearizable read.
+    StaleReadUsesIndex,
 
-    // ---- releases --------------------------------------------------------------------------------------------------
-    /// A leader of a new release begins its semantics level without asking who knows it.
-    LevelUnasked,
-    /// A restored state has the first semantics level.
+    // ---- upgrades and waiters ----
+    /// An upgraded leader raises the semantics level without checking that all members support it.
+    LevelRaisedUnchecked,
+    /// Restoring a snapshot resets the semantics level to the first level.
     SnapshotLacksLevel,
-    /// A snapshot leaves out who waits for a key.
+    /// Snapshots omit waiters.
     SnapshotLacksWaiters,
-    /// Of several that wait for a key, the one that came last is served first.
+    /// The waiters of a key are served in last-in, first-out order.
     WaitersLastInFirstOut,
-    /// A request that was served goes on waiting, and is served again.
+    /// A served waiter stays blocked and is served again.
     ServedTwice,
-    /// What a request brings that was served wakes nobody.
+    /// Elements that a served waiter pushes do not wake other waiters.
     WakeUpLost,
-    /// Requests of a gateway that is gone go on waiting, and take what nobody hears of.
+    /// The waiters of a dead gateway stay blocked and pop elements that no client receives.
     GhostWaiters,
-    /// A leader gives up no gateway, however long it is silent.
-    SilentKept,
-    /// A leader does not say whom it does not hear.
-    AwayUntold,
-    /// A leader does not say whom it hears again.
-    BackUntold,
+    /// A leader never expires the session of a silent gateway.
+    SessionNeverExpires,
+    /// A leader does not log that a gateway is unreachable.
+    UnreachableNotLogged,
+    /// A leader does not log that a gateway is reachable again.
+    ReachableNotLogged,
 
-    // ---- a lost log ------------------------------------------------------------------------------------------------
-    /// A node whose damaged log began anew votes and confirms at once.
+    // ---- rejoining after log loss ----
+    /// A node that has discarded its damaged log votes and acknowledges entries immediately.
     LostLogVotes,
-    /// It listens as soon as one voter has answered.
-    OneWordIsEnough,
-    /// It votes as soon as all have, whatever it has got back by then.
+    /// A rejoining node accepts Raft messages as soon as one voter has replied.
+    RejoinsAfterOneReply,
+    /// A rejoining node votes as soon as all voters have replied, even if it has not recovered its
+    /// log.
     RejoinsWithoutLog,
-    /// The leader goes on believing that the node has what it once confirmed.
+    /// The leader keeps the match index of a node that has lost its log.
     LostLogStillCounts,
 
-    // ---- the disk --------------------------------------------------------------------------------------------------
-    /// A failed sync of the log is noted down, and the log goes on.
+    // ---- storage ----
+    /// A failed log sync is recorded, but writing continues.
     FsyncErrorIgnored,
-    /// The name of a new segment is not made durable.
+    /// The directory entry of a new segment is not synced.
     SegmentNameUnsynced,
-    /// A snapshot gets its name before its bytes are durable.
+    /// A snapshot file is renamed before its contents are durable.
     SnapshotUnsynced,
-    /// A snapshot is written under its final name, and read without a look at its length and checksum.
-    HalfSnapshotChosen,
-    /// The new identity gets its name before its bytes are durable.
+    /// A snapshot is written under its final name, and loaded without checking its length and
+    /// checksum.
+    PartialSnapshotLoaded,
+    /// A new node metadata file is renamed before its contents are durable.
     IdentityUnsynced,
-    /// A record of the log counts if it is long enough, whatever its checksum says.
+    /// A log record of the right length is accepted regardless of its checksum.
     TornTailAccepted,
-    /// What can't be read in the middle of the log counts as its end.
-    DamageTakenForEnd,
-    /// A start does not compare the log with its recorded end.
+    /// Corruption in the middle of the log is treated as the end of the log.
+    CorruptionTreatedAsEnd,
+    /// Recovery does not compare the log with its recorded end.
     LogEndIgnored,
-    /// Compaction looks at the group at which the newest snapshot was taken, not at the entries behind it.
+    /// Compaction only checks which write group was current when the newest snapshot was taken, and
+    /// ignores the entries after the snapshot.
     CompactsTooMuch,
-    /// Compaction has no regard for members that are behind.
-    LaggardsForgotten,
-    /// Compaction removes no segment, though nothing needs it any more.
+    /// Compaction ignores lagging members.
+    CompactionIgnoresFollowers,
+    /// Compaction never removes obsolete segments.
     LogKept,
-    /// A snapshot of the leader is used and not written down.
+    /// A snapshot from the leader is installed but not saved.
     InstallNotSaved,
-    /// The node begins with an empty log, whatever its disk holds.
+    /// A node starts with an empty log regardless of its disk contents.
     RecoverySkipped,
-    /// A start takes up the incarnation of the last one.
-    IncarnationKept,
-    /// An incarnation is drawn and used, and not written down.
+    /// A restart reuses the previous incarnation.
+    IncarnationReused,
+    /// A new incarnation is used but not saved.
     IncarnationNotSaved,
 
-    // ---- snapshots of the state --------------------------------------------------------------------------------------
-    /// A key that changes while a snapshot is being written is written as it is then.
+    // ---- state snapshots ----
+    /// A key that changes while a snapshot is being written is saved with its new value.
     SnapshotUnfrozen,
-    /// A database that is flushed while a snapshot is being written is missing in it.
+    /// A database that is flushed while a snapshot is being written is missing from the snapshot.
     SnapshotLosesFlushed,
-    /// They lack deadlines.
+    /// Snapshots omit key deadlines.
     SnapshotLacksDeadlines,
-    /// They lack deadlines of fields.
-    SnapshotLacksFieldEnds,
-    /// They lack what is known of gateways.
+    /// Snapshots omit hash field deadlines.
+    SnapshotLacksFieldDeadlines,
+    /// Snapshots omit the gateway records.
     SnapshotLacksGateways,
-    /// They lack batches that have come in part.
+    /// Snapshots omit partially received batches.
     SnapshotLacksParts,
-    /// They lack the script cache.
+    /// Snapshots omit the script cache.
     SnapshotLacksScripts,
-    /// They lack the revision, by which fencing tokens go on.
+    /// Snapshots omit the revision, from which fencing tokens continue.
     SnapshotLacksTokens,
-    /// They lack the deletions that WATCH has to see.
+    /// Snapshots omit the deletions that WATCH must detect.
     SnapshotLacksDeletions,
-    /// They lack the start records of the nodes.
+    /// Snapshots omit the start records of the nodes.
     SnapshotLacksStartRecords,
-    /// They lack the keys of databases above 15.
+    /// Snapshots omit the keys of databases above 15.
     SnapshotLacksHighDatabases,
-    /// What a broken stream has left of a snapshot is taken for the beginning of any, and the whole is not held against its checksum.
-    AnyBeginningTaken,
+    /// A partial file from an interrupted transfer is resumed even if it belongs to another
+    /// snapshot, and the final checksum is not verified.
+    WrongPrefixResumed,
 
-    // ---- log time ------------------------------------------------------------------------------------------------------
-    /// A new leader goes on from its own wall clock, also behind the last stamp.
+    // ---- log time ----
+    /// A new leader continues from its own wall clock, even if that is earlier than the last stamp.
     ClockStepsBack,
-    /// A new leader goes on from its own wall clock, though not behind the last stamp.
+    /// A new leader continues from its own wall clock, unless that is earlier than the last stamp.
     LeaderTrustsItsClock,
-    /// Log time follows a jump of the leader's wall clock at once.
+    /// Log time immediately follows a jump of the leader's wall clock.
     ClockFollowsJumps,
     /// Keys expire by wall time, so a step forward shortens their TTLs.
     KeysExpireByWallTime,
-    /// Wall time steps to the leader's clock, whatever the other clocks say.
+    /// Wall time is stepped to match the leader's clock even if the other clocks disagree.
     MinorityStepsWallTime,
     /// Wall time never steps.
     WallTimeNeverSteps,
-    /// After all nodes were down, the new leader counts the downtime by its own clock alone.
+    /// After a full cluster outage, the new leader measures the downtime using only its own clock.
     DowntimeByOwnClock,
-    /// What was heard last of log time counts, as if it had had no way.
-    LateWordsCount,
-    /// A node that was stopped believes what waited in its buffers.
-    OldWordsBelieved,
+    /// The latest time sample is used as if it had no network delay.
+    SampleDelayIgnored,
+    /// A node that resumes from a pause trusts the time samples that were queued in its buffers.
+    StaleSamplesTrusted,
 
-    // ---- what commands do ------------------------------------------------------------------------------------------------
-    /// The latest time of a request is not looked at.
+    // ---- commands ----
+    /// The `latest` time of a request is ignored.
     LatestIgnored,
-    /// The first batch in parts stays in front of the next one.
+    /// The parts of the first split batch are kept and prepended to the next one.
     PartsKept,
-    /// Random choices depend on how much this replica has executed since its start.
-    SeedOfReplica,
-    /// The members of a set are told in an order that depends on what this replica has executed.
-    OrderOfReplica,
-    /// A command that keeps the deadline clears it.
-    KeepClears,
-    /// A field that is set anew keeps its deadline.
-    FieldKeepsEnd,
-    /// Any node answers a write that would change nothing in the state that it has applied.
+    /// Random choices depend on how many commands this replica has executed since startup.
+    ReplicaDependentSeed,
+    /// The order of set members in replies depends on what this replica has executed.
+    ReplicaDependentOrder,
+    /// A command that should keep the deadline clears it.
+    KeepTtlClears,
+    /// An overwritten hash field keeps its deadline.
+    FieldKeepsDeadline,
+    /// If a write would be a no-op on a node's applied state, the node replies to it without a read
+    /// index.
     NoOpWithoutIndex,
-    /// A deadline can be moved to sooner, not to later.
+    /// A deadline can be moved earlier but not later.
     DeadlineOnlySooner,
-    /// EXEC does not look at the watched keys.
+    /// EXEC ignores the watched keys.
     WatchesIgnored,
-    /// A watched key that ended by its deadline has not changed.
+    /// The expiry of a watched key does not count as a change.
     WatchMissesExpiry,
-    /// What follows WATCH does not wait for its precondition.
+    /// Commands after WATCH do not wait until its precondition is recorded.
     WatchNotAwaited,
-    /// The commands of a transaction go into the log one by one.
-    ExecInPieces,
+    /// The commands of a transaction are logged one by one.
+    ExecNotAtomic,
     /// DISCARD leaves the keys watched.
     DiscardKeepsWatches,
     /// A deadline that a script sets is a millisecond late.
     ScriptDeadlineLate,
-    /// A list of keys lacks the last.
-    KeysLackLast,
+    /// Key listings omit the last key.
+    KeysOmitsLast,
 
-    // ---- connections -------------------------------------------------------------------------------------------------------
-    /// A command that was handed over and is not heard of is answered as not applied.
-    HandedOverRefused,
-    /// Replies that are known at once do not wait for those that are owed before them.
-    KnownRepliesOvertake,
-    /// Commands run on while their client takes no replies.
+    // ---- connections ----
+    /// A submitted command whose outcome is unknown is reported as not applied.
+    SubmittedWriteRejected,
+    /// Immediate replies overtake earlier pending replies.
+    LocalRepliesOvertake,
+    /// Commands keep running while their client does not read its replies.
     OutputUnbounded,
-    /// On a full disk deletes are refused like any write.
-    DeletesNeedRoom,
-    /// A command whose reply a snapshot took the place of is answered as not applied.
-    LostReplyRefused,
+    /// When the disk is full, deletes are rejected like any other write.
+    DeletesNeedDiskSpace,
+    /// A command whose reply was lost to a snapshot install is reported as not applied.
+    LostReplyRejected,
     /// A node that knows that its state has diverged still accepts commands.
     DivergedNodeServes,
-    /// Subscribers go on listening after a snapshot took the place of messages.
+    /// Subscribers stay connected after a snapshot install has skipped messages.
     SubscribersKept,
-    /// Half a command of a connection that ended stays in the buffer that the next one gets.
+    /// A partial command from a closed connection stays in the input buffer when the next
+    /// connection reuses that buffer.
     InputLeaks,
-    /// DISCARD is answered twice.
-    DiscardAnswersTwice,
-    /// The listener is closed when a crowd comes.
-    AcceptEnds,
-    /// A plain SET is answered when it is handed over, not when it was applied.
-    AnswersAhead,
+    /// DISCARD gets two replies.
+    DiscardRepliesTwice,
+    /// The listener closes under a burst of connections.
+    ListenerClosed,
+    /// A plain SET is acknowledged when it is submitted instead of when it is applied.
+    ReplyBeforeApply,
     /// Messages of some entries are not delivered.
     MessageSkipped,
     /// Messages of some entries are delivered twice.
     MessageTwice,
-    /// Of the keys that end in one entry the first alone is told.
-    EndsUntold,
-    /// PUBLISH does not count those who are subscribed by a pattern.
+    /// Only the first key that expires in an entry causes a notification.
+    ExpiryEventsDropped,
+    /// PUBLISH does not count pattern subscribers.
     PatternsUncounted,
-    /// Subscriptions of a node stay when its next incarnation registers.
-    SubscriptionsOutlive,
-    /// Who has a copy of a key does not hear that the key has ended.
-    EndsKeepCopies,
-    /// Nor that a snapshot took the place of changes.
-    CopiesOutliveState,
-    /// While nobody leads, who asks for the leader is sent to the last one, whether it lives or not.
-    DeadLeaderNamed,
+    /// A node's subscriptions survive the registration of its next incarnation.
+    SubscriptionsSurviveRestart,
+    /// Client-side caches are not invalidated when a key expires.
+    NoInvalidationOnExpiry,
+    /// Client-side caches are not invalidated when a snapshot is installed.
+    NoInvalidationOnRestore,
+    /// While there is no leader, clients are directed to the previous leader, even if it is down.
+    DeadLeaderAdvertised,
     /// SETRANGE and SETBIT allocate a string before they reserve its memory.
     GrowthUncharged,
-    /// Each replica decides by its own memory limit whether a request fits.
-    BudgetOfReplica,
+    /// Each replica uses its own memory limit to decide whether a request fits.
+    ReplicaDependentBudget,
 }
 
-/// Whether a build can hold planted bugs at all.
-pub const POSSIBLE: bool = cfg!(feature = "canaries");
+/// Whether this build supports injected bugs.
+pub const ENABLED: bool = cfg!(feature = "canaries");
 
 #[cfg(feature = "canaries")]
-static PLANTED: core::sync::atomic::AtomicU8 = core::sync::atomic::AtomicU8::new(0);
+static INJECTED: core::sync::atomic::AtomicU8 = core::sync::atomic::AtomicU8::new(0);
 
-/// Switches one on, for the whole process.
+/// Enables `canary` for the whole process.
 #[cfg(feature = "canaries")]
-pub fn plant(canary: Canary) {
-    PLANTED.store(canary as u8, core::sync::atomic::Ordering::Relaxed);
+pub fn inject(canary: Canary) {
+    INJECTED.store(canary as u8, core::sync::atomic::Ordering::Relaxed);
 }
 
-/// Whether this one is switched on.
+/// Returns whether `canary` is enabled.
 #[cfg(feature = "canaries")]
-pub fn is_planted(canary: Canary) -> bool {
-    PLANTED.load(core::sync::atomic::Ordering::Relaxed) == canary as u8
+pub fn is_injected(canary: Canary) -> bool {
+    INJECTED.load(core::sync::atomic::Ordering::Relaxed) == canary as u8
 }
 
-/// Whether this one is switched on: never, in this build.
+/// Always returns false, because this build has no injected bugs.
 #[cfg(not(feature = "canaries"))]
-pub const fn is_planted(_canary: Canary) -> bool {
+pub const fn is_injected(_canary: Canary) -> bool {
     false
 }

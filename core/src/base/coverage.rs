@@ -1,13 +1,15 @@
-//! Marks: places that a long simulation must have come by. A path that nothing reaches is tested by nothing, and nobody sees that
-//! from tests that pass; here it shows, for each mark counts how often it was reached (`steadfast-sim marks`).
+//! Coverage marks: code paths that a long simulation must reach.
 //!
-//! The counters are in every build. They are no state that anything depends on: nothing in the product reads them, so no reply, no
-//! entry and no digest can follow from them. One relaxed increment costs little, but a contended cache line is not free: marks stand
-//! only where a request does not usually come by.
+//! A test can pass without ever executing the path that it is meant to cover. Each mark counts how
+//! many times it was reached, and `steadfast-sim marks` reports the counts.
+//!
+//! The counters exist in every build. Production code never reads them, so they cannot affect
+//! replies, entries or digests. A relaxed increment is cheap, but a contended cache line is not, so
+//! keep marks off the hot path.
 
 use core::sync::atomic::{AtomicU32, Ordering};
 
-/// In how many seeds of a long sweep a mark must be reached.
+/// The fraction of seeds in a long sweep that must reach a mark.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Rarity {
     /// At least one in 100.
@@ -16,38 +18,39 @@ pub enum Rarity {
     Rare,
     /// At least one in 10 000.
     VeryRare,
-    /// In one of a few of a scenario that is made for it: the swarm comes by too rarely, or must not draw what leads there.
+    /// A dedicated scenario must reach the mark within a few seeds. The swarm either reaches it too
+    /// rarely or is not allowed to generate the necessary faults.
     Designed,
 }
 
 macro_rules! marks {
-    ($($mark:ident $rarity:ident $name:literal $story:literal;)*) => {
-        /// A place in the product; see the file's head.
+    ($($mark:ident $rarity:ident $name:literal $description:literal;)*) => {
+        /// A code path that the simulator must reach.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Mark {
-            $(#[doc = $story] $mark,)*
+            $(#[doc = $description] $mark,)*
         }
 
         impl Mark {
-            /// All of them.
+            /// All marks.
             pub const ALL: &[Self] = &[$(Self::$mark),*];
 
-            /// Its name in reports.
+            /// Returns the name used in reports.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$mark => $name,)* }
             }
 
-            /// When it is reached.
-            pub const fn story(self) -> &'static str {
-                match self { $(Self::$mark => $story,)* }
+            /// Returns a sentence that describes when the mark is reached.
+            pub const fn description(self) -> &'static str {
+                match self { $(Self::$mark => $description,)* }
             }
 
-            /// How often it must be reached.
+            /// Returns how often the mark must be reached.
             pub const fn rarity(self) -> Rarity {
                 match self { $(Self::$mark => Rarity::$rarity,)* }
             }
 
-            /// The name of the variant, as it stands where the mark is set.
+            /// Returns the variant's name as it is spelled in the source code.
             pub const fn variant(self) -> &'static str {
                 match self { $(Self::$mark => stringify!($mark),)* }
             }
@@ -56,160 +59,162 @@ macro_rules! marks {
 }
 
 marks! {
-    // Elections, and the log among peers.
+    // Elections and log replication.
     ElectionLost Common "election-lost" "A candidate did not become leader.";
-    PreVoteRefused Common "pre-vote-refused" "A node that would have stood for leader heard that it could not win.";
-    QuorumMissed Common "quorum-missed" "A leader that no quorum answered stepped down.";
-    OldTermEntries Common "old-term-entries" "A new leader held entries of earlier terms that were not committed.";
-    LeadingForgone VeryRare "leading-forgone" "A node let its election time pass because its state was not restored yet.";
-    LeadershipOffered Common "leadership-offered" "A leader began to hand leadership over.";
-    LeadershipTaken Common "leadership-taken" "A node was told by the leader to stand at once.";
-    ProposalDropped Rare "proposal-dropped" "An entry was refused while leadership was handed over.";
-    ConflictTruncated Common "conflict-truncated" "A follower's log lost two entries or more to a later leader's.";
-    AppendRefused Common "append-refused" "A follower refused an append and hinted where its log ends.";
-    FollowerLeftBehind Common "follower-left-behind" "A leader's log was compacted past what a follower has.";
-    EntriesReadAgain Rare "entries-read-again" "A follower lacked entries that the leader's memory held no more, and got them from its disk.";
-    AppendsUnheard Rare "appends-unheard" "A node took no entries while it had as many to apply as it may hold.";
-    SnapshotOvertaken Rare "snapshot-overtaken" "A leader's snapshot was taken on while an own, older one was being saved.";
-    ConfirmedEntryLost Designed "confirmed-entry-lost" "A node found that its disk had lost what it had confirmed, and stopped.";
-    HandedOutWhileRestoring Common "handed-out-while-restoring" "Entries were handed out while the state before them was restored.";
+    PreVoteRejected Common "pre-vote-rejected" "A node's pre-vote was rejected.";
+    QuorumMissed Common "quorum-missed" "A leader lost contact with a quorum and stepped down.";
+    OldTermEntries Common "old-term-entries" "A new leader had uncommitted entries from earlier terms.";
+    CampaignSkipped VeryRare "campaign-skipped" "A node did not campaign because its state was not restored yet.";
+    TransferStarted Common "transfer-started" "A leader started a leadership transfer.";
+    TransferReceived Common "transfer-received" "The leader asked a node to campaign immediately.";
+    ProposalDropped Rare "proposal-dropped" "An entry was rejected during a leadership transfer.";
+    ConflictTruncated Common "conflict-truncated" "A later leader overwrote two or more entries of a follower's log.";
+    AppendRejected Common "append-rejected" "A follower rejected an append and hinted where its log ends.";
+    FollowerLeftBehind Common "follower-left-behind" "A leader compacted its log past a follower's last entry.";
+    EntriesReadFromDisk Rare "entries-read-from-disk" "A follower needed entries that the leader had to read from disk.";
+    AppendsThrottled Rare "appends-throttled" "A node ignored appends because its apply backlog was at the limit.";
+    SnapshotSuperseded Rare "snapshot-superseded" "A node installed the leader's snapshot while it was saving an older one of its own.";
+    ConfirmedEntryLost Designed "confirmed-entry-lost" "A node found that its disk had lost acknowledged entries, and stopped.";
+    DeliveredWhileRestoring Common "delivered-while-restoring" "Entries were delivered while the snapshot that precedes them was still being restored.";
 
-    // Who is a member.
-    MembershipChanged Designed "membership-changed" "A committed change of members took effect.";
-    LearnerPromoted Designed "learner-promoted" "A leader made a voter of a learner that had caught up.";
-    JointConsensusEnded Designed "joint-consensus-ended" "A leader ended the time in which two sets of voters count.";
-    RosterHeard Designed "roster-heard" "A node heard of members that its own log did not know yet.";
-    DamageSetAside Designed "damage-set-aside" "A damaged directory was set aside, and the log began anew.";
-    NodeRejoined Designed "node-rejoined" "A node that had lost its log has it back, and votes again.";
-    RotFound Designed "rot-found" "What lies on a disk was read again, and some of it had rotted.";
-    StatesCompared Common "states-compared" "A node found that most voters have the same state as it.";
+    // Membership.
+    MembershipChanged Designed "membership-changed" "A committed membership change took effect.";
+    LearnerPromoted Designed "learner-promoted" "A leader promoted a learner that had caught up.";
+    JointConsensusEnded Designed "joint-consensus-ended" "A leader left joint consensus.";
+    MemberGossipReceived Designed "member-gossip-received" "A node learned from a peer about members that were not in its log yet.";
+    DamageQuarantined Designed "damage-quarantined" "A damaged directory was quarantined, and the node started with an empty log.";
+    NodeRejoined Designed "node-rejoined" "A node recovered its lost log and resumed voting.";
+    ScrubFoundCorruption Designed "scrub-found-corruption" "A disk scrub found corruption.";
+    StatesCompared Common "states-compared" "A node confirmed that its state matches the majority of voters.";
     StateDiverged Designed "state-diverged" "A node found that its state had diverged, and stopped serving.";
     LeaderStateChosen Designed "leader-state-chosen" "No state had a majority, so the leader's state won.";
-    StateRepaired Designed "state-repaired" "A diverged node replaced its state and served again.";
-    StateScrubbed Common "state-scrubbed" "All that a node holds in memory was read again.";
-    LevelRaised Designed "level-raised" "All members run a release that knows a later semantics level, and it began.";
-    RemovedNodeTold Designed "removed-node-told" "A node learned that it is no member any more, and ended.";
+    StateRepaired Designed "state-repaired" "A diverged node replaced its state and resumed serving.";
+    StateScrubbed Common "state-scrubbed" "A node completed a scrub of its in-memory state.";
+    LevelRaised Designed "level-raised" "The semantics level was raised after all members were upgraded.";
+    RemovedNodeNotified Designed "removed-node-notified" "A node was notified of its removal and exited.";
 
-    // Gateways and their parcels.
-    ParcelResent Common "parcel-resent" "Parcels that had been sent and not heard of were sent again.";
-    ParcelDeduplicated Common "parcel-deduplicated" "A leader dropped a parcel that its log held already.";
-    DeduplicatedAfterRestore Common "deduplicated-after-restore" "The same by a leader whose state came from a snapshot.";
-    ParcelGap Common "parcel-gap" "A leader dropped a parcel because one before it was missing.";
-    BatchInParcels Rare "batch-in-parcels" "A request was so large that it took several parcels.";
-    PartsJoined Rare "parts-joined" "The last part of a batch came to the state machine.";
-    TooLate Common "too-late" "A request came into the log after its latest time, and was not executed.";
-    UnknownAnswered Common "unknown-answered" "A client was told that the outcome is unknown, because time was up.";
-    ReplyLost Designed "reply-lost" "A snapshot had passed a request whose client was still owed its reply.";
+    // Gateways and proposals.
+    ProposalResent Common "proposal-resent" "Unacknowledged proposals were resent.";
+    ProposalDeduplicated Common "proposal-deduplicated" "A leader dropped a proposal that was already in its log.";
+    DeduplicatedAfterRestore Common "deduplicated-after-restore" "A leader that was restored from a snapshot dropped a duplicate proposal.";
+    ProposalGap Common "proposal-gap" "A leader dropped a proposal because an earlier one was missing.";
+    BatchSplit Rare "batch-split" "A large request was split into several proposals.";
+    PartsJoined Rare "parts-joined" "The state machine received the last part of a batch.";
+    TooLate Common "too-late" "A request was logged after its deadline and was not executed.";
+    UnknownReturned Common "unknown-returned" "A request timed out with an UNKNOWN error.";
+    ReplyLost Designed "reply-lost" "A snapshot covered a request whose client was still waiting for the reply.";
 
     // Reads.
-    ReadRetried Common "read-retried" "A read round that was not answered was asked again.";
-    ReadDropped Common "read-dropped" "A read round under way lost its leader, and was asked of the next one.";
-    ReadAwaitedTick Common "read-awaited-tick" "A read met a key that was due by the clock and not by the log.";
-    ReadTakenAlong Common "read-taken-along" "A read that had not run went into the log with a write behind it.";
-    ReadGivenUp Common "read-given-up" "A read that waited was refused: it found no quorum in time, or the node had to stop.";
+    ReadRetried Common "read-retried" "An unanswered read round was retried.";
+    ReadDropped Common "read-dropped" "The leader changed during a read round, which was resent to the new leader.";
+    ReadAwaitedTick Common "read-awaited-tick" "A read found a key that had expired by the local clock but not yet by log time.";
+    ReadLoggedWithWrite Common "read-logged-with-write" "A pending read was logged together with a later write.";
+    ReadAbandoned Common "read-abandoned" "A pending read failed because no quorum responded in time or the node was stopping.";
 
-    PeersReadByLease Common "peers-read-by-lease" "A leader answered a follower's read from its lease.";
-    LeaseOver Common "lease-over" "A leader's read found that the lease had ended, and went the long way.";
-    LeaseGivenUp Common "lease-given-up" "A leader with a lease handed leadership over.";
-    VoteWithheld Common "vote-withheld" "A node did not vote because a leader may have relied on it.";
+    FollowerReadByLease Common "follower-read-by-lease" "A leader served a follower's read index request from its lease.";
+    LeaseExpired Common "lease-expired" "A read on the leader found the lease expired and fell back to a quorum round.";
+    LeaseReleased Common "lease-released" "A leader transferred leadership while it held a lease.";
+    VoteWithheld Common "vote-withheld" "A node withheld its vote because a leader's lease might still depend on it.";
 
-    // The disk.
-    TornTailCut Common "torn-tail-cut" "A write that was under way at the end was cut off at the next start.";
-    DamageFound Rare "damage-found" "Bytes on disk were not what had been written.";
+    // Storage.
+    TornTailCut Common "torn-tail-cut" "Recovery truncated a torn write at the end of the log.";
+    DamageFound Rare "damage-found" "Corrupted data was found on disk.";
     StartRefusedDamaged Rare "start-refused-damaged" "A node did not start because its directory was damaged.";
-    StartRefusedByDisk Common "start-refused-by-disk" "A node did not start because its disk gave an error.";
-    SnapshotPassedOver Rare "snapshot-passed-over" "The newest snapshot was damaged, and an older one or the log served.";
-    CompactionResumed VeryRare "compaction-resumed" "Segments were found that an interrupted compaction had left.";
-    PartRemoved Common "part-removed" "A snapshot or identity that was never finished was removed.";
-    FirstStartRepeated Rare "first-start-repeated" "A directory was found whose first start had been cut short.";
-    InstallUnlogged Rare "install-unlogged" "A snapshot was found that had been installed without a record in the log.";
-    UnsureRewritten Common "unsure-rewritten" "What nothing said was durable was written once more at a start.";
+    StartRefusedByDisk Common "start-refused-by-disk" "A node did not start because of a disk error.";
+    DamagedSnapshotSkipped Rare "damaged-snapshot-skipped" "The newest snapshot was damaged, so recovery used an older one or the log.";
+    CompactionResumed VeryRare "compaction-resumed" "Recovery found segments left by an interrupted compaction.";
+    PartialFileRemoved Common "partial-file-removed" "An unfinished snapshot or metadata file was removed.";
+    FirstStartRepeated Rare "first-start-repeated" "Recovery found a directory whose first startup was interrupted.";
+    InstallUnlogged Rare "install-unlogged" "Recovery found an installed snapshot that had no record in the log.";
+    UnsyncedTailRewritten Common "unsynced-tail-rewritten" "Recovery rewrote data that was not known to be durable.";
     SyncFailed Common "sync-failed" "A sync of the log failed.";
-    LogStopped Common "log-stopped" "The log could not go on, and the node stopped.";
-    DiskFilled Common "disk-filled" "The log found no room.";
-    RoomReturned Common "room-returned" "The log found room again.";
-    RefusedDiskFull Common "refused-disk-full" "A write was refused because the disk was full.";
-    ReserveSpent Rare "reserve-spent" "A start on a full disk took the room that was kept for it.";
-    EntriesReplaced VeryRare "entries-replaced" "Entries that waited for the disk were replaced before they were written.";
+    LogStopped Common "log-stopped" "The log failed, and the node stopped.";
+    DiskFilled Common "disk-filled" "The log ran out of disk space.";
+    DiskSpaceRecovered Common "disk-space-recovered" "Disk space became available to the log again.";
+    RejectedDiskFull Common "rejected-disk-full" "A write was rejected because the disk was full.";
+    ReserveReleased Rare "reserve-released" "A node started on a full disk by using its reserved space.";
+    EntriesReplaced VeryRare "entries-replaced" "Queued entries were replaced before they were written to disk.";
 
     // Snapshots.
-    SnapshotWhileWriting Common "snapshot-while-writing" "A snapshot was taken while own requests were under way.";
-    SnapshotWithDeadlines Common "snapshot-with-deadlines" "A snapshot held keys with deadlines.";
-    SnapshotWithParts Designed "snapshot-with-parts" "A snapshot held a batch of which parts had come.";
-    SnapshotWithWaiters Rare "snapshot-with-waiters" "A snapshot held requests that wait for a key.";
-    Blocked Common "blocked" "A request found nothing and began to wait.";
-    WaiterServed Common "waiter-served" "A request that waited was served.";
-    WaiterTimedOut Common "waiter-timed-out" "A request that waited got nothing in its time.";
-    WaiterForgotten Rare "waiter-forgotten" "Requests waited when their gateway began anew or was given up.";
-    WaiterPassedOver Designed "waiter-passed-over" "An element was there for a client on a node that the leader did not hear, and was kept for others.";
-    GatewayGivenUp Common "gateway-given-up" "A leader had not heard a gateway for a session, and logged that nothing is kept for its clients.";
-    SnapshotKeptKey Common "snapshot-kept-key" "A key changed before a snapshot under way had written it.";
-    SnapshotKeptDatabase Designed "snapshot-kept-database" "A database was flushed before a snapshot under way had written it.";
-    SnapshotCutValue Rare "snapshot-cut-value" "A snapshot held a value in pieces.";
-    SnapshotUnreadable Rare "snapshot-unreadable" "A leader could not read the snapshot that a follower needed, and took another.";
-    SnapshotNotSaved Common "snapshot-not-saved" "There was no room for a snapshot of the own state.";
-    SnapshotNotDelivered Rare "snapshot-not-delivered" "A snapshot did not reach the follower that it was sent to.";
-    SnapshotResumed Designed "snapshot-resumed" "A snapshot went on where its last stream had broken.";
-    InstallCutShort Rare "install-cut-short" "The stream of a snapshot ended before the snapshot was whole.";
-    InstallAwaitedRoom VeryRare "install-awaited-room" "There was no room for a received snapshot.";
-    InstalledOverState Common "installed-over-state" "A snapshot of the leader replaced the state of a running node.";
-    ReadAwaitedState Rare "read-awaited-state" "A read waited for the state to come, for the old one had gone to make room.";
-    ReadWhileRestoring Rare "read-while-restoring" "A read was answered out of the old state while the one to replace it was being read.";
+    SnapshotWhileWriting Common "snapshot-while-writing" "A snapshot was taken while the node's own requests were in flight.";
+    SnapshotWithDeadlines Common "snapshot-with-deadlines" "A snapshot contained keys with deadlines.";
+    SnapshotWithParts Designed "snapshot-with-parts" "A snapshot contained a partially received batch.";
+    SnapshotWithWaiters Rare "snapshot-with-waiters" "A snapshot contained waiters.";
+    Blocked Common "blocked" "A blocking command found no data and became a waiter.";
+    WaiterServed Common "waiter-served" "A waiter was served.";
+    WaiterTimedOut Common "waiter-timed-out" "A waiter timed out.";
+    WaiterDropped Rare "waiter-dropped" "Waiters were dropped because their gateway restarted or its session expired.";
+    WaiterSkipped Designed "waiter-skipped" "A waiter on an unreachable node was skipped, and the element was kept for other waiters.";
+    GatewaySessionExpired Common "gateway-session-expired" "A leader logged that the session of a silent gateway had expired.";
+    SnapshotKeptKey Common "snapshot-kept-key" "A key changed before the snapshot in progress had written it.";
+    SnapshotKeptDatabase Designed "snapshot-kept-database" "A database was flushed before the snapshot in progress had written it.";
+    SnapshotSplitValue Rare "snapshot-split-value" "A snapshot split a value into chunks.";
+    SnapshotUnreadable Rare "snapshot-unreadable" "A leader could not read the snapshot that a follower needed, and took a new one.";
+    SnapshotNotSaved Common "snapshot-not-saved" "There was not enough disk space to save a local snapshot.";
+    SnapshotNotDelivered Rare "snapshot-not-delivered" "A snapshot transfer to a follower failed.";
+    SnapshotResumed Designed "snapshot-resumed" "An interrupted snapshot transfer was resumed.";
+    InstallInterrupted Rare "install-interrupted" "A snapshot stream ended before the snapshot was complete.";
+    InstallAwaitedSpace VeryRare "install-awaited-space" "There was not enough disk space for a received snapshot.";
+    InstalledOverState Common "installed-over-state" "A snapshot from the leader replaced the state of a running node.";
+    ReadAwaitedState Rare "read-awaited-state" "A read waited for a restore because the old state had been dropped to free memory.";
+    ReadWhileRestoring Rare "read-while-restoring" "A read was served from the old state while the new state was being restored.";
 
     // Log time.
-    JumpClamped Common "jump-clamped" "A leader's wall clock was a second off log time or more, which did not follow.";
-    WallTimeStepped Common "wall-time-stepped" "The clocks of a majority agreed on another wall time, and the leader logged the new offset.";
-    OldWordsDropped Common "old-words-dropped" "A node that had been stopped did not believe what it heard first.";
-    VotersBelieved Rare "voters-believed" "A node that had been stopped believed the voters that answered it.";
-    LedByOwnClock Common "led-by-own-clock" "A leader whose log has stamps had heard nothing of log time, and went on from the wall clocks of a majority.";
-    StampHeldBack Common "stamp-held-back" "A new leader's time was behind the last stamp of its log.";
-    LogTimeBehind Common "log-time-behind" "A node's estimate of log time was later than its leader can be, and went back.";
-    WallWithinBounds Common "wall-within-bounds" "A new leader's wall clock counted where words about log time left room.";
+    JumpClamped Common "jump-clamped" "A leader's wall clock was at least a second off, and log time did not follow it.";
+    WallTimeStepped Common "wall-time-stepped" "A majority of clocks agreed on a different wall time, and the leader logged the new \
+         offset.";
+    StaleSamplesDropped Common "stale-samples-dropped" "A node resumed from a pause and discarded its queued time samples.";
+    VoterSamplesTrusted Rare "voter-samples-trusted" "A node resumed from a pause and trusted the time samples in the voters' replies.";
+    LogTimeFromWallClocks Common "log-time-from-wall-clocks" "A leader had stamps in its log but no time samples, and continued from the wall clocks \
+         of a majority.";
+    StampHeldBack Common "stamp-held-back" "A new leader's time was earlier than the last stamp in its log.";
+    LogTimeBehind Common "log-time-behind" "A node's estimate of log time was ahead of the leader's upper bound and was lowered.";
+    WallWithinBounds Common "wall-within-bounds" "A new leader used its wall clock, which was within the bounds of its time samples.";
 
-    // What commands do.
-    Evicted Designed "evicted" "Memory was full, and keys had to go.";
+    // Commands.
+    Evicted Designed "evicted" "Keys were evicted because memory was full.";
     LockLikeEvicted Designed "lock-like-evicted" "Lock-like keys exceeded their share of memory, and one was evicted.";
-    NothingToEvict Designed "nothing-to-evict" "Memory was full, and no key was found that may go.";
+    NothingToEvict Designed "nothing-to-evict" "Memory was full, and no key could be evicted.";
     OverBudget Designed "over-budget" "A request exceeded its memory budget and was rolled back.";
-    VictimSpared Designed "victim-spared" "A key that was to be evicted had changed meanwhile, and stayed.";
-    ExpiredAtDeadline Common "expired-at-deadline" "A key ended in the very millisecond of its deadline.";
-    ExecAborted Common "exec-aborted" "A watched key had changed, and EXEC did nothing.";
+    VictimSpared Designed "victim-spared" "A key chosen for eviction was kept because it had changed in the meantime.";
+    ExpiredAtDeadline Common "expired-at-deadline" "A key expired in the exact millisecond of its deadline.";
+    ExecAborted Common "exec-aborted" "EXEC was aborted because a watched key had changed.";
     NoScript Common "no-script" "EVALSHA named a script that is not in the cache.";
-    WatchRefused Rare "watch-refused" "EXEC was refused because a WATCH before it had been.";
+    WatchRejected Rare "watch-rejected" "EXEC was rejected because an earlier WATCH had been rejected.";
 
-    // Connections of clients.
-    RequestCutShort Common "request-cut-short" "A connection ended in the middle of a request.";
-    OutputPaused Designed "output-paused" "A read waited because its client did not take its replies.";
-    RefusedLoading Common "refused-loading" "A node that did not serve yet said LOADING.";
-    RefusedNoQuorum Rare "refused-no-quorum" "A write that no leader took said CLUSTERDOWN.";
-    RefusedBusy Rare "refused-busy" "A write that waited too long behind others said TRYAGAIN.";
-    RefusedAtEnd Rare "refused-at-end" "A node that had to stop refused what it had not handed over.";
+    // Client connections.
+    RequestTruncated Common "request-truncated" "A connection closed in the middle of a request.";
+    OutputPaused Designed "output-paused" "A read was paused because its client was not reading replies.";
+    RejectedLoading Common "rejected-loading" "A node that was not serving yet returned LOADING.";
+    RejectedNoQuorum Rare "rejected-no-quorum" "A write that no leader accepted failed with CLUSTERDOWN.";
+    RejectedBusy Rare "rejected-busy" "A write that was queued for too long failed with TRYAGAIN.";
+    RejectedAtShutdown Rare "rejected-at-shutdown" "A stopping node rejected the requests that it had not submitted.";
 
-    // Links between nodes.
-    LinkRefused Designed "link-refused" "A peer was refused by what it said of itself.";
+    // Peer connections.
+    PeerRejected Designed "peer-rejected" "A peer was rejected during the handshake.";
     StartRefusedCopy Rare "start-refused-copy" "A member did not start because its data directory was a copy.";
-    OlderCopyRefused Designed "older-copy-refused" "A peer was found to run on an older copy of its directory.";
-    WipedNodeRefused Rare "wiped-node-refused" "A node with an empty or other disk heard that it may not vote in its old name.";
-    StreamSilent Common "stream-silent" "A stream between nodes was given up because nothing moved on it.";
-    StreamReplaced Rare "stream-replaced" "A peer's older stream ended because a newer one had taken its place.";
-    LaterStartKnown VeryRare "later-start-known" "A stream ended because the log knew a later start of its peer.";
+    OlderCopyRejected Designed "older-copy-rejected" "A peer was rejected because it ran on an older copy of its directory.";
+    WipedNodeRejected Rare "wiped-node-rejected" "A node with an empty or replaced disk was not allowed to vote under its old id.";
+    StreamTimedOut Common "stream-timed-out" "A peer stream was closed because it was idle for too long.";
+    StreamReplaced Rare "stream-replaced" "A peer's stream was replaced by a newer one.";
+    NewerIncarnationKnown VeryRare "newer-incarnation-known" "A stream was closed because the log contained a newer incarnation of the peer.";
 }
 
 static COUNTS: [AtomicU32; Mark::ALL.len()] = [const { AtomicU32::new(0) }; Mark::ALL.len()];
 
-/// Counts that this place was reached.
+/// Records that `mark` was reached.
 pub fn reached(mark: Mark) {
     if let Some(count) = COUNTS.get(mark as usize) {
         count.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// How often each was reached in this process.
+/// Returns how many times each mark was reached in this process.
 pub fn counts() -> impl Iterator<Item = (Mark, u32)> {
     Mark::ALL.iter().copied().zip(COUNTS.iter().map(|count| count.load(Ordering::Relaxed)))
 }
 
-/// Begins to count anew.
+/// Resets all counters to zero.
 pub fn reset() {
     COUNTS.iter().for_each(|count| count.store(0, Ordering::Relaxed));
 }
@@ -220,21 +225,21 @@ mod tests {
 
     use super::*;
 
-    /// A name stands for one mark, and is written as names are in reports.
+    /// Also checks the format of names and descriptions.
     #[test]
     fn names_are_unique() {
         let names: BTreeSet<&str> = Mark::ALL.iter().map(|mark| mark.name()).collect();
         assert_eq!(names.len(), Mark::ALL.len());
-        let plain = |name: &str| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
-        assert!(names.iter().all(|name| plain(name)));
-        assert!(Mark::ALL.iter().all(|mark| mark.story().ends_with('.')));
+        let is_kebab_case =
+            |name: &str| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+        assert!(names.iter().all(|name| is_kebab_case(name)));
+        assert!(Mark::ALL.iter().all(|mark| mark.description().ends_with('.')));
     }
 
-    /// Each mark has a counter of its own.
     #[test]
-    fn marks_are_counted_apart() {
-        let count = |wanted| counts().find(|(mark, _)| *mark == wanted).map(|(_, count)| count);
-        let last = *Mark::ALL.last().expect("there are marks");
+    fn marks_have_separate_counters() {
+        let count = |target| counts().find(|(mark, _)| *mark == target).map(|(_, count)| count);
+        let last = *Mark::ALL.last().expect("there is at least one mark");
         let (one, other) = (count(Mark::ElectionLost), count(last));
         reached(last);
         assert_eq!(count(Mark::ElectionLost), one);

@@ -1,30 +1,34 @@
-//! Glob patterns, with the syntax and the results of Redis's `stringmatchlen`.
+//! Glob patterns, compatible with Redis's `stringmatchlen`.
 //!
-//! Stars divide a pattern into segments of fixed length. The first segment must match at the start of the subject, the last at its end,
-//! and each segment in between takes its leftmost match. There is no backtracking, so for a pattern that passes [`check`] the time is
-//! linear in the length of the subject, however long the pattern is.
+//! Stars divide a pattern into fixed-length segments. The first segment must match at the start of
+//! the subject and the last segment at its end. Each segment in between takes its leftmost match.
+//! There is no backtracking, so a pattern that passes [`check`] is matched in time linear in the
+//! length of the subject, regardless of the pattern's length.
 
 use alloc::vec::Vec;
 
 use super::error::{ReplyError, Result};
 
-/// Limit on the pattern bytes in classes and repeated stars. They are the only bytes that are read without advancing in the subject.
+/// The maximum number of pattern bytes in classes and repeated stars. These are the only pattern
+/// bytes that are read without consuming a subject byte.
 const CLASS_AND_STAR_BYTES_MAX: usize = 1024;
-/// Limit on the subject bytes that a segment between two stars may match if it contains `?` or a class.
+/// The maximum length, in subject bytes, of a segment that lies between two stars and contains `?`
+/// or a class.
 const WILDCARD_SEGMENT_BYTES_MAX: usize = u128::BITS as usize;
-/// A segment of up to this many pattern bytes is tried at each position, which needs no setup.
+/// Segments of up to this many pattern bytes use a naive search, which has no setup cost.
 const SHORT_SEGMENT_BYTES_MAX: usize = 16;
-/// Redis gives up on a pattern in which more segments than this follow a star, and reports no match.
+/// If more than this many segments follow a star, Redis gives up and reports no match.
 const SEGMENTS_MAX: usize = 1000;
 /// The work of reading one byte of a pattern or subject, in the unit of `crate::base::cost`.
 const WORK_PER_BYTE: usize = 8;
 
-const TOO_COMPLEX: ReplyError = ReplyError::fixed(
+const TOO_COMPLEX: ReplyError = ReplyError::from_static(
     "ERR the pattern is too complex; the command was not applied. Use at most 1024 bytes of [classes] and repeated stars, and at most 128 \
      characters between two stars if they include ? or a class",
 );
 
-/// Checks that [`matches()`] takes linear time with this pattern. Every pattern from a client must pass this check.
+/// Checks that [`matches()`] takes linear time with this pattern. Every pattern from a client must
+/// pass this check.
 ///
 /// # Errors
 /// The pattern exceeds a limit, which the error states.
@@ -43,9 +47,10 @@ pub fn check(pattern: &[u8]) -> Result<()> {
     if class_and_star_bytes > CLASS_AND_STAR_BYTES_MAX { Err(TOO_COMPLEX) } else { Ok(()) }
 }
 
-/// Estimates the work of matching a checked pattern against a subject of `subject_bytes`, in the unit of `crate::base::cost`.
+/// Estimates the work of matching a checked pattern against a subject of `subject_bytes`, in the
+/// unit of `crate::base::cost`.
 pub(crate) fn work(pattern: &[u8], subject_bytes: usize) -> usize {
-    // A subject byte uses up at most a star, a backslash and a literal.
+    // Each subject byte consumes at most three pattern bytes: a star, a backslash and a literal.
     let read = pattern.get(..3 * subject_bytes + CLASS_AND_STAR_BYTES_MAX).unwrap_or(pattern);
     let searches = read.iter().filter(|byte| **byte == b'*').nth(1).is_some();
     WORK_PER_BYTE * (read.len() + if searches { subject_bytes } else { 0 })
@@ -54,12 +59,12 @@ pub(crate) fn work(pattern: &[u8], subject_bytes: usize) -> usize {
 /// Whether `subject` matches `pattern`.
 pub fn matches(mut pattern: &[u8], mut subject: &[u8]) -> bool {
     if subject.is_empty() {
-        // Redis's loop over a pattern ends before it begins, except for the pattern that it does not look at.
+        // In Redis, an empty subject matches only the empty pattern and the special case `*`.
         return pattern.is_empty() || pattern == b"*";
     }
     while pattern.first().is_some_and(|first| *first != b'*') {
         let Some((byte, rest)) = subject.split_first() else { return false };
-        let (true, used) = one(pattern, *byte) else { return false };
+        let (true, used) = match_element(pattern, *byte) else { return false };
         (pattern, subject) = (&pattern[used..], rest);
     }
     let mut segments = 0;
@@ -90,7 +95,8 @@ struct Segment<'a> {
 }
 
 impl<'a> Segment<'a> {
-    /// The segment up to the first star of `pattern`, or `None` if it would match more than `length_max` bytes.
+    /// The segment up to the first star of `pattern`, or `None` if it would match more than
+    /// `length_max` bytes.
     fn first_of(pattern: &'a [u8], length_max: usize) -> Option<Self> {
         let mut segment = Self { text: &[], length: 0, is_literal: true, class_bytes: 0 };
         let mut at = 0;
@@ -98,7 +104,7 @@ impl<'a> Segment<'a> {
             if segment.length == length_max {
                 return None;
             }
-            let (_, used) = one(&pattern[at..], 0);
+            let (_, used) = match_element(&pattern[at..], 0);
             segment.length += 1;
             segment.is_literal &= !matches!(first, b'?' | b'[');
             segment.class_bytes += if first == b'[' { used } else { 0 };
@@ -111,7 +117,7 @@ impl<'a> Segment<'a> {
     fn positions(&self, byte: u8) -> impl Iterator<Item = bool> {
         let mut rest = self.text;
         (0..self.length).map(move |_| {
-            let (is_match, used) = one(rest, byte);
+            let (is_match, used) = match_element(rest, byte);
             rest = &rest[used..];
             is_match
         })
@@ -121,7 +127,7 @@ impl<'a> Segment<'a> {
     fn matches(&self, window: &[u8]) -> bool {
         let mut rest = self.text;
         window.iter().all(|byte| {
-            let (is_match, used) = one(rest, *byte);
+            let (is_match, used) = match_element(rest, *byte);
             rest = &rest[used..];
             is_match
         })
@@ -149,8 +155,8 @@ impl<'a> Segment<'a> {
         core::iter::from_fn(next).collect()
     }
 
-    /// The shift-and algorithm (Baeza-Yates and Gonnet, 1992): bit `i` of `state` is set if the first `i + 1` positions of the segment
-    /// match the bytes that were read last.
+    /// Searches with the shift-and algorithm (Baeza-Yates and Gonnet, 1992). Bit `i` of `state` is
+    /// set if the first `i + 1` positions of the segment match the most recently read bytes.
     fn find_by_shift_and(&self, subject: &[u8]) -> Option<usize> {
         let mask_of = |byte| {
             let positions = self.positions(byte).enumerate();
@@ -168,12 +174,12 @@ impl<'a> Segment<'a> {
 
 /// Whether `byte` matches the first element of `pattern`, and the length of that element.
 #[inline]
-fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
+fn match_element(pattern: &[u8], byte: u8) -> (bool, usize) {
     match pattern {
         [] => (false, 0),
         [b'?', ..] => (true, 1),
         [b'[', rest @ ..] => {
-            let (is_match, used) = class(rest, byte);
+            let (is_match, used) = match_class(rest, byte);
             (is_match, used + 1)
         }
         [b'\\', escaped, ..] => (*escaped == byte, 2),
@@ -181,8 +187,9 @@ fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
     }
 }
 
-/// Like [`one`], for the class after an opening bracket. A class that is not closed ends with the pattern.
-fn class(pattern: &[u8], byte: u8) -> (bool, usize) {
+/// Like [`match_element`], but for the class that follows an opening bracket. An unclosed class
+/// extends to the end of the pattern.
+fn match_class(pattern: &[u8], byte: u8) -> (bool, usize) {
     let negated = pattern.first() == Some(&b'^');
     let mut at = usize::from(negated);
     let mut found = false;
@@ -197,8 +204,8 @@ fn class(pattern: &[u8], byte: u8) -> (bool, usize) {
                 at += 1;
                 break;
             }
-            [one, b'-', other, ..] => {
-                let (low, high) = (one.min(other), one.max(other));
+            [from, b'-', to, ..] => {
+                let (low, high) = (from.min(to), from.max(to));
                 found |= (low..=high).contains(&&byte);
                 at += 3;
             }
@@ -215,9 +222,9 @@ fn class(pattern: &[u8], byte: u8) -> (bool, usize) {
 mod tests {
     use super::*;
 
-    /// The cases of Redis's own documentation, and its corners.
+    /// The examples from the Redis documentation, plus edge cases.
     #[test]
-    fn as_redis_matches() {
+    fn matches_like_redis() {
         for (pattern, subject, expected) in [
             ("h?llo", "hello", true),
             ("h*llo", "heeeello", true),
@@ -245,9 +252,8 @@ mod tests {
         }
     }
 
-    /// A pattern made to explode ends at once.
     #[test]
-    fn hostile_patterns_end() {
+    fn pathological_patterns_finish_quickly() {
         let subject = [b'a'; 5000];
         assert!(matches(&b"a*".repeat(40), &subject));
         assert!(!matches(&[&b"a*".repeat(40)[..], b"b"].concat(), &subject));

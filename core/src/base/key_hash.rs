@@ -1,59 +1,65 @@
-//! Where a key lives: its cluster hash slot, and its place in that slot's table. The table's hash is keyed with
-//! replicated state, so that no client can aim at one bucket. Nothing that a client sees depends on it.
+//! Hashes that locate a key: its cluster hash slot, and its position in that slot's table. The
+//! table hash is keyed with replicated state, so that clients cannot force collisions. Nothing that
+//! a client sees depends on it.
 
 use siphasher::sip::SipHasher13;
 
 /// Slots per database, as in Redis Cluster.
 pub const SLOTS: usize = 16_384;
 
-/// The CRC of each byte, and what it comes to behind one to seven bytes more.
+/// Slicing-by-8 tables: `CRC16[n][b]` is the CRC of the byte `b` followed by `n` zero bytes.
 static CRC16: [[u16; 256]; 8] = crc16_tables();
 
 const fn crc16_tables() -> [[u16; 256]; 8] {
     let mut tables = [[0; 256]; 8];
     let mut at = 0;
     while at < 8 * 256 {
-        let (behind, byte) = (at / 256, at % 256);
-        let mut crc = if behind == 0 { (byte as u16) << 8 } else { tables[behind - 1][byte] };
+        let (distance, byte) = (at / 256, at % 256);
+        let mut crc = if distance == 0 { (byte as u16) << 8 } else { tables[distance - 1][byte] };
         let mut bit = 0;
         while bit < 8 {
             crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
             bit += 1;
         }
-        tables[behind][byte] = crc;
+        tables[distance][byte] = crc;
         at += 1;
     }
     tables
 }
 
-/// Eight bytes at a time, which do not wait for each other.
+/// Processes eight bytes at a time, with independent table lookups.
 fn crc16(bytes: &[u8]) -> u16 {
-    let (eights, rest) = bytes.as_chunks::<8>();
-    let crc = eights.iter().fold(0_u16, |crc, eight| {
-        let eight = u64::from_be_bytes(*eight) ^ u64::from(crc) << 48;
-        let shares = CRC16.iter().enumerate();
-        shares.fold(0, |sum, (behind, table)| sum ^ table[(eight >> (8 * behind)) as usize & 0xFF])
+    let (chunks, rest) = bytes.as_chunks::<8>();
+    let crc = chunks.iter().fold(0_u16, |crc, chunk| {
+        let eight = u64::from_be_bytes(*chunk) ^ u64::from(crc) << 48;
+        let tables = CRC16.iter().enumerate();
+        tables.fold(0, |sum, (distance, table)| {
+            sum ^ table[(eight >> (8 * distance)) as usize & 0xFF]
+        })
     });
     rest.iter().fold(crc, |crc, byte| (crc << 8) ^ CRC16[0][usize::from((crc >> 8) as u8 ^ byte)])
 }
 
-/// The highest bit of each byte of a word that is this one. Those above one that is may be taken for it as well.
+/// Returns a mask with the high bit set in each byte of `word` that equals `byte`. Bytes above a
+/// match may be false positives.
 pub(crate) const fn equal_bytes(word: u64, byte: u8) -> u64 {
     const LOW: u64 = 0x0101_0101_0101_0101;
     let difference = word ^ (LOW * byte as u64);
     difference.wrapping_sub(LOW) & !difference & (LOW << 7)
 }
 
-/// Eight bytes at a time: a search that is made for long texts takes as long for a key as its CRC does.
+/// Checks eight bytes at a time. For a short key, a search routine optimized for long inputs would
+/// take as long as the CRC itself.
 fn has_brace(key: &[u8]) -> bool {
-    let has = |eight: &[u8; 8]| equal_bytes(u64::from_le_bytes(*eight), b'{') != 0;
+    let contains_brace = |chunk: &[u8; 8]| equal_bytes(u64::from_le_bytes(*chunk), b'{') != 0;
     match key.last_chunk() {
-        Some(last) => has(last) || key.as_chunks().0.iter().any(has),
+        Some(last) => contains_brace(last) || key.as_chunks().0.iter().any(contains_brace),
         None => key.contains(&b'{'),
     }
 }
 
-/// The cluster hash slot of a key: CRC16 (XMODEM) of its hash tag, or of the whole key if it has none.
+/// Returns the cluster hash slot of a key: the CRC16 (XMODEM) of its hash tag, or of the whole key
+/// if it has none.
 pub fn slot_of(key: &[u8]) -> u16 {
     if !has_brace(key) {
         return crc16(key) % SLOTS as u16;
@@ -78,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_are_those_of_redis_cluster() {
+    fn slots_match_redis_cluster() {
         assert_eq!(crc16(b"123456789"), 0x31c3);
         let bytes: [u8; 40] = core::array::from_fn(|at| (at * 89) as u8);
         for length in 0..=bytes.len() {
@@ -95,9 +101,8 @@ mod tests {
         assert_eq!(slot_of(b"foo{{bar}}zap"), slot_of(b"{bar"));
     }
 
-    /// A brace is found wherever it stands, and no other byte is taken for one.
     #[test]
-    fn braces_are_found_anywhere() {
+    fn brace_is_found_at_any_position() {
         for (length, at) in (0..26).flat_map(|length| (0..length).map(move |at| (length, at))) {
             for byte in 0..=u8::MAX {
                 let mut key = [b'z'; 26];

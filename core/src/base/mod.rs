@@ -1,9 +1,11 @@
-//! Primitives that every other folder and crate may use. Nothing here depends on the data types or the state.
+//! Primitives that every other folder and crate may use. Nothing here depends on the data types or
+//! the state.
 //!
-//! * What a command returns: `reply`, `error`.
-//! * What a request may use: `budget` (memory), `cost` (work). Both are counted, never measured, so all replicas agree.
+//! * Command results: `reply`, `error`.
+//! * Request limits: `budget` (memory), `cost` (work). Both are counted, never measured, so all
+//!   replicas agree.
 //! * Time and randomness, which come only from log entries: `stamp`, `rng`.
-//! * Text as Redis parses and prints it: `number`, `quoting`, `glob`.
+//! * Redis-compatible parsing and formatting: `number`, `quoting`, `glob`.
 //! * Hashing and memory access: `key_hash`, `xxh3`, `prefetch`.
 //! * Hooks for the simulator: `canary` (injected bugs), `coverage`.
 

@@ -1,20 +1,21 @@
-//! Hints to the processor of what is read soon. It does not wait for them, and nothing but time depends on them.
+//! CPU prefetch hints. They do not block and affect only performance.
 
-/// The number of keys that are prefetched at once: as many as the processor can wait for.
+/// The maximum number of keys in one prefetch batch. It matches the number of loads that the CPU
+/// can keep in flight.
 pub const PREFETCHED_KEYS_MAX: usize = 16;
 
-/// Bytes of a cache line.
+/// The size of a cache line.
 const LINE_BYTES: usize = 64;
 
-/// Asks for the cache lines of a value.
+/// Prefetches the cache lines of `value`.
 #[inline]
 pub(crate) fn prefetch<T: ?Sized>(value: &T) {
-    prefetch_front(value, usize::MAX);
+    prefetch_prefix(value, usize::MAX);
 }
 
-/// The same for no more than its first bytes.
+/// Prefetches at most the first `bytes_max` bytes of `value`.
 #[inline]
-pub(crate) fn prefetch_front<T: ?Sized>(value: &T, bytes_max: usize) {
+pub(crate) fn prefetch_prefix<T: ?Sized>(value: &T, bytes_max: usize) {
     let start = core::ptr::from_ref(value).cast::<u8>();
     let end = start.wrapping_add(size_of_val(value).min(bytes_max));
     let mut line = start.wrapping_sub(start.addr() % LINE_BYTES);

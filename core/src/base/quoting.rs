@@ -1,12 +1,14 @@
-//! Words in a line: split and unquoted as Redis's `sdssplitargs` does it, quoted as its `sdscatrepr`. Inline commands, files of settings,
-//! first lines of libraries, and what people are shown go by it.
+//! Splits a line into arguments like Redis's `sdssplitargs`, and quotes arguments like
+//! `sdscatrepr`. Used for inline commands, configuration files, library shebang lines and
+//! human-readable output.
 
 use alloc::format;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// Splits a line; the words are put one after another into `out` and named by ranges. None if quotes do not match.
-pub fn split(line: &[u8], out: &mut Vec<u8>, words: &mut Vec<Range<usize>>) -> Option<()> {
+/// Splits `line`, appending the unquoted arguments to `out` and their positions to `ranges`.
+/// Returns `None` if the quotes are unbalanced.
+pub fn split(line: &[u8], out: &mut Vec<u8>, ranges: &mut Vec<Range<usize>>) -> Option<()> {
     let mut rest = line;
     loop {
         while let [first, tail @ ..] = rest
@@ -18,23 +20,23 @@ pub fn split(line: &[u8], out: &mut Vec<u8>, words: &mut Vec<Range<usize>>) -> O
             return Some(());
         }
         let start = out.len();
-        rest = word(rest, out)?;
-        words.push(start..out.len());
+        rest = parse_arg(rest, out)?;
+        ranges.push(start..out.len());
     }
 }
 
-/// The words of a line; none if its quotes do not match.
-pub fn words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let (mut text, mut places) = (Vec::new(), Vec::new());
-    split(line, &mut text, &mut places)?;
-    Some(places.into_iter().map(|place| text[place].to_vec()).collect())
+/// Returns the arguments of `line`, or `None` if its quotes are unbalanced.
+pub fn split_args(line: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let (mut text, mut ranges) = (Vec::new(), Vec::new());
+    split(line, &mut text, &mut ranges)?;
+    Some(ranges.into_iter().map(|range| text[range].to_vec()).collect())
 }
 
-/// A word in double quotes, with escapes for what is no printable ASCII.
-pub fn quoted(word: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(word.len() + 2);
+/// Returns `arg` in double quotes, escaping all bytes that are not printable ASCII.
+pub fn quoted(arg: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(arg.len() + 2);
     out.push(b'"');
-    for byte in word {
+    for byte in arg {
         match byte {
             b'\\' | b'"' => out.extend([b'\\', *byte]),
             b'\n' => out.extend(b"\\n"),
@@ -50,14 +52,14 @@ pub fn quoted(word: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Reads one word; answers what follows.
-fn word<'a>(mut rest: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
+/// Appends one argument to `out` and returns the rest of the line.
+fn parse_arg<'a>(mut rest: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         rest = match rest {
             [] => return Some(rest),
             [first, ..] if first.is_ascii_whitespace() || *first == 0 => return Some(rest),
-            [b'"', tail @ ..] => return closed(double_quoted(tail, out)?),
-            [b'\'', tail @ ..] => return closed(single_quoted(tail, out)?),
+            [b'"', tail @ ..] => return check_after_quote(double_quoted(tail, out)?),
+            [b'\'', tail @ ..] => return check_after_quote(single_quoted(tail, out)?),
             [first, tail @ ..] => {
                 out.push(*first);
                 tail
@@ -67,7 +69,7 @@ fn word<'a>(mut rest: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
 }
 
 /// A closing quote must be followed by a space or nothing.
-fn closed(rest: &[u8]) -> Option<&[u8]> {
+fn check_after_quote(rest: &[u8]) -> Option<&[u8]> {
     rest.first().is_none_or(u8::is_ascii_whitespace).then_some(rest)
 }
 
@@ -79,8 +81,10 @@ fn double_quoted<'a>(mut rest: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> 
             [b'\\', b'x', high, low, tail @ ..]
                 if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
             {
-                let digit =
-                    |hex: u8| char::from(hex).to_digit(16).expect("the guard checked it") as u8;
+                let digit = |hex: u8| {
+                    char::from(hex).to_digit(16).expect("the match guard checked for hex digits")
+                        as u8
+                };
                 out.push(digit(*high) * 16 + digit(*low));
                 tail
             }
@@ -126,23 +130,21 @@ mod tests {
 
     use super::*;
 
-    /// Quotes and escapes.
     #[test]
-    fn as_redis_splits() {
-        let words = |line: &str| words(line.as_bytes());
-        let some = |list: &[&str]| Some(list.iter().map(|word| word.as_bytes().to_vec()).collect());
-        assert_eq!(words("  a  b\tc "), some(&["a", "b", "c"]));
-        assert_eq!(words(r#"set "a b" 'c "d"' """#), some(&["set", "a b", "c \"d\"", ""]));
-        assert_eq!(words(r#""\x41\n\"""#), some(&["A\n\""]));
-        assert_eq!(words(r#""a"b"#), None);
-        assert_eq!(words("'a"), None);
+    fn splits_like_redis() {
+        let split_line = |line: &str| split_args(line.as_bytes());
+        let some = |list: &[&str]| Some(list.iter().map(|arg| arg.as_bytes().to_vec()).collect());
+        assert_eq!(split_line("  a  b\tc "), some(&["a", "b", "c"]));
+        assert_eq!(split_line(r#"set "a b" 'c "d"' """#), some(&["set", "a b", "c \"d\"", ""]));
+        assert_eq!(split_line(r#""\x41\n\"""#), some(&["A\n\""]));
+        assert_eq!(split_line(r#""a"b"#), None);
+        assert_eq!(split_line("'a"), None);
     }
 
-    /// What is quoted reads as it was, whatever bytes it has.
     #[test]
-    fn as_redis_quotes() {
+    fn quoting_round_trips() {
         assert_eq!(quoted(b"a\"\\\n\x07\xff ~\x7f"), br#""a\"\\\n\a\xff ~\x7f""#);
         let all: Vec<u8> = (0..=255).collect();
-        assert_eq!(words(&quoted(&all)), Some(vec![all]));
+        assert_eq!(split_args(&quoted(&all)), Some(vec![all]));
     }
 }

@@ -1,4 +1,5 @@
-//! Replies, protocol-neutral. The server encodes them as RESP2 or RESP3; scripts and goldens read them as they are.
+//! Protocol-neutral replies. The server encodes them as RESP2 or RESP3, while scripts and golden
+//! tests use them directly.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -6,12 +7,13 @@ use alloc::vec::Vec;
 use super::budget::{ALLOCATION_BYTES, REPLY_BYTES};
 use super::error::ReplyError;
 
-/// What a command answers. Borrows from the keyspace where it can, so that a read copies once, into the socket buffer.
+/// The reply to a command. It borrows from the keyspace where possible, so a read copies data only
+/// once, into the socket buffer.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Reply<'a> {
     /// `+OK`.
     Ok,
-    /// A simple string other than OK. Never holds a line end.
+    /// A simple string other than OK. Never contains a line break.
     Status(Cow<'a, [u8]>),
     /// An integer.
     Int(i64),
@@ -19,15 +21,16 @@ pub enum Reply<'a> {
     Bulk(Cow<'a, [u8]>),
     /// The null reply: `$-1` in RESP2, `_` in RESP3.
     Nil,
-    /// The null array of RESP2 (`*-1`), `_` in RESP3: an aborted EXEC.
+    /// The null array, as for an aborted EXEC: `*-1` in RESP2, `_` in RESP3.
     NilArray,
     /// An array.
     Array(Vec<Self>),
     /// A map; a flat array in RESP2.
     Map(Vec<(Self, Self)>),
-    /// Members with their scores, or fields with their values: arrays of two in an array; one flat array in RESP2.
+    /// Member-score or field-value pairs: an array of two-element arrays in RESP3, a flat array in
+    /// RESP2.
     Pairs(Vec<(Self, Self)>),
-    /// What stands under several names: a map; arrays of two in an array in RESP2.
+    /// Named sections: a map in RESP3, an array of two-element arrays in RESP2.
     Sections(Vec<(Self, Self)>),
     /// A set; an array in RESP2.
     Set(Vec<Self>),
@@ -37,30 +40,30 @@ pub enum Reply<'a> {
     Bool(bool),
     /// A verbatim string of format `txt`; a bulk string in RESP2.
     Verbatim(Cow<'a, [u8]>),
-    /// What is told without being asked for, and what subscriptions are confirmed with; an array in RESP2.
+    /// An out-of-band message or subscription confirmation; an array in RESP2.
     Push(Vec<Self>),
-    /// One reply after the other, without a head: SUBSCRIBE confirms each channel.
+    /// A sequence of replies without a header, such as the confirmations of SUBSCRIBE.
     Several(Vec<Self>),
-    /// One of another format, of three letters.
+    /// A verbatim string with the given three-letter format.
     VerbatimAs([u8; 3], Cow<'a, [u8]>),
-    /// An integer of any size, in digits; a bulk string in RESP2. Never holds a line end.
+    /// An integer of any size, as digits; a bulk string in RESP2. Never contains a line break.
     BigNumber(Cow<'a, [u8]>),
-    /// A double in exactly these digits; a bulk string in RESP2. Never holds a line end.
+    /// A preformatted double; a bulk string in RESP2. Never contains a line break.
     Decimal(Cow<'a, [u8]>),
     /// An error.
     Error(ReplyError),
 }
 
 impl<'a> Reply<'a> {
-    /// The same reply, owning its bytes.
+    /// Converts the reply into one that owns its bytes.
     pub fn into_owned(self) -> Reply<'static> {
-        let own = |bytes: Cow<'a, [u8]>| Cow::Owned(bytes.into_owned());
+        let to_owned = |bytes: Cow<'a, [u8]>| Cow::Owned(bytes.into_owned());
         let all = |replies: Vec<Self>| replies.into_iter().map(Self::into_owned).collect();
         match self {
             Self::Ok => Reply::Ok,
-            Self::Status(text) => Reply::Status(own(text)),
+            Self::Status(text) => Reply::Status(to_owned(text)),
             Self::Int(value) => Reply::Int(value),
-            Self::Bulk(bytes) => Reply::Bulk(own(bytes)),
+            Self::Bulk(bytes) => Reply::Bulk(to_owned(bytes)),
             Self::Nil => Reply::Nil,
             Self::NilArray => Reply::NilArray,
             Self::Array(replies) => Reply::Array(all(replies)),
@@ -78,15 +81,15 @@ impl<'a> Reply<'a> {
             Self::Several(replies) => Reply::Several(all(replies)),
             Self::Double(value) => Reply::Double(value),
             Self::Bool(value) => Reply::Bool(value),
-            Self::Verbatim(text) => Reply::Verbatim(own(text)),
-            Self::VerbatimAs(format, text) => Reply::VerbatimAs(format, own(text)),
-            Self::BigNumber(digits) => Reply::BigNumber(own(digits)),
-            Self::Decimal(digits) => Reply::Decimal(own(digits)),
+            Self::Verbatim(text) => Reply::Verbatim(to_owned(text)),
+            Self::VerbatimAs(format, text) => Reply::VerbatimAs(format, to_owned(text)),
+            Self::BigNumber(digits) => Reply::BigNumber(to_owned(digits)),
+            Self::Decimal(digits) => Reply::Decimal(to_owned(digits)),
             Self::Error(error) => Reply::Error(error),
         }
     }
 
-    /// The least that a script needs to hold it.
+    /// Returns a lower bound on the bytes that a script needs to hold the reply.
     pub(crate) fn bytes(&self) -> usize {
         const VALUE_BYTES: usize = 16;
         VALUE_BYTES + self.sum(VALUE_BYTES, |length, _| length)
@@ -97,7 +100,8 @@ impl<'a> Reply<'a> {
         self.sum(0, |length, is_owned| if is_owned { 0 } else { length + ALLOCATION_BYTES })
     }
 
-    /// Bytes that the reply has allocated. They do not depend on the RESP version.
+    /// Returns the bytes that the reply has allocated. The result does not depend on the RESP
+    /// version.
     pub fn allocated_bytes(&self) -> usize {
         self.sum(
             REPLY_BYTES,
@@ -105,7 +109,7 @@ impl<'a> Reply<'a> {
         )
     }
 
-    /// Adds up `element` for each nested reply, and `string` of the length of each string and whether it is owned.
+    /// Sums `element` for each nested reply and `string(length, is_owned)` for each string.
     fn sum(&self, element: usize, string: fn(usize, bool) -> usize) -> usize {
         let nested = |reply: &Self| element + reply.sum(element, string);
         match self {
@@ -137,7 +141,7 @@ impl<'a> Reply<'a> {
         Self::Bulk(Cow::Owned(bytes.into()))
     }
 
-    /// 1 or 0.
+    /// The integer 1 for true, or 0 for false.
     pub const fn flag(flag: bool) -> Self {
         Self::Int(flag as i64)
     }

@@ -1,4 +1,5 @@
-//! The pseudo-random numbers of one entry: SplitMix64, seeded from the stamp. The only randomness there is.
+//! The random number generator of an entry, seeded from its stamp. It is the state machine's only
+//! source of randomness.
 
 /// SplitMix64 (Steele, Lea, Flood 2014).
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +18,7 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`, which is not 0; uniform up to a bias of `bound` / 2^64.
+    /// Returns a number below `bound`, which must not be 0. The bias is at most `bound` / 2^64.
     pub(crate) const fn below(&mut self, bound: u64) -> u64 {
         ((self.next() as u128 * bound as u128) >> 64) as u64
     }

@@ -1,11 +1,11 @@
-//! Stamps: the leader-made time and seed that an entry carries. The core has no other clock and no other
-//! source of randomness. Stamp times never run backwards along the log.
+//! Stamps: the time and random seed that the leader assigns to each entry. The core has no other
+//! clock or source of randomness. Stamp times never decrease along the log.
 
-/// The log time that stands for "no deadline".
+/// The log time that means "no deadline".
 pub(crate) const NEVER: u64 = u64::MAX;
 
-/// An instant of *log time* in milliseconds (see ARCHITECTURE.md). It is Unix time only while the [`WallOffset`] is 0, so
-/// convert it before a client or a file sees it.
+/// An instant of *log time* in milliseconds (see ARCHITECTURE.md). It equals Unix time only while
+/// the [`WallOffset`] is 0, so convert it before sending it to a client or writing it to a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash)]
 pub struct UnixMillis(pub u64);
 
@@ -17,23 +17,25 @@ impl UnixMillis {
     }
 }
 
-/// Wall time minus log time, in milliseconds. It changes in steps, when the clocks of a majority were corrected.
+/// Wall time minus log time, in milliseconds. It changes in discrete steps, when the clocks on a
+/// majority of nodes are adjusted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct WallOffset(pub i64);
 
 impl WallOffset {
-    /// The Unix time in milliseconds of an instant of log time. The result fits into an integer reply.
+    /// Converts log time to Unix time in milliseconds. The result fits in an integer reply.
     pub fn to_wall(self, time: UnixMillis) -> u64 {
         time.0.saturating_add_signed(self.0).min(i64::MAX as u64)
     }
 
-    /// The log time of a Unix time in milliseconds. The result is never the number that stands for "no deadline".
+    /// Converts a Unix time in milliseconds to log time. The result is never the value that means
+    /// "no deadline".
     pub fn to_log(self, unix_ms: u64) -> UnixMillis {
         UnixMillis(unix_ms.saturating_add_signed(self.0.saturating_neg()).min(NEVER - 1))
     }
 }
 
-/// The present as a command sees it: log time, and its offset to wall time.
+/// The current time as a command sees it: log time plus the offset to wall time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Now {
     /// Log time.
@@ -49,7 +51,7 @@ impl Now {
     }
 }
 
-/// Time and seed of one entry, drawn by the leader when it proposed it.
+/// The time and seed of one entry, chosen by the leader when it proposed the entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stamp {
     /// Log time of the entry.
@@ -66,7 +68,7 @@ impl Stamp {
         Self { time, seed, wall_offset: WallOffset(0) }
     }
 
-    /// The present of the entry's commands.
+    /// Returns the current time as the entry's commands see it.
     pub const fn now(self) -> Now {
         Now { time: self.time, wall_offset: self.wall_offset }
     }

@@ -1,5 +1,6 @@
-//! XXH3 (Collet, 2019), of which digests, checksums of snapshots and the order of large hashes and sets are made. Its values are stored,
-//! and compared between nodes: they are the same on every processor, whichever instructions compute them.
+//! XXH3 (Collet, 2019), used for digests, snapshot checksums and the order of large hashes and
+//! sets. The values are stored and compared between nodes, so they must be the same on every CPU
+//! and instruction set.
 
 use twox_hash::{XxHash3_64, XxHash3_128};
 
@@ -21,9 +22,10 @@ mod tests {
 
     use super::*;
 
-    /// Each length takes one of seven ways. The sums are those of another implementation, which has written the first snapshots.
+    /// Covers all seven length-dependent code paths. The expected sums come from the implementation
+    /// that wrote the first snapshots.
     #[test]
-    fn values_are_those_that_are_stored() {
+    fn hash_values_are_stable() {
         let bytes: Vec<u8> = (0..4200_u32).map(|at| (at * 7 + at / 256) as u8).collect();
         let sum = |hash: &dyn Fn(&[u8]) -> u128| {
             (0..bytes.len()).map(|length| hash(&bytes[..length])).fold(0, u128::wrapping_add)

@@ -1,5 +1,7 @@
-//! Strings as arrays of bits: the first bit is the highest one of the first byte. What lies behind a string's end is 0. Table first;
-//! handlers below in the same order. `crate::types::bitmap` counts and finds. Scripts: tests/scripts/bitmap.
+//! Bitmap commands, which treat a string as an array of bits.
+//!
+//! Bit 0 is the most significant bit of the first byte, and bits past the end of the string read
+//! as 0. The algorithms are in `crate::types::bitmap`. Test scripts: tests/scripts/bitmap.
 
 use alloc::vec::Vec;
 
@@ -9,19 +11,21 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
-use crate::state::notify::Class;
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
+use crate::state::notify::EventClass;
 use crate::txn::{Expiry, Handler, Txn, View};
-use crate::types::bitmap::{self, Encoding, Overflow};
+use crate::types::bitmap::{self, BitfieldType, Overflow};
 use crate::types::value::STRING_BYTES_MAX;
 
-/// Bits of the largest string.
+/// The maximum length of a string, in bits.
 const BITS_MAX: i64 = 8 * STRING_BYTES_MAX as i64;
 const BAD_OFFSET: ReplyError =
-    ReplyError::fixed("ERR bit offset is not an integer or out of range");
+    ReplyError::from_static("ERR bit offset is not an integer or out of range");
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::Bitmap,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Bitmap,
     commands: &[
         CommandSpec {
             name: "BITCOUNT",
@@ -30,7 +34,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | BITMAP),
             handler: Handler::Read(bitcount),
-            summary: "Counts the number of set bits (population counting) in a string.",
+            summary: "Returns how many bits of a string are 1, optionally within a range.",
             syntax: "key [start end [BYTE | BIT]]",
             since: "2.6.0",
             complexity: "O(N)",
@@ -40,17 +44,21 @@ pub(super) const FAMILY: Family<Handler> = Family {
             arity: Arity::AtLeast(2),
             keys: Keys::Variable {
                 flags: KeyFlags::RW_ACCESS_UPDATE,
-                of_call: |argv| {
-                    if says_change(argv) { KeyFlags::RW_ACCESS_UPDATE } else { KeyFlags::RO_ACCESS }
+                for_call: |argv| {
+                    if may_write(argv) { KeyFlags::RW_ACCESS_UPDATE } else { KeyFlags::RO_ACCESS }
                 },
             },
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | BITMAP),
-            handler: Handler::Either { changes: says_change, write: bitfield, read: bitfield_ro },
-            summary: "Performs arbitrary bitfield integer operations on strings.",
+            handler: Handler::ReadOrWrite {
+                changes: may_write,
+                write: bitfield,
+                read: bitfield_ro,
+            },
+            summary: "Reads, writes and increments integers of any bit width inside a string.",
             syntax: "key [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment> [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment> ...]]",
             since: "3.2.0",
-            complexity: "O(1) for each subcommand specified",
+            complexity: "O(1) per operation",
         },
         CommandSpec {
             name: "BITFIELD_RO",
@@ -59,10 +67,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | BITMAP),
             handler: Handler::Read(bitfield_ro),
-            summary: "Performs arbitrary read-only bitfield integer operations on strings.",
+            summary: "Reads integers of any bit width from a string.",
             syntax: "key [GET encoding offset [GET encoding offset ...]]",
             since: "6.0.0",
-            complexity: "O(1) for each subcommand specified",
+            complexity: "O(1) per operation",
         },
         CommandSpec {
             name: "BITOP",
@@ -75,7 +83,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | BITMAP),
             handler: Handler::Write(bitop),
-            summary: "Performs bitwise operations on multiple strings, and stores the result.",
+            summary: "Combines strings bit by bit and writes the result to a destination key.",
             syntax: "<AND | OR | XOR | NOT> destkey key [key ...]",
             since: "2.6.0",
             complexity: "O(N)",
@@ -87,7 +95,8 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | BITMAP),
             handler: Handler::Read(bitpos),
-            summary: "Finds the first set (1) or clear (0) bit in a string.",
+            summary: "Returns the offset of the first 0 or 1 bit of a string, optionally within a \
+                 range.",
             syntax: "key bit [start [end [BYTE | BIT]]]",
             since: "2.8.7",
             complexity: "O(N)",
@@ -99,7 +108,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | BITMAP),
             handler: Handler::Read(getbit),
-            summary: "Returns a bit value by offset.",
+            summary: "Reads a single bit of a string.",
             syntax: "key offset",
             since: "2.2.0",
             complexity: "O(1)",
@@ -110,8 +119,8 @@ pub(super) const FAMILY: Family<Handler> = Family {
             keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | BITMAP),
-            handler: Handler::Unless { no_op: setbit_no_op, write: setbit },
-            summary: "Sets or clears the bit at offset of the string value. Creates the key if it doesn't exist.",
+            handler: Handler::WriteUnlessNoOp { no_op: setbit_no_op, write: setbit },
+            summary: "Writes a single bit of a string, creating or extending the string as needed.",
             syntax: "key offset value",
             since: "2.2.0",
             complexity: "O(1)",
@@ -119,115 +128,117 @@ pub(super) const FAMILY: Family<Handler> = Family {
     ],
 };
 
-/// A part of a string, in bits; `end` is behind it.
-struct Range {
+/// A half-open range of bit offsets.
+struct BitRange {
     start: u64,
     end: u64,
 }
 
-/// Whether a range is counted in bits.
-fn in_bits(args: &mut Args<'_>) -> Result<bool> {
+/// Parses the optional `BYTE | BIT` argument. Returns true for `BIT`.
+fn parse_is_bit_unit(args: &mut Args<'_>) -> Result<bool> {
     match args.has_more() {
         false => Ok(false),
-        true if args.eat("BIT") => Ok(true),
-        true if args.eat("BYTE") => Ok(false),
+        true if args.consume("BIT") => Ok(true),
+        true if args.consume("BYTE") => Ok(false),
         true => Err(ReplyError::SYNTAX),
     }
 }
 
-/// From one place to another, both included, counted from the end if they are negative; none if that is nothing.
-fn range(length: usize, start: i64, end: i64, in_bits: bool) -> Option<Range> {
+/// Converts an inclusive range over a string of `length` bytes to bit offsets. Negative indexes
+/// count from the end. Returns `None` if the range is empty.
+fn resolve_range(length: usize, start: i64, end: i64, in_bits: bool) -> Option<BitRange> {
     let unit = if in_bits { 1 } else { 8 };
     let total = length as i64 * 8 / unit;
     let from_end = |at: i64| if at < 0 { total.saturating_add(at).max(0) } else { at };
     let (start, end) = (from_end(start), from_end(end).min(total - 1));
-    let in_bits = || Range { start: (start * unit) as u64, end: ((end + 1) * unit) as u64 };
-    (start <= end).then(in_bits) // one far behind the end has no such number
+    let in_bits = || BitRange { start: (start * unit) as u64, end: ((end + 1) * unit) as u64 };
+    (start <= end).then(in_bits) // lazy, because a start far past the end would overflow
 }
 
 fn bitcount<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
-    let wanted = match args.argv().len() {
+    let requested_range = match args.argv().len() {
         2 => None,
-        4 | 5 => Some((args.int()?, args.int()?, in_bits(&mut args)?)),
+        4 | 5 => Some((args.int()?, args.int()?, parse_is_bit_unit(&mut args)?)),
         _ => return Err(ReplyError::SYNTAX),
     };
     let value = view.string(key)?.unwrap_or_default();
-    let (start, end, in_bits) = wanted.unwrap_or((0, -1, false));
+    let (start, end, in_bits) = requested_range.unwrap_or((0, -1, false));
     if start < 0 && end < 0 && start > end {
         return Ok(Reply::Int(0));
     }
-    let Some(Range { start, end }) = range(value.len(), start, end, in_bits) else {
+    let Some(BitRange { start, end }) = resolve_range(value.len(), start, end, in_bits) else {
         return Ok(Reply::Int(0));
     };
-    view.work().touch(((end - start) / 8) as usize);
+    view.work().add_bytes(((end - start) / 8) as usize);
     Ok(Reply::Int(bitmap::count(&value, start, end) as i64))
 }
 
-/// One thing that BITFIELD does to a number: it is told, or changed.
-struct Operation {
-    encoding: Encoding,
+/// One operation of BITFIELD. It is a GET if `change` is `None`.
+struct BitfieldOp {
+    encoding: BitfieldType,
     offset: u64,
-    change: Option<(Change, Overflow)>,
+    change: Option<(BitfieldWrite, Overflow)>,
 }
 
 #[derive(Clone, Copy)]
-enum Change {
+enum BitfieldWrite {
     Set(i64),
-    Increase(i64),
+    Increment(i64),
 }
 
-/// Where a number of so many bits stands. `#` counts in such numbers.
-fn offset_of(word: &[u8], width: u32) -> Result<u64> {
-    let (word, unit) = match word.strip_prefix(b"#") {
-        Some(word) if width > 0 => (word, i64::from(width)),
-        _ => (word, 1),
+/// Parses a bit offset. With a `#` prefix, the offset is multiplied by the field's `width`.
+fn parse_offset(arg: &[u8], width: u32) -> Result<u64> {
+    let (digits, unit) = match arg.strip_prefix(b"#") {
+        Some(number) if width > 0 => (number, i64::from(width)),
+        _ => (arg, 1),
     };
-    let offset = parse_int(word).and_then(|offset| offset.checked_mul(unit));
+    let offset = parse_int(digits).and_then(|offset| offset.checked_mul(unit));
     let offset = offset.filter(|offset| (0..BITS_MAX).contains(offset));
     offset.map(|offset| offset as u64).ok_or(BAD_OFFSET)
 }
 
-/// All that a BITFIELD is to do. Nothing has been done when one part of it is wrong.
-fn operations(args: &mut Args<'_>) -> Result<Vec<Operation>> {
+/// Parses all operations of a BITFIELD up front, so that none is applied if one is invalid.
+fn operations(args: &mut Args<'_>) -> Result<Vec<BitfieldOp>> {
     let (mut all, mut overflow) = (Vec::new(), Overflow::Wrap);
     while args.has_more() {
-        if args.eat("OVERFLOW") {
-            overflow = if args.eat("WRAP") {
+        if args.consume("OVERFLOW") {
+            overflow = if args.consume("WRAP") {
                 Overflow::Wrap
-            } else if args.eat("SAT") {
+            } else if args.consume("SAT") {
                 Overflow::Saturate
-            } else if args.eat("FAIL") {
+            } else if args.consume("FAIL") {
                 Overflow::Fail
             } else if args.has_more() {
-                return Err(ReplyError::fixed("ERR Invalid OVERFLOW type specified"));
+                return Err(ReplyError::from_static("ERR Invalid OVERFLOW type specified"));
             } else {
                 return Err(ReplyError::SYNTAX);
             };
             continue;
         }
-        let is_get = args.eat("GET");
-        let is_set = !is_get && args.eat("SET");
-        if !is_get && !is_set && !args.eat("INCRBY") {
+        let is_get = args.consume("GET");
+        let is_set = !is_get && args.consume("SET");
+        if !is_get && !is_set && !args.consume("INCRBY") {
             return Err(ReplyError::SYNTAX);
         }
         let (encoding, offset) = (args.bytes()?, args.bytes()?);
         let by = if is_get { None } else { Some(args.bytes()?) };
-        let encoding = Encoding::parse(encoding).ok_or(ReplyError::fixed(
+        let encoding = BitfieldType::parse(encoding).ok_or(ReplyError::from_static(
             "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
         ))?;
-        let offset = offset_of(offset, encoding.width)?;
+        let offset = parse_offset(offset, encoding.width)?;
         let by = by.map(|by| parse_int(by).ok_or(ReplyError::NOT_AN_INTEGER)).transpose()?;
-        let change = |by| if is_set { Change::Set(by) } else { Change::Increase(by) };
-        all.push(Operation { encoding, offset, change: by.map(|by| (change(by), overflow)) });
+        let change =
+            |by| if is_set { BitfieldWrite::Set(by) } else { BitfieldWrite::Increment(by) };
+        all.push(BitfieldOp { encoding, offset, change: by.map(|by| (change(by), overflow)) });
     }
     Ok(all)
 }
 
-/// Whether some word may be an operation that changes something.
-fn says_change(argv: &[&[u8]]) -> bool {
+/// Returns true if any argument could be a SET or INCRBY operation.
+fn may_write(argv: &[&[u8]]) -> bool {
     let changes =
-        |word: &&[u8]| word.eq_ignore_ascii_case(b"SET") || word.eq_ignore_ascii_case(b"INCRBY");
+        |arg: &&[u8]| arg.eq_ignore_ascii_case(b"SET") || arg.eq_ignore_ascii_case(b"INCRBY");
     argv.iter().skip(2).any(changes)
 }
 
@@ -240,9 +251,9 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         key_work,
         "it looks up a long key for each operation",
     )?;
-    tx.view().work().touch(operations.len() * key_work);
+    tx.view().work().add_bytes(operations.len() * key_work);
     let changed = operations.iter().filter(|operation| operation.change.is_some());
-    let last = changed.map(|Operation { encoding, offset, .. }| {
+    let last = changed.map(|BitfieldOp { encoding, offset, .. }| {
         ((offset + u64::from(encoding.width) - 1) / 8) as usize
     });
     let last = last.max();
@@ -255,24 +266,24 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         tx.overwrite(key, last, &[0])?;
     }
     let (mut replies, mut has_changed) = (Vec::new(), false);
-    for Operation { encoding, offset, change } in operations {
+    for BitfieldOp { encoding, offset, change } in operations {
         let value = tx.view().string(key)?.unwrap_or_default();
         let old = encoding.read(&value, offset);
-        let (new, told) = match change {
+        let (new, result) = match change {
             None => (None, Some(old)),
-            Some((Change::Set(to), overflow)) => {
+            Some((BitfieldWrite::Set(to), overflow)) => {
                 let new = encoding.fit(to, overflow);
                 (new, new.map(|_| old))
             }
-            Some((Change::Increase(by), overflow)) => {
+            Some((BitfieldWrite::Increment(by), overflow)) => {
                 let new = encoding.add(old, by, overflow);
                 (new, new)
             }
         };
-        replies.push(told.map_or(Reply::Nil, Reply::Int));
+        replies.push(result.map_or(Reply::Nil, Reply::Int));
         let Some(new) = new else { continue };
         if new != old {
-            let (at, bytes) = encoding.written(&value, offset, new);
+            let (at, bytes) = encoding.encode_at(&value, offset, new);
             tx.overwrite(key, at, &bytes)?;
             if grows.is_some() && !has_changed {
                 tx.count_two_changes_as_one();
@@ -281,7 +292,7 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         has_changed |= new != old || grows.is_some();
     }
     if has_changed {
-        tx.notify(Class::String, "setbit", key);
+        tx.notify(EventClass::String, "setbit", key);
     }
     Ok(Reply::Array(replies))
 }
@@ -289,43 +300,45 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn bitfield_ro<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
     let operations = operations(&mut args)?;
-    let place = |operation: &Operation| match operation.change {
+    let to_read = |operation: &BitfieldOp| match operation.change {
         None => Ok((operation.encoding, operation.offset)),
-        Some(_) => Err(ReplyError::fixed("ERR BITFIELD_RO only supports the GET subcommand")),
+        Some(_) => Err(ReplyError::from_static("ERR BITFIELD_RO only supports the GET subcommand")),
     };
-    let places: Vec<_> = operations.iter().map(place).collect::<Result<_>>()?;
+    let reads: Vec<_> = operations.iter().map(to_read).collect::<Result<_>>()?;
     let value = view.string(key)?.unwrap_or_default();
-    let read = |(encoding, offset): (Encoding, u64)| Reply::Int(encoding.read(&value, offset));
-    Ok(Reply::Array(places.into_iter().map(read).collect()))
+    let read = |(encoding, offset): (BitfieldType, u64)| Reply::Int(encoding.read(&value, offset));
+    Ok(Reply::Array(reads.into_iter().map(read).collect()))
 }
 
 fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let (combine, is_not): (fn(u8, u8) -> u8, bool) = if args.eat("AND") {
+    let (combine, is_not): (fn(u8, u8) -> u8, bool) = if args.consume("AND") {
         (|one, other| one & other, false)
-    } else if args.eat("OR") {
+    } else if args.consume("OR") {
         (|one, other| one | other, false)
-    } else if args.eat("XOR") {
+    } else if args.consume("XOR") {
         (|one, other| one ^ other, false)
-    } else if args.eat("NOT") {
+    } else if args.consume("NOT") {
         (|one, _| !one, true)
     } else {
         return Err(ReplyError::SYNTAX);
     };
     let (destination, keys) = (args.bytes()?, args.rest());
     if is_not && keys.len() != 1 {
-        return Err(ReplyError::fixed("ERR BITOP NOT must be called with a single source key."));
+        return Err(ReplyError::from_static(
+            "ERR BITOP NOT must be called with a single source key.",
+        ));
     }
     let view = tx.view();
     let values = keys.iter().map(|key| Ok(view.string(key)?.unwrap_or_default()));
     let values: Vec<_> = values.collect::<Result<_>>()?;
     let length = values.iter().map(|value| value.len()).max().unwrap_or(0);
     check_repeated_keys(&view, keys, STRING_WORK_PER_BYTE)?;
-    view.work().touch(length + values.iter().map(|value| value.len()).sum::<usize>());
+    view.work().add_bytes(length + values.iter().map(|value| value.len()).sum::<usize>());
     view.budget().reserve(length)?;
     let shortest = values.iter().map(|value| value.len()).min().unwrap_or(0);
     let mut values = values.into_iter();
     let mut result = Vec::with_capacity(length);
-    result.extend_from_slice(&values.next().expect("the arity demands a source key"));
+    result.extend_from_slice(&values.next().expect("the arity check guarantees a source key"));
     result.resize(length, 0);
     if is_not {
         result.iter_mut().for_each(|byte| *byte = combine(*byte, 0));
@@ -333,13 +346,14 @@ fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     for value in values {
         result.iter_mut().zip(&*value).for_each(|(byte, other)| *byte = combine(*byte, *other));
     }
-    // Shorter values count as padded with zeroes. One pass has the same effect as one pass for each of them.
+    // Shorter values are treated as zero-padded. Applying the padding once has the same effect as
+    // applying it for each value.
     result[shortest..].iter_mut().for_each(|byte| *byte = combine(*byte, 0));
     if result.is_empty() {
         tx.delete(destination);
     } else {
         tx.set_string(destination, &result, Expiry::Clear);
-        tx.notify(Class::String, "set", destination);
+        tx.notify(EventClass::String, "set", destination);
     }
     Ok(Reply::Int(length as i64))
 }
@@ -347,62 +361,64 @@ fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn bitpos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (key, bit) = (args.bytes()?, args.int()?);
     if !(0..=1).contains(&bit) {
-        return Err(ReplyError::fixed("ERR The bit argument must be 1 or 0."));
+        return Err(ReplyError::from_static("ERR The bit argument must be 1 or 0."));
     }
     if args.argv().len() > 6 {
         return Err(ReplyError::SYNTAX);
     }
     let start = if args.has_more() { Some(args.int()?) } else { None };
-    // The unit is looked at before the end that it is of, as Redis does it.
-    let (end, in_bits) = (args.maybe(), in_bits(&mut args)?);
+    // Like Redis, validate the unit before the end index.
+    let (end, in_bits) = (args.next_arg(), parse_is_bit_unit(&mut args)?);
     let end = end.map(|end| parse_int(end).ok_or(ReplyError::NOT_AN_INTEGER)).transpose()?;
     let Some(value) = view.string(key)? else { return Ok(Reply::Int(-bit)) };
-    let Some(range) = range(value.len(), start.unwrap_or(0), end.unwrap_or(-1), in_bits) else {
+    let Some(range) = resolve_range(value.len(), start.unwrap_or(0), end.unwrap_or(-1), in_bits)
+    else {
         return Ok(Reply::Int(-1));
     };
     let found = bitmap::find(&value, bit == 1, range.start, range.end);
-    view.work().touch(((found.unwrap_or(range.end) - range.start) / 8) as usize);
-    // Without an end there are zeroes behind the string.
-    let behind = (bit == 0 && end.is_none()).then_some(range.end);
-    Ok(Reply::Int(found.or(behind).map_or(-1, |at| at as i64)))
+    view.work().add_bytes(((found.unwrap_or(range.end) - range.start) / 8) as usize);
+    // Without an explicit end, the string is treated as padded with zeros.
+    let past_end = (bit == 0 && end.is_none()).then_some(range.end);
+    Ok(Reply::Int(found.or(past_end).map_or(-1, |at| at as i64)))
 }
 
 fn getbit<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let (key, offset) = (args.bytes()?, offset_of(args.bytes()?, 0)?);
+    let (key, offset) = (args.bytes()?, parse_offset(args.bytes()?, 0)?);
     let value = view.string(key)?.unwrap_or_default();
     Ok(Reply::flag(bitmap::is_set(&value, offset)))
 }
 
-/// The key, the offset and the bit of a SETBIT.
-fn bit_to_set(mut args: Args<'_>) -> Result<(&[u8], u64, bool)> {
-    let (key, offset) = (args.bytes()?, offset_of(args.bytes()?, 0)?);
+/// Parses the key, offset and bit of SETBIT.
+fn parse_setbit(mut args: Args<'_>) -> Result<(&[u8], u64, bool)> {
+    let (key, offset) = (args.bytes()?, parse_offset(args.bytes()?, 0)?);
     match args.bytes()? {
         b"0" => Ok((key, offset, false)),
         b"1" => Ok((key, offset, true)),
-        _ => Err(ReplyError::fixed("ERR bit is not an integer or out of range")),
+        _ => Err(ReplyError::from_static("ERR bit is not an integer or out of range")),
     }
 }
 
 fn setbit_no_op(view: &View<'_>, args: Args<'_>) -> Option<Reply<'static>> {
-    let (key, offset, bit) = bit_to_set(args).ok()?;
-    holds_bit(&view.string(key).ok()??, offset, bit).then(|| Reply::flag(bit))
+    let (key, offset, bit) = parse_setbit(args).ok()?;
+    already_has_bit(&view.string(key).ok()??, offset, bit).then(|| Reply::flag(bit))
 }
 
-/// Whether a value reaches so far, and has this bit there: to set it changes nothing.
-fn holds_bit(value: &[u8], offset: u64, bit: bool) -> bool {
+/// Returns true if `offset` is within `value` and already has this bit, so that setting it is a
+/// no-op.
+fn already_has_bit(value: &[u8], offset: u64, bit: bool) -> bool {
     offset / 8 < value.len() as u64 && bitmap::is_set(value, offset) == bit
 }
 
 fn setbit(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    let (key, offset, bit) = bit_to_set(args)?;
+    let (key, offset, bit) = parse_setbit(args)?;
     let value = tx.view().string(key)?.unwrap_or_default();
-    if holds_bit(&value, offset, bit) {
+    if already_has_bit(&value, offset, bit) {
         return Ok(Reply::flag(bit));
     }
     let (at, was) = ((offset / 8) as usize, bitmap::is_set(&value, offset));
     let (old, mask) = (value.get(at).copied().unwrap_or(0), 0x80 >> (offset % 8));
     let new = if bit { old | mask } else { old & !mask };
     tx.overwrite(key, at, &[new])?;
-    tx.notify(Class::String, "setbit", key);
+    tx.notify(EventClass::String, "setbit", key);
     Ok(Reply::flag(was))
 }

@@ -1,14 +1,15 @@
-//! Connection commands that need nothing but their arguments. Table first; handlers below in the same order.
-//! Scripts: tests/scripts/connection.
+//! Connection commands that depend only on their arguments. Test scripts: tests/scripts/connection.
 
 use crate::base::error::Result;
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags, wrong_arity};
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags, wrong_arity,
+};
 use crate::txn::{Handler, View};
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::Connection,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Connection,
     commands: &[
         CommandSpec {
             name: "ECHO",
@@ -17,7 +18,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(CONNECTION),
             handler: Handler::Read(echo),
-            summary: "Returns the given string.",
+            summary: "Sends the message back to the client.",
             syntax: "message",
             since: "1.0.0",
             complexity: "O(1)",
@@ -29,7 +30,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | WHILE_SUBSCRIBED | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(CONNECTION),
             handler: Handler::Read(ping),
-            summary: "Returns the server's liveliness response.",
+            summary: "Tests the connection. Replies with PONG, or with the message if one is given.",
             syntax: "[message]",
             since: "1.0.0",
             complexity: "O(1)",
@@ -40,11 +41,11 @@ pub(super) const FAMILY: Family<Handler> = Family {
 fn echo<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let message = args.bytes()?;
     args.end()?;
-    Ok(view.budget().own(Reply::bulk(message)))
+    Ok(view.budget().to_owned_reply(Reply::bulk(message)))
 }
 
 fn ping<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let Some(message) = args.maybe() else { return Ok(Reply::status("PONG")) };
+    let Some(message) = args.next_arg() else { return Ok(Reply::status("PONG")) };
     args.end().map_err(|_| wrong_arity("ping"))?;
-    Ok(view.budget().own(Reply::bulk(message)))
+    Ok(view.budget().to_owned_reply(Reply::bulk(message)))
 }

@@ -1,4 +1,4 @@
-//! HyperLogLog commands. Table first; handlers below in the same order. What the strings are says `crate::types::hyperloglog`. Scripts:
+//! HyperLogLog commands. `crate::types::hyperloglog` describes the string format. Test scripts:
 //! tests/scripts/hyperloglog.
 
 use alloc::borrow::Cow;
@@ -9,17 +9,20 @@ use crate::base::budget::REPLY_BYTES;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
-use crate::state::notify::Class;
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
+use crate::state::notify::EventClass;
 use crate::txn::{Expiry, Handler, Txn, View};
-use crate::types::hyperloglog::{self as sketch, Damaged, Registers};
+use crate::types::hyperloglog::{self as sketch, CorruptHll, Registers};
 
-/// No valid sparse HyperLogLog is longer: each register takes two bytes at most, and the header is short.
-const SPARSE_BYTES_VALID_MAX: usize = 3 * sketch::NO_REGISTERS.len();
-const DAMAGED: ReplyError = ReplyError::fixed("INVALIDOBJ Corrupted HLL object detected");
+/// An upper bound on the length of a valid sparse HyperLogLog: at most two bytes per register, plus
+/// a short header.
+const SPARSE_BYTES_VALID_MAX: usize = 3 * sketch::EMPTY_REGISTERS.len();
+const CORRUPTED: ReplyError = ReplyError::from_static("INVALIDOBJ Corrupted HLL object detected");
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::HyperLogLog,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::HyperLogLog,
     commands: &[
         CommandSpec {
             name: "PFADD",
@@ -27,11 +30,11 @@ pub(super) const FAMILY: Family<Handler> = Family {
             keys: Keys::at(1, KeyFlags::RW_INSERT),
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | HYPERLOGLOG),
-            handler: Handler::Unless { no_op: pfadd_no_op, write: pfadd },
-            summary: "Adds elements to a HyperLogLog key. Creates the key if it doesn't exist.",
+            handler: Handler::WriteUnlessNoOp { no_op: pfadd_no_op, write: pfadd },
+            summary: "Records elements in a HyperLogLog, creating it if needed.",
             syntax: "key [element [element ...]]",
             since: "2.8.9",
-            complexity: "O(1) to add every element",
+            complexity: "O(1) per element",
         },
         CommandSpec {
             name: "PFCOUNT",
@@ -40,10 +43,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | HYPERLOGLOG),
             handler: Handler::Read(pfcount),
-            summary: "Returns the approximated cardinality of the set(s) observed by the HyperLogLog key(s).",
+            summary: "Estimates how many distinct elements were added to one or more HyperLogLogs.",
             syntax: "key [key ...]",
             since: "2.8.9",
-            complexity: "O(N) where N is the number of keys",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "PFDEBUG",
@@ -52,10 +55,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM | ADMIN),
             categories: categories!(WRITE | HYPERLOGLOG),
             handler: Handler::Write(pfdebug),
-            summary: "Shows what a HyperLogLog is made of, or makes it dense.",
+            summary: "Inspects the internals of a HyperLogLog, or converts it to the dense encoding.",
             syntax: "<GETREG | DECODE | ENCODING | TODENSE> key",
             since: "2.8.9",
-            complexity: "O(1), with high constant times",
+            complexity: "O(1), with a large constant",
         },
         CommandSpec {
             name: "PFMERGE",
@@ -68,10 +71,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | HYPERLOGLOG),
             handler: Handler::Write(pfmerge),
-            summary: "Merges one or more HyperLogLog values into a single key.",
+            summary: "Stores the union of several HyperLogLogs in a destination key.",
             syntax: "destkey [sourcekey [sourcekey ...]]",
             since: "2.8.9",
-            complexity: "O(N) to merge N HyperLogLogs, but with high constant times",
+            complexity: "O(N) for N keys, with a large constant",
         },
         CommandSpec {
             name: "PFSELFTEST",
@@ -80,69 +83,74 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(ADMIN),
             categories: categories!(HYPERLOGLOG),
             handler: Handler::Read(pfselftest),
-            summary: "Checks that HyperLogLogs count here as they should.",
+            summary: "Runs a self-test of the HyperLogLog implementation.",
             syntax: "",
             since: "2.8.9",
-            complexity: "O(1), with high constant times",
+            complexity: "O(1), with a large constant",
         },
     ],
 };
 
-impl From<Damaged> for ReplyError {
-    fn from(_: Damaged) -> Self {
-        DAMAGED
+impl From<CorruptHll> for ReplyError {
+    fn from(_: CorruptHll) -> Self {
+        CORRUPTED
     }
 }
 
-/// The string at a key, which must be a HyperLogLog.
-fn stored<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>> {
+/// Returns the string at `key`, or an error if it is not a HyperLogLog.
+fn get_hll<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>> {
     let Some(bytes) = view.string(key)? else { return Ok(None) };
-    if !sketch::is_one(&bytes) {
-        return Err(ReplyError::fixed("WRONGTYPE Key is not a valid HyperLogLog string value."));
+    if !sketch::is_valid(&bytes) {
+        return Err(ReplyError::from_static(
+            "WRONGTYPE Key is not a valid HyperLogLog string value.",
+        ));
     }
-    view.work().touch(bytes.len());
+    view.work().add_bytes(bytes.len());
     Ok(Some(bytes))
 }
 
-/// The highest of each register. Answers whether one of them is dense.
-fn merged(view: &View<'_>, keys: &[&[u8]], registers: &mut Registers) -> Result<bool> {
+/// Merges the keys into `registers` by taking the maximum of each register. Returns true if any
+/// input is dense.
+fn merge_keys(view: &View<'_>, keys: &[&[u8]], registers: &mut Registers) -> Result<bool> {
     check_repeated_keys(view, keys, STRING_WORK_PER_BYTE)?;
     let mut is_dense = false;
     for key in keys {
-        if let Some(bytes) = stored(view, key)? {
+        if let Some(bytes) = get_hll(view, key)? {
             is_dense |= sketch::is_dense(&bytes);
             sketch::merge(registers, &bytes)?;
         }
     }
-    view.work().touch(registers.len() * (keys.len() + 1)); // and once more to make something of them
+    // includes one extra pass, for the caller to read the result
+    view.work().add_bytes(registers.len() * (keys.len() + 1));
     Ok(is_dense)
 }
 
-fn put(tx: &mut Txn<'_>, key: &[u8], bytes: &[u8]) {
+fn store_hll(tx: &mut Txn<'_>, key: &[u8], bytes: &[u8]) {
     tx.set_string(key, bytes, Expiry::Keep);
-    tx.notify(Class::String, "pfadd", key);
+    tx.notify(EventClass::String, "pfadd", key);
 }
 
-/// Copies a stored value in order to change it. A string that merely begins like a HyperLogLog may be of any length.
-fn copied(tx: &Txn<'_>, bytes: &[u8]) -> Result<Vec<u8>> {
+/// Copies a stored value for modification. Memory is reserved first, because a string with a valid
+/// header can have any length.
+fn copy_for_update(tx: &Txn<'_>, bytes: &[u8]) -> Result<Vec<u8>> {
     tx.view().budget().reserve(2 * bytes.len())?;
     Ok(bytes.to_vec())
 }
 
 fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, elements) = (args.bytes()?, args.rest());
-    let old = stored(&tx.view(), key)?;
+    let old = get_hll(&tx.view(), key)?;
     if let Some(old) = old.as_deref().filter(|old| sketch::is_dense(old)) {
-        // It is long, and an element changes two bytes of it, if any.
-        let Some((start, patch)) = sketch::patch_for(old, elements) else {
+        // Patch in place: a dense value is large, and an element changes at most two bytes.
+        let Some((start, patch)) = sketch::dense_patch(old, elements) else {
             return Ok(Reply::flag(false));
         };
         tx.overwrite(key, start, &patch)?;
-        tx.notify(Class::String, "pfadd", key);
+        tx.notify(EventClass::String, "pfadd", key);
         return Ok(Reply::flag(true));
     }
     if old.as_ref().is_some_and(|old| old.len() > SPARSE_BYTES_VALID_MAX) {
-        return Err(DAMAGED); // each element could move all the surplus bytes
+        return Err(CORRUPTED); // otherwise every added element could shift the whole oversized string
     }
     let old = old.map(Cow::into_owned);
     let mut is_changed = old.is_none();
@@ -152,48 +160,52 @@ fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     }
     if is_changed {
         sketch::mark_stale(&mut bytes);
-        put(tx, key, &bytes);
+        store_hll(tx, key, &bytes);
     }
     Ok(Reply::flag(is_changed))
 }
 
 fn pfadd_no_op(view: &View<'_>, mut args: Args<'_>) -> Option<Reply<'static>> {
-    let old = stored(view, args.maybe()?).ok()?.filter(|old| sketch::is_dense(old))?;
-    let is_known = |element: &&[u8]| sketch::changed_by(&old, element).is_none();
-    args.rest().iter().all(is_known).then(|| Reply::flag(false))
+    let old = get_hll(view, args.next_arg()?).ok()?.filter(|old| sketch::is_dense(old))?;
+    let is_unchanged = |element: &&[u8]| sketch::changed_range(&old, element).is_none();
+    args.rest().iter().all(is_unchanged).then(|| Reply::flag(false))
 }
 
 fn pfcount<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let keys = args.rest();
     if let [key] = keys {
-        view.work().touch(2 * sketch::NO_REGISTERS.len()); // also where the estimate is known: that is not part of the state
-        let count = stored(view, key)?.map(|bytes| view.estimate(key, &bytes)).transpose()?;
+        // charged even if the estimate is cached, because the cache is not replicated
+        view.work().add_bytes(2 * sketch::EMPTY_REGISTERS.len());
+        let count = get_hll(view, key)?.map(|bytes| view.estimate(key, &bytes)).transpose()?;
         return Ok(Reply::Int(count.unwrap_or(0) as i64));
     }
-    let mut registers = sketch::NO_REGISTERS;
-    merged(view, keys, &mut registers)?;
+    let mut registers = sketch::EMPTY_REGISTERS;
+    merge_keys(view, keys, &mut registers)?;
     Ok(Reply::Int(sketch::estimate(&registers) as i64))
 }
 
 fn pfdebug(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let (what, key) = (args.bytes()?, args.bytes()?);
-    let Some(bytes) = stored(&tx.view(), key)? else {
-        return Err(ReplyError::fixed("ERR The specified key does not exist"));
+    let (subcommand, key) = (args.bytes()?, args.bytes()?);
+    let Some(bytes) = get_hll(&tx.view(), key)? else {
+        return Err(ReplyError::from_static("ERR The specified key does not exist"));
     };
-    let (mut bytes, was_dense) = (copied(tx, &bytes)?, sketch::is_dense(&bytes));
-    let is = |name: &str| what.eq_ignore_ascii_case(name.as_bytes());
+    let (mut bytes, was_dense) = (copy_for_update(tx, &bytes)?, sketch::is_dense(&bytes));
+    let is = |name: &str| subcommand.eq_ignore_ascii_case(name.as_bytes());
     if is("ENCODING") {
         return Ok(Reply::status(if was_dense { "dense" } else { "sparse" }));
     }
     if is("DECODE") {
         if was_dense {
-            return Err(ReplyError::fixed("ERR HLL encoding is not sparse"));
+            return Err(ReplyError::from_static("ERR HLL encoding is not sparse"));
         }
-        sketch::merge(&mut sketch::NO_REGISTERS.clone(), &bytes)?; // only a whole one has no more runs than registers
-        return Ok(Reply::bulk_owned(sketch::runs_of(&bytes)));
+        // validate first: a corrupted value can have more runs than registers
+        sketch::merge(&mut sketch::EMPTY_REGISTERS.clone(), &bytes)?;
+        return Ok(Reply::bulk_owned(sketch::format_runs(&bytes)));
     }
     if !(is("GETREG") || is("TODENSE")) {
-        return Err(ReplyError::made([b"ERR Unknown PFDEBUG subcommand '", what, b"'"].concat()));
+        return Err(ReplyError::new(
+            [b"ERR Unknown PFDEBUG subcommand '", subcommand, b"'"].concat(),
+        ));
     }
     if !was_dense {
         sketch::make_dense(&mut bytes)?;
@@ -202,7 +214,7 @@ fn pfdebug(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if is("TODENSE") {
         return Ok(Reply::flag(!was_dense));
     }
-    let mut registers = sketch::NO_REGISTERS;
+    let mut registers = sketch::EMPTY_REGISTERS;
     sketch::merge(&mut registers, &bytes)?;
     tx.view().work().visit(registers.len());
     tx.view().budget().reserve_each(registers.len(), REPLY_BYTES)?;
@@ -212,10 +224,10 @@ fn pfdebug(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn pfmerge(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let keys = args.rest();
     let key = keys.first().copied().ok_or(ReplyError::SYNTAX)?;
-    let mut registers = sketch::NO_REGISTERS;
-    let is_dense = merged(&tx.view(), keys, &mut registers)?;
-    let mut bytes =
-        stored(&tx.view(), key)?.map_or_else(|| Ok(sketch::empty()), |old| copied(tx, &old))?;
+    let mut registers = sketch::EMPTY_REGISTERS;
+    let is_dense = merge_keys(&tx.view(), keys, &mut registers)?;
+    let mut bytes = get_hll(&tx.view(), key)?
+        .map_or_else(|| Ok(sketch::empty()), |old| copy_for_update(tx, &old))?;
     if is_dense {
         sketch::make_dense(&mut bytes)?;
     }
@@ -223,16 +235,16 @@ fn pfmerge(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         sketch::raise(&mut bytes, index, *value, tx.settings().hll_sparse_bytes_max())?;
     }
     sketch::mark_stale(&mut bytes);
-    put(tx, key, &bytes);
+    store_hll(tx, key, &bytes);
     Ok(Reply::Ok)
 }
 
 fn pfselftest<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
-    view.work().touch(sketch::SELF_TEST_BYTES);
+    view.work().add_bytes(sketch::SELF_TEST_BYTES);
     match sketch::self_test() {
         Ok(true) => Ok(Reply::Ok),
-        Ok(false) | Err(Damaged) => Err(ReplyError::fixed(
-            "ERR TESTFAILED forms of HyperLogLogs disagree, or count wrongly",
+        Ok(false) | Err(CorruptHll) => Err(ReplyError::from_static(
+            "ERR TESTFAILED the HyperLogLog encodings disagree, or an estimate is out of bounds",
         )),
     }
 }

@@ -1,10 +1,12 @@
 //! The commands that the state machine runs, with one folder or file for each of Redis's groups.
 //!
-//! Each file begins with a `FAMILY`, which has one `spec::CommandSpec` for each of its commands. The handlers follow in the same order. A
-//! handler parses all its arguments before it acts, and reaches the state only through a `View` or a `Txn`. CONTRIBUTING.md describes how
-//! to add a command.
+//! Each file begins with a `FAMILY`, which has one `spec::CommandSpec` for each of its commands.
+//! The handlers follow in the same order. A handler parses all its arguments before it acts, and
+//! reaches the state only through a `View` or a `Txn`. CONTRIBUTING.md describes how to add a
+//! command.
 //!
-//! Commands about a node or a connection are in the server crate. They never enter the log, so nothing node-local reaches the state.
+//! Commands about a node or a connection are in the server crate. They never enter the log, so
+//! nothing node-local reaches the state.
 
 mod bitmap;
 mod connection;

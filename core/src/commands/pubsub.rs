@@ -1,4 +1,4 @@
-//! Publish and subscribe. Table first; handlers below in the same order. Scripts: tests/scripts/pubsub.
+//! Pub/Sub commands. Test scripts: tests/scripts/pubsub.
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -9,28 +9,31 @@ use crate::base::glob;
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::spec::{
-    Arity, CommandSpec, Family, Flags, Group, KeyFlags, Keys, categories, flags, wrong_subcommand,
+    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, KeyFlags, Keys, categories, flags,
+    wrong_subcommand,
 };
-use crate::state::pubsub::{Kind, SUBSCRIPTION_MEMORY_BYTES};
+use crate::state::pubsub::{SUBSCRIPTION_MEMORY_BYTES, SubscriptionKind};
 use crate::txn::{Handler, ReadHandler, Txn, View};
 
-type Run = fn(&mut Txn<'_>, Args<'_>) -> Result<Reply<'static>>;
+type SubscriptionHandler = fn(&mut Txn<'_>, Args<'_>) -> Result<Reply<'static>>;
 
-/// Where the names of shard channels stand: cluster clients send the command to whom the slot belongs.
-const SHARDS: Keys = Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::NOT_KEY };
+/// The positions of shard channel names. Cluster clients use them to route the command to the
+/// slot's owner.
+const SHARD_CHANNEL_KEYS: Keys =
+    Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::NOT_KEY };
 
-const fn subscription(
+const fn subscription_spec(
     name: &'static str,
-    words: usize,
+    min_args: usize,
     keys: Keys,
     action: Flags,
-    run: Run,
+    run: SubscriptionHandler,
     (summary, syntax, since): (&'static str, &'static str, &'static str),
 ) -> CommandSpec<Handler> {
     let flags = flags!(PUB_SUB | NO_SCRIPT).union(action);
     CommandSpec {
         name,
-        arity: Arity::AtLeast(words),
+        arity: Arity::AtLeast(min_args),
         keys,
         flags,
         categories: categories!(PUB_SUB),
@@ -38,11 +41,11 @@ const fn subscription(
         summary,
         syntax,
         since,
-        complexity: "O(N) where N is the number of channels or patterns.",
+        complexity: "O(N) for N channels or patterns",
     }
 }
 
-const fn question(
+const fn introspection_spec(
     name: &'static str,
     arity: Arity,
     run: ReadHandler,
@@ -58,21 +61,22 @@ const fn question(
         summary,
         syntax,
         since,
-        complexity: "O(N) where N is the number of channels that are there or asked for.",
+        complexity: "O(N) for N active or requested channels",
     }
 }
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::PubSub,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::PubSub,
     commands: &[
-        subscription(
+        subscription_spec(
             "PSUBSCRIBE",
             2,
             Keys::None,
             flags!(SUBSCRIBES | CHANNEL_PATTERNS),
             psubscribe,
             (
-                "Listens for messages to channels that match patterns.",
+                "Subscribes the connection to all channels whose names match the given glob \
+                 patterns.",
                 "pattern [pattern ...]",
                 "2.0.0",
             ),
@@ -84,16 +88,16 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(PUB_SUB | FAST | PUBLISHES),
             categories: categories!(PUB_SUB),
             handler: Handler::Write(publish),
-            summary: "Posts a message to a channel.",
+            summary: "Sends a message to all subscribers of a channel.",
             syntax: "channel message",
             since: "2.0.0",
-            complexity: "O(N+M) where N is the number of clients that receive it and M that of subscribed patterns.",
+            complexity: "O(N+M) for N recipients and M subscribed patterns",
         },
-        question(
+        introspection_spec(
             "PUBSUB|CHANNELS",
             Arity::AtLeast(2),
             channels,
-            ("Returns the channels that somebody is subscribed to.", "[pattern]", "2.8.0"),
+            ("Lists the channels that have subscribers.", "[pattern]", "2.8.0"),
         ),
         CommandSpec {
             name: "PUBSUB|HELP",
@@ -102,47 +106,47 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(),
             handler: Handler::Read(help),
-            summary: "Returns helpful text about the different subcommands.",
+            summary: "Lists the subcommands of PUBSUB.",
             syntax: "",
             since: "6.2.0",
             complexity: "O(1)",
         },
-        question(
+        introspection_spec(
             "PUBSUB|NUMPAT",
             Arity::Exactly(2),
             numpat,
-            ("Returns the number of patterns that somebody is subscribed to.", "", "2.8.0"),
+            ("Counts the distinct patterns that have subscribers.", "", "2.8.0"),
         ),
-        question(
+        introspection_spec(
             "PUBSUB|NUMSUB",
             Arity::AtLeast(2),
             numsub,
-            ("Returns how many are subscribed to channels.", "[channel [channel ...]]", "2.8.0"),
+            ("Counts the subscribers of each given channel.", "[channel [channel ...]]", "2.8.0"),
         ),
-        question(
+        introspection_spec(
             "PUBSUB|SHARDCHANNELS",
             Arity::AtLeast(2),
             shard_channels,
-            ("Returns the shard channels that somebody is subscribed to.", "[pattern]", "7.0.0"),
+            ("Lists the shard channels that have subscribers.", "[pattern]", "7.0.0"),
         ),
-        question(
+        introspection_spec(
             "PUBSUB|SHARDNUMSUB",
             Arity::AtLeast(2),
             shard_numsub,
             (
-                "Returns how many are subscribed to shard channels.",
+                "Counts the subscribers of each given shard channel.",
                 "[shardchannel [shardchannel ...]]",
                 "7.0.0",
             ),
         ),
-        subscription(
+        subscription_spec(
             "PUNSUBSCRIBE",
             1,
             Keys::None,
             flags!(UNSUBSCRIBES | CHANNEL_PATTERNS),
             punsubscribe,
             (
-                "Stops listening to channels that match patterns; to all patterns if none is named.",
+                "Cancels the given pattern subscriptions, or all of them if none is given.",
                 "[pattern [pattern ...]]",
                 "2.0.0",
             ),
@@ -154,47 +158,51 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(PUB_SUB | FAST | PUBLISHES),
             categories: categories!(PUB_SUB),
             handler: Handler::Write(spublish),
-            summary: "Posts a message to a shard channel.",
+            summary: "Sends a message to all subscribers of a shard channel.",
             syntax: "shardchannel message",
             since: "7.0.0",
-            complexity: "O(N) where N is the number of clients that receive it.",
+            complexity: "O(N) for N recipients",
         },
-        subscription(
+        subscription_spec(
             "SSUBSCRIBE",
             2,
-            SHARDS,
+            SHARD_CHANNEL_KEYS,
             flags!(SUBSCRIBES),
             ssubscribe,
-            ("Listens for messages to shard channels.", "shardchannel [shardchannel ...]", "7.0.0"),
+            (
+                "Subscribes the connection to the given shard channels.",
+                "shardchannel [shardchannel ...]",
+                "7.0.0",
+            ),
         ),
-        subscription(
+        subscription_spec(
             "SUBSCRIBE",
             2,
             Keys::None,
             flags!(SUBSCRIBES),
             subscribe,
-            ("Listens for messages to channels.", "channel [channel ...]", "2.0.0"),
+            ("Subscribes the connection to the given channels.", "channel [channel ...]", "2.0.0"),
         ),
-        subscription(
+        subscription_spec(
             "SUNSUBSCRIBE",
             1,
-            SHARDS,
+            SHARD_CHANNEL_KEYS,
             flags!(UNSUBSCRIBES),
             sunsubscribe,
             (
-                "Stops listening to shard channels; to all of them if none is named.",
+                "Cancels the given shard channel subscriptions, or all of them if none is given.",
                 "[shardchannel [shardchannel ...]]",
                 "7.0.0",
             ),
         ),
-        subscription(
+        subscription_spec(
             "UNSUBSCRIBE",
             1,
             Keys::None,
             flags!(UNSUBSCRIBES),
             unsubscribe,
             (
-                "Stops listening to channels; to all of them if none is named.",
+                "Cancels the given channel subscriptions, or all of them if none is given.",
                 "[channel [channel ...]]",
                 "2.0.0",
             ),
@@ -203,7 +211,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
 };
 
 fn psubscribe(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    begin(tx, args, Kind::Pattern, "psubscribe")
+    subscribe_generic(tx, args, SubscriptionKind::Pattern, "psubscribe")
 }
 
 fn publish(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -213,25 +221,24 @@ fn publish(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn channels<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    names_of(view, args, Kind::Channel)
+    active_channels(view, args, SubscriptionKind::Channel)
 }
 
-/// As Redis tells it.
 const HELP: [&str; 14] = [
     "PUBSUB <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "CHANNELS [<pattern>]",
-    "    Return the currently active channels matching a <pattern> (default: '*').",
+    "    List the channels that have subscribers, optionally filtered by <pattern>.",
     "NUMPAT",
-    "    Return number of subscriptions to patterns.",
+    "    Count the distinct patterns that have subscribers.",
     "NUMSUB [<channel> ...]",
-    "    Return the number of subscribers for the specified channels, excluding",
-    "    pattern subscriptions(default: no channels).",
+    "    Count the subscribers of each <channel>. Clients that are subscribed only",
+    "    through a pattern are not included.",
     "SHARDCHANNELS [<pattern>]",
-    "    Return the currently active shard level channels matching a <pattern> (default: '*').",
+    "    List the shard channels that have subscribers, optionally filtered by <pattern>.",
     "SHARDNUMSUB [<shardchannel> ...]",
-    "    Return the number of subscribers for the specified shard level channel(s)",
+    "    Count the subscribers of each <shardchannel>.",
     "HELP",
-    "    Print this help.",
+    "    Show this list of subcommands.",
 ];
 
 fn help<'a>(_view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
@@ -239,23 +246,25 @@ fn help<'a>(_view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn numpat<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::Int(view.subscribed(Kind::Pattern).inspect(|_| view.work().visit(1)).count() as i64))
+    Ok(Reply::Int(
+        view.subscribed(SubscriptionKind::Pattern).inspect(|_| view.work().visit(1)).count() as i64,
+    ))
 }
 
 fn numsub<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(counts(view, args, Kind::Channel))
+    Ok(subscriber_counts(view, args, SubscriptionKind::Channel))
 }
 
 fn shard_channels<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    names_of(view, args, Kind::Shard)
+    active_channels(view, args, SubscriptionKind::Shard)
 }
 
 fn shard_numsub<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(counts(view, args, Kind::Shard))
+    Ok(subscriber_counts(view, args, SubscriptionKind::Shard))
 }
 
 fn punsubscribe(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    Ok(end(tx, args, Kind::Pattern, "punsubscribe"))
+    Ok(unsubscribe_generic(tx, args, SubscriptionKind::Pattern, "punsubscribe"))
 }
 
 fn spublish(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -265,33 +274,33 @@ fn spublish(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn ssubscribe(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    begin(tx, args, Kind::Shard, "ssubscribe")
+    subscribe_generic(tx, args, SubscriptionKind::Shard, "ssubscribe")
 }
 
 fn subscribe(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    begin(tx, args, Kind::Channel, "subscribe")
+    subscribe_generic(tx, args, SubscriptionKind::Channel, "subscribe")
 }
 
 fn sunsubscribe(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    Ok(end(tx, args, Kind::Shard, "sunsubscribe"))
+    Ok(unsubscribe_generic(tx, args, SubscriptionKind::Shard, "sunsubscribe"))
 }
 
 fn unsubscribe(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    Ok(end(tx, args, Kind::Channel, "unsubscribe"))
+    Ok(unsubscribe_generic(tx, args, SubscriptionKind::Channel, "unsubscribe"))
 }
 
-/// Subscribes to every name, and confirms each.
-fn begin(
+/// Subscribes to each name and returns one confirmation per name.
+fn subscribe_generic(
     tx: &mut Txn<'_>,
     mut args: Args<'_>,
-    kind: Kind,
-    word: &'static str,
+    kind: SubscriptionKind,
+    reply_name: &'static str,
 ) -> Result<Reply<'static>> {
     let names = args.rest();
-    if kind == Kind::Pattern {
+    if kind == SubscriptionKind::Pattern {
         names.iter().try_for_each(|pattern| glob::check(pattern))?;
     }
-    if !tx.has_room_for(names) {
+    if !tx.can_subscribe(names) {
         return Err(Txn::SUBSCRIPTIONS_FULL);
     }
     tx.view()
@@ -299,53 +308,64 @@ fn begin(
         .reserve(names.iter().map(|name| 2 * name.len() + SUBSCRIPTION_MEMORY_BYTES).sum())?;
     let confirmed = names.iter().map(|name| {
         tx.subscribe(kind, name);
-        confirmation(tx, kind, word, Some(name))
+        confirmation(tx, kind, reply_name, Some(name))
     });
-    Ok(all(confirmed.collect()))
+    Ok(combine_confirmations(confirmed.collect()))
 }
 
-/// Ends the subscriptions to these names, or to all names, and confirms each; at least once.
-fn end(tx: &mut Txn<'_>, mut args: Args<'_>, kind: Kind, word: &'static str) -> Reply<'static> {
-    let (named, own);
+/// Unsubscribes from the given names, or from all if none is given. Returns one confirmation per
+/// name, and always at least one.
+fn unsubscribe_generic(
+    tx: &mut Txn<'_>,
+    mut args: Args<'_>,
+    kind: SubscriptionKind,
+    reply_name: &'static str,
+) -> Reply<'static> {
+    let (named, current);
     let names: Vec<&[u8]> = if args.has_more() {
         named = args.rest();
         named.to_vec()
     } else {
-        own = tx.subscriptions(kind);
-        own.iter().map(|name: &Arc<[u8]>| &**name).collect()
+        current = tx.subscriptions(kind);
+        current.iter().map(|name: &Arc<[u8]>| &**name).collect()
     };
     if names.is_empty() {
-        return confirmation(tx, kind, word, None);
+        return confirmation(tx, kind, reply_name, None);
     }
     let confirmed = names.into_iter().map(|name| {
         tx.unsubscribe(kind, name);
-        confirmation(tx, kind, word, Some(name))
+        confirmation(tx, kind, reply_name, Some(name))
     });
-    all(confirmed.collect())
+    combine_confirmations(confirmed.collect())
 }
 
-/// What a client is told of a change: the name, and how much it is subscribed to now. Shard channels are counted apart.
+/// Builds a confirmation with the name and the client's current number of subscriptions. Shard
+/// channels are counted separately.
 fn confirmation(
     tx: &Txn<'_>,
-    kind: Kind,
-    word: &'static str,
+    kind: SubscriptionKind,
+    reply_name: &'static str,
     name: Option<&[u8]>,
 ) -> Reply<'static> {
     let counts = tx.subscription_counts();
     let count = match kind {
-        Kind::Channel | Kind::Pattern => counts.channels + counts.patterns,
-        Kind::Shard => counts.shards,
+        SubscriptionKind::Channel | SubscriptionKind::Pattern => counts.channels + counts.patterns,
+        SubscriptionKind::Shard => counts.shards,
     };
     let name = name.map_or(Reply::Nil, Reply::bulk_owned);
-    Reply::Push(vec![Reply::bulk(word.as_bytes()), name, Reply::Int(count as i64)])
+    Reply::Push(vec![Reply::bulk(reply_name.as_bytes()), name, Reply::Int(count as i64)])
 }
 
-fn all(mut confirmed: Vec<Reply<'static>>) -> Reply<'static> {
+fn combine_confirmations(mut confirmed: Vec<Reply<'static>>) -> Reply<'static> {
     if confirmed.len() == 1 { confirmed.remove(0) } else { Reply::Several(confirmed) }
 }
 
-/// Names of a kind, those alone that match a pattern if there is one.
-fn names_of<'a>(view: &View<'a>, args: Args<'_>, kind: Kind) -> Result<Reply<'a>> {
+/// Lists the channels of `kind` that have subscribers, optionally filtered by a pattern.
+fn active_channels<'a>(
+    view: &View<'a>,
+    args: Args<'_>,
+    kind: SubscriptionKind,
+) -> Result<Reply<'a>> {
     let pattern = match args.argv() {
         [_, _] => None,
         [_, _, pattern] => Some(*pattern),
@@ -353,16 +373,16 @@ fn names_of<'a>(view: &View<'a>, args: Args<'_>, kind: Kind) -> Result<Reply<'a>
         _ => return Err(ReplyError::SYNTAX),
     };
     pattern.map_or(Ok(()), glob::check)?;
-    let fits = |name: &[u8]| pattern.is_none_or(|pattern| view.work().matches(pattern, name));
+    let is_match = |name: &[u8]| pattern.is_none_or(|pattern| view.work().matches(pattern, name));
     let names = view.subscribed(kind).map(|(name, _)| name).inspect(|_| view.work().visit(1));
-    let names = names.filter(|name| fits(name));
+    let names = names.filter(|name| is_match(name));
     Ok(Reply::Array(view.budget().collect(names.map(Reply::bulk))))
 }
 
-/// Each name that is asked for, and how many are subscribed to it.
-fn counts<'a>(view: &View<'a>, mut args: Args<'_>, kind: Kind) -> Reply<'a> {
-    let names = args.rest().iter().skip(1); // behind the subcommand
-    let names = names.take_while(|name| view.budget().admits_copy(name));
+/// Lists each requested channel with its number of subscribers.
+fn subscriber_counts<'a>(view: &View<'a>, mut args: Args<'_>, kind: SubscriptionKind) -> Reply<'a> {
+    let names = args.rest().iter().skip(1); // skip the subcommand
+    let names = names.take_while(|name| view.budget().try_reserve_copy(name));
     let pairs = names.flat_map(|name| {
         [Reply::bulk_owned(*name), Reply::Int(view.subscribers(kind, name) as i64)]
     });

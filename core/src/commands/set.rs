@@ -1,4 +1,4 @@
-//! Set commands. Table first; handlers below in the same order. Scripts: tests/scripts/set.
+//! Set commands. Test scripts: tests/scripts/set.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use super::options::random;
 use super::options::reply_limit::{
     COLLECTION_WORK_PER_BYTE, check_difference, check_repeated_keys,
 };
-use super::options::scan::{self, ScanOptions, Scanned};
+use super::options::scan::{self, ScanOptions, ScanTarget};
 use crate::base::budget::{Budget, REPLY_BYTES};
 use crate::base::cost::FREE_PASSES;
 use crate::base::error::{ReplyError, Result};
@@ -16,15 +16,18 @@ use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::spec::args::Args;
-use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
 use crate::txn::{Handler, Txn, View};
 use crate::types::{Set, SetRef};
 
-/// SPOP that leaves less than one member of so many that it takes makes a new set of those that stay.
-const LEFT_ONE_OF: usize = 5;
+/// SPOP rebuilds the set from the remaining members when the ratio of popped to remaining members
+/// is at least this value.
+const SPOP_REBUILD_RATIO: usize = 5;
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::Set,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Set,
     commands: &[
         CommandSpec {
             name: "SADD",
@@ -32,11 +35,11 @@ pub(super) const FAMILY: Family<Handler> = Family {
             keys: Keys::at(1, KeyFlags::RW_INSERT),
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | SET),
-            handler: Handler::Unless { no_op: sadd_no_op, write: sadd },
-            summary: "Adds one or more members to a set. Creates the key if it doesn't exist.",
+            handler: Handler::WriteUnlessNoOp { no_op: sadd_no_op, write: sadd },
+            summary: "Inserts members into a set, creating it if needed.",
             syntax: "key member [member ...]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of members to be added",
+            complexity: "O(N) to add N members",
         },
         CommandSpec {
             name: "SCARD",
@@ -45,7 +48,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | SET),
             handler: Handler::Read(scard),
-            summary: "Returns the number of members in a set.",
+            summary: "Counts the members in a set.",
             syntax: "key",
             since: "1.0.0",
             complexity: "O(1)",
@@ -57,10 +60,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC_ORDER),
             categories: categories!(READ | SET),
             handler: Handler::Read(sdiff),
-            summary: "Returns the difference of multiple sets.",
+            summary: "Lists the members of the first set that are in none of the others.",
             syntax: "key [key ...]",
             since: "1.0.0",
-            complexity: "O(N) where N is the total number of members in all given sets",
+            complexity: "O(N) for N members across all sets",
         },
         CommandSpec {
             name: "SDIFFCARD",
@@ -69,10 +72,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | SET),
             handler: Handler::Read(sdiffcard),
-            summary: "Returns the number of members of the difference of multiple sets.",
+            summary: "Counts the members of the first set that are in none of the others.",
             syntax: "numkeys key [key ...] [LIMIT limit]",
             since: "8.10.0",
-            complexity: "O(N) where N is the total number of members in all given sets",
+            complexity: "O(N) for N members across all sets",
         },
         CommandSpec {
             name: "SDIFFSTORE",
@@ -85,10 +88,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM | NOTIFIES_MISSES),
             categories: categories!(WRITE | SET),
             handler: Handler::Write(sdiffstore),
-            summary: "Stores the difference of multiple sets in a key.",
+            summary: "Computes SDIFF and writes the result to a destination key.",
             syntax: "destination key [key ...]",
             since: "1.0.0",
-            complexity: "O(N) where N is the total number of members in all given sets",
+            complexity: "O(N) for N members across all sets",
         },
         CommandSpec {
             name: "SINTER",
@@ -97,10 +100,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC_ORDER),
             categories: categories!(READ | SET),
             handler: Handler::Read(sinter),
-            summary: "Returns the intersect of multiple sets.",
+            summary: "Lists the members that all given sets have in common.",
             syntax: "key [key ...]",
             since: "1.0.0",
-            complexity: "O(N*M) where N is the cardinality of the smallest set and M is the number of sets",
+            complexity: "O(N*M) for M sets, the smallest of which has N members",
         },
         CommandSpec {
             name: "SINTERCARD",
@@ -109,10 +112,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | SET),
             handler: Handler::Read(sintercard),
-            summary: "Returns the number of members of the intersect of multiple sets.",
+            summary: "Counts the members that all given sets have in common.",
             syntax: "numkeys key [key ...] [LIMIT limit]",
             since: "7.0.0",
-            complexity: "O(N*M) where N is the cardinality of the smallest set and M is the number of sets",
+            complexity: "O(N*M) for M sets, the smallest of which has N members",
         },
         CommandSpec {
             name: "SINTERSTORE",
@@ -125,10 +128,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM | NOTIFIES_MISSES),
             categories: categories!(WRITE | SET),
             handler: Handler::Write(sinterstore),
-            summary: "Stores the intersect of multiple sets in a key.",
+            summary: "Computes SINTER and writes the result to a destination key.",
             syntax: "destination key [key ...]",
             since: "1.0.0",
-            complexity: "O(N*M) where N is the cardinality of the smallest set and M is the number of sets",
+            complexity: "O(N*M) for M sets, the smallest of which has N members",
         },
         CommandSpec {
             name: "SISMEMBER",
@@ -137,7 +140,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | SET),
             handler: Handler::Read(sismember),
-            summary: "Determines whether a member belongs to a set.",
+            summary: "Checks whether a set contains a value.",
             syntax: "key member",
             since: "1.0.0",
             complexity: "O(1)",
@@ -149,10 +152,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC_ORDER),
             categories: categories!(READ | SET),
             handler: Handler::Read(smembers),
-            summary: "Returns all members of a set.",
+            summary: "Lists every member of a set.",
             syntax: "key",
             since: "1.0.0",
-            complexity: "O(N) where N is the cardinality of the set",
+            complexity: "O(N) for a set of N members",
         },
         CommandSpec {
             name: "SMISMEMBER",
@@ -161,10 +164,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | SET),
             handler: Handler::Read(smismember),
-            summary: "Determines whether multiple members belong to a set.",
+            summary: "Checks, for each given value, whether a set contains it.",
             syntax: "key member [member ...]",
             since: "6.2.0",
-            complexity: "O(N) where N is the number of members being checked",
+            complexity: "O(N) to check N members",
         },
         CommandSpec {
             name: "SMOVE",
@@ -177,7 +180,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | SET),
             handler: Handler::Write(smove),
-            summary: "Moves a member from one set to another.",
+            summary: "Atomically transfers a member between two sets.",
             syntax: "source destination member",
             since: "1.0.0",
             complexity: "O(1)",
@@ -188,12 +191,11 @@ pub(super) const FAMILY: Family<Handler> = Family {
             keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
             flags: flags!(FAST | NONDETERMINISTIC),
             categories: categories!(WRITE | SET),
-            handler: Handler::Unless { no_op: nothing_to_pop, write: spop },
-            summary: "Returns one or more random members from a set after removing them. \
-                    Deletes the set if the last member was popped.",
+            handler: Handler::WriteUnlessNoOp { no_op: nothing_to_pop, write: spop },
+            summary: "Pops random members from a set. The set is deleted if it becomes empty.",
             syntax: "key [count]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of members returned",
+            complexity: "O(N) to return N members",
         },
         CommandSpec {
             name: "SRANDMEMBER",
@@ -202,10 +204,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC),
             categories: categories!(READ | SET),
             handler: Handler::Read(srandmember),
-            summary: "Returns one or multiple random members from a set.",
+            summary: "Picks random members from a set without removing them.",
             syntax: "key [count]",
             since: "1.0.0",
-            complexity: "O(N) where N is the absolute value of the count",
+            complexity: "O(N) for a count of N or -N",
         },
         CommandSpec {
             name: "SREM",
@@ -214,10 +216,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | SET),
             handler: Handler::Write(srem),
-            summary: "Removes one or more members from a set. Deletes the set if the last member was removed.",
+            summary: "Removes the given members. A set that becomes empty is deleted.",
             syntax: "key member [member ...]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of members to be removed",
+            complexity: "O(N) to remove N members",
         },
         CommandSpec {
             name: "SSCAN",
@@ -226,10 +228,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC),
             categories: categories!(READ | SET),
             handler: Handler::Read(sscan),
-            summary: "Iterates over members of a set.",
+            summary: "Reads a set in batches, using a cursor.",
             syntax: "key cursor [MATCH pattern] [COUNT count]",
             since: "2.8.0",
-            complexity: "O(1) for every call",
+            complexity: "O(1) per call",
         },
         CommandSpec {
             name: "SUNION",
@@ -238,10 +240,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC_ORDER),
             categories: categories!(READ | SET),
             handler: Handler::Read(sunion),
-            summary: "Returns the union of multiple sets.",
+            summary: "Lists the members that are in at least one of the given sets.",
             syntax: "key [key ...]",
             since: "1.0.0",
-            complexity: "O(N) where N is the total number of members in all given sets",
+            complexity: "O(N) for N members across all sets",
         },
         CommandSpec {
             name: "SUNIONCARD",
@@ -250,10 +252,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | SET),
             handler: Handler::Read(sunioncard),
-            summary: "Returns the number of members of the union of multiple sets.",
+            summary: "Counts the members that are in at least one of the given sets.",
             syntax: "numkeys key [key ...] [APPROX] [LIMIT limit]",
             since: "8.10.0",
-            complexity: "O(N) where N is the total number of members in all given sets",
+            complexity: "O(N) for N members across all sets",
         },
         CommandSpec {
             name: "SUNIONSTORE",
@@ -266,10 +268,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM | NOTIFIES_MISSES),
             categories: categories!(WRITE | SET),
             handler: Handler::Write(sunionstore),
-            summary: "Stores the union of multiple sets in a key.",
+            summary: "Computes SUNION and writes the result to a destination key.",
             syntax: "destination key [key ...]",
             since: "1.0.0",
-            complexity: "O(N) where N is the total number of members in all given sets",
+            complexity: "O(N) for N members across all sets",
         },
     ],
 };
@@ -278,7 +280,7 @@ fn sadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, members) = (args.bytes()?, args.rest());
     let create = || Set::for_members(members[0], members.len());
     let added = tx.edit_or_create(key, "sadd", create, |set: &mut Set| {
-        set.expect(members.len());
+        set.reserve(members.len());
         let added = members.iter().filter(|member| set.add(member)).count();
         (added, added > 0)
     })?;
@@ -286,7 +288,7 @@ fn sadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn sadd_no_op(view: &View<'_>, mut args: Args<'_>) -> Option<Reply<'static>> {
-    let set = view.get::<Set>(args.maybe()?).ok()??;
+    let set = view.get::<Set>(args.next_arg()?).ok()??;
     args.rest().iter().all(|member| set.contains(member)).then_some(Reply::Int(0))
 }
 
@@ -295,42 +297,48 @@ fn scard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn sdiff<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(owned(&difference(&operands(view, args.rest())?, view.budget()), view.budget()))
+    Ok(owned_reply(
+        &difference(&lookup_for_difference(view, args.rest())?, view.budget()),
+        view.budget(),
+    ))
 }
 
 fn sdiffcard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let (keys, limit) = keys_and_limit(&mut args, "")?;
-    let sets = operands(view, keys)?;
+    let (keys, limit) = parse_keys_and_limit(&mut args, "")?;
+    let sets = lookup_for_difference(view, keys)?;
     if sets.len() > FREE_PASSES {
         // Looking up every member in every other set would be quadratic.
         return Ok(Reply::Int(difference(&sets, view.budget()).len().min(limit) as i64));
     }
     let Some((Some(first), others)) = sets.split_first() else { return Ok(Reply::Int(0)) };
-    let is_left = |member: &Cow<'_, [u8]>| !others.iter().flatten().any(|it| it.contains(member));
-    let members = first.iter().take_while(|member| view.budget().admits_lookup(member));
-    Ok(Reply::Int(members.filter(is_left).take(limit).count() as i64))
+    let is_in_difference =
+        |member: &Cow<'_, [u8]>| !others.iter().flatten().any(|other| other.contains(member));
+    let members = first.iter().take_while(|member| view.budget().try_reserve_lookup(member));
+    Ok(Reply::Int(members.filter(is_in_difference).take(limit).count() as i64))
 }
 
 fn sdiffstore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (to, keys) = (args.bytes()?, args.rest());
-    let result = difference(&operands(&tx.view(), keys)?, tx.view().budget());
+    let result = difference(&lookup_for_difference(&tx.view(), keys)?, tx.view().budget());
     Ok(Reply::Int(tx.store(to, "sdiffstore", result) as i64))
 }
 
 fn sinter<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let sets = present(view, args.rest())?.unwrap_or_default();
-    Ok(Reply::Set(view.budget().collect(Set::common(&sets, view.budget()).map(Reply::Bulk))))
+    let sets = lookup_for_intersection(view, args.rest())?.unwrap_or_default();
+    Ok(Reply::Set(
+        view.budget().collect(Set::common_members(&sets, view.budget()).map(Reply::Bulk)),
+    ))
 }
 
 fn sintercard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let (keys, limit) = keys_and_limit(&mut args, "")?;
-    let sets = present(view, keys)?.unwrap_or_default();
-    Ok(Reply::Int(Set::common(&sets, view.budget()).take(limit).count() as i64))
+    let (keys, limit) = parse_keys_and_limit(&mut args, "")?;
+    let sets = lookup_for_intersection(view, keys)?.unwrap_or_default();
+    Ok(Reply::Int(Set::common_members(&sets, view.budget()).take(limit).count() as i64))
 }
 
 fn sinterstore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (to, keys) = (args.bytes()?, args.rest());
-    let result = match present(&tx.view(), keys)? {
+    let result = match lookup_for_intersection(&tx.view(), keys)? {
         Some(sets) => Set::intersection(&sets, tx.view().budget()),
         None => Set::default(),
     };
@@ -363,8 +371,8 @@ fn smove(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         return Ok(Reply::flag(is_member));
     }
     tx.edit(from, "srem", |set: &mut Set| {
-        let was_there = set.remove(member);
-        (was_there, was_there)
+        let was_member = set.remove(member);
+        (was_member, was_member)
     })?;
     tx.edit_or_create(
         to,
@@ -381,10 +389,11 @@ fn smove(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn spop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     let is_counted = args.has_more();
-    let count = args.maybe().unwrap_or(b"1");
+    let count = args.next_arg().unwrap_or(b"1");
     args.end()?;
     let count = parse_int(count).and_then(|count| usize::try_from(count).ok());
-    let count = count.ok_or(ReplyError::fixed("ERR value is out of range, must be positive"))?;
+    let count =
+        count.ok_or(ReplyError::from_static("ERR value is out of range, must be positive"))?;
     let mut rng = Rng::seeded(tx.view().seed());
     let budget = tx.budget();
     tx.expect_edits(count);
@@ -399,7 +408,7 @@ fn spop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn srandmember<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
     let mut counted = args;
-    args.maybe();
+    args.next_arg();
     args.end()?;
     let count = if counted.has_more() { Some(random::count(&mut counted)?) } else { None };
     let set = view.get::<Set>(key)?;
@@ -430,11 +439,11 @@ fn sscan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
     let cursor = scan::cursor(&mut args)?;
     let Some(set) = view.get::<Set>(key)? else { return Ok(scan::reply(0, Vec::new())) };
-    let options = ScanOptions::parse(&mut args, Scanned::Members)?;
+    let options = ScanOptions::parse(&mut args, ScanTarget::Members)?;
     let mut found = Vec::new();
     let next = set.scan(cursor, options.count, &mut |member| {
         view.work().visit(1);
-        if options.fits(view, &member) {
+        if options.accepts(view, &member) {
             found.push(Reply::Bulk(member));
         }
     });
@@ -442,63 +451,71 @@ fn sscan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn sunion<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let sets: Vec<SetRef<'_>> = all(view, args.rest())?.into_iter().flatten().collect();
+    let sets: Vec<SetRef<'_>> =
+        lookup_for_union(view, args.rest())?.into_iter().flatten().collect();
     Ok(match &sets[..] {
         [one] => Reply::Set(view.budget().collect(one.iter().map(Reply::Bulk))),
-        _ => owned(&Set::union(&sets, view.budget()), view.budget()),
+        _ => owned_reply(&Set::union(&sets, view.budget()), view.budget()),
     })
 }
 
 fn sunioncard<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let (keys, limit) = keys_and_limit(&mut args, "APPROX")?; // the exact number comes close enough
-    let sets: Vec<SetRef<'_>> = all(view, keys)?.into_iter().flatten().collect();
+    // APPROX is ignored: the count is always exact
+    let (keys, limit) = parse_keys_and_limit(&mut args, "APPROX")?;
+    let sets: Vec<SetRef<'_>> = lookup_for_union(view, keys)?.into_iter().flatten().collect();
     Ok(Reply::Int(Set::union(&sets, view.budget()).len().min(limit) as i64))
 }
 
 fn sunionstore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (to, keys) = (args.bytes()?, args.rest());
-    let sets: Vec<SetRef<'_>> = all(&tx.view(), keys)?.into_iter().flatten().collect();
+    let sets: Vec<SetRef<'_>> = lookup_for_union(&tx.view(), keys)?.into_iter().flatten().collect();
     let result = Set::union(&sets, tx.view().budget());
     Ok(Reply::Int(tx.store(to, "sunionstore", result) as i64))
 }
 
-/// The keys behind their number, and how far to count: LIMIT. `word` may stand among the options, and changes nothing.
-fn keys_and_limit<'a>(args: &mut Args<'a>, word: &str) -> Result<(&'a [&'a [u8]], usize)> {
+/// Parses `numkeys`, the keys and LIMIT. `ignored_option`, if not empty, is accepted and has no
+/// effect.
+fn parse_keys_and_limit<'a>(
+    args: &mut Args<'a>,
+    ignored_option: &str,
+) -> Result<(&'a [&'a [u8]], usize)> {
     let count = args.bytes()?;
-    let (count, words) = (parse_int(count).filter(|count| *count > 0), args.rest());
-    let count = count.ok_or(ReplyError::fixed("ERR numkeys should be greater than 0"))?;
-    let (keys, options) = usize::try_from(count)
-        .ok()
-        .and_then(|count| words.split_at_checked(count))
-        .ok_or(ReplyError::fixed("ERR Number of keys can't be greater than number of args"))?;
+    let (count, rest) = (parse_int(count).filter(|count| *count > 0), args.rest());
+    let count = count.ok_or(ReplyError::from_static("ERR numkeys should be greater than 0"))?;
+    let (keys, options) =
+        usize::try_from(count).ok().and_then(|count| rest.split_at_checked(count)).ok_or(
+            ReplyError::from_static("ERR Number of keys can't be greater than number of args"),
+        )?;
     let (mut options, mut limit) = (options.iter(), 0);
     while let Some(option) = options.next() {
-        if !word.is_empty() && option.eq_ignore_ascii_case(word.as_bytes()) {
+        if !ignored_option.is_empty() && option.eq_ignore_ascii_case(ignored_option.as_bytes()) {
             continue;
         }
         let value = options.next().filter(|_| option.eq_ignore_ascii_case(b"LIMIT"));
         let value = parse_int(value.ok_or(ReplyError::SYNTAX)?);
         let value = value.and_then(|limit| usize::try_from(limit).ok());
-        limit = value.ok_or(ReplyError::fixed("ERR LIMIT can't be negative"))?;
+        limit = value.ok_or(ReplyError::from_static("ERR LIMIT can't be negative"))?;
     }
     Ok((keys, if limit == 0 { usize::MAX } else { limit }))
 }
 
-/// The sets at some keys, none where there is no key. A wrong type anywhere is an error, also behind a key that is not there.
+/// Looks up the set at each key, with `None` for a missing key. A key of the wrong type is an error
+/// even if an earlier key is missing.
 fn lookup<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>> {
     check_repeated_keys(view, keys, COLLECTION_WORK_PER_BYTE)?;
     keys.iter().map(|key| view.get::<Set>(key)).collect()
 }
 
-/// The same to walk over all of them.
-fn all<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>> {
+/// Looks up the sets and charges the work of visiting all of their members.
+fn lookup_for_union<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>> {
     let sets = lookup(view, keys)?;
     view.work().search(sets.iter().flatten().map(|set| set.len()).sum());
     Ok(sets)
 }
 
-/// The same if all of them are there, to look up the members of the smallest in the others.
-fn present<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Option<Vec<SetRef<'a>>>> {
+/// Looks up the sets and charges the work of probing each one for every member of the smallest set.
+/// Returns `None` if a key is missing.
+fn lookup_for_intersection<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Option<Vec<SetRef<'a>>>> {
     let sets: Option<Vec<SetRef<'_>>> = lookup(view, keys)?.into_iter().collect();
     let smallest = sets.iter().flatten().map(|set| set.len()).min().unwrap_or(0);
     view.work().search(smallest.saturating_mul(keys.len()));
@@ -506,8 +523,8 @@ fn present<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Option<Vec<SetRef<'a>>
 }
 
 /// Looks up the operands of a difference.
-fn operands<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>> {
-    let sets = all(view, keys)?;
+fn lookup_for_difference<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>> {
+    let sets = lookup_for_union(view, keys)?;
     check_difference(view, keys, sets.iter().map(|set| set.map_or(0, SetRef::len)))?;
     Ok(sets)
 }
@@ -522,32 +539,33 @@ fn difference(sets: &[Option<SetRef<'_>>], budget: &Budget) -> Set {
     }
 }
 
-fn owned(set: &Set, budget: &Budget) -> Reply<'static> {
-    budget.own(Reply::Set(budget.collect(set.iter().map(Reply::Bulk))))
+fn owned_reply(set: &Set, budget: &Budget) -> Reply<'static> {
+    budget.to_owned_reply(Reply::Set(budget.collect(set.iter().map(Reply::Bulk))))
 }
 
-/// Takes `count` random members out. Where few are left, they are put into a new set, as in Redis, whose form is that of so few.
+/// Removes `count` random members. As in Redis, if only a few members remain, the set is rebuilt
+/// with the encoding that suits its new size.
 fn pop(set: &mut Set, count: usize, rng: &mut Rng, budget: &Budget) -> Vec<Reply<'static>> {
-    if !budget.admits(count.min(set.len()) * 2 * REPLY_BYTES) {
+    if !budget.try_reserve(count.min(set.len()) * 2 * REPLY_BYTES) {
         return Vec::new();
     }
-    let reply = |member: Cow<'_, [u8]>| budget.own(Reply::Bulk(member));
-    let left = set.len().saturating_sub(count);
-    if count == 0 || left.saturating_mul(LEFT_ONE_OF) > count {
+    let reply = |member: Cow<'_, [u8]>| budget.to_owned_reply(Reply::Bulk(member));
+    let remaining = set.len().saturating_sub(count);
+    if count == 0 || remaining.saturating_mul(SPOP_REBUILD_RATIO) > count {
         let ranks = random::ranks(rng, count, set.len());
         let popped = ranks.iter().filter_map(|rank| set.as_ref().nth(*rank)).map(reply).collect();
         ranks.iter().rev().for_each(|rank| set.remove_at(*rank));
         return popped;
     }
-    let mut stay = random::ranks(rng, left, set.len());
+    let mut kept = random::ranks(rng, remaining, set.len());
     let mut new = match set.as_ref() {
         SetRef::Ints(_) => Set::default(),
         SetRef::Small(_) | SetRef::Large(_) => Set::for_members(b"", 0),
     };
-    let mut popped = Vec::with_capacity(set.len() - left);
+    let mut popped = Vec::with_capacity(set.len() - remaining);
     for (rank, member) in set.iter().enumerate() {
-        if stay.remove(&rank) {
-            if budget.admits_element(member.len(), 1) {
+        if kept.remove(&rank) {
+            if budget.try_reserve_element(member.len(), 1) {
                 new.add(&member);
             }
         } else {

@@ -6,11 +6,11 @@ use super::{
     stream, string, zset,
 };
 use crate::base::error::Result;
-use crate::spec::{CommandSpec, Family, Table};
-use crate::txn::{Callable, Handler};
+use crate::spec::{CommandFamily, CommandSpec, Table};
+use crate::txn::{CallableCommands, Handler};
 
 /// Every family, in the order of docs/commands.md.
-pub const FAMILIES: &[Family<Handler>] = &[
+pub const FAMILIES: &[CommandFamily<Handler>] = &[
     bitmap::FAMILY,
     string::condition::FAMILY,
     connection::FAMILY,
@@ -48,16 +48,16 @@ pub const FAMILIES: &[Family<Handler>] = &[
 /// The commands of all families.
 pub static TABLE: Table<Handler> = Table::new(FAMILIES);
 
-/// The commands that scripts and `FENCED` can find.
-pub(crate) static CALLABLE: Callable =
-    Callable { table: &TABLE, script_only: &in_script::COMMANDS };
+/// The commands that scripts and `FENCED` can call.
+pub(crate) static CALLABLE: CallableCommands =
+    CallableCommands { table: &TABLE, script_only: &in_script::COMMANDS };
 
-/// The entry with this name in [`TABLE`], see [`Table::get`].
+/// Returns the command with the given name from [`TABLE`]. See [`Table::get`].
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec<Handler>> {
     TABLE.get(name)
 }
 
-/// The entry of `argv` in [`TABLE`], with its arity checked.
+/// Finds the command for `argv` in [`TABLE`] and checks its arity.
 ///
 /// # Errors
 /// See [`Table::resolve`].
@@ -72,25 +72,29 @@ mod tests {
 
     use super::*;
 
-    /// Each command is found in any case of letters, and by no word that differs from its name in one byte, or is one shorter or longer.
+    /// Lookup ignores case, but rejects a name with one byte changed, removed or added.
     #[test]
-    fn names_are_told_apart() {
+    fn lookup_rejects_similar_names() {
         for spec in FAMILIES.iter().flat_map(|family| family.commands) {
             let name = spec.name.to_ascii_lowercase().into_bytes();
-            let is_found = |word: &[u8]| lookup(word).is_some_and(|it| it.name == spec.name);
+            let is_found =
+                |candidate: &[u8]| lookup(candidate).is_some_and(|it| it.name == spec.name);
             assert!(is_found(&name) && is_found(spec.name.as_bytes()), "{}", spec.name);
             assert!(!is_found(&name[1..]) && !is_found(&[&name, &name[name.len() - 1..]].concat()));
             for (at, byte) in (0..name.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
-                let mut word = name.clone();
-                word[at] = byte;
-                assert_eq!(is_found(&word), word.eq_ignore_ascii_case(&name), "{word:?}");
+                let mut candidate = name.clone();
+                candidate[at] = byte;
+                assert_eq!(
+                    is_found(&candidate),
+                    candidate.eq_ignore_ascii_case(&name),
+                    "{candidate:?}"
+                );
             }
         }
     }
 
-    /// SORT's target is found behind the last STORE that is one.
     #[test]
-    fn sort_stores_where_it_says() {
+    fn sort_destination_follows_last_store_option() {
         for (line, keys) in [
             ("SORT k", &[1][..]),
             ("SORT k STORE t", &[1, 3]),
@@ -100,44 +104,44 @@ mod tests {
             ("SORT k GET", &[1]),
             ("SORT k LIMIT STORE", &[1]),
         ] {
-            let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            let spec = lookup(b"SORT").expect("it is in the table");
-            assert_eq!(spec.keys.positions(&words).expect("it has keys"), keys, "{line}");
+            let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            let spec = lookup(b"SORT").expect("SORT is in the table");
+            assert_eq!(spec.keys.positions(&argv).expect("SORT has keys"), keys, "{line}");
         }
     }
 
-    /// Whatever byte of a name is another one, or is put in front, the index answers as a walk over the table does.
     #[test]
-    fn the_index_forgives_case_and_nothing_else() {
+    fn lookup_matches_case_insensitive_linear_search() {
         let names: Vec<_> = FAMILIES.iter().flat_map(|it| it.commands).map(|it| it.name).collect();
-        let check = |word: &[u8]| {
-            let walked = names.iter().find(|name| name.as_bytes().eq_ignore_ascii_case(word));
-            assert_eq!(lookup(word).map(|spec| spec.name), walked.copied(), "{word:?}");
+        let check = |candidate: &[u8]| {
+            let expected =
+                names.iter().find(|name| name.as_bytes().eq_ignore_ascii_case(candidate));
+            assert_eq!(lookup(candidate).map(|spec| spec.name), expected.copied(), "{candidate:?}");
         };
         for name in names.iter().map(|name| name.as_bytes()) {
             check(name);
             check(&[b"\0", name].concat());
             check(&[b" ", name].concat());
             for bit in 0..8 * name.len() {
-                let mut word = name.to_vec();
-                word[bit / 8] ^= 1 << (bit % 8);
-                check(&word);
+                let mut candidate = name.to_vec();
+                candidate[bit / 8] ^= 1 << (bit % 8);
+                check(&candidate);
             }
             if name.len() > 8 {
-                let mut word = name.to_vec();
-                word.swap(0, 8); // the code stays
-                check(&word);
+                let mut candidate = name.to_vec();
+                candidate.swap(0, 8); // keeps the same hash code
+                check(&candidate);
             }
         }
     }
 
-    /// The declared categories and key flags agree with what the handler is able to do.
+    /// The declared categories and key flags are consistent with the handler's type.
     #[test]
-    fn entries_agree_with_their_handlers() {
+    fn spec_flags_match_handlers() {
         use crate::spec::{Categories, KeyAccess};
         for spec in TABLE.specs() {
             let name = spec.name;
-            // These go through the log although Redis does not count them as writes.
+            // These commands go through the log even though Redis does not classify them as writes.
             let is_exempt = spec.categories.intersects(Categories::SCRIPTING | Categories::PUB_SUB);
             assert!(is_exempt || spec.writes_data() == spec.handler.is_write(), "{name}");
             let writes_key =

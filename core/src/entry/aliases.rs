@@ -1,44 +1,45 @@
-//! Commands that a node has other names for (`rename-command`). That is a setting of the node: the log has the real names, and a request
-//! of such a node carries the others along, for scripts are written in them.
+//! Command aliases from `rename-command`. Aliases are a per-node setting, so the log uses the real
+//! names. A request also carries its node's aliases, because scripts may use them to call commands.
 
 use alloc::vec::Vec;
 
-/// Names and what they were changed to, as a request carries them: `(length u8 · name · length u8 · new name)*`. An empty new name is
-/// none: the command is gone.
+/// The encoded command aliases of a request: `(length u8 · name · length u8 · new name)*`. An empty
+/// new name disables the command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Renamed<'a>(pub &'a [u8]);
+pub struct RenamedCommands<'a>(pub &'a [u8]);
 
-impl<'a> Renamed<'a> {
-    /// Appends one; names are shorter than 256 bytes.
+impl<'a> RenamedCommands<'a> {
+    /// Appends one alias. Both names must be shorter than 256 bytes.
     pub fn write(into: &mut Vec<u8>, name: &str, new: &str) {
-        for word in [name, new] {
-            into.push(word.len() as u8);
-            into.extend_from_slice(word.as_bytes());
+        for text in [name, new] {
+            into.push(text.len() as u8);
+            into.extend_from_slice(text.as_bytes());
         }
     }
 
-    /// Each name with the new one.
+    /// Returns the pairs of real name and new name.
     pub fn pairs(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         let mut rest = self.0;
         core::iter::from_fn(move || {
-            let mut word = || {
-                let (length, behind) = rest.split_first()?;
-                let (word, behind) = behind.split_at_checked(usize::from(*length))?;
-                rest = behind;
-                Some(word)
+            let mut read_name = || {
+                let (length, tail) = rest.split_first()?;
+                let (text, after_length) = tail.split_at_checked(usize::from(*length))?;
+                rest = after_length;
+                Some(text)
             };
-            Some((word()?, word()?))
+            Some((read_name()?, read_name()?))
         })
     }
 
-    /// The real name of a command that somebody calls so; none if there is none of this name any more.
-    pub fn real(self, name: &'a [u8]) -> Option<&'a [u8]> {
+    /// Resolves `name` to the real command name. Returns `None` if the command was renamed to
+    /// something else or disabled.
+    pub fn real_name(self, name: &'a [u8]) -> Option<&'a [u8]> {
         if self.0.is_empty() {
             return Some(name);
         }
         let renamed = self.pairs().find(|(_, new)| new.eq_ignore_ascii_case(name));
         match renamed {
-            Some((real, new)) if !new.is_empty() => Some(real),
+            Some((real_name, new)) if !new.is_empty() => Some(real_name),
             _ if self.pairs().any(|(real, _)| real.eq_ignore_ascii_case(name)) => None,
             _ => Some(name),
         }
@@ -49,15 +50,15 @@ impl<'a> Renamed<'a> {
 mod tests {
     use super::*;
 
-    /// A command goes by its new name alone, which may be the old one of another; one without a name is gone.
+    /// The new name may be another command's old name, and an empty name disables the command.
     #[test]
-    fn commands_go_by_their_new_names() {
+    fn renamed_commands_resolve_only_by_new_name() {
         let mut bytes = Vec::new();
         for (name, new) in [("get", "fetch"), ("set", "get"), ("flushall", "")] {
-            Renamed::write(&mut bytes, name, new);
+            RenamedCommands::write(&mut bytes, name, new);
         }
-        let renamed = Renamed(&bytes);
-        for (called, real) in [
+        let renamed = RenamedCommands(&bytes);
+        for (called, real_name) in [
             (&b"FETCH"[..], Some(&b"get"[..])),
             (b"get", Some(b"set")),
             (b"set", None),
@@ -65,8 +66,8 @@ mod tests {
             (b"", Some(b"")),
             (b"del", Some(b"del")),
         ] {
-            assert_eq!(renamed.real(called), real);
+            assert_eq!(renamed.real_name(called), real_name);
         }
-        assert_eq!(Renamed::default().real(b"set"), Some(&b"set"[..]));
+        assert_eq!(RenamedCommands::default().real_name(b"set"), Some(&b"set"[..]));
     }
 }

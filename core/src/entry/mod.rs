@@ -1,28 +1,34 @@
-//! The byte format of a log entry's payload, of the gateways' parcels in it, and of the requests in those.
-//! Frozen once shipped (rule 11 of CONTRIBUTING.md). All integers are little-endian.
+//! The byte format of a log entry's payload, including the gateways' proposals and their requests.
+//! The format is frozen once released (see CONTRIBUTING.md). All integers are little-endian.
 //!
 //! ```text
-//! entry    = version u8 (1) · time u64 · seed u64 · wall offset i64 · op*
+//! entry    = version u8 (2) · time u64 · seed u64 · wall offset i64 · op*
 //! op       = length u32 (of what follows) · kind u8 · body
-//!   1 bootstrap  cluster id u128 · hash key u64 u64 · (setting u8 · value u64)* · [255 u8 · users]
-//!   2 register   node u64 · incarnation u64 · announced client address (UTF-8 `host:port`, may be empty)
-//!   3 retire     node u64 · incarnation u64
-//!   4 tick       (empty)
-//!   5 parcel     node u64 · incarnation u64 · sequence u64 · part u8 (0 whole, 1 more follows, 2 last) · bytes
-//!   6 level      level u32
-//!   7 away       node u64 · incarnation u64 · is away u8
-//! batch    = request*                              (the bytes of a whole parcel, or of all its parts joined)
+//!   1 bootstrap    cluster id u128 · hash key u64 u64 · (setting u8 · value u64)*
+//!                  · [255 u8 · users]
+//!   2 register     node u64 · incarnation u64
+//!                  · announced client address (UTF-8 `host:port`, may be empty)
+//!   3 retire       node u64 · incarnation u64
+//!   4 tick         (empty)
+//!   5 proposal     node u64 · incarnation u64 · sequence u64
+//!                  · part u8 (0 whole, 1 more follows, 2 last) · bytes
+//!   6 level        level u32
+//!   7 unreachable  node u64 · incarnation u64 · is unreachable u8
+//! batch    = request*    (the bytes of a whole proposal, or of all parts joined)
 //! request  = length u32 (of what follows) · kind u8 · client u64 · latest u64 · body
 //!   1 command      call
 //!   2 transaction  watch count u32 · watch* · call count u32 · call*
-//!   3 unblock      client u64 (of the same gateway) · how u8 (0 gone, 1 time-out, 2 error)
-//! request  = length u32 (of what follows) · 4 u8 · user length u32 · user · renamed length u32 · renamed · request of another kind
-//! request  = the same with 6 u8, and with the SHA-256 of a password (32 bytes) after `renamed`
+//!   3 unblock      client u64 (of the same gateway)
+//!                  · mode u8 (0 disconnected, 1 timeout, 2 error)
+//! request  = length u32 (of what follows) · 4 u8 · user length u32 · user
+//!            · renamed length u32 · renamed · request of another kind
+//! request  = like kind 4, with 6 u8 and a password's SHA-256 (32 bytes) after `renamed`
 //! watch    = db u16 · present u8 · revision u64 · key length u32 · key
 //! call     = db u16 · argument count u32 (at least 1) · (length u32 · bytes)*
 //! ```
 //!
-//! Decoding borrows, never allocates more than the input holds, and never panics. Tests: `tests/machine/laws.rs`, `fuzz`.
+//! Decoding borrows from the input, never allocates more than the input's size, and never panics.
+//! Tests: `tests/machine/properties.rs`, `fuzz`.
 
 pub mod aliases;
 pub mod name;
@@ -34,74 +40,79 @@ use alloc::vec::Vec;
 pub use requests::{push_transaction, push_transaction_from, push_with_password, raise_latest};
 pub use versions::{DIGEST_VERSION, ENTRY_VERSION, FIRST_LEVEL, SEMANTICS_LEVEL};
 
-use aliases::Renamed;
+use aliases::RenamedCommands;
 
 use crate::base::stamp::{Stamp, UnixMillis, WallOffset};
 
-/// Stands for the client where a node has something of its own to say: no client has this number. It is not refused for want of memory.
-pub const NODE_ITSELF: u64 = 0;
+/// The client id of requests that a node issues itself. No real client has this id. These requests
+/// are not rejected when memory is full.
+pub const INTERNAL_CLIENT: u64 = 0;
 
 const HEADER_BYTES: usize = 25;
-const PARCEL_HEADER_BYTES: usize = 26;
-/// Stands where the number of a setting would.
-const USERS_FOLLOW: u8 = 255;
-/// A setting's number and value.
+const PROPOSAL_HEADER_BYTES: usize = 26;
+/// Written instead of a setting id to mark the start of the users.
+const USERS_TAG: u8 = 255;
+/// The size of a setting's id and value.
 const SETTING_BYTES: usize = 9;
 
-/// Why an entry cannot be decoded: it was made by newer software, or by a bug. The node must stop, since
-/// other nodes may understand it; a disk's damage is caught earlier, by the log's checksums.
+/// An error from decoding an entry. It means that the entry was written by newer software or that
+/// there is a bug, because the log's checksums catch disk corruption earlier. The node must stop,
+/// because other nodes may be able to apply the entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EntryError {
-    /// The bytes end in the middle of something, or a length reaches past its container.
-    #[error("the entry ends in the middle of something")]
+    /// The input ends in the middle of a field, or a length exceeds its container.
+    #[error("the entry is truncated")]
     Truncated,
-    /// The entry's format version is not known here.
+    /// The entry has an unsupported format version.
     #[error("the entry has format version {0}; this software reads {ENTRY_VERSION}")]
     UnknownVersion(u8),
-    /// An operation of a kind that is not known here.
-    #[error("the entry holds an operation of unknown kind {0}")]
+    /// The entry contains an operation of an unknown kind.
+    #[error("the entry contains an operation of unknown kind {0}")]
     UnknownOp(u8),
-    /// A request of a kind that is not known here.
-    #[error("the entry holds a request of unknown kind {0}")]
+    /// The entry contains a request of an unknown kind.
+    #[error("the entry contains a request of unknown kind {0}")]
     UnknownRequest(u8),
-    /// From here on entries mean what a later release says that they mean.
-    #[error("semantics level {level} begins here; this release knows levels up to {known}")]
-    LaterLevel {
-        /// The semantics level that begins.
+    /// The entry activates a semantics level that requires a later release.
+    #[error(
+        "the entry starts semantics level {level}, but this release supports only levels up to \
+         {known}"
+    )]
+    UnsupportedLevel {
+        /// The level that the entry activates.
         level: u32,
-        /// The highest one that is known here.
+        /// The highest level that this release supports.
         known: u32,
     },
-    /// A value that the format forbids.
+    /// The entry contains an invalid value.
     #[error("the entry is malformed: {0}")]
     Malformed(&'static str),
-    /// The entry is not the one after the last applied.
-    #[error("entry {found} was to be applied where {expected} is next")]
+    /// The entry does not directly follow the last applied entry.
+    #[error("cannot apply entry {found}: expected entry {expected}")]
     OutOfOrder {
-        /// The index that would have been next.
+        /// The expected index.
         expected: u64,
-        /// The index that came.
+        /// The entry's index.
         found: u64,
     },
 }
 
-/// A WATCH as EXEC carries it: the precondition on one key.
+/// A precondition on one key, recorded by WATCH and sent with EXEC.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Watched {
-    /// Its database.
+pub struct WatchedKey {
+    /// The key's database.
     pub db: u16,
-    /// Whether the key lived when it was watched.
+    /// Whether the key existed when it was watched.
     pub present: bool,
-    /// The state's revision when it was watched.
+    /// The state's revision when the key was watched.
     pub revision: u64,
     /// The key.
     pub key: Vec<u8>,
 }
 
-/// Where a parcel stands in its batch.
+/// The position of a proposal within its batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Part {
-    /// The parcel is a whole batch.
+pub enum BatchPart {
+    /// The proposal contains a whole batch.
     Whole,
     /// More parts follow.
     More,
@@ -109,78 +120,80 @@ pub enum Part {
     Last,
 }
 
-/// A numbered piece of a gateway's batches.
+/// A numbered batch of requests from a gateway, or a part of such a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Parcel<'a> {
+pub struct Proposal<'a> {
     /// The gateway's node id.
     pub node: u64,
-    /// Its incarnation.
+    /// The gateway's incarnation.
     pub incarnation: u64,
-    /// The parcel's number, from 1 in each incarnation.
+    /// The sequence number, which starts at 1 in each incarnation.
     pub sequence: u64,
-    /// Where it stands in its batch.
-    pub part: Part,
-    /// The batch, or a piece of it.
+    /// The position within the batch.
+    pub part: BatchPart,
+    /// The encoded batch, or a part of it.
     pub bytes: &'a [u8],
 }
 
 /// One operation of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Op<'a> {
-    /// The first operation of a cluster's life.
+    /// Initializes the cluster. This is always the first operation.
     Bootstrap {
         /// The cluster's identity; never 0.
         cluster_id: u128,
         /// Key of the keyspace's hash tables.
         hash_key: [u64; 2],
-        /// What all nodes are set to at first, where that is no default: `Settings::read` takes it.
+        /// The initial replicated settings that differ from the defaults, in the format of
+        /// `Settings::read`.
         settings: &'a [u8],
-        /// The users that there are at first; empty for `default` alone, who may do everything.
+        /// The initial ACL users. Empty means only an unrestricted `default` user.
         users: &'a [u8],
     },
-    /// A gateway incarnation starts.
+    /// Registers a new incarnation of a gateway.
     Register {
-        /// Its node id.
+        /// The gateway's node id.
         node: u64,
         /// The new incarnation.
         incarnation: u64,
-        /// Where it says that clients find it, `host:port`; empty if it does not say.
+        /// The address announced to clients as `host:port`, or empty if there is none.
         announced: &'a str,
     },
-    /// A gateway incarnation is given up by the leader.
+    /// Expires the session of a gateway incarnation.
     Retire {
-        /// Its node id.
+        /// The gateway's node id.
         node: u64,
-        /// The incarnation that ends.
+        /// The incarnation whose session expires.
         incarnation: u64,
     },
-    /// The leader does not hear a gateway, or hears it again.
-    Away {
-        /// Its node id.
+    /// Records that the leader has lost or regained contact with a gateway.
+    Unreachable {
+        /// The gateway's node id.
         node: u64,
-        /// Its incarnation.
+        /// The gateway's incarnation.
         incarnation: u64,
-        /// Whether what its clients wait for would reach nobody now.
-        is_away: bool,
+        /// Set if the gateway is unreachable. Replies to its waiters would then be lost.
+        is_unreachable: bool,
     },
-    /// Time passes.
+    /// Advances log time.
     Tick,
-    /// A semantics level begins: every member runs a release that knows it.
+    /// Activates a semantics level that all members support.
     Level(u32),
-    /// Requests.
-    Parcel(Parcel<'a>),
+    /// A gateway's requests.
+    Proposal(Proposal<'a>),
 }
 
-/// One call: a command in a database.
+/// A command with its arguments and database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Call<'a> {
-    /// The database selected.
+    /// The selected database.
     pub db: u16,
-    arguments: Reader<'a>,
+    arguments: EntryReader<'a>,
 }
 
 impl<'a> Call<'a> {
-    /// What is the first key of nearly all commands: the word behind its name or, where a script is called, behind the number of keys.
+    /// Guesses the first key: the argument after the command name, or after `numkeys` for script
+    /// calls. This is correct for nearly all commands.
     pub(crate) fn likely_key(&self) -> Option<&'a [u8]> {
         let mut rest = self.arguments();
         let (name, second) = (rest.next()?, rest.next()?);
@@ -194,60 +207,60 @@ impl<'a> Call<'a> {
     #[inline]
     pub(crate) fn arguments(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut rest = self.arguments;
-        core::iter::from_fn(move || rest.word())
+        core::iter::from_fn(move || rest.try_bytes())
     }
 
-    /// Puts the words of the call, its name first, into `argv`.
+    /// Replaces the contents of `argv` with the call's arguments, starting with the command name.
     pub fn argv_into(&self, argv: &mut Vec<&'a [u8]>) {
         argv.clear();
         argv.extend(self.arguments());
     }
 }
 
-/// What a request asks for.
+/// The action that a request performs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Body<'a> {
+pub enum RequestBody<'a> {
     /// One command.
     Command(Call<'a>),
     /// A transaction.
     Transaction(Transaction<'a>),
-    /// The end of what a client of this gateway waits for.
+    /// Unblocks a blocked client of the same gateway.
     Unblock {
-        /// The client, as the gateway numbers it.
+        /// The blocked client's id at the gateway.
         client: u64,
-        /// What it is answered.
-        how: Unblock,
+        /// The reply that the blocked client gets.
+        mode: UnblockMode,
     },
 }
 
-/// How a client is ended that waits for a key.
+/// How a blocked client is unblocked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unblock {
-    /// Its connection is gone: it is answered nothing.
-    Gone,
-    /// As if its time were over.
+pub enum UnblockMode {
+    /// The client has disconnected and gets no reply.
+    Disconnected,
+    /// The client gets a timeout reply.
     Timeout,
-    /// With an error.
+    /// The client gets an error.
     Error,
 }
 
 /// The preconditions and calls of one EXEC.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Transaction<'a> {
-    watches: Reader<'a>,
+    watches: EntryReader<'a>,
     watch_count: u32,
-    calls: Reader<'a>,
+    calls: EntryReader<'a>,
     call_count: u32,
 }
 
-/// A precondition, borrowed: see [`Watched`].
+/// The borrowed form of [`WatchedKey`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Watch<'a> {
-    /// Its database.
+    /// The key's database.
     pub db: u16,
-    /// Whether the key lived when it was watched.
+    /// Whether the key existed when it was watched.
     pub present: bool,
-    /// The state's revision when it was watched.
+    /// The state's revision when the key was watched.
     pub revision: u64,
     /// The key.
     pub key: &'a [u8],
@@ -267,36 +280,39 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// On whose behalf a request runs, if that is not `default` on a node that calls commands by their names.
+/// The ACL user and command aliases that a request runs with. It is omitted for the `default` user
+/// on a node without aliases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct By<'a> {
+pub struct Principal<'a> {
     /// The name of an ACL user.
     pub user: &'a [u8],
-    /// How scripts call commands.
-    pub renamed: Renamed<'a>,
+    /// The aliases that scripts use to call commands.
+    pub renamed: RenamedCommands<'a>,
 }
 
-impl By<'_> {
-    /// What the node says by itself, and whoever acts for it: no rule binds that, and nobody can be called so.
-    pub const NODE_ITSELF: By<'static> = By { user: b" ", renamed: Renamed(&[]) };
+impl Principal<'_> {
+    /// The principal of the node's own requests. It bypasses ACL rules, and its name is not a valid
+    /// user name.
+    pub const INTERNAL: Principal<'static> =
+        Principal { user: b" ", renamed: RenamedCommands(&[]) };
 }
 
 /// One request of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Request<'a> {
-    /// On whose behalf.
-    pub by: Option<By<'a>>,
-    /// The hash of a password that the user must still accept for the request to run.
+    /// The user and aliases that the request runs with.
+    pub principal: Option<Principal<'a>>,
+    /// A password hash. If set, the request runs only if the password is still valid for the user.
     pub password: Option<&'a [u8; 32]>,
     /// The client's id at its gateway.
     pub client: u64,
-    /// Past this log time it is not executed.
+    /// The last log time at which the request may be executed.
     pub latest: UnixMillis,
-    /// What it asks for.
-    pub body: Body<'a>,
+    /// The action to perform.
+    pub body: RequestBody<'a>,
 }
 
-// --- encoding -----------------------------------------------------------------------------------------
+// ---- encoding ----
 
 fn put_length(into: &mut Vec<u8>, length: usize) {
     let length = u32::try_from(length)
@@ -317,13 +333,13 @@ fn framed(into: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
 fn put_call<W: AsRef<[u8]>>(into: &mut Vec<u8>, db: u16, argv: &[W]) {
     into.extend_from_slice(&db.to_le_bytes());
     put_length(into, argv.len());
-    for word in argv {
-        put_length(into, word.as_ref().len());
-        into.extend_from_slice(word.as_ref());
+    for arg in argv {
+        put_length(into, arg.as_ref().len());
+        into.extend_from_slice(arg.as_ref());
     }
 }
 
-/// Appends a request that is one command. `argv` holds its name at least.
+/// Appends a request with a single command. `argv` must contain at least the command name.
 pub fn push_command(batch: &mut Vec<u8>, client: u64, latest: UnixMillis, db: u16, argv: &[&[u8]]) {
     framed(batch, |batch| {
         batch.push(1);
@@ -333,11 +349,11 @@ pub fn push_command(batch: &mut Vec<u8>, client: u64, latest: UnixMillis, db: u1
     });
 }
 
-/// Appends the request that `encode` appends, on somebody's behalf.
-pub fn push_by(batch: &mut Vec<u8>, by: By<'_>, encode: impl FnOnce(&mut Vec<u8>)) {
+/// Appends the request that `encode` writes, wrapped to run as `principal`.
+pub fn push_as(batch: &mut Vec<u8>, principal: Principal<'_>, encode: impl FnOnce(&mut Vec<u8>)) {
     framed(batch, |batch| {
         batch.push(4);
-        for bytes in [by.user, by.renamed.0] {
+        for bytes in [principal.user, principal.renamed.0] {
             put_length(batch, bytes.len());
             batch.extend_from_slice(bytes);
         }
@@ -345,23 +361,23 @@ pub fn push_by(batch: &mut Vec<u8>, by: By<'_>, encode: impl FnOnce(&mut Vec<u8>
     });
 }
 
-/// Appends a request of `client` that ends what `target`, a client of the same gateway, waits for.
+/// Appends a request from `client` that unblocks `target`, a client of the same gateway.
 pub fn push_unblock(
     batch: &mut Vec<u8>,
     client: u64,
     latest: UnixMillis,
     target: u64,
-    how: Unblock,
+    mode: UnblockMode,
 ) {
     framed(batch, |batch| {
         batch.push(3);
         batch.extend_from_slice(&client.to_le_bytes());
         batch.extend_from_slice(&latest.0.to_le_bytes());
         batch.extend_from_slice(&target.to_le_bytes());
-        batch.push(match how {
-            Unblock::Gone => 0,
-            Unblock::Timeout => 1,
-            Unblock::Error => 2,
+        batch.push(match mode {
+            UnblockMode::Disconnected => 0,
+            UnblockMode::Timeout => 1,
+            UnblockMode::Error => 2,
         });
     });
 }
@@ -375,33 +391,33 @@ fn encode_op(kind: u8, capacity: usize, body: impl FnOnce(&mut Vec<u8>)) -> Vec<
     op
 }
 
-/// A parcel as an encoded operation, its length included.
-pub fn encode_parcel(
+/// Encodes a proposal operation, including its length prefix.
+pub fn encode_proposal(
     node: u64,
     incarnation: u64,
     sequence: u64,
-    part: Part,
+    part: BatchPart,
     bytes: &[u8],
 ) -> Vec<u8> {
-    encode_op(5, PARCEL_HEADER_BYTES + bytes.len(), |op| {
+    encode_op(5, PROPOSAL_HEADER_BYTES + bytes.len(), |op| {
         op.extend_from_slice(&node.to_le_bytes());
         op.extend_from_slice(&incarnation.to_le_bytes());
         op.extend_from_slice(&sequence.to_le_bytes());
         op.push(match part {
-            Part::Whole => 0,
-            Part::More => 1,
-            Part::Last => 2,
+            BatchPart::Whole => 0,
+            BatchPart::More => 1,
+            BatchPart::Last => 2,
         });
         op.extend_from_slice(bytes);
     })
 }
 
-/// A tick as an encoded operation.
+/// Encodes a tick operation.
 pub fn encode_tick() -> Vec<u8> {
     encode_op(4, 0, |_| ())
 }
 
-/// A registration as an encoded operation.
+/// Encodes an operation that registers a gateway incarnation.
 pub fn encode_register(node: u64, incarnation: u64, announced: &str) -> Vec<u8> {
     encode_op(2, 16 + announced.len(), |op| {
         op.extend_from_slice(&node.to_le_bytes());
@@ -410,12 +426,12 @@ pub fn encode_register(node: u64, incarnation: u64, announced: &str) -> Vec<u8> 
     })
 }
 
-/// The beginning of a semantics level as an encoded operation.
+/// Encodes an operation that activates a semantics level.
 pub fn encode_level(level: u32) -> Vec<u8> {
     encode_op(6, 4, |op| op.extend_from_slice(&level.to_le_bytes()))
 }
 
-/// A retirement as an encoded operation.
+/// Encodes an operation that expires a gateway's session.
 pub fn encode_retire(node: u64, incarnation: u64) -> Vec<u8> {
     encode_op(3, 16, |op| {
         op.extend_from_slice(&node.to_le_bytes());
@@ -423,17 +439,17 @@ pub fn encode_retire(node: u64, incarnation: u64) -> Vec<u8> {
     })
 }
 
-/// That a gateway is not heard, or is heard again, as an encoded operation.
-pub fn encode_away(node: u64, incarnation: u64, is_away: bool) -> Vec<u8> {
+/// Encodes an operation that marks a gateway as unreachable or reachable.
+pub fn encode_unreachable(node: u64, incarnation: u64, is_unreachable: bool) -> Vec<u8> {
     encode_op(7, 17, |op| {
         op.extend_from_slice(&node.to_le_bytes());
         op.extend_from_slice(&incarnation.to_le_bytes());
-        op.push(u8::from(is_away));
+        op.push(u8::from(is_unreachable));
     })
 }
 
-/// A bootstrap as an encoded operation. `settings` is the result of `Settings::encode_changed`, and `users` that of `Users::write`; both
-/// may be empty for the defaults.
+/// Encodes a bootstrap operation. `settings` comes from `Settings::encode_changed` and `users` from
+/// `Users::write`. Either may be empty for the defaults.
 pub fn encode_bootstrap(
     cluster_id: u128,
     hash_key: [u64; 2],
@@ -446,19 +462,19 @@ pub fn encode_bootstrap(
         op.extend_from_slice(&hash_key[1].to_le_bytes());
         op.extend_from_slice(settings);
         if !users.is_empty() {
-            op.push(USERS_FOLLOW);
+            op.push(USERS_TAG);
             op.extend_from_slice(users);
         }
     })
 }
 
-/// An entry of operations that are already encoded: they are joined, not encoded again.
+/// Builds an entry from a stamp and operations that are already encoded.
 pub fn encode_entry<'a>(
     stamp: Stamp,
     ops: impl IntoIterator<Item = &'a [u8], IntoIter: Clone>,
 ) -> Vec<u8> {
     let ops = ops.into_iter();
-    // No more than it needs: the log keeps it.
+    // Allocate the exact size, because the log keeps this buffer.
     let mut entry = Vec::with_capacity(HEADER_BYTES + ops.clone().map(<[u8]>::len).sum::<usize>());
     entry.push(ENTRY_VERSION);
     entry.extend_from_slice(&stamp.time.0.to_le_bytes());
@@ -470,32 +486,34 @@ pub fn encode_entry<'a>(
     entry
 }
 
-// --- decoding -----------------------------------------------------------------------------------------
+// ---- decoding ----
 
-/// Takes values off the front of borrowed bytes.
+/// A cursor that decodes values from borrowed bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Reader<'a> {
+struct EntryReader<'a> {
     rest: &'a [u8],
 }
 
-impl<'a> Reader<'a> {
-    /// A length, and so many bytes. Without a reason where there are none: to carry one along costs more than the rest.
+impl<'a> EntryReader<'a> {
+    /// Reads a length-prefixed byte string. Returns an `Option` because an error value would cost
+    /// more than the decoding itself.
     #[inline]
-    fn word(&mut self) -> Option<&'a [u8]> {
+    fn try_bytes(&mut self) -> Option<&'a [u8]> {
         let (length, rest) = self.rest.split_first_chunk()?;
-        let (word, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        let (bytes, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
         self.rest = rest;
-        Some(word)
+        Some(bytes)
     }
 
-    /// A number of so many bytes. They are in no result before it is one: there they would stand askew, and be shifted about.
+    /// Reads an `N`-byte number. The bytes are converted before being wrapped in a `Result`,
+    /// because a byte array inside a `Result` would be misaligned and need extra shifts.
     #[inline]
-    fn number<const N: usize, T>(&mut self, of: fn([u8; N]) -> T) -> Result<T, EntryError> {
+    fn number<const N: usize, T>(&mut self, from_bytes: fn([u8; N]) -> T) -> Result<T, EntryError> {
         let Some((head, rest)) = self.rest.split_first_chunk() else {
             return Err(EntryError::Truncated);
         };
         self.rest = rest;
-        Ok(of(*head))
+        Ok(from_bytes(*head))
     }
 
     fn u8(&mut self) -> Result<u8, EntryError> {
@@ -511,21 +529,17 @@ impl<'a> Reader<'a> {
     }
 
     fn bytes(&mut self) -> Result<&'a [u8], EntryError> {
-        self.word().ok_or(EntryError::Truncated)
+        self.try_bytes().ok_or(EntryError::Truncated)
     }
 
-    /// All that is left, as text.
+    /// Reads the remaining bytes as text.
     fn text(&mut self) -> Result<&'a str, EntryError> {
         let bytes = core::mem::take(&mut self.rest);
-        core::str::from_utf8(bytes).map_err(|_| EntryError::Malformed("a text that is no UTF-8"))
+        core::str::from_utf8(bytes).map_err(|_| EntryError::Malformed("invalid UTF-8"))
     }
 
     fn end(&self) -> Result<(), EntryError> {
-        if self.rest.is_empty() {
-            Ok(())
-        } else {
-            Err(EntryError::Malformed("bytes after the end"))
-        }
+        if self.rest.is_empty() { Ok(()) } else { Err(EntryError::Malformed("trailing bytes")) }
     }
 
     fn db(&mut self) -> Result<u16, EntryError> {
@@ -537,20 +551,20 @@ impl<'a> Reader<'a> {
         let db = self.db()?;
         let count = self.u32()?;
         if count == 0 {
-            return Err(EntryError::Malformed("a call without a command"));
+            return Err(EntryError::Malformed("call without a command"));
         }
         let start = self.rest;
         for _ in 0..count {
-            if self.word().is_none() {
+            if self.try_bytes().is_none() {
                 return Err(EntryError::Truncated);
             }
         }
         let used = start.len() - self.rest.len();
-        Ok(Call { db, arguments: Reader { rest: &start[..used] } })
+        Ok(Call { db, arguments: EntryReader { rest: &start[..used] } })
     }
 
-    /// A call that all bytes here belong to, and that was found to be whole before.
-    fn whole_call(&mut self) -> Result<Call<'a>, EntryError> {
+    /// Reads all remaining bytes as a call that has already been validated.
+    fn checked_call(&mut self) -> Result<Call<'a>, EntryError> {
         let (db, _) = (self.db()?, self.u32()?);
         Ok(Call { db, arguments: core::mem::take(self) })
     }
@@ -560,7 +574,7 @@ impl<'a> Reader<'a> {
         let present = match self.u8()? {
             0 => false,
             1 => true,
-            _ => return Err(EntryError::Malformed("a flag that is neither 0 nor 1")),
+            _ => return Err(EntryError::Malformed("flag is neither 0 nor 1")),
         };
         Ok(Watch { db, present, revision: self.u64()?, key: self.bytes()? })
     }
@@ -579,45 +593,47 @@ impl<'a> Reader<'a> {
         Ok(Transaction { watches, watch_count, calls, call_count })
     }
 
-    /// Inlined, so that who only checks builds nothing.
+    /// Inlined so that the compiler can skip building the request when the caller only validates
+    /// it.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // measured: docs/performance.md
+    #[allow(clippy::inline_always)] // measurably faster
     fn request(&mut self, is_checked: bool) -> Result<Request<'a>, EntryError> {
-        let mut body = Reader { rest: self.bytes()? };
-        let (mut kind, mut by, mut password) = (body.u8()?, None, None);
+        let mut body = EntryReader { rest: self.bytes()? };
+        let (mut kind, mut principal, mut password) = (body.u8()?, None, None);
         if kind == 4 || kind == 6 {
-            by = Some(By { user: body.bytes()?, renamed: Renamed(body.bytes()?) });
+            principal =
+                Some(Principal { user: body.bytes()?, renamed: RenamedCommands(body.bytes()?) });
             password = body.password(kind)?;
-            let own = Reader { rest: body.bytes()? };
+            let inner = EntryReader { rest: body.bytes()? };
             body.end()?;
-            body = own;
+            body = inner;
             kind = body.u8()?;
         }
         let (client, latest) = (body.u64()?, UnixMillis(body.u64()?));
-        let what = match kind {
-            1 if is_checked => Body::Command(body.whole_call()?),
-            1 => Body::Command(body.call()?),
-            2 => Body::Transaction(body.transaction()?),
-            3 => Body::Unblock {
+        let request_body = match kind {
+            1 if is_checked => RequestBody::Command(body.checked_call()?),
+            1 => RequestBody::Command(body.call()?),
+            2 => RequestBody::Transaction(body.transaction()?),
+            3 => RequestBody::Unblock {
                 client: body.u64()?,
-                how: match body.u8()? {
-                    0 => Unblock::Gone,
-                    1 => Unblock::Timeout,
-                    2 => Unblock::Error,
-                    _ => return Err(EntryError::Malformed("an unknown way to unblock")),
+                mode: match body.u8()? {
+                    0 => UnblockMode::Disconnected,
+                    1 => UnblockMode::Timeout,
+                    2 => UnblockMode::Error,
+                    _ => return Err(EntryError::Malformed("unknown unblock mode")),
                 },
             },
             other => return Err(EntryError::UnknownRequest(other)),
         };
         body.end()?;
-        Ok(Request { by, password, client, latest, body: what })
+        Ok(Request { principal, password, client, latest, body: request_body })
     }
 
-    /// The settings of a bootstrap, and its users.
-    fn first_state(&mut self) -> (&'a [u8], &'a [u8]) {
+    /// Reads the settings and users of a bootstrap operation.
+    fn settings_and_users(&mut self) -> (&'a [u8], &'a [u8]) {
         let all = core::mem::take(&mut self.rest);
         let mut at = 0;
-        while all.get(at).is_some_and(|number| *number != USERS_FOLLOW) {
+        while all.get(at).is_some_and(|number| *number != USERS_TAG) {
             at += SETTING_BYTES;
         }
         let (settings, users) = all.split_at(at.min(all.len()));
@@ -625,12 +641,12 @@ impl<'a> Reader<'a> {
     }
 
     fn op(&mut self) -> Result<Op<'a>, EntryError> {
-        let mut body = Reader { rest: self.bytes()? };
+        let mut body = EntryReader { rest: self.bytes()? };
         let op = match body.u8()? {
             1 => {
                 let cluster_id = body.number(u128::from_le_bytes)?;
                 let hash_key = [body.u64()?, body.u64()?];
-                let (settings, users) = body.first_state();
+                let (settings, users) = body.settings_and_users();
                 Op::Bootstrap { cluster_id, hash_key, settings, users }
             }
             2 => Op::Register {
@@ -640,20 +656,24 @@ impl<'a> Reader<'a> {
             },
             3 => Op::Retire { node: body.u64()?, incarnation: body.u64()? },
             4 => Op::Tick,
-            5 => Op::Parcel(Parcel {
+            5 => Op::Proposal(Proposal {
                 node: body.u64()?,
                 incarnation: body.u64()?,
                 sequence: body.u64()?,
                 part: match body.u8()? {
-                    0 => Part::Whole,
-                    1 => Part::More,
-                    2 => Part::Last,
-                    _ => return Err(EntryError::Malformed("an unknown part of a batch")),
+                    0 => BatchPart::Whole,
+                    1 => BatchPart::More,
+                    2 => BatchPart::Last,
+                    _ => return Err(EntryError::Malformed("unknown batch part")),
                 },
                 bytes: core::mem::take(&mut body.rest),
             }),
             6 => Op::Level(body.u32()?),
-            7 => Op::Away { node: body.u64()?, incarnation: body.u64()?, is_away: body.u8()? == 1 },
+            7 => Op::Unreachable {
+                node: body.u64()?,
+                incarnation: body.u64()?,
+                is_unreachable: body.u8()? == 1,
+            },
             other => return Err(EntryError::UnknownOp(other)),
         };
         body.end()?;
@@ -661,10 +681,10 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The operations of an entry. Ends after the first error.
+/// An iterator over the operations of an entry. It ends after the first error.
 #[derive(Clone, Debug)]
 pub struct OpIter<'a> {
-    rest: Reader<'a>,
+    rest: EntryReader<'a>,
 }
 
 impl<'a> Iterator for OpIter<'a> {
@@ -682,10 +702,10 @@ impl<'a> Iterator for OpIter<'a> {
     }
 }
 
-/// The requests of a batch. Ends after the first error.
+/// An iterator over the requests of a batch. It ends after the first error.
 #[derive(Clone, Debug)]
 pub struct RequestIter<'a> {
-    rest: Reader<'a>,
+    rest: EntryReader<'a>,
     is_checked: bool,
 }
 
@@ -705,9 +725,9 @@ impl<'a> Iterator for RequestIter<'a> {
     }
 }
 
-/// The stamp and the operations of an entry's payload, which is not empty.
+/// Decodes a non-empty entry payload into its stamp and operations.
 pub fn decode_entry(payload: &[u8]) -> Result<(Stamp, OpIter<'_>), EntryError> {
-    let mut rest = Reader { rest: payload };
+    let mut rest = EntryReader { rest: payload };
     let version = rest.u8()?;
     if version != ENTRY_VERSION {
         return Err(EntryError::UnknownVersion(version));
@@ -716,29 +736,30 @@ pub fn decode_entry(payload: &[u8]) -> Result<(Stamp, OpIter<'_>), EntryError> {
     Ok((Stamp { time, seed, wall_offset: WallOffset(rest.u64()? as i64) }, OpIter { rest }))
 }
 
-/// One encoded operation, its length included, and nothing after it.
+/// Decodes exactly one length-prefixed operation.
 pub fn decode_op(bytes: &[u8]) -> Result<Op<'_>, EntryError> {
-    let mut rest = Reader { rest: bytes };
+    let mut rest = EntryReader { rest: bytes };
     let op = rest.op()?;
     rest.end()?;
     Ok(op)
 }
 
-/// Whether every request of a batch can be decoded.
+/// Checks that every request of a batch can be decoded.
 pub fn check_batch(bytes: &[u8]) -> Result<(), EntryError> {
-    let mut reader = Reader { rest: bytes };
+    let mut reader = EntryReader { rest: bytes };
     while !reader.rest.is_empty() {
         reader.request(false)?;
     }
     Ok(())
 }
 
-/// The requests of a batch.
+/// Returns an iterator over the requests of a batch.
 pub fn decode_batch(bytes: &[u8]) -> RequestIter<'_> {
-    RequestIter { rest: Reader { rest: bytes }, is_checked: false }
+    RequestIter { rest: EntryReader { rest: bytes }, is_checked: false }
 }
 
-/// The same of a batch that `check_batch` has passed: nobody goes through the words of a command once more to find its end.
+/// Like `decode_batch`, but for a batch that has passed `check_batch`. It skips scanning for the
+/// end of each command's arguments.
 pub(crate) fn decode_checked_batch(bytes: &[u8]) -> RequestIter<'_> {
     RequestIter { is_checked: true, ..decode_batch(bytes) }
 }

@@ -1,16 +1,18 @@
-//! Encodes transactions, and changes requests that are already encoded. The format is described in the parent module.
+//! Encodes transactions, and modifies already encoded requests. The format is described in the
+//! parent module.
 
 use alloc::vec::Vec;
 
-use super::{By, EntryError, Reader, Watched, framed, put_call, put_length};
+use super::{EntryError, EntryReader, Principal, WatchedKey, framed, put_call, put_length};
 use crate::base::stamp::UnixMillis;
 
-/// Appends a request that is a transaction: its preconditions, then its calls as (database, argv).
+/// Appends a transaction request with the preconditions `watched`. Each call is a
+/// `(database, argv)` pair.
 pub fn push_transaction(
     batch: &mut Vec<u8>,
     client: u64,
     latest: UnixMillis,
-    watched: &[Watched],
+    watched: &[WatchedKey],
     calls: &[(u16, Vec<Vec<u8>>)],
 ) {
     push_transaction_from(
@@ -22,12 +24,12 @@ pub fn push_transaction(
     );
 }
 
-/// Appends a request that is a transaction, taking its calls from an iterator of (database, argv).
+/// Appends a transaction request, taking its calls from an iterator of `(database, argv)` pairs.
 pub fn push_transaction_from<W: AsRef<[u8]>>(
     batch: &mut Vec<u8>,
     client: u64,
     latest: UnixMillis,
-    watched: &[Watched],
+    watched: &[WatchedKey],
     calls: impl Iterator<Item = (u16, impl AsRef<[W]>)>,
 ) {
     framed(batch, |batch| {
@@ -52,16 +54,17 @@ pub fn push_transaction_from<W: AsRef<[u8]>>(
     });
 }
 
-/// Appends the request that `encode` appends, to be run as a user only if that user still accepts `password`.
+/// Appends the request that `encode` writes, wrapped to run as `principal`. The request runs only
+/// if `password` is still valid for that user.
 pub fn push_with_password(
     batch: &mut Vec<u8>,
-    by: By<'_>,
+    principal: Principal<'_>,
     password: &[u8; 32],
     encode: impl FnOnce(&mut Vec<u8>),
 ) {
     framed(batch, |batch| {
         batch.push(6);
-        for bytes in [by.user, by.renamed.0] {
+        for bytes in [principal.user, principal.renamed.0] {
             put_length(batch, bytes.len());
             batch.extend_from_slice(bytes);
         }
@@ -70,7 +73,7 @@ pub fn push_with_password(
     });
 }
 
-impl<'a> Reader<'a> {
+impl<'a> EntryReader<'a> {
     /// Reads the password hash of a request, if requests of this kind have one.
     pub(super) fn password(&mut self, kind: u8) -> Result<Option<&'a [u8; 32]>, EntryError> {
         if kind != 6 {
@@ -82,12 +85,14 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Raises the `latest` stamp of one encoded request to at least `latest`. Returns `None` if the bytes are not a request.
+/// Raises the `latest` time of an encoded request to at least `latest`. Returns `None` if the bytes
+/// are not a valid request.
 #[inline]
 pub fn raise_latest(request: &mut [u8], latest: UnixMillis) -> Option<()> {
-    let mut body = Reader { rest: request.get(4..)? };
+    let mut body = EntryReader { rest: request.get(4..)? };
     if let kind @ (4 | 6) = body.u8().ok()? {
-        let (_user, _renamed, _password) = (body.word()?, body.word()?, body.password(kind).ok()?);
+        let (_user, _renamed, _password) =
+            (body.try_bytes()?, body.try_bytes()?, body.password(kind).ok()?);
         body.rest = body.rest.get(5..)?; // the length and the kind of the inner request
     }
     let at = request.len() - body.rest.len() + size_of::<u64>(); // after the client

@@ -1,33 +1,36 @@
-//! Memory that many small things share, written one behind the other into segments of one size: so there is no allocation for each of them,
-//! and no hole that fits nothing, whatever comes and goes (Rumble and others, "Log-structured memory for DRAM-based storage", 2014).
+//! A log-structured allocator for small items (Rumble et al., "Log-structured memory for DRAM-based
+//! storage", 2014). Items are appended to fixed-size segments, which avoids both per-item
+//! allocations and fragmentation.
 //!
-//! What dies leaves its bytes behind. A segment in which nothing lives is given back; when a quarter of all bytes is dead, the owner is
-//! asked to move what still lives in one segment elsewhere. Knows nothing of what the bytes mean.
+//! A released item leaves dead bytes behind. A segment without live items is freed. When a quarter
+//! of all bytes are dead, the owner compacts one segment by moving its live items. The arena does
+//! not interpret the bytes.
 
 use alloc::vec::Vec;
 
-/// Bytes of a segment.
+/// The size of a segment in bytes.
 const SEGMENT_BYTES: usize = 1 << SEGMENT_BITS;
 const SEGMENT_BITS: u32 = 13;
-/// What is longer has a segment of its own: at the end of one that is shared it would leave too much room.
-const SHARING_BYTES_MAX: usize = SEGMENT_BYTES / 8;
+/// Larger items get their own segment, because they would waste too much space at the end of a
+/// shared one.
+const SHARED_ITEM_BYTES_MAX: usize = SEGMENT_BYTES / 8;
 
-/// See the file's head.
+/// Stores byte strings in shared segments, and addresses them by segment number and offset.
 #[derive(Debug)]
-pub(crate) struct Heap {
+pub(crate) struct Arena {
     segments: Vec<Segment>,
-    /// Numbers of segments that have no bytes.
+    /// Numbers of unallocated segments.
     free: Vec<u32>,
-    /// The segment that is written to, if there is one of this number.
+    /// The segment that receives new items. Out of range if there is none.
     head: usize,
-    /// Bytes of all segments.
+    /// Bytes written to all segments, including dead bytes.
     used: usize,
-    /// Those of them that belong to nothing.
+    /// Bytes of released items.
     dead: usize,
-    /// Where the search for a segment to be emptied goes on.
-    next: usize,
-    /// For the bytes that the owner puts here next: an allocation for each would cost more than they do.
-    lent: Vec<u8>,
+    /// The segment at which the next search for a compaction candidate starts.
+    compaction_cursor: usize,
+    /// A reusable buffer for encoding items, which saves an allocation per write.
+    buffer: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
@@ -36,88 +39,89 @@ struct Segment {
     dead: usize,
 }
 
-/// A segment that is being emptied.
+/// A segment that was taken out of the arena for compaction.
 #[derive(Debug)]
-pub(crate) struct Emptied {
+pub(crate) struct DetachedSegment {
     number: usize,
     dead: usize,
     pub(crate) bytes: Vec<u8>,
 }
 
-impl Emptied {
-    /// Where a byte of it stood.
-    pub(crate) fn place(&self, offset: usize) -> u64 {
-        place(self.number, offset)
+impl DetachedSegment {
+    /// Returns the arena address of the byte at `offset`.
+    pub(crate) fn address(&self, offset: usize) -> u64 {
+        address(self.number, offset)
     }
 
-    /// How many bytes of it are still needed.
-    pub(crate) fn live(&self) -> usize {
+    /// Returns the number of bytes that belong to live items.
+    pub(crate) fn live_bytes(&self) -> usize {
         self.bytes.len() - self.dead
     }
 }
 
-const fn place(number: usize, offset: usize) -> u64 {
+const fn address(number: usize, offset: usize) -> u64 {
     ((number as u64) << SEGMENT_BITS) + offset as u64
 }
 
-const fn number_and_offset(place: u64) -> (usize, usize) {
-    ((place >> SEGMENT_BITS) as usize, place as usize % SEGMENT_BYTES)
+const fn number_and_offset(address: u64) -> (usize, usize) {
+    ((address >> SEGMENT_BITS) as usize, address as usize % SEGMENT_BYTES)
 }
 
-impl Default for Heap {
+impl Default for Arena {
     fn default() -> Self {
         Self::EMPTY
     }
 }
 
-impl Heap {
+impl Arena {
     pub(crate) const EMPTY: Self = Self {
         segments: Vec::new(),
         free: Vec::new(),
         head: usize::MAX,
         used: 0,
         dead: 0,
-        next: 0,
-        lent: Vec::new(),
+        compaction_cursor: 0,
+        buffer: Vec::new(),
     };
 
-    /// A buffer to put bytes together in, with anything in it.
-    pub(crate) fn lend(&mut self) -> Vec<u8> {
-        core::mem::take(&mut self.lent)
+    /// Takes the reusable encoding buffer. Its contents are unspecified.
+    pub(crate) fn take_buffer(&mut self) -> Vec<u8> {
+        core::mem::take(&mut self.buffer)
     }
 
-    /// It is needed no more.
-    pub(crate) fn take_back(&mut self, lent: Vec<u8>) {
-        if lent.capacity() <= SHARING_BYTES_MAX {
-            self.lent = lent;
+    /// Keeps the encoding buffer for reuse, unless it has grown large.
+    pub(crate) fn return_buffer(&mut self, buffer: Vec<u8>) {
+        if buffer.capacity() <= SHARED_ITEM_BYTES_MAX {
+            self.buffer = buffer;
         }
     }
 
-    /// What stands at a place and behind it; nothing if there is no such place, which is where memory has failed.
-    pub(crate) fn at(&self, place: u64) -> &[u8] {
-        let (number, offset) = number_and_offset(place);
+    /// Returns the bytes from `address` to the end of its segment. Returns an empty slice for an
+    /// invalid address, which indicates memory corruption.
+    pub(crate) fn at(&self, address: u64) -> &[u8] {
+        let (number, offset) = number_and_offset(address);
         let segment = self.segments.get(number);
         segment.and_then(|segment| segment.bytes.get(offset..)).unwrap_or_default()
     }
 
-    /// Keeps these bytes; answers where.
+    /// Stores `bytes` and returns their address.
     pub(crate) fn put(&mut self, bytes: &[u8]) -> u64 {
         self.used += bytes.len();
-        if bytes.len() > SHARING_BYTES_MAX {
+        if bytes.len() > SHARED_ITEM_BYTES_MAX {
             let number = self.new_segment(bytes.len());
             self.segments[number].bytes.extend_from_slice(bytes);
-            return place(number, 0);
+            return address(number, 0);
         }
-        let has_room = |head: &Segment| {
+        let has_space = |head: &Segment| {
             head.bytes.len() + bytes.len() <= head.bytes.capacity().min(SEGMENT_BYTES)
         };
-        if !self.segments.get(self.head).is_some_and(has_room) {
+        if !self.segments.get(self.head).is_some_and(has_space) {
             self.head = self.new_segment(SEGMENT_BYTES);
         }
         let head = &mut self.segments[self.head].bytes;
         let offset = head.len();
         head.extend_from_slice(bytes);
-        place(self.head, offset)
+        address(self.head, offset)
     }
 
     fn new_segment(&mut self, bytes: usize) -> usize {
@@ -130,27 +134,29 @@ impl Heap {
         self.segments.len() - 1
     }
 
-    /// What stands at a place that there is, and behind it, to be changed.
-    pub(crate) fn at_mut(&mut self, place: u64) -> &mut [u8] {
-        let (number, offset) = number_and_offset(place);
+    /// Returns the bytes from `address` to the end of its segment. Panics if the address is
+    /// invalid.
+    pub(crate) fn at_mut(&mut self, address: u64) -> &mut [u8] {
+        let (number, offset) = number_and_offset(address);
         &mut self.segments[number].bytes[offset..]
     }
 
-    /// Puts other bytes in the place of as many.
-    pub(crate) fn overwrite(&mut self, place: u64, bytes: &[u8]) {
-        self.at_mut(place)[..bytes.len()].copy_from_slice(bytes);
+    /// Overwrites an item with data of the same length.
+    pub(crate) fn overwrite(&mut self, address: u64, bytes: &[u8]) {
+        self.at_mut(address)[..bytes.len()].copy_from_slice(bytes);
     }
 
-    /// Nobody needs the `length` bytes any more that stand here.
-    pub(crate) fn forget(&mut self, place: u64, length: usize) {
-        let (number, _) = number_and_offset(place);
+    /// Marks `length` bytes at `address` as dead, and frees the segment if it has no live bytes
+    /// left.
+    pub(crate) fn release(&mut self, address: u64, length: usize) {
+        let (number, _) = number_and_offset(address);
         let segment = &mut self.segments[number];
         segment.dead += length;
         self.dead += length;
         if segment.dead < segment.bytes.len() {
             return;
         }
-        assert!(segment.dead == segment.bytes.len(), "the bytes of an item are freed once");
+        assert!(segment.dead == segment.bytes.len(), "an item must not be freed twice");
         self.used -= segment.dead;
         self.dead -= segment.dead;
         segment.dead = 0;
@@ -162,44 +168,50 @@ impl Heap {
         }
     }
 
-    /// A segment to be emptied, if that is worth it. What lives in it is to be put elsewhere; then it is to be handed back.
+    /// Detaches a segment for compaction if enough bytes are dead. The caller must move the live
+    /// items and then finish or abort the compaction.
     #[inline]
-    pub(crate) fn begin_to_empty(&mut self) -> Option<Emptied> {
+    pub(crate) fn begin_compaction(&mut self) -> Option<DetachedSegment> {
         if self.dead < SEGMENT_BYTES || self.dead * 4 < self.used {
             return None;
         }
         let count = self.segments.len();
-        let is_worth_it = |number: &usize| {
+        let should_compact = |number: &usize| {
             let segment = &self.segments[*number];
             *number != self.head && segment.dead > 0 && segment.dead * 4 >= segment.bytes.len()
         };
-        let number =
-            (0..count).map(|ahead| (self.next + ahead) % count).find(|it| is_worth_it(it))?;
-        self.next = number + 1;
+        let number = (0..count)
+            .map(|ahead| (self.compaction_cursor + ahead) % count)
+            .find(|it| should_compact(it))?;
+        self.compaction_cursor = number + 1;
         let Segment { bytes, dead } = core::mem::take(&mut self.segments[number]);
         self.used -= bytes.len();
         self.dead -= dead;
-        Some(Emptied { number, dead, bytes })
+        Some(DetachedSegment { number, dead, bytes })
     }
 
-    pub(crate) fn end_to_empty(&mut self, Emptied { number, .. }: Emptied) {
+    pub(crate) fn finish_compaction(&mut self, DetachedSegment { number, .. }: DetachedSegment) {
         self.free.push(number as u32);
     }
 
-    /// What was to be emptied stays where it was: memory has failed, and what lives in it can't be told for certain. It is not tried again.
-    pub(crate) fn put_back(&mut self, Emptied { number, bytes, .. }: Emptied) {
+    /// Reattaches a segment whose live items cannot be identified because of memory corruption. Its
+    /// dead bytes are counted as live from now on, so that compaction is not retried.
+    pub(crate) fn abort_compaction(
+        &mut self,
+        DetachedSegment { number, bytes, .. }: DetachedSegment,
+    ) {
         self.used += bytes.len();
         self.segments[number] = Segment { bytes, dead: 0 };
     }
 
-    /// Frees one segment of a heap that nobody needs any more; whether there was one.
-    pub(crate) fn free_piece(&mut self) -> bool {
+    /// Frees one segment of a discarded arena. Returns false if none was left.
+    pub(crate) fn free_step(&mut self) -> bool {
         self.segments.pop().is_some()
     }
 
-    /// Of tests: bytes of all segments, and those of them that are dead.
+    /// Returns the total and the dead bytes, after checking the counters.
     #[cfg(test)]
-    pub(crate) fn figures(&self) -> (usize, usize) {
+    pub(crate) fn byte_counts(&self) -> (usize, usize) {
         let sum = |of: fn(&Segment) -> usize| self.segments.iter().map(of).sum::<usize>();
         assert_eq!(sum(|segment| segment.bytes.len()), self.used);
         assert_eq!(sum(|segment| segment.dead), self.dead);
@@ -214,12 +226,11 @@ mod tests {
     use super::*;
     use crate::base::rng::Rng;
 
-    /// What was put stays readable while its neighbours come and go, and never more than a third of what lives is wasted.
     #[test]
-    fn bytes_stay_while_others_go() {
-        let (mut heap, mut rng) = (Heap::default(), Rng::seeded(2));
+    fn compaction_preserves_live_data_and_bounds_waste() {
+        let (mut arena, mut rng) = (Arena::default(), Rng::seeded(2));
         let mut model: Vec<(u64, Vec<u8>)> = Vec::new();
-        let mut emptied_count = 0;
+        let mut compactions = 0;
         for round in 0..60_000_u32 {
             let grows = rng.below(100) < if round / 10_000 % 2 == 0 { 60 } else { 45 };
             if grows || model.is_empty() {
@@ -228,35 +239,35 @@ mod tests {
                 let size = bytes.len() as u32;
                 bytes[..4].copy_from_slice(&size.to_le_bytes());
                 bytes[4] = round as u8;
-                model.push((heap.put(&bytes), bytes));
+                model.push((arena.put(&bytes), bytes));
             } else {
-                let (place, bytes) = model.swap_remove(rng.below(model.len() as u64) as usize);
-                assert!(heap.at(place).starts_with(&bytes));
-                heap.forget(place, bytes.len());
+                let (address, bytes) = model.swap_remove(rng.below(model.len() as u64) as usize);
+                assert!(arena.at(address).starts_with(&bytes));
+                arena.release(address, bytes.len());
             }
-            if let Some(emptied) = heap.begin_to_empty() {
-                emptied_count += 1;
+            if let Some(detached) = arena.begin_compaction() {
+                compactions += 1;
                 let mut offset = 0;
-                while offset < emptied.bytes.len() {
-                    let own = &emptied.bytes[offset..];
-                    let size = own.first_chunk().map_or(0, |size| u32::from_le_bytes(*size));
-                    let from = emptied.place(offset);
+                while offset < detached.bytes.len() {
+                    let rest = &detached.bytes[offset..];
+                    let size = rest.first_chunk().map_or(0, |size| u32::from_le_bytes(*size));
+                    let from = detached.address(offset);
                     if let Some(live) = model.iter_mut().find(|live| live.0 == from) {
-                        live.0 = heap.put(&own[..size as usize]);
+                        live.0 = arena.put(&rest[..size as usize]);
                     }
                     offset += size as usize;
                 }
-                heap.end_to_empty(emptied);
+                arena.finish_compaction(detached);
             }
             if round % 1000 == 0 {
-                assert!(model.iter().all(|(place, bytes)| heap.at(*place).starts_with(bytes)));
-                let (used, dead) = heap.figures();
+                assert!(model.iter().all(|(address, bytes)| arena.at(*address).starts_with(bytes)));
+                let (used, dead) = arena.byte_counts();
                 assert_eq!(used - dead, model.iter().map(|(_, bytes)| bytes.len()).sum::<usize>());
                 assert!(dead <= 2 * SEGMENT_BYTES + used / 4, "{dead} of {used}");
             }
         }
-        assert!(emptied_count > 50);
-        model.iter().for_each(|(place, bytes)| heap.forget(*place, bytes.len()));
-        assert_eq!(heap.figures(), (0, 0));
+        assert!(compactions > 50);
+        model.iter().for_each(|(address, bytes)| arena.release(*address, bytes.len()));
+        assert_eq!(arena.byte_counts(), (0, 0));
     }
 }

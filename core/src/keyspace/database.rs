@@ -1,30 +1,31 @@
-//! One database: its slots, and the counters and indexes that follow from their items.
+//! One database: its slots, and the counters and indexes derived from their items.
 
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::cow::Frozen;
-use super::expiry_index::Deadlines;
+use super::cow::FrozenDatabase;
+use super::expiry_index::ExpiryIndex;
 use super::locks::{LockLike, LockUsage};
 use super::slot_groups::Slots;
 use crate::base::key_hash::SLOTS;
-use crate::types::Grave;
+use crate::types::FreeQueue;
 use crate::types::digest::deletion_term;
 use crate::types::value::ItemRef;
 
-/// The estimated memory of one database, or of all.
+/// The estimated memory usage of one database, or of all databases together.
 #[derive(Debug, Default)]
-pub(super) struct Usage {
+pub(super) struct MemoryUsage {
     /// Keys and values.
     pub(super) item_bytes: u64,
-    /// The charge for slot tables (`slot_tables.rs`).
+    /// The memory charged for slot tables (`slot_tables.rs`).
     pub(super) table_bytes: u64,
     pub(super) locks: LockUsage,
 }
 
-impl Usage {
-    /// Replaces the bytes of an item that changes in size. An item that does not exist has 0.
+impl MemoryUsage {
+    /// Accounts for an item whose size changes from `before` to `after` bytes. Pass 0 for an item
+    /// that does not exist.
     #[inline]
     pub(super) fn resize_item(&mut self, before: u64, after: u64) {
         let others = self.item_bytes.checked_sub(before);
@@ -32,7 +33,7 @@ impl Usage {
     }
 
     /// Adds or subtracts a whole database.
-    pub(super) fn count_database(&mut self, database: &Self, is_added: bool) {
+    pub(super) fn account_database(&mut self, database: &Self, is_added: bool) {
         if is_added {
             self.resize_item(0, database.item_bytes);
             self.table_bytes += database.table_bytes;
@@ -43,12 +44,13 @@ impl Usage {
         self.locks.count_all(&database.locks, is_added);
     }
 
-    /// Adds an item to the lock counts of its database and of the total, or subtracts it, if it is lock-like.
+    /// Adds a lock-like item to, or subtracts it from, the lock counts in both `usages`: the
+    /// database's and the total. Does nothing for other items.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // an item is large, and is cheaper to read in place than to pass
-    pub(super) fn count_lock(both: [&mut Self; 2], item: &ItemRef<'_>, is_added: bool) {
+    #[allow(clippy::inline_always)] // avoids copying the large item struct
+    pub(super) fn account_lock(usages: [&mut Self; 2], item: &ItemRef<'_>, is_added: bool) {
         if let Some(lock) = LockLike::of(item) {
-            both.into_iter().for_each(|usage| usage.locks.count(lock, is_added));
+            usages.into_iter().for_each(|usage| usage.locks.count(lock, is_added));
         }
     }
 }
@@ -57,15 +59,16 @@ impl Usage {
 #[derive(Debug, Default)]
 pub(crate) struct Database {
     pub(super) slots: Slots,
-    /// A Fenwick tree over the slots' key counts, for uniform random keys. It may be empty while there are no keys.
+    /// A Fenwick tree over the slots' key counts, used to pick a key uniformly at random. It may be
+    /// empty while there are no keys.
     pub(super) counts: Vec<u32>,
     pub(super) keys: usize,
-    pub(super) usage: Usage,
-    pub(super) deadlines: Deadlines,
+    pub(super) usage: MemoryUsage,
+    pub(super) deadlines: ExpiryIndex,
     pub(super) digest: u128,
     pub(super) swapped_at: u64,
     pub(super) flushed_at: u64,
-    pub(super) frozen: Option<Box<Frozen>>,
+    pub(super) frozen: Option<Box<FrozenDatabase>>,
 }
 
 impl Database {
@@ -74,12 +77,13 @@ impl Database {
     }
 
     /// The expiry index.
-    pub(crate) const fn deadlines(&self) -> &Deadlines {
+    pub(crate) const fn deadlines(&self) -> &ExpiryIndex {
         &self.deadlines
     }
 
-    /// The old items that the snapshot in progress still needs. `None` once it has written this database.
-    pub(crate) fn frozen(&self) -> Option<&Frozen> {
+    /// Returns the old items that the snapshot in progress still needs, or `None` once the snapshot
+    /// has written this database.
+    pub(crate) fn frozen(&self) -> Option<&FrozenDatabase> {
         self.frozen.as_deref()
     }
 
@@ -107,22 +111,23 @@ impl Database {
         self.digest
     }
 
-    /// Frees about `items` items of a deleted database, and subtracts the cost from `items`. Returns whether nothing is left.
-    pub(crate) fn free_piece(&mut self, items: &mut usize, grave: &mut Grave) -> bool {
-        self.thaw(grave);
-        while *items > 0 && self.deadlines.drop_first() {
+    /// Frees about `items` items of a deleted database, and subtracts the cost from `items`.
+    /// Returns true when everything is freed.
+    pub(crate) fn free_step(&mut self, items: &mut usize, free_queue: &mut FreeQueue) -> bool {
+        self.thaw(free_queue);
+        while *items > 0 && self.deadlines.free_step() {
             *items -= 1;
         }
-        self.slots.free_piece(items, grave) && self.deadlines.first().is_none()
+        self.slots.free_step(items, free_queue) && self.deadlines.first().is_none()
     }
 
-    pub(super) fn make_slots(&mut self) {
+    pub(super) fn allocate_slots(&mut self) {
         if self.slots.is_empty() {
-            self.slots.make();
+            self.slots.allocate();
         }
     }
 
-    /// Counts a key that was added to a slot, or removed from it.
+    /// Updates the key counts after a key was added to or removed from a slot.
     pub(super) fn count(&mut self, slot: u16, is_added: bool) {
         if self.counts.is_empty() {
             self.counts = vec![0; SLOTS + 1];
@@ -135,8 +140,8 @@ impl Database {
         }
     }
 
-    /// The slot and the position of the key at `rank`, counted slot by slot.
-    pub(super) fn place(&self, rank: usize) -> Option<(u16, usize)> {
+    /// Returns the slot and position of the key at `rank`, in slot order.
+    pub(super) fn locate_rank(&self, rank: usize) -> Option<(u16, usize)> {
         let (mut at, mut left, mut step) = (0, u32::try_from(rank).ok()?, SLOTS);
         while step > 0 {
             if let Some(count) = self.counts.get(at + step).filter(|count| **count <= left) {
@@ -154,22 +159,29 @@ impl Database {
     pub(super) fn set_deleted_at(&mut self, slot: u16, revision: u64) -> u64 {
         self.copy_for_snapshot(slot, None);
         let old = core::mem::replace(&mut self.slots.at_mut(slot).deleted_at, revision);
-        self.add_terms(slot, deletion_term(slot, revision).wrapping_sub(deletion_term(slot, old)));
+        self.add_to_digest(
+            slot,
+            deletion_term(slot, revision).wrapping_sub(deletion_term(slot, old)),
+        );
         old
     }
 
     /// Adds to the digests of a slot and of the database.
-    pub(super) fn add_terms(&mut self, slot: u16, terms: u128) {
+    pub(super) fn add_to_digest(&mut self, slot: u16, terms: u128) {
         let mut slot = self.slots.at_mut(slot);
         slot.digest = slot.digest.wrapping_add(terms);
         self.digest = self.digest.wrapping_add(terms);
     }
 
-    /// Asserts that the counters agree with each other. It reads no item.
+    /// Asserts that the counters are consistent, without reading any item.
     pub(super) fn assert_counters(&self) {
         let deadlines = (self.deadlines.count() as usize).max(self.deadlines.field_count());
         assert_eq!(self.keys_below(SLOTS) as usize, self.keys, "the slots' key counts add up");
-        assert_eq!(self.keys == 0, self.usage.item_bytes == 0, "exactly the keys take memory");
+        assert_eq!(
+            self.keys == 0,
+            self.usage.item_bytes == 0,
+            "item memory is zero exactly when there are no keys"
+        );
         assert!(deadlines <= self.keys, "the expiry index lists only keys that exist");
     }
 }

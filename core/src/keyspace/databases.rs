@@ -1,4 +1,5 @@
-//! The databases by number. A database beyond the first 16 takes no memory and no time until a command changes it.
+//! The databases, indexed by number. A database beyond the first 16 costs nothing until a command
+//! modifies it.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -6,33 +7,34 @@ use core::ops::{Index, IndexMut};
 
 use super::Database;
 
-/// The number of databases that are always allocated, and found without a search.
-const DIRECT: usize = 16;
+/// The number of databases that are always allocated and can be indexed directly.
+const DIRECT_DATABASES: usize = 16;
 
 /// Whether the slot tables of this database count against a node's data limit (`slot_tables.rs`).
 pub(crate) const fn is_charged(db: usize) -> bool {
-    db >= DIRECT
+    db >= DIRECT_DATABASES
 }
 
-/// All databases. Indexing with any number succeeds: an unallocated database reads as empty, and a mutable access allocates it.
+/// All databases. Indexing with any number succeeds: an unallocated database reads as empty, and a
+/// mutable access allocates it.
 ///
-/// Replicas may differ in which empty databases are allocated, for example after a rollback or a restore. No reply, digest or snapshot
-/// may depend on that.
+/// Replicas may differ in which empty databases are allocated, for example after a rollback or a
+/// restore. No reply, digest or snapshot may depend on that.
 #[derive(Debug, Default)]
 pub(crate) struct Databases {
-    direct: Box<[Database; DIRECT]>,
+    direct: Box<[Database; DIRECT_DATABASES]>,
     sparse: BTreeMap<usize, Database>,
     /// Returned for reads of an unallocated database.
     empty: Database,
 }
 
 impl Databases {
-    /// The allocated databases, in order of their numbers.
+    /// Iterates over the allocated databases, in numerical order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Database> {
         self.direct.iter().chain(self.sparse.values())
     }
 
-    /// The allocated databases for modification, in order of their numbers.
+    /// Iterates mutably over the allocated databases, in numerical order.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Database> {
         self.direct.iter_mut().chain(self.sparse.values_mut())
     }
@@ -42,7 +44,7 @@ impl Databases {
         self.direct.iter().enumerate().chain(self.sparse.iter().map(|(db, it)| (*db, it)))
     }
 
-    /// The allocated databases for modification, with their numbers, in order.
+    /// Iterates mutably over the allocated databases and their numbers, in order.
     pub(super) fn numbered_mut(&mut self) -> impl Iterator<Item = (usize, &mut Database)> {
         self.direct.iter_mut().enumerate().chain(self.sparse.iter_mut().map(|(db, it)| (*db, it)))
     }
@@ -50,7 +52,11 @@ impl Databases {
     /// The databases that the digest and snapshots cover. They are the same on every replica.
     pub(crate) fn replicated(&self) -> impl Iterator<Item = (usize, &Database)> {
         self.numbered().filter(|(db, it)| {
-            *db < DIRECT || it.keys > 0 || it.digest != 0 || it.swapped_at > 0 || it.flushed_at > 0
+            *db < DIRECT_DATABASES
+                || it.keys > 0
+                || it.digest != 0
+                || it.swapped_at > 0
+                || it.flushed_at > 0
         })
     }
 
@@ -59,18 +65,19 @@ impl Databases {
         self.numbered().filter(|(_, database)| database.keys > 0).map(|(db, _)| db)
     }
 
-    /// The lowest number, from `first` on, of an allocated database that satisfies `is_wanted`.
+    /// Returns the number of the first allocated database at or after `first` that satisfies
+    /// `predicate`.
     #[inline]
     pub(crate) fn find_from(
         &self,
         first: usize,
-        is_wanted: impl Fn(&Database) -> bool,
+        predicate: impl Fn(&Database) -> bool,
     ) -> Option<usize> {
-        let direct = (first..DIRECT).find(|db| is_wanted(&self.direct[*db]));
+        let direct = (first..DIRECT_DATABASES).find(|db| predicate(&self.direct[*db]));
         if direct.is_some() || self.sparse.is_empty() {
             return direct;
         }
-        self.sparse.range(first..).find(|(_, database)| is_wanted(database)).map(|(db, _)| *db)
+        self.sparse.range(first..).find(|(_, database)| predicate(database)).map(|(db, _)| *db)
     }
 
     /// Exchanges the contents of two databases.
@@ -97,13 +104,13 @@ impl Index<usize> for Databases {
 
     #[inline]
     fn index(&self, db: usize) -> &Database {
-        if db < DIRECT { &self.direct[db] } else { self.sparse(db) }
+        if db < DIRECT_DATABASES { &self.direct[db] } else { self.sparse(db) }
     }
 }
 
 impl IndexMut<usize> for Databases {
     #[inline]
     fn index_mut(&mut self, db: usize) -> &mut Database {
-        if db < DIRECT { &mut self.direct[db] } else { self.sparse_mut(db) }
+        if db < DIRECT_DATABASES { &mut self.direct[db] } else { self.sparse_mut(db) }
     }
 }

@@ -1,37 +1,40 @@
-//! The exact index of one database's deadlines. Decides nothing and deletes nothing: `machine` does, by the
-//! entry's stamp. A replica that expired keys by itself would answer TTL differently from the others.
+//! An exact index of the deadlines in one database. The index never deletes keys: `machine` does
+//! that, based on the entry's stamp. If replicas expired keys independently, their TTL replies
+//! would differ.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
 use crate::base::stamp::NEVER;
-use crate::types::Timed;
+use crate::types::TtlHash;
 use crate::types::value::ItemRef;
 
-/// A deadline, and where its key is. The hash finds the key in its slot without a copy of it here.
+/// A key's deadline. The slot and the hash identify the key, so the index does not need a copy of
+/// it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Deadline {
+pub(crate) struct ExpiryEntry {
     pub(crate) at: u64,
     pub(crate) slot: u16,
     pub(crate) hash: u64,
 }
 
-/// Deadlines in order of time. Two keys of a slot with equal hash and deadline share one element.
+/// Deadlines in time order. Keys with the same slot, hash and deadline share one entry.
 #[derive(Debug, Default)]
-pub(crate) struct Deadlines {
-    order: BTreeSet<Deadline>,
+pub(crate) struct ExpiryIndex {
+    order: BTreeSet<ExpiryEntry>,
     count: u64,
     sum: u128,
-    /// Hashes some of whose fields have deadlines, with the next of these. There are few.
+    /// `(earliest field deadline, key)` for each hash that has expiring fields. Such hashes are
+    /// rare.
     fields: BTreeSet<(u64, Box<[u8]>)>,
 }
 
-fn next_field_due(item: &ItemRef<'_>) -> Option<u64> {
-    item.record.value.as_timed().and_then(Timed::next_due)
+fn next_field_deadline(item: &ItemRef<'_>) -> Option<u64> {
+    item.record.value.as_ttl_hash().and_then(TtlHash::earliest_deadline)
 }
 
-impl Deadlines {
-    pub(super) fn add(&mut self, deadline: Deadline) {
+impl ExpiryIndex {
+    pub(super) fn add(&mut self, deadline: ExpiryEntry) {
         if deadline.at != NEVER {
             self.order.insert(deadline);
             self.count += 1;
@@ -39,8 +42,9 @@ impl Deadlines {
         }
     }
 
-    /// Removes one; `shared` says whether another key still has the same deadline, slot and hash.
-    pub(super) fn remove(&mut self, deadline: Deadline, shared: bool) {
+    /// Removes a deadline. `shared` is true if another key still has the same deadline, slot and
+    /// hash.
+    pub(super) fn remove(&mut self, deadline: ExpiryEntry, shared: bool) {
         if deadline.at != NEVER {
             let was_listed = shared || self.order.remove(&deadline);
             assert!(was_listed, "the expiry index lists every key that has a deadline");
@@ -49,45 +53,45 @@ impl Deadlines {
         }
     }
 
-    pub(crate) fn first(&self) -> Option<Deadline> {
+    pub(crate) fn first(&self) -> Option<ExpiryEntry> {
         self.order.first().copied()
     }
 
-    /// All of them, the next one first.
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = Deadline> {
+    /// Iterates over all deadlines, earliest first.
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = ExpiryEntry> {
         self.order.iter().copied()
     }
 
-    /// Forgets the first one, of a database that is being freed; whether there was one.
-    pub(super) fn drop_first(&mut self) -> bool {
+    /// Frees one entry of a discarded database. Returns false if none was left.
+    pub(super) fn free_step(&mut self) -> bool {
         self.order.pop_first().is_some() || self.fields.pop_first().is_some()
     }
 
-    /// The next deadline of a field of this item, if it has any, counts from now on, or no more.
-    pub(super) fn count_fields(&mut self, item: ItemRef<'_>, counts: bool) {
-        if let Some(at) = next_field_due(&item) {
+    /// Adds or removes the earliest field deadline of `item`, if it has one.
+    pub(super) fn index_fields(&mut self, item: ItemRef<'_>, is_added: bool) {
+        if let Some(at) = next_field_deadline(&item) {
             let entry = (at, item.key.into());
             let has_changed =
-                if counts { self.fields.insert(entry) } else { self.fields.remove(&entry) };
+                if is_added { self.fields.insert(entry) } else { self.fields.remove(&entry) };
             assert!(has_changed, "the expiry index lists each hash with field deadlines once");
         }
     }
 
-    /// An item gets other contents.
+    /// Updates the field index when `old` is replaced by `new`.
     #[inline]
-    pub(super) fn exchange_fields(&mut self, old: &ItemRef<'_>, new: &ItemRef<'_>) {
-        if next_field_due(old) != next_field_due(new) {
-            self.count_fields(*old, false);
-            self.count_fields(*new, true);
+    pub(super) fn update_fields(&mut self, old: &ItemRef<'_>, new: &ItemRef<'_>) {
+        if next_field_deadline(old) != next_field_deadline(new) {
+            self.index_fields(*old, false);
+            self.index_fields(*new, true);
         }
     }
 
-    /// The next deadline of a field, and the key of its hash.
+    /// Returns the earliest field deadline and the key of its hash.
     pub(crate) fn first_field(&self) -> Option<(u64, &[u8])> {
         self.fields.first().map(|(at, key)| (*at, &**key))
     }
 
-    /// Hashes some of whose fields have deadlines.
+    /// Returns the number of hashes that have expiring fields.
     pub(crate) fn field_count(&self) -> usize {
         self.fields.len()
     }
@@ -96,8 +100,8 @@ impl Deadlines {
         self.count
     }
 
-    /// Mean remaining time at `now`, in milliseconds.
-    pub(crate) fn mean_after(&self, now: u64) -> u64 {
+    /// Returns the mean remaining TTL at `now`, in milliseconds.
+    pub(crate) fn mean_ttl(&self, now: u64) -> u64 {
         let mean = self.sum.checked_div(u128::from(self.count)).unwrap_or(0);
         u64::try_from(mean).unwrap_or(u64::MAX).saturating_sub(now)
     }

@@ -1,31 +1,34 @@
 //! Decides which lock-like keys are protected from eviction.
 //!
-//! A lock-like key is a string that one command created with `NX` and a TTL. Locks are taken that way, but so are cache entries and
-//! idempotency keys, and only their number tells them apart. So protection is limited to a share of memory. The memory of lock-like keys is
-//! counted by classes of size and of TTL. The counts follow from the keys alone, so they are equal on all replicas, and neither snapshots
-//! nor the digest need them.
+//! A lock-like key is a string that was created by a single command with `NX` and a TTL. This is
+//! how locks are acquired. Cache entries and idempotency keys are often created the same way, and
+//! the only difference is that there are many more of them. Protection is therefore limited to a
+//! fraction of memory.
+//!
+//! The memory of lock-like keys is counted by size class and TTL class. The counts are derived from
+//! the keys alone, so they are equal on all replicas and are not part of snapshots or the digest.
 
 use alloc::vec::Vec;
 
-use crate::types::value::{ItemRef, TtlClass, class_of};
+use crate::types::value::{ItemRef, TtlClass, log_class};
 
-/// Each group of protected lock-like keys may take the memory limit divided by this.
+/// Each group of protected lock-like keys may use up to `1 / SHARE_DIVISOR` of the memory limit.
 const SHARE_DIVISOR: u64 = 20;
-/// The most bytes of key and value that a lock is expected to have.
+/// The maximum expected size of a lock's key and value together.
 const TOKEN_BYTES_MAX: usize = 512;
-/// Classes between a number and its double.
+/// The number of classes per power of two.
 const CLASSES_PER_DOUBLING: usize = 4;
 
-/// The bytes that each group of protected lock-like keys may take under the memory limit `limit`.
+/// Returns the bytes that each group of protected lock-like keys may use, given the memory limit.
 pub(crate) const fn share_of(limit: u64) -> u64 {
     limit / SHARE_DIVISOR
 }
 
-/// The properties of a lock-like key that decide its protection.
+/// The properties that determine whether a lock-like key is protected.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LockLike {
     ttl: TtlClass,
-    /// Bytes of key and value.
+    /// The combined size of the key and value, in bytes.
     size: usize,
     used_bytes: u64,
 }
@@ -33,30 +36,32 @@ pub(crate) struct LockLike {
 impl LockLike {
     /// The properties of `item`, if it is lock-like.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // every write runs it, and most stop at the first line
+    #[allow(clippy::inline_always)] // runs on every write, and usually returns at the first line
     pub(crate) fn of(item: &ItemRef<'_>) -> Option<Self> {
         let ttl = item.record.lock_ttl?;
-        let size = item.key.len() + item.record.value.flat().len();
+        let size = item.key.len() + item.record.value.flat_bytes().len();
         Some(Self { ttl, size, used_bytes: item.used_bytes() })
     }
 
-    /// Whether key and value are small enough for a lock's name and token.
+    /// Returns whether the key and value are small enough to be a lock's name and token.
     pub(crate) const fn is_token(self) -> bool {
         self.size <= TOKEN_BYTES_MAX
     }
 
-    /// The logarithm of size times TTL. Among unprotected lock-like keys, the heaviest are evicted first.
+    /// Returns roughly `log(size * TTL)`. Among unprotected lock-like keys, the heaviest are
+    /// evicted first.
     pub(crate) fn weight(self) -> usize {
         self.size_class() + self.ttl_class()
     }
 
-    /// The least weight of a key that is clearly heavier: about twice as large or as long-lived.
+    /// Returns the weight at which another key counts as clearly heavier: about twice the size or
+    /// twice the TTL.
     pub(crate) fn heavier_weight(self) -> usize {
         self.weight() + CLASSES_PER_DOUBLING
     }
 
     fn size_class(self) -> usize {
-        usize::from(class_of(self.size as u64))
+        usize::from(log_class(self.size as u64))
     }
 
     fn ttl_class(self) -> usize {
@@ -85,19 +90,19 @@ impl Histogram {
         other.0.iter().enumerate().for_each(|(class, bytes)| self.change(class, *bytes, is_added));
     }
 
-    /// Bytes of this class and all lower ones.
+    /// Returns the total bytes in `class` and all lower classes.
     fn up_to(&self, class: usize) -> u64 {
         self.0.iter().take(class + 1).sum()
     }
 
-    /// Bytes of all classes that have no more bytes than this one.
+    /// Returns the total bytes of all classes that hold no more bytes than `class`.
     fn as_rare_as(&self, class: usize) -> u64 {
-        let own = self.0.get(class).copied().unwrap_or(0);
-        self.0.iter().filter(|bytes| **bytes <= own).sum()
+        let class_bytes = self.0.get(class).copied().unwrap_or(0);
+        self.0.iter().filter(|bytes| **bytes <= class_bytes).sum()
     }
 }
 
-/// The memory that the lock-like keys of a database, or of all databases, take.
+/// The memory used by the lock-like keys of one database, or of all databases.
 #[derive(Debug, Default)]
 pub(crate) struct LockUsage {
     by_size: Histogram,
@@ -127,9 +132,13 @@ impl LockUsage {
         self.by_size.0.iter().sum()
     }
 
-    /// Whether a key is in one of three groups, each of at most `share` bytes: the smallest keys, the tokens with the shortest TTLs, and
-    /// the tokens with the rarest TTLs. A flood of cache entries may be smaller than the locks, or shorter-lived, or both. It takes their
-    /// protection only if it also has their TTL.
+    /// Returns whether a key belongs to one of three protected groups: the smallest keys, the
+    /// tokens with the shortest TTLs, and the tokens with the rarest TTLs. Each group is limited to
+    /// `share` bytes.
+    ///
+    /// Three groups are needed because a flood of cache entries may be smaller than the locks,
+    /// shorter-lived, or both. The locks lose their protection only if the entries also have the
+    /// same TTL as the locks.
     pub(crate) fn protects(&self, lock: LockLike, share: u64) -> bool {
         let (by_ttl, ttl) = (&self.tokens_by_ttl, lock.ttl_class());
         self.by_size.up_to(lock.size_class()) <= share
@@ -146,10 +155,10 @@ impl LockUsage {
 mod tests {
     use super::*;
 
-    /// Classes rise with their numbers, by four for each doubling, and the largest number still has one.
+    /// There are four classes per power of two, up to `u64::MAX`.
     #[test]
     fn classes_are_logarithmic() {
-        let classes = [0, 1, 3, 4, 7, 8, 9, 10, 16, 1024, 2048, u64::MAX].map(class_of);
+        let classes = [0, 1, 3, 4, 7, 8, 9, 10, 16, 1024, 2048, u64::MAX].map(log_class);
         assert_eq!(classes, [0, 1, 3, 4, 7, 8, 8, 9, 12, 36, 40, 251]);
     }
 }

@@ -1,14 +1,16 @@
-//! Stores the keys of all databases. It knows nothing of commands, revisions or undo.
+//! Stores the keys of all databases. This module is independent of commands, revisions and undo.
 //!
-//! [`Keyspace`] owns the databases. Each change goes through its methods (`changes.rs`), which keep the digest, the memory estimate, the
-//! expiry index and the data of a snapshot in progress consistent with the items.
+//! [`Keyspace`] owns the databases. Every change goes through its methods (`changes.rs`), which
+//! keep the digest, the memory estimate, the expiry index and the copy-on-write data consistent
+//! with the items.
 //!
-//! A database has 16,384 slots, which are allocated on first use. A slot keeps its items in insertion order, and removes one by swapping it
-//! with the last. That order is replicated. The items of 256 neighbouring slots share an arena (`arena.rs`), which also holds short
-//! strings and small hashes, sets and sorted sets. Other values are stored beside it.
+//! A database has 16,384 slots, which are allocated on first use. A slot keeps its items in
+//! insertion order, and removes an item by swapping it with the last. That order is replicated. The
+//! items of 256 adjacent slots share an arena (`arena.rs`), which also holds short strings and
+//! small hashes, sets and sorted sets. Other values are stored outside the arena.
 //!
-//! Four things in here differ between replicas, and no result may depend on them: the layout of the arenas, each key's LRU word, the
-//! prefetch cache, and the copies for a snapshot in progress (`cow.rs`).
+//! Four things differ between replicas, and no result may depend on them: the layout of the arenas,
+//! each key's LRU word, the prefetch cache, and the copies for a snapshot in progress (`cow.rs`).
 
 mod arena;
 mod changes;
@@ -30,10 +32,10 @@ use core::cell::{Cell, RefCell};
 pub(crate) use database::Database;
 pub(crate) use databases::{Databases, is_charged};
 
-use database::Usage;
-use expiry_index::Deadline;
+use database::MemoryUsage;
+use expiry_index::ExpiryEntry;
 use locks::LockUsage;
-use prefetch::Prefetched;
+use prefetch::PrefetchCache;
 use slot::SlotRef;
 
 use crate::base::key_hash::hash_of;
@@ -41,7 +43,7 @@ use crate::types::value::ItemRef;
 
 /// The location of an item. It changes when another key of the slot is removed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Place {
+pub(crate) struct Location {
     pub(crate) db: usize,
     pub(crate) slot: u16,
     pub(crate) position: usize,
@@ -53,16 +55,16 @@ pub(crate) struct Keyspace {
     databases: Databases,
     hash_key: [u64; 2],
     /// The sum of the databases' usage.
-    usage: Usage,
+    usage: MemoryUsage,
     /// Whether a snapshot is in progress.
     is_frozen: bool,
     /// Databases that were flushed before the snapshot in progress had written them.
     flushed: Vec<Database>,
-    /// The buffer in which digest terms are computed.
+    /// A reusable buffer for computing digest terms.
     scratch: Vec<u8>,
-    prefetched: RefCell<Prefetched>,
+    prefetched: RefCell<PrefetchCache>,
     /// An item that a lookup could not decode.
-    unreadable: Cell<Option<Place>>,
+    unreadable: Cell<Option<Location>>,
 }
 
 impl Keyspace {
@@ -74,7 +76,7 @@ impl Keyspace {
         &self.databases[db]
     }
 
-    /// The secret key of the hash function for keys.
+    /// Returns the secret key for hashing key names.
     pub(crate) const fn hash_key(&self) -> [u64; 2] {
         self.hash_key
     }
@@ -84,7 +86,8 @@ impl Keyspace {
         hash_of(self.hash_key, key)
     }
 
-    /// The number of keys in all databases, including those that have expired and are not deleted yet.
+    /// Returns the number of keys in all databases, including expired keys that have not been
+    /// deleted yet.
     pub(crate) fn key_count(&self) -> usize {
         self.databases.iter().map(Database::key_count).sum()
     }
@@ -94,7 +97,7 @@ impl Keyspace {
         self.usage.item_bytes
     }
 
-    /// The charge for the slot tables of the databases beyond the first 16.
+    /// Returns the memory charged for the slot tables of the databases beyond the first 16.
     pub(crate) const fn table_bytes(&self) -> u64 {
         self.usage.table_bytes
     }
@@ -110,61 +113,62 @@ impl Keyspace {
     }
 
     /// Finds a key, even if it has expired.
-    pub(crate) fn find(&self, db: usize, key: &[u8]) -> Option<Place> {
+    pub(crate) fn find(&self, db: usize, key: &[u8]) -> Option<Location> {
         self.find_or_slot(db, key).ok()
     }
 
-    /// Like [`Self::find`], but returns the slot of a missing key.
+    /// Like [`Self::find`], but returns the key's slot as the error if the key is missing.
     #[inline]
-    pub(crate) fn find_or_slot(&self, db: usize, key: &[u8]) -> Result<Place, u16> {
-        let (slot, hash) = self.address(key);
+    pub(crate) fn find_or_slot(&self, db: usize, key: &[u8]) -> Result<Location, u16> {
+        let (slot, hash) = self.slot_and_hash(key);
         let position = self.databases[db].slots.at(slot).find(hash, key).ok_or(slot)?;
-        Ok(Place { db, slot, position })
+        Ok(Location { db, slot, position })
     }
 
-    /// Like [`Self::find`], and also returns the item.
+    /// Like [`Self::find`], but also returns the item.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // an item is large, and few callers need all of it
-    pub(crate) fn find_item(&self, db: usize, key: &[u8]) -> Option<(Place, ItemRef<'_>)> {
-        let (slot, hash) = self.address(key);
+    #[allow(clippy::inline_always)] // an item is large, and few callers use all of its fields
+    pub(crate) fn find_item(&self, db: usize, key: &[u8]) -> Option<(Location, ItemRef<'_>)> {
+        let (slot, hash) = self.slot_and_hash(key);
         let items = self.databases[db].slots.at(slot);
-        // The first candidate is nearly always the key, and is then decoded only once.
+        // The first candidate is almost always the right key, so the item is usually decoded only
+        // once.
         let mut position = items.first_candidate(hash)?;
         loop {
-            let place = Place { db, slot, position };
-            let item = self.read(items, place);
+            let location = Location { db, slot, position };
+            let item = self.read(items, location);
             if item.key == key {
-                return Some((place, item));
+                return Some((location, item));
             }
             position = items.find(hash, key)?;
         }
     }
 
     /// Finds a key that has not expired at `now`.
-    pub(crate) fn live(&self, db: usize, key: &[u8], now: u64) -> Option<(Place, ItemRef<'_>)> {
+    pub(crate) fn live(&self, db: usize, key: &[u8], now: u64) -> Option<(Location, ItemRef<'_>)> {
         self.find_item(db, key).filter(|(_, item)| item.record.is_live(now))
     }
 
-    /// Finds the key of an entry of the expiry index.
-    pub(crate) fn find_deadline(&self, db: usize, due: Deadline) -> Place {
+    /// Finds the key that an expiry index entry refers to.
+    pub(crate) fn find_deadline(&self, db: usize, due: ExpiryEntry) -> Location {
         let items = self.databases[db].slots.at(due.slot);
         let position = items.find_deadline(self.hash_key, due.hash, due.at);
-        Place {
+        Location {
             db,
             slot: due.slot,
-            position: position.expect("every deadline in the index has its key"),
+            position: position.expect("every deadline in the index belongs to an existing key"),
         }
     }
 
-    /// The key at `rank` of a database, counted slot by slot.
-    pub(crate) fn nth(&self, db: usize, rank: usize) -> Option<Place> {
-        let (slot, position) = self.databases[db].place(rank)?;
-        Some(Place { db, slot, position })
+    /// Returns the location of the key at `rank` in a database, in slot order.
+    pub(crate) fn nth(&self, db: usize, rank: usize) -> Option<Location> {
+        let (slot, position) = self.databases[db].locate_rank(rank)?;
+        Some(Location { db, slot, position })
     }
 
     #[inline]
-    pub(crate) fn item(&self, place: Place) -> ItemRef<'_> {
-        self.read(self.databases[place.db].slots.at(place.slot), place)
+    pub(crate) fn item(&self, location: Location) -> ItemRef<'_> {
+        self.read(self.databases[location.db].slots.at(location.slot), location)
     }
 
     /// The items of a slot, in order.
@@ -174,35 +178,38 @@ impl Keyspace {
         slot: u16,
     ) -> impl ExactSizeIterator<Item = ItemRef<'_>> + Clone {
         let items = self.databases[db].slots.at(slot);
-        (0..items.len()).map(move |position| self.read(items, Place { db, slot, position }))
+        (0..items.len()).map(move |position| self.read(items, Location { db, slot, position }))
     }
 
     #[inline(always)]
-    #[allow(clippy::inline_always)] // as `find_item`
-    fn read<'a>(&self, items: SlotRef<'a>, place: Place) -> ItemRef<'a> {
-        match items.try_item(place.position) {
+    #[allow(clippy::inline_always)] // see `find_item`
+    fn read<'a>(&self, items: SlotRef<'a>, location: Location) -> ItemRef<'a> {
+        match items.try_item(location.position) {
             Some(item) => item,
-            None => self.fail(place),
+            None => self.panic_unreadable(location),
         }
     }
 
     #[cold]
-    fn fail(&self, place: Place) -> ! {
-        self.unreadable.set(Some(place));
-        panic!("{}: database {}, slot {}", slot::UNREADABLE, place.db, place.slot)
+    fn panic_unreadable(&self, location: Location) -> ! {
+        self.unreadable.set(Some(location));
+        panic!("{}: database {}, slot {}", slot::UNREADABLE, location.db, location.slot)
     }
 
-    /// An item that a lookup could not decode. That lookup has panicked, and the node must stop even if the panic was caught.
-    pub(crate) const fn unreadable(&self) -> Option<Place> {
+    /// Returns the location of an item that a lookup could not decode. That lookup has panicked,
+    /// and the node must stop even if the panic was caught.
+    pub(crate) const fn unreadable(&self) -> Option<Location> {
         self.unreadable.get()
     }
 
-    /// Asserts that the totals equal the sums over the databases, and that each database's counters agree with each other.
+    /// Asserts that the totals equal the sums over the databases, and that each database's counters
+    /// are consistent.
     pub(crate) fn assert_totals(&self) {
         self.databases.iter().for_each(Database::assert_counters);
-        let sum =
-            |part: fn(&Usage) -> u64| self.databases.iter().map(|it| part(&it.usage)).sum::<u64>();
-        let parts: [fn(&Usage) -> u64; 3] =
+        let sum = |part: fn(&MemoryUsage) -> u64| {
+            self.databases.iter().map(|it| part(&it.usage)).sum::<u64>()
+        };
+        let parts: [fn(&MemoryUsage) -> u64; 3] =
             [|usage| usage.item_bytes, |usage| usage.table_bytes, |usage| usage.locks.bytes()];
         assert_eq!(
             parts.map(|part| part(&self.usage)),
@@ -213,22 +220,25 @@ impl Keyspace {
 
     /// A key's LRU or LFU data, which is local to this node. `None` until it is first set.
     #[inline]
-    pub(crate) fn lru_word(&self, place: Place) -> Option<&Cell<u32>> {
-        self.databases[place.db].slots.at(place.slot).word(place.position)
+    pub(crate) fn lru_word(&self, location: Location) -> Option<&Cell<u32>> {
+        self.databases[location.db].slots.at(location.slot).lru_word(location.position)
     }
 
-    pub(crate) fn set_lru_word(&mut self, place: Place, word: u32) {
-        self.databases[place.db].slots.at_mut(place.slot).set_word(place.position, word);
+    pub(crate) fn set_lru_word(&mut self, location: Location, word: u32) {
+        self.databases[location.db]
+            .slots
+            .at_mut(location.slot)
+            .set_lru_word(location.position, word);
     }
 
     /// Gives all keys the same LRU word.
     pub(crate) fn reset_lru_words(&mut self, word: u32) {
-        self.databases.iter_mut().for_each(|database| database.slots.reset_words(word));
+        self.databases.iter_mut().for_each(|database| database.slots.reset_lru_words(word));
     }
 
     /// Lets a test corrupt an item.
     #[cfg(test)]
-    pub(crate) fn slot_to_damage(&mut self, place: Place) -> slot::SlotMut<'_> {
-        self.databases[place.db].slots.at_mut(place.slot)
+    pub(crate) fn slot_to_corrupt(&mut self, location: Location) -> slot::SlotMut<'_> {
+        self.databases[location.db].slots.at_mut(location.slot)
     }
 }

@@ -1,24 +1,24 @@
-//! The slots of a database, in groups of neighbours that share the memory in which their items stand. A group comes into being when
-//! one of its slots is written to first.
+//! The slots of a database, in groups of adjacent slots that share an arena. A group is allocated
+//! on the first write to one of its slots.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::arena::Emptied;
-use super::slot::{GROUP_SLOTS, Group, SlotMut, SlotRef, size_and_key};
+use super::arena::DetachedSegment;
+use super::slot::{GROUP_SLOTS, SlotGroup, SlotMut, SlotRef, size_and_key};
 use crate::base::key_hash::{SLOTS, hash_of, slot_of};
-use crate::types::Grave;
+use crate::types::FreeQueue;
 
-/// To free a group without keys costs as much as so many.
-const KEYS_PER_GROUP: usize = 8;
-/// To free a database without keys costs as much as so many.
-pub(crate) const KEYS_PER_DATABASE: usize = SLOTS / GROUP_SLOTS * KEYS_PER_GROUP;
+/// The cost of freeing an empty group, as an equivalent number of keys.
+const GROUP_FREE_COST: usize = 8;
+/// The cost of freeing an empty database, as an equivalent number of keys.
+pub(crate) const DATABASE_FREE_COST: usize = SLOTS / GROUP_SLOTS * GROUP_FREE_COST;
 
-/// See the file's head.
+/// All slots of one database.
 #[derive(Debug, Default)]
 pub(crate) struct Slots {
-    /// None at all while the database was never written to.
-    groups: Vec<Option<Box<Group>>>,
+    /// Empty until the first write to the database.
+    groups: Vec<Option<Box<SlotGroup>>>,
 }
 
 impl Slots {
@@ -27,29 +27,29 @@ impl Slots {
         self.groups.is_empty()
     }
 
-    /// Makes room for all slots.
-    pub(crate) fn make(&mut self) {
+    /// Allocates the table of groups, but not the groups themselves.
+    pub(crate) fn allocate(&mut self) {
         self.groups.resize_with(SLOTS / GROUP_SLOTS, || None);
     }
 
-    /// A slot, if there are any.
+    /// Returns a slot, or `None` if `number` is out of range or the database was never written to.
     pub(crate) fn get(&self, number: usize) -> Option<SlotRef<'_>> {
         let group = self.groups.get(number / GROUP_SLOTS)?;
         Some(group.as_ref().map_or(SlotRef::EMPTY, |group| group.at(number as u16)))
     }
 
-    /// A slot that there is.
+    /// Returns a slot. An unallocated slot reads as empty.
     pub(crate) fn at(&self, number: u16) -> SlotRef<'_> {
         self.get(usize::from(number)).unwrap_or(SlotRef::EMPTY)
     }
 
-    /// The same, to be changed.
+    /// Returns a slot for modification, allocating its group if necessary.
     pub(crate) fn at_mut(&mut self, number: u16) -> SlotMut<'_> {
         let group = &mut self.groups[usize::from(number) / GROUP_SLOTS];
         group.get_or_insert_default().at_mut(number)
     }
 
-    /// Frees the group with this number if none of its slots has a key or remembers a deletion.
+    /// Frees a group if none of its slots has a key or a recorded deletion.
     pub(crate) fn free_if_unused(&mut self, group: usize) {
         if let Some(group) = self.groups.get_mut(group) {
             group.take_if(|group| group.is_unused());
@@ -61,14 +61,14 @@ impl Slots {
         self.groups.iter().flatten().map(|group| group.digest()).fold(0, u128::wrapping_add)
     }
 
-    /// Gives every key a new hash.
+    /// Rebuilds all indexes with a new hash key.
     pub(crate) fn rehash(&mut self, hash_key: [u64; 2]) {
         self.for_each(|mut slot| slot.rehash(hash_key));
     }
 
-    /// Gives all keys the same record of their use.
-    pub(crate) fn reset_words(&mut self, word: u32) {
-        self.for_each(|mut slot| slot.reset_words(word));
+    /// Sets the LRU word of every key to `word`.
+    pub(crate) fn reset_lru_words(&mut self, word: u32) {
+        self.for_each(|mut slot| slot.reset_lru_words(word));
     }
 
     fn for_each(&mut self, change: impl Fn(SlotMut<'_>)) {
@@ -77,50 +77,54 @@ impl Slots {
         }
     }
 
-    /// The neighbours of a slot have changed: closes a gap in their memory, if there is much of that. Costs some ten microseconds at the
-    /// most, and no more than a part of what left the gaps.
+    /// Compacts one segment of a slot's arena if enough of the arena is dead. This takes at most
+    /// tens of microseconds, which is a fraction of the time spent on the writes that created the
+    /// dead bytes.
     #[inline]
-    pub(crate) fn close_up(&mut self, number: u16, hash_key: [u64; 2]) {
+    pub(crate) fn compact(&mut self, number: u16, hash_key: [u64; 2]) {
         let group = self.groups.get_mut(usize::from(number) / GROUP_SLOTS).and_then(Option::as_mut);
         let Some(group) = group else { return };
-        if let Some(emptied) = group.heap.begin_to_empty() {
-            Self::move_live_items(group, emptied, hash_key);
+        if let Some(segment) = group.arena.begin_compaction() {
+            Self::move_live_items(group, segment, hash_key);
         }
     }
 
     #[inline(never)]
-    fn move_live_items(group: &mut Group, emptied: Emptied, hash_key: [u64; 2]) {
-        // Dead items are read as well, to find what stands behind them: if one of them has decayed, live ones might be missed.
-        let lives = |(offset, _, key): &(usize, usize, &[u8])| {
+    fn move_live_items(group: &mut SlotGroup, segment: DetachedSegment, hash_key: [u64; 2]) {
+        // The scan must decode dead items too, in order to find the next item. A corrupt dead item
+        // could make it miss live items, so verify the live total first.
+        let is_live = |(offset, _, key): &(usize, usize, &[u8])| {
             let slot = group.at(slot_of(key));
-            slot.has_at(hash_of(hash_key, key), emptied.place(*offset))
+            slot.has_item_at(hash_of(hash_key, key), segment.address(*offset))
         };
-        let live: usize = items(&emptied.bytes).filter(lives).map(|(_, size, _)| size).sum();
-        if live != emptied.live() {
-            return group.heap.put_back(emptied);
+        let live: usize = items(&segment.bytes).filter(is_live).map(|(_, size, _)| size).sum();
+        if live != segment.live_bytes() {
+            return group.arena.abort_compaction(segment);
         }
-        for (offset, size, key) in items(&emptied.bytes) {
-            let item = &emptied.bytes[offset..offset + size];
+        for (offset, size, key) in items(&segment.bytes) {
+            let item = &segment.bytes[offset..offset + size];
             let mut slot = group.at_mut(slot_of(key));
-            slot.relocate(hash_of(hash_key, key), emptied.place(offset), item);
+            slot.relocate(hash_of(hash_key, key), segment.address(offset), item);
         }
-        group.heap.end_to_empty(emptied);
+        group.arena.finish_compaction(segment);
     }
 
-    /// Buries what takes long to free of a slot that nobody needs any more, nor those before it.
-    pub(crate) fn bury(&mut self, number: usize, grave: &mut Grave) {
+    /// Discards a slot, and moves its external values to the free queue. All earlier slots must
+    /// already be discarded.
+    pub(crate) fn defer_free(&mut self, number: usize, free_queue: &mut FreeQueue) {
         if let Some(Some(group)) = self.groups.get_mut(number / GROUP_SLOTS) {
-            group.bury(number as u16, grave);
+            group.defer_free(number as u16, free_queue);
         }
     }
 
-    /// Frees about so many `items` from the end on, and takes off what that has cost; whether nothing is left.
-    pub(crate) fn free_piece(&mut self, items: &mut usize, grave: &mut Grave) -> bool {
+    /// Frees about `items` items, starting from the last group, and subtracts the cost from
+    /// `items`. Returns true when everything is freed.
+    pub(crate) fn free_step(&mut self, items: &mut usize, free_queue: &mut FreeQueue) -> bool {
         while *items > 0
             && let Some(group) = self.groups.last_mut()
         {
-            let freed = group.as_mut().and_then(|group| group.free_piece(grave));
-            *items = items.saturating_sub(freed.unwrap_or(KEYS_PER_GROUP));
+            let freed = group.as_mut().and_then(|group| group.free_step(free_queue));
+            *items = items.saturating_sub(freed.unwrap_or(GROUP_FREE_COST));
             if freed.is_none() {
                 self.groups.pop();
             }
@@ -129,7 +133,7 @@ impl Slots {
     }
 }
 
-/// The items that stand in these bytes, one behind the other: where each begins, its size and its key.
+/// Iterates over the offset, size and key of each item in a segment.
 fn items(bytes: &[u8]) -> impl Iterator<Item = (usize, usize, &[u8])> {
     let mut offset = 0;
     core::iter::from_fn(move || {
@@ -152,12 +156,11 @@ mod tests {
 
     const HASH_KEY: [u64; 2] = [5, 6];
 
-    /// A bit of what nobody needs any more has flipped: nothing that lives is lost for it.
     #[test]
-    fn decayed_gaps_take_nothing_along() {
+    fn corrupt_dead_item_does_not_lose_live_items() {
         for bit in 0..8 {
             let mut slots = Slots::default();
-            slots.make();
+            slots.allocate();
             let key = |number: u32| alloc::format!("{number:04}{{t}}").into_bytes();
             let (slot, count) = (slot_of(b"{t}"), 2000);
             let record = || Record::new(Value::string(&[7; 40]), NEVER, 1);
@@ -165,27 +168,27 @@ mod tests {
             let find = |slots: &Slots, number: u32| {
                 slots.at(slot).find(hash_of(HASH_KEY, &key(number)), &key(number))
             };
-            let first = find(&slots, 0).expect("it was put there");
+            let first = find(&slots, 0).expect("the key was inserted");
             slots.at_mut(slot).swap_remove(HASH_KEY, first);
-            let heap = &mut slots.groups[usize::from(slot) / GROUP_SLOTS].as_mut().unwrap().heap;
-            let length = heap.at(0)[1];
-            heap.overwrite(1, &[length ^ 1 << bit]);
+            let arena = &mut slots.groups[usize::from(slot) / GROUP_SLOTS].as_mut().unwrap().arena;
+            let length = arena.at(0)[1];
+            arena.overwrite(1, &[length ^ 1 << bit]);
             for number in (1..count).filter(|number| number % 3 != 0) {
-                let at = find(&slots, number).expect("nobody has deleted it");
+                let at = find(&slots, number).expect("the key was not deleted");
                 slots.at_mut(slot).swap_remove(HASH_KEY, at);
-                slots.close_up(slot, HASH_KEY);
+                slots.compact(slot, HASH_KEY);
             }
             let mut kept = (1..count).filter(|number| number % 3 == 0);
             assert!(kept.all(|number| find(&slots, number).is_some()), "bit {bit}");
         }
     }
 
-    /// Keys keep what they hold while gaps are closed, in slots with and without a table, and memory stays close to what lives.
+    /// Covers slots with and without a hash table.
     #[test]
-    fn values_stay_while_gaps_are_closed() {
+    fn compaction_preserves_values_and_bounds_waste() {
         let (mut slots, mut rng) = (Slots::default(), Rng::seeded(4));
         assert!(slots.get(3).is_none());
-        slots.make();
+        slots.allocate();
         let mut model = BTreeMap::<Vec<u8>, u64>::new();
         for round in 0..60_000_u64 {
             let number = rng.below(3000);
@@ -212,22 +215,25 @@ mod tests {
                     model.insert(key, round);
                 }
             }
-            slots.close_up(slot, HASH_KEY);
+            slots.compact(slot, HASH_KEY);
             if round % 4000 == 0 {
                 for (key, round) in &model {
                     let slot = slots.at(slot_of(key));
-                    let at = slot.find(hash_of(HASH_KEY, key), key).expect("it was put there");
+                    let at = slot.find(hash_of(HASH_KEY, key), key).expect("the key was inserted");
                     let record = slot.item(at).record;
-                    assert_eq!((record.changed, record.value.flat()[0]), (*round, *round as u8));
+                    assert_eq!(
+                        (record.modified_revision, record.value.flat_bytes()[0]),
+                        (*round, *round as u8)
+                    );
                 }
                 for group in slots.groups.iter().flatten() {
-                    let (used, dead) = group.heap.figures();
+                    let (used, dead) = group.arena.byte_counts();
                     assert!(dead <= 20_000 + used / 4, "{dead} of {used}");
                 }
             }
         }
         let mut steps = 1;
-        while !slots.free_piece(&mut 100, &mut Grave::default()) {
+        while !slots.free_step(&mut 100, &mut FreeQueue::default()) {
             steps += 1;
         }
         assert!(steps > 10 && slots.is_empty());

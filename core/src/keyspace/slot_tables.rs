@@ -1,28 +1,31 @@
-//! The memory of the slot tables of the databases beyond the first 16.
+//! Memory accounting for the slot tables of the databases beyond the first 16.
 //!
-//! Such a database is charged for each group of slots that contains a key, so the charge is the same on every replica. Its other groups
-//! are freed. For that reason its slots do not remember their last deletion. See `docs/decisions/2026-12-26-number-of-databases.md`.
+//! Such a database is charged for each group of slots that contains a key, so the charge is the
+//! same on every replica. Groups without keys are freed, so the slots of these databases cannot
+//! record their last deletion.
 
 use alloc::vec::Vec;
 
-use super::slot::{GROUP_SLOTS, Group};
-use super::{Database, Keyspace, Place, is_charged};
+use super::slot::{GROUP_SLOTS, SlotGroup};
+use super::{Database, Keyspace, Location, is_charged};
 use crate::base::key_hash::SLOTS;
 
-/// Bytes of a database that has keys, without its groups. Most of them are the key counts.
+/// The size of a non-empty database, excluding its groups. Most of it is the key counts.
 const BASE_BYTES: u64 = 72 << 10;
-/// Bytes of a group, of the unused part of its heap, and of the table that a snapshot in progress keeps for it.
+/// The size of a group, including the unused part of its arena and its copy-on-write table during a
+/// snapshot.
 const GROUP_BYTES: u64 = 44 << 10;
 
-const _: () = assert!(size_of::<Group>() <= 25 << 10);
+const _: () = assert!(size_of::<SlotGroup>() <= 25 << 10);
 
 impl Database {
-    /// Estimated bytes of its keys and values, and the charge for its slot tables.
+    /// Returns the estimated bytes of the keys and values, plus the memory charged for the slot
+    /// tables.
     pub(crate) const fn charged_bytes(&self) -> u64 {
         self.usage.item_bytes + self.usage.table_bytes
     }
 
-    /// The charge for its slot tables, divided among its keys.
+    /// Returns the memory charged for the slot tables, divided by the number of keys.
     pub(crate) fn table_bytes_per_key(&self) -> u64 {
         self.usage.table_bytes / self.keys.max(1) as u64
     }
@@ -43,11 +46,12 @@ impl Database {
 }
 
 impl Keyspace {
-    /// Updates the tables and their charge after a key was added at `place` or removed from there.
+    /// Updates the slot tables and their memory charge after a key was added or removed at
+    /// `location`.
     #[inline]
-    pub(super) fn update_tables(&mut self, place: Place) {
-        if is_charged(place.db) {
-            self.update_group(place.db, usize::from(place.slot) / GROUP_SLOTS);
+    pub(super) fn update_tables(&mut self, location: Location) {
+        if is_charged(location.db) {
+            self.update_group(location.db, usize::from(location.slot) / GROUP_SLOTS);
         }
     }
 
@@ -63,7 +67,7 @@ impl Keyspace {
         }
     }
 
-    /// Computes the charge of a database again. It is 0 for the first 16 databases and for empty ones.
+    /// Recomputes the charge of a database. It is 0 for the first 16 databases and for empty ones.
     pub(super) fn update_charge(&mut self, db: usize) {
         let database = &mut self.databases[db];
         let mut bytes = 0;
@@ -79,18 +83,20 @@ impl Keyspace {
         database.usage.table_bytes = bytes;
     }
 
-    /// Records a deletion in the slot of `place`, unless its database is charged. Returns the revision that the slot had before.
-    pub(crate) fn record_deletion(&mut self, place: Place, revision: u64) -> u64 {
-        let database = &mut self.databases[place.db];
-        if is_charged(place.db) {
-            database.slots.at(place.slot).deleted_at
+    /// Records a deletion in the slot of `location`, except in databases beyond the first 16.
+    /// Returns the slot's previous deletion revision.
+    pub(crate) fn record_deletion(&mut self, location: Location, revision: u64) -> u64 {
+        let database = &mut self.databases[location.db];
+        if is_charged(location.db) {
+            database.slots.at(location.slot).deleted_at
         } else {
-            database.set_deleted_at(place.slot, revision)
+            database.set_deleted_at(location.slot, revision)
         }
     }
 
-    /// Frees the groups without keys that a committed SWAPDB has moved into these databases. Their deletions no longer matter, because
-    /// the swap itself fails every earlier WATCH.
+    /// Frees the empty groups that a committed SWAPDB has moved into the databases `numbers`. The
+    /// deletions recorded in those groups no longer matter, because the swap itself invalidates
+    /// every earlier WATCH.
     #[cold]
     pub(crate) fn trim_swapped(&mut self, mut numbers: Vec<usize>) {
         numbers.sort_unstable();

@@ -1,57 +1,62 @@
-//! The latest deletions, key by key. WATCH on a missing key must know whether the key was there in between. A slot remembers when a key
-//! of it was deleted last, whichever that was: alone, it would stop transactions for keys that are none of their business, and who takes
-//! that for a conflict drops what it was about to do (arq drops the job).
+//! Records the most recent deletions per key. WATCH on a missing key must detect that the key was
+//! created and deleted in the meantime.
+//!
+//! A slot only records its last deletion of any key. Relying on that alone would abort transactions
+//! because of unrelated keys, and some clients treat an abort as a real conflict (arq drops the
+//! job).
 
 use alloc::collections::VecDeque;
 
-/// So many are remembered: in a busy state those of the last second. Who has watched for longer may meet his slot's last deletion instead.
-const KEPT: usize = 8192;
+/// The number of deletions retained, about one second's worth under load. An older WATCH falls back
+/// to the last deletion in its slot.
+const TOMBSTONES_MAX: usize = 8192;
 
-/// See the file's head. Part of the state: every replica must say the same.
+/// The most recently deleted keys. This is replicated state, because it affects the result of EXEC.
 #[derive(Debug, Default)]
-pub(crate) struct Deletions {
-    /// For each, oldest first: what names the key, and the revision of its last change.
+pub(crate) struct Tombstones {
+    /// The id of each deleted key and the revision of its last change, oldest first.
     latest: VecDeque<(u64, u64)>,
-    /// Of keys that changed after this revision, no deletion is forgotten.
-    known_from: u64,
+    /// The list is complete for keys whose last change is after this revision.
+    complete_after: u64,
 }
 
-/// A key by its hash, and its database's number.
-const fn name(db: usize, hash: u64) -> u64 {
+/// Combines a key's hash and its database number into one id.
+const fn key_id(db: usize, hash: u64) -> u64 {
     hash ^ (db as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-impl Deletions {
-    /// Records a committed deletion, and forgets the oldest one if there are too many.
+impl Tombstones {
+    /// Records a committed deletion, and evicts the oldest one if the list is full.
     pub(crate) fn push(&mut self, db: usize, hash: u64, changed: u64) {
-        if self.latest.len() >= KEPT
-            && let Some((_, forgotten)) = self.latest.pop_front()
+        if self.latest.len() >= TOMBSTONES_MAX
+            && let Some((_, evicted)) = self.latest.pop_front()
         {
-            self.known_from = self.known_from.max(forgotten);
+            self.complete_after = self.complete_after.max(evicted);
         }
-        self.latest.push_back((name(db, hash), changed));
+        self.latest.push_back((key_id(db, hash), changed));
     }
 
-    /// Forgets all: from now on keys have other hashes.
-    pub(crate) fn forget(&mut self, revision: u64) {
-        *self = Self { latest: VecDeque::new(), known_from: revision };
+    /// Discards all tombstones. Must be called when the hash key changes.
+    pub(crate) fn reset(&mut self, revision: u64) {
+        *self = Self { latest: VecDeque::new(), complete_after: revision };
     }
 
-    /// Whether a key that changed after `revision` was deleted; none if that is forgotten.
-    pub(crate) fn has(&self, db: usize, hash: u64, revision: u64) -> Option<bool> {
-        let name = name(db, hash);
-        let is_it = |(one, changed): &(u64, u64)| *one == name && *changed > revision;
-        (revision >= self.known_from).then(|| self.latest.iter().any(is_it))
+    /// Returns whether the key was modified after `revision` and then deleted. Returns `None` if
+    /// the tombstones do not go back that far.
+    pub(crate) fn was_deleted_since(&self, db: usize, hash: u64, revision: u64) -> Option<bool> {
+        let wanted_id = key_id(db, hash);
+        let is_match = |(id, changed): &(u64, u64)| *id == wanted_id && *changed > revision;
+        (revision >= self.complete_after).then(|| self.latest.iter().any(is_match))
     }
 
-    /// All of it as numbers, for a snapshot.
-    pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
-        let latest = self.latest.iter().flat_map(|(name, changed)| [*name, *changed]);
-        core::iter::once(self.known_from).chain(latest)
+    /// Returns the contents as a sequence of integers, for a snapshot.
+    pub(crate) fn snapshot_values(&self) -> impl Iterator<Item = u64> {
+        let latest = self.latest.iter().flat_map(|(key_id, changed)| [*key_id, *changed]);
+        core::iter::once(self.complete_after).chain(latest)
     }
 
-    /// What [`Self::numbers`] has told.
-    pub(crate) const fn restored(known_from: u64, latest: VecDeque<(u64, u64)>) -> Self {
-        Self { latest, known_from }
+    /// Rebuilds the tombstones from the output of [`Self::snapshot_values`].
+    pub(crate) const fn from_snapshot(complete_after: u64, latest: VecDeque<(u64, u64)>) -> Self {
+        Self { latest, complete_after }
     }
 }

@@ -1,66 +1,71 @@
-//! Runs a request within its memory budget, as one unit that is applied completely or not at all.
+//! Runs a request atomically within its memory budget.
 //!
-//! A request that exceeds the replicated limits is rolled back. Under an evicting policy the state machine evicts keys and runs it again.
-//! Otherwise the request gets an `OOM` error.
+//! A request that exceeds the replicated limits is rolled back. If the policy allows eviction, the
+//! state machine evicts keys and retries the request. Otherwise the request fails with an `OOM`
+//! error.
 //!
-//! A replica also holds memory that the others may not: deleted values that are not freed yet, buffers of its clients, and old values for
-//! a snapshot in progress. If only those are in the way, the replica rolls the request back, releases them, and runs it again. The
-//! rollback is exact, so the outcome is the same on every replica.
+//! Each replica also holds memory of its own: deleted values that have not been freed yet, client
+//! buffers, and old values retained for a snapshot in progress. If the request would fit without
+//! this replica-local memory, the replica rolls the request back, releases the memory and retries.
+//! The rollback is exact, so the outcome is the same on every replica.
 
 use alloc::format;
 
 use super::{Sink, StateMachine};
 use crate::base::budget::Budget;
-use crate::base::canary::{Canary, is_planted};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
-use crate::entry::Body;
-use crate::state::{Limits, Savepoint};
+use crate::entry::RequestBody;
+use crate::state::{MemoryLimits, Savepoint};
 
-/// Bytes by which the state may grow between two steps of a snapshot, however much the snapshot holds. That amount is overestimated for
-/// collections, which share most of their memory with the state.
+/// The state may always grow by this many bytes between two snapshot steps, however much memory the
+/// snapshot retains. The snapshot's memory is overestimated for collections, because most of it is
+/// shared with the live state.
 const SNAPSHOT_TOLERANCE_BYTES: u64 = 4 << 20;
-/// Bytes that a snapshot may always copy between two of its steps.
+/// The minimum number of bytes that a snapshot may copy between two steps.
 const SNAPSHOT_COPIES_BYTES_MIN: u64 = 1 << 20;
-/// The least that is evicted for a request, so that a script that needs ever more memory runs only a few times.
+/// The minimum number of bytes to evict for a request. This limits the retries of a script whose
+/// memory use keeps growing.
 const EVICTED_BYTES_MIN: u64 = 8 << 20;
 
 const PANICKED: ReplyError =
-    ReplyError::fixed("ERR internal error: the command was stopped and nothing of it was applied");
-const TOO_SLOW: ReplyError = ReplyError::fixed(
-    "ERR the transaction has used up its budget of instructions (script-instructions-max); it was not applied. Split it into smaller ones",
+    ReplyError::from_static("ERR internal error: the command was aborted and not applied");
+const INSTRUCTION_LIMIT_EXCEEDED: ReplyError = ReplyError::from_static(
+    "ERR the transaction exceeded its budget of instructions (script-instructions-max); it was \
+     not applied. Split it into smaller transactions",
 );
-/// The reply to a request whose parts were discarded as they arrived.
-pub(super) const REQUEST_TOO_LARGE: ReplyError = ReplyError::fixed(
+/// The reply to a multipart request that was too large to buffer.
+pub(super) const REQUEST_TOO_LARGE: ReplyError = ReplyError::from_static(
     "OOM the request is too large for the available memory; it was not applied. Send smaller values or batches, delete keys, or give \
      the nodes more memory",
 );
-/// The reply to a read that exceeds the budget of its node.
-pub(super) const READ_TOO_LARGE: ReplyError = ReplyError::fixed(
-    "OOM the read needs more memory than this node has available. Ask for less at once, for example with SCAN or a range, or give the \
-     node more memory",
+/// The reply to a read that exceeds the node's memory budget.
+pub(super) const READ_TOO_LARGE: ReplyError = ReplyError::from_static(
+    "OOM the read needs more memory than this node has available. Read less at a time, for \
+     example with SCAN or a range, or give the node more memory",
 );
 
-/// The reply to a read that has panicked.
+/// The reply to a read that panicked.
 pub(super) const READ_PANICKED: ReplyError =
-    ReplyError::fixed("ERR internal error: the command was stopped; it had nothing to apply");
+    ReplyError::from_static("ERR internal error: the read was aborted; nothing was changed");
 
-/// The memory limits of this replica alone. They never change the outcome of a write.
+/// This replica's local memory limits. They never change the outcome of a write.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LocalLimits {
-    /// The most that the state, a request and a snapshot in progress may take together.
+    /// The maximum combined size of the state, a request and a snapshot in progress.
     total_max: u64,
-    /// The least that the state has held since the last step of the snapshot in progress.
+    /// The state's low-water mark, in bytes, since the last snapshot step.
     stored_min: u64,
-    /// The part of `total_max` that the node's clients use at present.
-    lent: u64,
-    /// Snapshots that were abandoned to free memory since one was last completed.
+    /// The part of `total_max` that the node's clients currently use.
+    client_bytes: u64,
+    /// The number of snapshots abandoned to free memory since the last completed snapshot.
     abandoned_snapshots: u32,
 }
 
 impl Default for LocalLimits {
     fn default() -> Self {
-        Self { total_max: u64::MAX, stored_min: 0, lent: 0, abandoned_snapshots: 0 }
+        Self { total_max: u64::MAX, stored_min: 0, client_bytes: 0, abandoned_snapshots: 0 }
     }
 }
 
@@ -70,57 +75,61 @@ impl LocalLimits {
     }
 }
 
-/// Why a request is rolled back, other than for memory.
+/// The reasons for rolling back a request, other than running out of memory.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Aborted {
+pub(super) enum AbortReason {
     /// A command panicked.
     Panicked,
-    /// A transaction has used up its budget of instructions.
-    TooSlow,
+    /// A transaction exceeded its instruction budget.
+    InstructionLimit,
 }
 
-/// One run of a request.
+/// One attempt to run a request.
 struct Attempt {
-    limits: Limits,
+    limits: MemoryLimits,
     start: Savepoint,
     deliveries: usize,
 }
 
 impl StateMachine {
-    /// Sets the bytes that this node has for the state, one request and a snapshot in progress together. When a request needs memory
-    /// that a snapshot holds, the snapshot is abandoned. The limit is not replicated and does not survive a restore.
+    /// Sets this node's memory limit in bytes. The limit covers the state, one request and any
+    /// snapshot in progress. If a request needs memory that a snapshot holds, the snapshot is
+    /// abandoned. The limit is not replicated and does not survive a restore.
     pub const fn limit_memory(&mut self, bytes: u64) {
         self.local_limits.total_max = bytes;
     }
 
-    /// Sets the part of [`Self::limit_memory`] that this node's clients use at present. A request that needs it calls
-    /// [`Sink::recall_memory`] first.
-    pub const fn lend_memory(&mut self, bytes: u64) {
-        self.local_limits.lent = bytes;
+    /// Sets how many bytes of the memory limit (see [`Self::limit_memory`]) this node's clients
+    /// currently use. If a request needs that memory, [`Sink::recall_memory`] is called first.
+    pub const fn set_client_memory(&mut self, bytes: u64) {
+        self.local_limits.client_bytes = bytes;
     }
 
-    /// Sets the bytes that a read may allocate on this node, for its reply and for temporary tables. A read that needs more gets an `OOM`
-    /// error. The limit is not replicated, does not apply to scripts that all replicas run, and does not survive a restore.
+    /// Sets how many bytes a read may allocate on this node for its reply and temporary tables. A
+    /// read that needs more fails with an `OOM` error. The limit is not replicated and does not
+    /// survive a restore. It does not apply to scripts that run on all replicas.
     pub fn limit_reads(&self, bytes: u64) {
         self.read_bytes_max.set(bytes);
     }
 
-    /// The most that the last request or read was charged, in bytes, in addition to what the state held before it.
+    /// Returns the peak memory charged to the last request or read, in bytes. Memory that the state
+    /// already held is not included.
     pub fn last_charge(&self) -> u64 {
         self.state.budget().peak().saturating_sub(self.charged_from.get())
     }
 
-    /// Runs `request` and commits its changes, or rolls all of them back. `body` names keys that must not be evicted for it; without it,
-    /// nothing is evicted. `request` may run several times.
+    /// Runs `request` and either commits or rolls back all of its changes. `request` may be called
+    /// several times. Keys named in `body` are not evicted to make space. If `body` is `None`,
+    /// nothing is evicted.
     ///
     /// # Errors
-    /// The request exceeded its budget, or panicked.
+    /// The request exceeded its budget or panicked.
     #[inline]
     pub(super) fn atomically<T>(
         &mut self,
-        body: Option<&Body<'_>>,
+        body: Option<&RequestBody<'_>>,
         sink: &mut dyn Sink,
-        mut request: impl FnMut(&mut Self, &mut dyn Sink) -> Result<T, Aborted>,
+        mut request: impl FnMut(&mut Self, &mut dyn Sink) -> Result<T, AbortReason>,
     ) -> Result<T> {
         let mut evicted = 0;
         loop {
@@ -133,7 +142,7 @@ impl StateMachine {
                     self.state.commit();
                     return Ok(outcome);
                 }
-                outcome => self.retry(&attempt, outcome.err(), body, &mut evicted, sink)?,
+                outcome => self.prepare_retry(&attempt, outcome.err(), body, &mut evicted, sink)?,
             }
         }
     }
@@ -142,7 +151,7 @@ impl StateMachine {
     fn begin_attempt(&mut self) -> Attempt {
         self.state.assert_committed();
         let mut limits = self.state.limits();
-        if is_planted(Canary::BudgetOfReplica) {
+        if is_injected(Canary::ReplicaDependentBudget) {
             limits.total_max = self.local_limits.total_max;
             limits.stored_max = limits.total_max;
         }
@@ -156,23 +165,25 @@ impl StateMachine {
     }
 
     const fn holds_local_memory(&self) -> bool {
-        self.state.holds_local_memory() || self.local_limits.lent > 0
+        self.state.holds_local_memory() || self.local_limits.client_bytes > 0
     }
 
-    /// The most that the state and a request may take without releasing the memory that only this replica holds.
+    /// Returns how large the state plus a request may get before replica-local memory must be
+    /// released.
     fn local_limit(&mut self, stored: u64) -> u64 {
         let local = &mut self.local_limits;
         local.stored_min = local.stored_min.min(stored);
         let snapshot =
-            self.state.keyspace.frozen_bytes() + self.state.keyspace.snapshot_copies_left();
+            self.state.keyspace.frozen_bytes() + self.state.keyspace.snapshot_copy_budget();
         let parts = self.state.gateways.partial_bytes();
-        let beside_snapshot = local.total_max.saturating_sub(snapshot);
-        let limit = beside_snapshot.max(local.stored_min + SNAPSHOT_TOLERANCE_BYTES);
-        limit.saturating_sub(self.state.unfreed_bytes() + local.lent + parts)
+        let without_snapshot = local.total_max.saturating_sub(snapshot);
+        let limit = without_snapshot.max(local.stored_min + SNAPSHOT_TOLERANCE_BYTES);
+        limit.saturating_sub(self.state.unfreed_bytes() + local.client_bytes + parts)
     }
 
-    /// Snapshots that were abandoned to free memory since one was last completed. If this keeps growing, the caller should stop applying
-    /// entries until the next snapshot is written.
+    /// Returns the number of snapshots abandoned to free memory since the last completed snapshot.
+    /// If the count keeps growing, the caller should stop applying entries until a snapshot
+    /// completes.
     pub const fn abandoned_snapshots(&self) -> u32 {
         self.local_limits.abandoned_snapshots
     }
@@ -182,29 +193,30 @@ impl StateMachine {
         self.abandon_snapshot();
     }
 
-    /// Gives the snapshot in progress half of the free memory for copies, until its next step.
+    /// Lets the snapshot in progress use half of the free memory for copy-on-write until its next
+    /// step.
     pub(super) fn renew_snapshot_allowance(&mut self) {
         let stored = self.state.stored_bytes();
         self.local_limits.stored_min = stored;
         let free =
             self.local_limits.total_max.saturating_sub(stored + self.state.keyspace.frozen_bytes());
-        self.state.allow_snapshot_copies((free / 2).max(SNAPSHOT_COPIES_BYTES_MIN));
+        self.state.set_snapshot_copy_budget((free / 2).max(SNAPSHOT_COPIES_BYTES_MIN));
     }
 
-    /// Rolls a failed attempt back, and makes room for another one.
+    /// Rolls back a failed attempt and frees memory for a retry.
     ///
     /// # Errors
-    /// Another attempt would fail as well.
+    /// A retry would fail too.
     #[cold]
-    fn retry(
+    fn prepare_retry(
         &mut self,
         attempt: &Attempt,
-        aborted: Option<Aborted>,
-        body: Option<&Body<'_>>,
+        aborted: Option<AbortReason>,
+        body: Option<&RequestBody<'_>>,
         evicted: &mut u64,
         sink: &mut dyn Sink,
     ) -> Result<()> {
-        let Limits { stored, stored_max, total_max } = attempt.limits;
+        let MemoryLimits { stored, stored_max, total_max } = attempt.limits;
         let (needed, grown) = (self.state.budget().needed(), self.state.stored_bytes());
         self.state.rewind(attempt.start);
         self.state.commit();
@@ -218,32 +230,32 @@ impl StateMachine {
             }
             Some(needed) => (needed - total_max, total_max - stored),
             None => match aborted {
-                Some(Aborted::Panicked) => {
+                Some(AbortReason::Panicked) => {
                     self.statistics.contained_panics += 1;
                     return Err(PANICKED);
                 }
-                Some(Aborted::TooSlow) => return Err(TOO_SLOW),
+                Some(AbortReason::InstructionLimit) => return Err(INSTRUCTION_LIMIT_EXCEEDED),
                 None => (grown - stored_max, stored_max - stored),
             },
         };
-        let wanted = shortfall.max(EVICTED_BYTES_MIN).max(*evicted);
+        let target = shortfall.max(EVICTED_BYTES_MIN).max(*evicted);
         let body = body.filter(|_| self.can_evict_in_time(*evicted + shortfall));
         let freed =
-            body.map_or(0, |body| self.evict_for_request(shortfall, wanted, Some(body), sink));
+            body.map_or(0, |body| self.evict_for_request(shortfall, target, Some(body), sink));
         *evicted += freed;
         if freed >= shortfall {
             return Ok(());
         }
-        self.statistics.refused_full += 1;
+        self.statistics.rejected_oom += 1;
         coverage::reached(Mark::OverBudget);
-        Err(ReplyError::made(format!(
+        Err(ReplyError::new(format!(
             "OOM the request needs more than the {} bytes of memory that are available; it was not applied. Use smaller values or \
              batches, delete keys, or give the nodes more memory",
             available + freed
         )))
     }
 
-    /// Releases the memory that only this replica holds, as far as `bytes` more would not fit beside it.
+    /// Releases replica-local memory until there is space for an additional `bytes` bytes.
     pub(super) fn release_local_memory_for(&mut self, bytes: u64, sink: &mut dyn Sink) {
         let stored = self.state.stored_bytes();
         while self.holds_local_memory() && stored + bytes > self.local_limit(stored) {
@@ -251,22 +263,24 @@ impl StateMachine {
         }
     }
 
-    /// Releases one kind of memory that only this replica holds, the cheapest first, because the state and a request need `bytes`.
+    /// Releases one kind of replica-local memory, cheapest first. `bytes` is the total that the
+    /// state and the request need.
     fn release_local_memory(&mut self, bytes: u64, sink: &mut dyn Sink) {
-        let lent = self.local_limits.lent;
+        let client_bytes = self.local_limits.client_bytes;
         if self.state.unfreed_bytes() > 0 {
             while !self.state.reclaim(usize::MAX) {}
         } else if self.state.holds_local_memory() {
             self.abandon_snapshot_for_memory();
         } else {
-            let left = sink.recall_memory(bytes + self.state.gateways.partial_bytes());
-            // If the node could free nothing, the request must run all the same.
-            self.local_limits.lent = if left < lent { left } else { 0 };
+            let remaining = sink.recall_memory(bytes + self.state.gateways.partial_bytes());
+            // The request must run even if the node could not free anything.
+            self.local_limits.client_bytes = if remaining < client_bytes { remaining } else { 0 };
         }
     }
 
-    /// Runs a read that is part of a request. Only the client's node runs it, so it uses that node's budget for reads. `earlier` is the
-    /// memory that earlier reads of the same transaction still hold.
+    /// Runs a read that is part of a request. The read runs only on the client's node, so it is
+    /// charged to that node's read budget. `earlier` is the number of bytes still held by earlier
+    /// reads in the same transaction.
     ///
     /// # Errors
     /// The read exceeded its budget.
@@ -277,7 +291,7 @@ impl StateMachine {
     ) -> Result<T> {
         let (request, held) = (Budget::clone(self.state.budget()), self.state.held_bytes());
         self.state.budget().start(held, held.saturating_add(self.read_bytes_max.get()));
-        self.state.budget().admits(earlier as usize);
+        self.state.budget().try_reserve(earlier as usize);
         let outcome = read(self);
         let is_exceeded = self.state.budget().is_exceeded();
         self.state.budget().resume(&request);

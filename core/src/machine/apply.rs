@@ -1,70 +1,75 @@
-//! Parcels of gateways as they apply: each exactly once and in order, and the requests of a batch one after the other.
+//! Applies proposals from gateways, exactly once and in order. The requests of a batch run
+//! sequentially.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use super::Origin;
+use super::RequestContext;
 use super::admission::REQUEST_TOO_LARGE;
-use super::{Handled, Outcome, Sink, StateMachine};
-use crate::base::canary::{Canary, is_planted};
+use super::{Outcome, RequestStatus, Sink, StateMachine};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::prefetch::PREFETCHED_KEYS_MAX;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
-use crate::entry::{self, Body, EntryError, Parcel, Part, Request, Unblock};
-use crate::keyspace::prefetch::Intent;
-use crate::state::gateways::{Dropped, OutOfSequence, PART_COPIES};
-use crate::state::waiters::Source;
-use crate::txn::Surroundings;
+use crate::entry::{self, BatchPart, EntryError, Proposal, Request, RequestBody, UnblockMode};
+use crate::keyspace::prefetch::PrefetchIntent;
+use crate::state::gateways::{DropReason, OutOfSequence, PART_COPIES};
+use crate::state::waiters::RequestSource;
+use crate::txn::Sandbox;
 
 impl StateMachine {
-    /// The sequence check: exactly the next parcel of the registered incarnation applies.
-    pub(super) fn parcel(
+    /// Applies a proposal if it comes from the gateway's registered incarnation and has the next
+    /// sequence number. Any other proposal is dropped.
+    pub(super) fn proposal(
         &mut self,
-        parcel: &Parcel<'_>,
+        proposal: &Proposal<'_>,
         rng: &mut Rng,
-        surroundings: &mut dyn Surroundings,
+        sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
     ) -> Result<(), EntryError> {
-        let gateway = match self.state.gateways_mut().advance(parcel) {
+        let gateway = match self.state.gateways_mut().advance(proposal) {
             Ok(gateway) => gateway,
-            Err(why) => {
-                match why {
-                    OutOfSequence::Fenced => self.statistics.fenced_parcels += 1,
-                    OutOfSequence::Duplicate => self.statistics.duplicate_parcels += 1,
-                    OutOfSequence::Gap => self.statistics.gap_parcels += 1,
+            Err(reason) => {
+                match reason {
+                    OutOfSequence::Fenced => self.statistics.fenced_proposals += 1,
+                    OutOfSequence::Duplicate => self.statistics.duplicate_proposals += 1,
+                    OutOfSequence::Gap => self.statistics.gap_proposals += 1,
                 }
                 return Ok(());
             }
         };
-        let wants = sink.wants(parcel.node, parcel.incarnation);
-        let has_parts = parcel.part != Part::Whole || !gateway.joined.is_empty();
-        let is_kept = parcel.part != Part::Whole && gateway.dropped.is_none();
-        let fits = !is_kept || self.make_room_for_part(parcel.bytes.len(), rng, surroundings, sink);
-        let batch = match self.state.gateways_mut().join(parcel, fits) {
+        let is_local = sink.is_local_gateway(proposal.node, proposal.incarnation);
+        let has_parts = proposal.part != BatchPart::Whole || !gateway.joined.is_empty();
+        let is_kept = proposal.part != BatchPart::Whole && gateway.dropped.is_none();
+        let fits = !is_kept || self.reserve_for_part(proposal.bytes.len(), rng, sandbox, sink);
+        let batch = match self.state.gateways_mut().join(proposal, fits) {
             Ok(batch) => batch,
             Err(dropped) => {
                 let outcome = match dropped {
-                    Dropped::Expired => Outcome::TooLate,
-                    Dropped::TooLarge => {
-                        self.statistics.refused_full += 1;
-                        // The request is gone, but it keeps its number among the requests of this entry.
-                        let body = Body::Unblock { client: 0, how: Unblock::Gone };
+                    DropReason::Expired => Outcome::TooLate,
+                    DropReason::TooLarge => {
+                        self.statistics.rejected_oom += 1;
+                        // The request was discarded, but it must still be counted so that later
+                        // requests in this entry keep their numbers.
+                        let body =
+                            RequestBody::Unblock { client: 0, mode: UnblockMode::Disconnected };
                         let placeholder = Request {
-                            by: None,
+                            principal: None,
                             password: None,
-                            client: entry::NODE_ITSELF,
+                            client: entry::INTERNAL_CLIENT,
                             latest: self.state.stamp.time,
                             body,
                         };
-                        sink.running(Some(&placeholder));
-                        sink.skips(&placeholder);
-                        sink.running(None);
+                        sink.set_current_request(Some(&placeholder));
+                        sink.should_skip(&placeholder);
+                        sink.set_current_request(None);
                         Outcome::Reply(Reply::Error(REQUEST_TOO_LARGE))
                     }
                 };
-                if wants {
-                    sink.reply(parcel.sequence, 0, outcome); // what comes in parts is one request
-                    sink.passed(parcel.sequence);
+                if is_local {
+                    // a multipart batch is a single request
+                    sink.reply(proposal.sequence, 0, outcome);
+                    sink.proposal_applied(proposal.sequence);
                 }
                 return Ok(());
             }
@@ -72,50 +77,51 @@ impl StateMachine {
         if let Cow::Owned(joined) = &batch {
             entry::check_batch(joined)?;
         }
-        self.run_batch(&batch, parcel, wants, rng, surroundings, sink);
+        self.run_batch(&batch, proposal, is_local, rng, sandbox, sink);
         if has_parts {
             self.state.gateways_mut().update_totals();
         }
-        if wants {
-            sink.passed(parcel.sequence);
+        if is_local {
+            sink.proposal_applied(proposal.sequence);
         }
         Ok(())
     }
 
-    /// Returns whether there is memory for another part of a large request, if necessary after evicting keys.
-    fn make_room_for_part(
+    /// Returns whether another part of a large request fits in memory, evicting keys first if
+    /// necessary.
+    fn reserve_for_part(
         &mut self,
         bytes: usize,
         rng: &mut Rng,
-        surroundings: &mut dyn Surroundings,
+        sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
     ) -> bool {
-        let more = PART_COPIES * bytes as u64;
-        let shortfall = self.state.shortfall_of_parts(more);
+        let needed = PART_COPIES * bytes as u64;
+        let shortfall = self.state.multipart_shortfall(needed);
         if shortfall > 0 {
             self.evict_for_request(shortfall, shortfall, None, sink);
-            self.serve_waiters(rng, surroundings, sink); // some wait only while their key exists
+            self.serve_waiters(rng, sandbox, sink); // evicting a key unblocks some waiters
             self.deliver(sink);
         }
-        self.release_local_memory_for(more, sink);
-        self.state.shortfall_of_parts(more) == 0
+        self.release_local_memory_for(needed, sink);
+        self.state.multipart_shortfall(needed) == 0
     }
 
-    /// Runs the requests of a batch, one after the other.
+    /// Runs the requests of a batch in order.
     fn run_batch(
         &mut self,
         batch: &[u8],
-        parcel: &Parcel<'_>,
-        wants: bool,
+        proposal: &Proposal<'_>,
+        is_local: bool,
         rng: &mut Rng,
-        surroundings: &mut dyn Surroundings,
+        sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
     ) {
-        if is_planted(Canary::EntryTwice) {
-            self.inject_batch_twice(batch, parcel, wants, rng, surroundings, sink);
+        if is_injected(Canary::EntryAppliedTwice) {
+            self.inject_batch_twice(batch, proposal, is_local, rng, sandbox, sink);
         }
         let mut argv = Vec::new();
-        sink.begins();
+        sink.batch_started();
         let mut requests = entry::decode_checked_batch(batch);
         let (mut next, mut positions) = (Vec::with_capacity(PREFETCHED_KEYS_MAX), 0_u32..);
         loop {
@@ -128,72 +134,78 @@ impl StateMachine {
             if next.is_empty() {
                 break;
             }
-            self.state.keyspace.prefetch(Intent::Write, next.iter().filter_map(likely_key));
+            self.state.keyspace.prefetch(PrefetchIntent::Write, next.iter().filter_map(likely_key));
             for (request, position) in next.iter().zip(&mut positions) {
-                sink.running(Some(request));
-                let source = source(parcel, request, position);
-                let origin = Origin::of(request, rng.next(), wants, source);
-                if sink.skips(request) {
-                    self.skip(request); // after its seed was drawn, so that later requests keep theirs
+                sink.set_current_request(Some(request));
+                let source = source(proposal, request, position);
+                let context = RequestContext::new(request, rng.next(), is_local, source);
+                if sink.should_skip(request) {
+                    // its seed was already generated, so later requests get the same seeds
+                    self.skip(request);
                     continue;
                 }
-                let handled = self.request(request, origin, &mut argv, surroundings, sink);
-                let handled = Some(handled).filter(|_| wants);
-                self.tell_outcome((parcel.sequence, position), request, handled, sink);
-                self.serve_waiters(rng, surroundings, sink);
+                let handled = self.request(request, context, &mut argv, sandbox, sink);
+                let handled = Some(handled).filter(|_| is_local);
+                self.report_outcome((proposal.sequence, position), request, handled, sink);
+                self.serve_waiters(rng, sandbox, sink);
                 self.deliver(sink);
             }
         }
-        sink.running(None);
+        sink.set_current_request(None);
     }
 
-    /// An injected bug: the first batch after a restart runs an extra time.
+    /// An injected bug: runs the first batch after a restart twice.
     fn inject_batch_twice(
         &mut self,
         batch: &[u8],
-        parcel: &Parcel<'_>,
-        wants: bool,
+        proposal: &Proposal<'_>,
+        is_local: bool,
         rng: &mut Rng,
-        surroundings: &mut dyn Surroundings,
+        sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
     ) {
-        if self.statistics.requests == 0 && parcel.sequence > 1 {
+        if self.statistics.requests == 0 && proposal.sequence > 1 {
             for request in entry::decode_checked_batch(batch).flatten() {
-                let origin = Origin::of(&request, rng.next(), wants, source(parcel, &request, 0));
-                self.request(&request, origin, &mut Vec::new(), surroundings, sink);
+                let context = RequestContext::new(
+                    &request,
+                    rng.next(),
+                    is_local,
+                    source(proposal, &request, 0),
+                );
+                self.request(&request, context, &mut Vec::new(), sandbox, sink);
             }
         }
     }
 
-    /// Tells what became of a request, if that is wanted, and delivers its messages.
-    fn tell_outcome(
+    /// Reports a request's outcome, if its client is local, and delivers its messages.
+    fn report_outcome(
         &mut self,
         (sequence, position): (u64, u32),
         request: &Request<'_>,
-        handled: Option<Handled>,
+        handled: Option<RequestStatus>,
         sink: &mut dyn Sink,
     ) {
         self.report_touched(handled.is_some().then_some(request.client), sink);
         match handled {
-            Some(Handled::Outcome(outcome)) => sink.reply(sequence, position, outcome),
-            Some(Handled::Waits) => sink.blocked(sequence, position),
+            Some(RequestStatus::Outcome(outcome)) => sink.reply(sequence, position, outcome),
+            Some(RequestStatus::Blocked) => sink.blocked(sequence, position),
             None => {}
         }
         self.deliver(sink);
     }
 }
 
-const fn source(parcel: &Parcel<'_>, request: &Request<'_>, position: u32) -> Source {
-    let Parcel { node, incarnation, sequence, .. } = *parcel;
-    Source { node, incarnation, sequence, position, client: request.client }
+const fn source(proposal: &Proposal<'_>, request: &Request<'_>, position: u32) -> RequestSource {
+    let Proposal { node, incarnation, sequence, .. } = *proposal;
+    RequestSource { node, incarnation, sequence, position, client: request.client }
 }
 
-/// What a request probably looks up first, and in which database.
+/// Returns the database and the key that a request is likely to look up first.
 fn likely_key<'e>(request: &Request<'e>) -> Option<(usize, &'e [u8])> {
     let call = match &request.body {
-        Body::Command(call) => *call,
-        Body::Transaction(transaction) => transaction.calls().next()?,
-        Body::Unblock { .. } => return None,
+        RequestBody::Command(call) => *call,
+        RequestBody::Transaction(transaction) => transaction.calls().next()?,
+        RequestBody::Unblock { .. } => return None,
     };
     Some((usize::from(call.db), call.likely_key()?))
 }

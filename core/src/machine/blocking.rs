@@ -1,68 +1,76 @@
-//! Commands that block: how they begin to wait, and how they end. A waiter is served in the same apply step as the request that made its
-//! key ready, once that is done as a whole (a transaction, a script), in order of arrival; a served one may make another key ready
-//! (BLMOVE). It runs again then with its own words, as in Redis 7.2 and later: of several keys the first that has something is taken.
+//! Blocking commands: registering, serving and removing waiters.
 //!
-//! Others end a waiter too: its deadline by log time, CLIENT UNBLOCK, its connection's end, and its gateway's.
+//! Waiters are served in arrival order. They are served in the same apply step as the request that
+//! made their key ready, once that whole request (which may be a transaction or script) has
+//! finished. Serving one waiter can make another key ready (BLMOVE). As in Redis 7.2 and later, a
+//! waiter is served by running its command again, so a command with several keys uses the first
+//! non-empty key.
+//!
+//! A waiter is also removed when log time reaches its deadline, when CLIENT UNBLOCK targets it,
+//! when its connection closes, or when its gateway restarts or the gateway's session expires.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::{Outcome, Run, Sink, StateMachine};
-use crate::acl::{Attempt, Context};
-use crate::base::canary::{Canary, is_planted};
+use super::{Invocation, Outcome, Sink, StateMachine};
+use crate::acl::{AclCaller, AclContext};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::base::stamp::{NEVER, UnixMillis};
 use crate::commands::{lookup, resolve};
-use crate::entry::aliases::Renamed;
-use crate::entry::{By, Unblock};
-use crate::spec::Awaits;
-use crate::state::waiters::{Source, Waiter};
-use crate::txn::{Blocking, Handler, Surroundings, View, Wait};
+use crate::entry::aliases::RenamedCommands;
+use crate::entry::{Principal, UnblockMode};
+use crate::spec::AwaitedKeys;
+use crate::state::waiters::{RequestSource, Waiter};
+use crate::txn::{Blocking, Handler, Sandbox, View, Wait};
 use crate::types::value::TypeName;
 
-const UNBLOCKED: ReplyError = ReplyError::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+const UNBLOCKED: ReplyError =
+    ReplyError::from_static("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
 impl StateMachine {
-    /// A request has found nothing: it stands in the line from now on.
-    pub(super) fn begin_to_wait(
+    /// Queues a request that found no data as a waiter on its keys.
+    pub(super) fn register_waiter(
         &mut self,
-        (source, by): (Source, Option<&[u8]>),
+        (source, user): (RequestSource, Option<&[u8]>),
         db: usize,
         argv: &[&[u8]],
         wait: &Wait,
     ) {
-        let words: Option<Vec<&[u8]>> =
-            wait.words.as_ref().map(|words| words.iter().map(Vec::as_slice).collect());
-        let argv = words.as_deref().unwrap_or(argv);
-        let own =
-            |words: &[&[u8]]| words.iter().map(|word| Box::from(*word)).collect::<Vec<Box<[u8]>>>();
+        let stored_argv: Option<Vec<&[u8]>> =
+            wait.retry_argv.as_ref().map(|args| args.iter().map(Vec::as_slice).collect());
+        let argv = stored_argv.as_deref().unwrap_or(argv);
+        let to_owned_argv = |stored_argv: &[&[u8]]| {
+            stored_argv.iter().map(|arg| Box::from(*arg)).collect::<Vec<Box<[u8]>>>()
+        };
         let spec = resolve(argv).expect("the command has just run");
         let Handler::Block { awaits, .. } = spec.handler else {
             unreachable!("only a blocking handler can wait")
         };
-        let count = if awaits == Awaits::First { 1 } else { usize::MAX };
-        let keys = spec.keys.of(argv).take(count).map(Box::from).collect();
-        let mut waiter = Waiter::new(source, db, own(argv), moment(wait.until), keys, awaits);
-        waiter.again = moment(wait.again);
-        waiter.user = by.map(Box::from);
+        let count = if awaits == AwaitedKeys::First { 1 } else { usize::MAX };
+        let keys = spec.keys.extract(argv).take(count).map(Box::from).collect();
+        let mut waiter =
+            Waiter::new(source, db, to_owned_argv(argv), to_waiter_time(wait.until), keys, awaits);
+        waiter.retry_at = to_waiter_time(wait.retry_at);
+        waiter.user = user.map(Box::from);
         self.state.add_waiter(waiter);
         coverage::reached(Mark::Blocked);
     }
 
-    /// Serves those whose keys the last request has made ready.
+    /// Serves the waiters whose keys the last request made ready.
     #[inline]
     pub(super) fn serve_waiters(
         &mut self,
         rng: &mut Rng,
-        surroundings: &mut dyn Surroundings,
+        sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
     ) {
         if let Some(first) = self.state.next_ready() {
-            self.serve_ready_keys(first, rng, surroundings, sink);
+            self.serve_ready_keys(first, rng, sandbox, sink);
         }
     }
 
@@ -71,234 +79,250 @@ impl StateMachine {
         &mut self,
         first: (usize, Box<[u8]>),
         rng: &mut Rng,
-        surroundings: &mut dyn Surroundings,
+        sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
     ) {
-        // A retry examines all keys of a waiter. It is not repeated for each of them unless another waiter was served in between.
+        // One retry checks all of a waiter's keys. So each waiter is retried only once, unless
+        // another waiter has been served since.
         let mut retried = BTreeSet::new();
         let mut first = Some(first);
         while let Some((db, key)) = first.take().or_else(|| self.state.next_ready()) {
             let mut from = 0;
-            while let Some((number, kind)) = self.next_to_serve(db, &key, from) {
-                if self.awaits_type(number, kind)
-                    && retried.insert(number)
-                    && self.serve(number, rng, surroundings, sink)
+            while let Some((waiter_id, kind)) = self.next_to_serve(db, &key, from) {
+                if self.awaits_type(waiter_id, kind)
+                    && retried.insert(waiter_id)
+                    && self.serve(waiter_id, rng, sandbox, sink)
                 {
                     retried.clear();
                 }
-                let is_last = kind == Some(TypeName::Stream) && is_planted(Canary::OneReaderWoken);
-                from = if is_last { u64::MAX } else { number + 1 };
+                let is_last = kind == Some(TypeName::Stream) && is_injected(Canary::OneReaderWoken);
+                from = if is_last { u64::MAX } else { waiter_id + 1 };
             }
         }
     }
 
-    /// Whose turn it is, of those who wait for a key from this number on, and what the key holds. Where that can't be what anybody waits
-    /// for, it is the turn of those who wait while something is there.
+    /// Returns the next waiter on `key` with an id of at least `from`, together with the key's
+    /// type. If the key is missing, or has a type that no command blocks on, this considers only
+    /// waiters that wake on deletion.
     fn next_to_serve(&self, db: usize, key: &[u8], from: u64) -> Option<(u64, Option<TypeName>)> {
         let kind = self.type_at(db, key);
         let next = match kind {
-            Some(kind) if kind.is_queue() => self.next_in_line(db, key, from),
-            _ => self.state.waiters.ending_with(db, key, from),
+            Some(kind) if kind.is_queue() => self.next_reachable_waiter(db, key, from),
+            _ => self.state.waiters.next_woken_by_delete(db, key, from),
         };
-        next.map(|number| (number, kind))
+        next.map(|waiter_id| (waiter_id, kind))
     }
 
-    /// Whose turn it is, of those who wait for a key from this number on.
-    fn next_in_line(&self, db: usize, key: &[u8], from: u64) -> Option<u64> {
+    /// Returns the next waiter on `key` that has an id of at least `from` and a reachable gateway.
+    fn next_reachable_waiter(&self, db: usize, key: &[u8], from: u64) -> Option<u64> {
         let waiters = &self.state.waiters;
-        let is_here = |number: &u64| {
-            let node = waiters.get(*number).map(|waiter| waiter.source.node);
+        let is_reachable = |waiter_id: &u64| {
+            let node = waiters.get(*waiter_id).map(|waiter| waiter.source.node);
             let gateway = node.and_then(|node| self.state.gateways.get(node));
-            let is_away = gateway.is_some_and(|gateway| gateway.away_since.is_some());
-            if is_away {
-                coverage::reached(Mark::WaiterPassedOver);
+            let is_unreachable = gateway.is_some_and(|gateway| gateway.unreachable_since.is_some());
+            if is_unreachable {
+                coverage::reached(Mark::WaiterSkipped);
             }
-            !is_away || is_planted(Canary::AwayServed)
+            !is_unreachable || is_injected(Canary::UnreachableWaiterServed)
         };
-        let mut line = waiters.of_key(db, key, from);
-        let turned = is_planted(Canary::WaitersLastInFirstOut);
-        if turned { line.rfind(is_here) } else { line.find(is_here) }
+        let mut queue = waiters.of_key(db, key, from);
+        let is_reversed = is_injected(Canary::WaitersLastInFirstOut);
+        if is_reversed { queue.rfind(is_reachable) } else { queue.find(is_reachable) }
     }
 
-    /// The leader does not hear a gateway, whose waiters are passed over from now on: they would take elements that nobody gets. Or it
-    /// hears it again: they are served with what has come meanwhile and is still there, in order of arrival.
-    pub(super) fn note_away(
+    /// Records whether the leader can reach a gateway. The waiters of an unreachable gateway are
+    /// skipped, because they would pop elements that no client would receive. Once the gateway is
+    /// reachable again, its waiters are served in arrival order from the remaining elements.
+    pub(super) fn set_gateway_unreachable(
         &mut self,
         (node, incarnation): (u64, u64),
-        is_away: bool,
+        is_unreachable: bool,
         rng: &mut Rng,
-        surroundings: &mut dyn Surroundings,
+        sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
     ) {
-        let since = is_away.then_some(self.state.stamp.time);
-        if self.state.gateways_mut().set_away(node, incarnation, since) && !is_away {
+        let since = is_unreachable.then_some(self.state.stamp.time);
+        if self.state.gateways_mut().set_unreachable(node, incarnation, since) && !is_unreachable {
             for (db, key) in self.state.waiters.keys_of_node(node) {
                 self.state.signal(db, &key);
             }
-            self.serve_waiters(rng, surroundings, sink);
+            self.serve_waiters(rng, sandbox, sink);
             self.deliver(sink);
         }
     }
 
     fn type_at(&self, db: usize, key: &[u8]) -> Option<TypeName> {
         let (now, seed) = (self.state.stamp.now(), 0);
-        View::new(&self.state, db, now, now.time, seed).facts(key).map(|facts| facts.type_name)
+        View::new(&self.state, db, now, now.time, seed).key_info(key).map(|info| info.type_name)
     }
 
-    /// Whether a waiter waits for a key of type `kind`, or must be retried whenever one of its keys changes or disappears.
-    fn awaits_type(&self, number: u64, kind: Option<TypeName>) -> bool {
-        let spec = self.state.waiters.get(number).and_then(|waiter| lookup(waiter.name()));
-        let Some(Handler::Block { kind: wanted, awaits, .. }) = spec.map(|spec| spec.handler)
+    /// Returns whether a waiter is blocked on a key of type `kind`, or must be retried whenever one
+    /// of its keys changes or disappears.
+    fn awaits_type(&self, waiter_id: u64, kind: Option<TypeName>) -> bool {
+        let spec = self.state.waiters.get(waiter_id).and_then(|waiter| lookup(waiter.name()));
+        let Some(Handler::Block { kind: awaited_type, awaits, .. }) = spec.map(|spec| spec.handler)
         else {
             return false;
         };
-        Some(wanted) == kind || awaits == Awaits::AllWhileThere
+        Some(awaited_type) == kind || awaits == AwaitedKeys::AllWhileExisting
     }
 
-    /// Retries the command of a waiter. Returns whether the command has ended.
+    /// Retries the command of a waiter. Returns whether the command has finished.
     fn serve(
         &mut self,
-        number: u64,
+        waiter_id: u64,
         rng: &mut Rng,
-        surroundings: &mut dyn Surroundings,
+        sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
     ) -> bool {
-        let Some(waiter) = self.state.waiters.get(number) else { return false };
+        let Some(waiter) = self.state.waiters.get(waiter_id) else { return false };
         let Some(spec) = lookup(waiter.name()) else { return false };
-        let (source, db, words) = (waiter.source, waiter.db, waiter.argv.clone());
-        let argv: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
+        let (source, db, stored_argv) = (waiter.source, waiter.db, waiter.argv.clone());
+        let argv: Vec<&[u8]> = stored_argv.iter().map(|arg| &**arg).collect();
         let user = waiter.user.clone();
-        let by = user.as_deref().map(|user| By { user, renamed: Renamed::default() });
-        let run = Run { by, spec, db, seed: rng.next(), source };
-        let attempt =
-            Attempt { by, node: source.node, client: source.client, context: Context::Toplevel };
-        let is_guarded = self.state.is_guarded(by);
-        let outcome = match self.state.permit(attempt, spec, &argv) {
-            Err(refusal) if is_guarded => Err(refusal), // its user may have lost what it had
+        let principal =
+            user.as_deref().map(|user| Principal { user, renamed: RenamedCommands::default() });
+        let invocation = Invocation { principal, spec, db, seed: rng.next(), source };
+        let caller = AclCaller {
+            principal,
+            node: source.node,
+            client: source.client,
+            context: AclContext::Toplevel,
+        };
+        let needs_acl_check = self.state.needs_acl_check(principal);
+        let outcome = match self.state.authorize(caller, spec, &argv) {
+            // the user may have lost the permission while blocked
+            Err(error) if needs_acl_check => Err(error),
             _ => self
                 .atomically(None, sink, |machine, sink| {
-                    machine.execute(run, &argv, surroundings, sink)
+                    machine.execute(invocation, &argv, sandbox, sink)
                 })
                 .and_then(|outcome| outcome),
         };
         let reply = match outcome {
             Ok(Blocking::Done(reply)) => reply,
             Ok(Blocking::Wait(wait)) => {
-                self.state.waiters_mut().look_again(number, moment(wait.again));
+                self.state.waiters_mut().set_retry_at(waiter_id, to_waiter_time(wait.retry_at));
                 return false;
             }
             Err(error) => Reply::Error(error),
         };
         self.report_touched(
-            sink.wants(source.node, source.incarnation).then_some(source.client),
+            sink.is_local_gateway(source.node, source.incarnation).then_some(source.client),
             sink,
         );
         coverage::reached(Mark::WaiterServed);
-        // Who moves elements and goes on waiting may wake himself for ever.
-        if !is_planted(Canary::ServedTwice)
-            || matches!(spec.handler, Handler::Block { awaits: Awaits::First, .. })
+        // The injected bug excludes commands that move elements, because they could wake themselves
+        // forever.
+        if !is_injected(Canary::ServedTwice)
+            || matches!(spec.handler, Handler::Block { awaits: AwaitedKeys::First, .. })
         {
-            self.state.waiters_mut().remove(number);
+            self.state.waiters_mut().remove(waiter_id);
         }
-        if is_planted(Canary::WakeUpLost) {
+        if is_injected(Canary::WakeUpLost) {
             while self.state.next_ready().is_some() {}
         }
-        answer((source, spec.name.as_bytes()), Outcome::Reply(reply), sink);
+        send_outcome((source, spec.name.as_bytes()), Outcome::Reply(reply), sink);
         true
     }
 
-    /// Those whose deadline has come are answered that nothing came.
+    /// Sends a timeout reply to each waiter whose deadline has passed.
     pub(super) fn time_out_waiters(&mut self, sink: &mut dyn Sink) {
         let now = self.state.stamp.time.0;
-        while let Some((_, number)) =
+        while let Some((_, waiter_id)) =
             self.state.waiters.first_deadline().filter(|(deadline, _)| *deadline <= now)
         {
             coverage::reached(Mark::WaiterTimedOut);
-            self.end_waiter(number, Unblock::Timeout, sink);
+            self.end_waiter(waiter_id, UnblockMode::Timeout, sink);
         }
     }
 
-    /// Those who look at their keys again at a time that has come may be served.
+    /// Finds the waiters whose retry time has passed and marks their keys as ready.
     pub(super) fn wake_waiters(&mut self) {
         let now = self.state.stamp.time.0;
-        while let Some((_, number)) =
-            self.state.waiters.first_look().filter(|(again, _)| *again <= now)
+        while let Some((_, waiter_id)) =
+            self.state.waiters.first_retry().filter(|(retry_at, _)| *retry_at <= now)
         {
-            self.state.waiters_mut().look_again(number, NEVER);
-            let Some(waiter) = self.state.waiters.get(number) else { continue };
+            self.state.waiters_mut().set_retry_at(waiter_id, NEVER);
+            let Some(waiter) = self.state.waiters.get(waiter_id) else { continue };
             let (db, keys) = (waiter.db, waiter.keys().to_vec());
             keys.iter().for_each(|key| self.state.signal(db, key));
         }
     }
 
-    /// The numbers of the blocked requests of a client of this gateway.
+    /// Returns the ids of a client's waiters. `gateway` is `(node id, incarnation)`.
     pub(super) fn waiters_of(&self, gateway: (u64, u64), client: u64) -> Vec<u64> {
-        let mut meant = self.state.waiters.of_client(gateway.0, client);
-        meant.retain(|number| {
-            let waiter = self.state.waiters.get(*number);
+        let mut waiter_ids = self.state.waiters.of_client(gateway.0, client);
+        waiter_ids.retain(|waiter_id| {
+            let waiter = self.state.waiters.get(*waiter_id);
             waiter.is_some_and(|waiter| waiter.source.incarnation == gateway.1)
         });
-        meant
+        waiter_ids
     }
 
-    /// A gateway has begun anew, or has not been heard for long: nobody hears what its waiters would get. If it lives, they are told.
-    pub(super) fn forget_waiters(&mut self, node: u64, sink: &mut dyn Sink) {
-        let meant = self.state.waiters.of_node(node);
-        if is_planted(Canary::GhostWaiters) {
+    /// Cancels all waiters of a gateway that has restarted or whose session has expired, because no
+    /// client would receive their replies. If the gateway is still running, it notifies its
+    /// clients.
+    pub(super) fn cancel_waiters(&mut self, node: u64, sink: &mut dyn Sink) {
+        let waiter_ids = self.state.waiters.of_node(node);
+        if is_injected(Canary::GhostWaiters) {
             return;
         }
-        for number in meant {
-            coverage::reached(Mark::WaiterForgotten);
-            if let Some(waiter) = self.state.waiters_mut().remove(number) {
-                answer((waiter.source, waiter.name()), Outcome::GivenUp, sink);
+        for waiter_id in waiter_ids {
+            coverage::reached(Mark::WaiterDropped);
+            if let Some(waiter) = self.state.waiters_mut().remove(waiter_id) {
+                send_outcome((waiter.source, waiter.name()), Outcome::SessionExpired, sink);
             }
         }
     }
 
-    pub(super) fn end_waiter(&mut self, number: u64, how: Unblock, sink: &mut dyn Sink) {
-        let Some(waiter) = self.state.waiters_mut().remove(number) else { return };
-        let reply = match how {
-            Unblock::Gone => return,
-            Unblock::Error => Reply::Error(UNBLOCKED),
-            Unblock::Timeout => Reply::NilArray, // whatever it answers where it can't wait
+    pub(super) fn end_waiter(&mut self, waiter_id: u64, mode: UnblockMode, sink: &mut dyn Sink) {
+        let Some(waiter) = self.state.waiters_mut().remove(waiter_id) else { return };
+        let reply = match mode {
+            UnblockMode::Disconnected => return,
+            UnblockMode::Error => Reply::Error(UNBLOCKED),
+            // even for commands that reply nil when they cannot block
+            UnblockMode::Timeout => Reply::NilArray,
         };
-        answer((waiter.source, waiter.name()), Outcome::Reply(reply), sink);
+        send_outcome((waiter.source, waiter.name()), Outcome::Reply(reply), sink);
     }
 
-    /// Requests of a gateway's incarnation that wait: (sequence, position) of each.
-    pub fn waiting(&self, node: u64, incarnation: u64) -> Vec<(u64, u32)> {
+    /// Returns the sequence number and batch position of each blocked request of a gateway
+    /// incarnation.
+    pub fn blocked_requests(&self, node: u64, incarnation: u64) -> Vec<(u64, u32)> {
         let all = self.state.waiters.iter().map(|(_, waiter)| waiter.source);
-        let own = all.filter(|source| (source.node, source.incarnation) == (node, incarnation));
-        own.map(|source| (source.sequence, source.position)).collect()
+        let matching =
+            all.filter(|source| (source.node, source.incarnation) == (node, incarnation));
+        matching.map(|source| (source.sequence, source.position)).collect()
     }
 
-    /// Requests that wait, of all gateways.
+    /// Returns the number of blocked requests across all gateways.
     pub fn waiter_count(&self) -> usize {
         self.state.waiters.len()
     }
 }
 
-/// A time as waiters have it.
-fn moment(time: Option<UnixMillis>) -> u64 {
+/// Converts an optional time to the representation in `Waiter`, which uses `NEVER` for `None`.
+fn to_waiter_time(time: Option<UnixMillis>) -> u64 {
     time.map_or(NEVER, |time| time.0.min(NEVER - 1))
 }
 
-/// Tells how the command of this name has ended.
-fn answer((source, name): (Source, &[u8]), outcome: Outcome<'_>, sink: &mut dyn Sink) {
-    if sink.wants(source.node, source.incarnation) {
+/// Reports the outcome of the blocked command `name`, if its client is connected to this node.
+fn send_outcome((source, name): (RequestSource, &[u8]), outcome: Outcome<'_>, sink: &mut dyn Sink) {
+    if sink.is_local_gateway(source.node, source.incarnation) {
         if let Outcome::Reply(Reply::Error(error)) = &outcome
             && let Some(spec) = lookup(name)
         {
-            sink.failed(spec, error);
+            sink.blocked_command_failed(spec, error);
         }
         sink.served(source.sequence, source.position, outcome);
     }
 }
 
-/// What a command that may wait answers where it can't.
-pub(super) fn nothing_came(argv: &[&[u8]]) -> Reply<'static> {
+/// Returns the reply of a blocking command that finds no data and is not allowed to block.
+pub(super) fn empty_reply(argv: &[&[u8]]) -> Reply<'static> {
     match resolve(argv).map(|spec| spec.handler) {
-        Ok(Handler::Block { nothing, .. }) => nothing.reply(),
+        Ok(Handler::Block { empty_reply: empty, .. }) => empty.reply(),
         _ => Reply::Nil,
     }
 }

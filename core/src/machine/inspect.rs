@@ -1,4 +1,5 @@
-//! What can be asked of the state machine beside reads: figures, its own and the gateways' whereabouts, and the digest of all of it.
+//! Read-only accessors of the state machine: statistics, log position, gateway states and the state
+//! digest.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,34 +10,34 @@ use crate::base::key_hash::SLOTS;
 use crate::base::stamp::{Stamp, UnixMillis};
 use crate::state::Replicated;
 use crate::state::gateways::GatewayState;
-use crate::state::local::stats::Lookups;
-use crate::state::pubsub::{Counts, Kind, Subscriber};
+use crate::state::local::stats::LookupCounts;
+use crate::state::pubsub::{Subscriber, SubscriptionCounts, SubscriptionKind};
 use crate::state::settings::Settings;
 use crate::txn::DatabaseStats;
 use crate::types::value::KEY_OVERHEAD_BYTES;
 
-/// See [`StateMachine::holdings`].
+/// Counts and sizes for INFO and MEMORY. See [`StateMachine::memory_stats`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Holdings {
-    /// Keys of all databases.
+pub struct MemoryStats {
+    /// Keys in all databases.
     pub keys: u64,
-    /// What of [`StateMachine::used_bytes`] is neither keys' names nor values.
+    /// The part of [`StateMachine::used_bytes`] that is neither key names nor values.
     pub overhead_bytes: u64,
-    /// Cached scripts, including those in this node's own cache.
+    /// Cached scripts, including those in the node-local cache.
     pub scripts: u64,
-    /// What they take.
+    /// The size of the cached scripts.
     pub script_bytes: u64,
-    /// Libraries of functions.
+    /// Loaded function libraries.
     pub libraries: u64,
-    /// Their functions.
+    /// Functions in all libraries.
     pub functions: u64,
-    /// What they take.
+    /// The size of all libraries.
     pub library_bytes: u64,
-    /// Keys that somebody waits for, on any node.
-    pub awaited_keys: u64,
-    /// Those of them whose deletion would end somebody's wait.
-    pub ending_keys: u64,
-    /// Requests that wait for a key, and not for ever.
+    /// Keys that a client on any node is blocked on.
+    pub blocking_keys: u64,
+    /// Keys whose deletion would unblock a client.
+    pub wake_on_delete_keys: u64,
+    /// Blocked requests that have a timeout.
     pub timed_requests: u64,
 }
 
@@ -47,7 +48,7 @@ impl StateMachine {
     }
 
     /// `keyspace_hits` and `keyspace_misses` since this replica was created or restored.
-    pub const fn lookups(&self) -> Lookups {
+    pub const fn lookups(&self) -> LookupCounts {
         self.state.local.stats.lookups()
     }
 
@@ -61,14 +62,15 @@ impl StateMachine {
         self.state().stamp
     }
 
-    /// What entries mean from here on.
+    /// Returns the current semantics level, which determines how later entries are interpreted.
     pub const fn level(&self) -> u32 {
         self.state().level
     }
 
-    /// Whether somebody may want to hear that a read found nothing (`notify-keyspace-events` with `m`): only what is in the log is told.
-    pub const fn hears_misses(&self) -> bool {
-        self.state().settings().hears_misses()
+    /// Returns whether `keymiss` notifications are enabled (`m` in `notify-keyspace-events`). Only
+    /// reads that go through the log produce them.
+    pub const fn notifies_misses(&self) -> bool {
+        self.state().settings().notifies_misses()
     }
 
     /// The revision counter.
@@ -76,12 +78,14 @@ impl StateMachine {
         self.state().revision
     }
 
-    /// The number of changes of keys and function libraries since this replica was created or restored. Replicas do not agree on it.
+    /// Returns the number of changes to keys and function libraries since this replica was created
+    /// or restored. The count differs between replicas.
     pub const fn changes(&self) -> u64 {
         self.state.local.stats.changes()
     }
 
-    /// How often FLUSHALL has run since this replica was created or restored, even if it was rolled back. Replicas do not agree on it.
+    /// Returns how many times FLUSHALL has run since this replica was created or restored,
+    /// including runs that were rolled back. The count differs between replicas.
     pub const fn flushes(&self) -> u64 {
         self.state.local.stats.flushes()
     }
@@ -91,7 +95,7 @@ impl StateMachine {
         self.state().cluster_id
     }
 
-    /// What the state knows of a gateway.
+    /// Returns the replicated state of a gateway.
     pub fn gateway(&self, node: u64) -> Option<GatewayState> {
         self.state.gateways.get(node).map(|gateway| gateway.state)
     }
@@ -101,14 +105,14 @@ impl StateMachine {
         self.state.gateways.iter().map(|(node, gateway)| (node, gateway.state))
     }
 
-    /// Where clients find a node, `host:port`, as it said last; none if it never said.
+    /// Returns the client address (`host:port`) that a node last announced, if any.
     pub fn announced(&self, node: u64) -> Option<&str> {
         let gateway = self.state.gateways.get(node)?;
         Some(&*gateway.announced).filter(|address| !address.is_empty())
     }
 
-    /// The keys of a slot that live by the last stamp, `count` at the most, with the number of all of them. A cluster client
-    /// means database 0.
+    /// Returns up to `count` live keys in a hash slot, and the total number of live keys in the
+    /// slot, as of the last stamp. Looks only at database 0, the only one that cluster clients use.
     pub fn keys_of_slot(&self, slot: usize, count: usize) -> (Vec<&[u8]>, usize) {
         let items =
             (slot < SLOTS).then(|| self.state.keyspace.items(0, slot as u16)).into_iter().flatten();
@@ -117,80 +121,89 @@ impl StateMachine {
         (live.clone().take(count).map(|item| item.key).collect(), live.count())
     }
 
-    /// What all nodes are set to.
+    /// Returns the replicated settings.
     pub const fn settings(&self) -> &Settings {
         self.state().settings()
     }
 
-    /// Who may do what, on all nodes.
+    /// Returns the replicated ACL users.
     pub const fn users(&self) -> &Users {
         &self.state().users
     }
 
-    /// How much a client is subscribed to.
-    pub fn subscriptions_of(&self, who: Subscriber) -> Counts {
-        self.state.subscriptions.counts_of(who)
+    /// Returns a client's subscription counts.
+    pub fn subscriptions_of(&self, subscriber: Subscriber) -> SubscriptionCounts {
+        self.state.subscriptions.counts_of(subscriber)
     }
 
-    /// What a client is subscribed to, in order.
-    pub fn subscriptions_named(&self, kind: Kind, who: Subscriber) -> Vec<Arc<[u8]>> {
-        self.state.subscriptions.names_of(kind, who)
+    /// Returns a client's subscriptions of one kind, sorted by name.
+    pub fn subscription_names(
+        &self,
+        kind: SubscriptionKind,
+        subscriber: Subscriber,
+    ) -> Vec<Arc<[u8]>> {
+        self.state.subscriptions.names_of(kind, subscriber)
     }
 
-    /// How many names of a kind clients of the cluster are subscribed to.
-    pub fn subscribed_names(&self, kind: Kind) -> usize {
+    /// Returns the number of distinct channels or patterns of one kind that have subscribers
+    /// anywhere in the cluster.
+    pub fn subscribed_name_count(&self, kind: SubscriptionKind) -> usize {
         self.state.subscriptions.count(kind)
     }
 
-    /// The earliest deadline of any key, field or request that waits, for the tick that the leader proposes.
+    /// Returns the earliest deadline of any key, hash field or blocked request. The leader proposes
+    /// a tick at that time.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
-        let firsts = self.state.keyspace.databases().iter().filter_map(|db| db.deadlines().first());
+        let key_deadlines =
+            self.state.keyspace.databases().iter().filter_map(|db| db.deadlines().first());
         let waiter = self.state.waiters.next_due();
         let fields =
             self.state.keyspace.databases().iter().filter_map(|db| db.deadlines().first_field());
         let fields = fields.map(|(deadline, _)| deadline);
-        firsts.map(|deadline| deadline.at).chain(fields).chain(waiter).min().map(UnixMillis)
+        key_deadlines.map(|deadline| deadline.at).chain(fields).chain(waiter).min().map(UnixMillis)
     }
 
-    /// Order-free digest of the whole state: equal applied index means equal digest.
+    /// Returns an order-independent digest of the whole state. Replicas at the same applied index
+    /// have the same digest.
     pub fn digest(&self) -> u128 {
         self.state.digest()
     }
 
-    /// Keys of a database, as DBSIZE counts them.
+    /// Returns the number of keys in a database, as reported by DBSIZE.
     pub fn key_count(&self, db: usize) -> usize {
         self.state.keyspace.db(db).key_count()
     }
 
-    /// Figures of one database, for INFO.
+    /// Returns the statistics of one database, for INFO.
     pub fn database_stats(&self, db: usize) -> DatabaseStats {
         DatabaseStats::of(self.state.keyspace.db(db), self.state.stamp.time)
     }
 
-    /// The numbers of the databases that contain keys, in order.
+    /// Returns the indexes of the non-empty databases, in ascending order.
     pub fn databases_in_use(&self) -> impl Iterator<Item = usize> {
         self.state.keyspace.databases().in_use()
     }
 
-    /// Counters since this replica was made or restored.
+    /// Returns the counters since this replica was created or restored.
     pub const fn statistics(&self) -> Statistics {
         self.statistics
     }
 
-    /// A running estimate of the work that commands have done on this replica, in script instructions. The difference between two
-    /// values is the work in between. It is not part of the replicated state.
+    /// A running estimate of the work that commands have done on this replica, in script
+    /// instructions. Subtract two readings to get the work done between them. The counter is not
+    /// part of the replicated state.
     pub fn work_instructions(&self) -> u64 {
         self.state.work().total_instructions()
     }
 
-    /// What the state holds beside keys and values.
-    pub fn holdings(&self) -> Holdings {
+    /// Returns the counts and sizes of keys, scripts, libraries and waiters.
+    pub fn memory_stats(&self) -> MemoryStats {
         let keys = self.state.keyspace.key_count();
         let (scripts, script_bytes) = self.state.scripts.size();
         let (local_scripts, local_script_bytes) = self.state.local.scripts.size();
         let (libraries, functions, library_bytes) = self.state.libraries.size();
-        let (awaited_keys, timed_requests) = self.state.waiters.size();
-        Holdings {
+        let (blocking_keys, timed_requests) = self.state.waiters.size();
+        MemoryStats {
             keys: keys as u64,
             overhead_bytes: keys as u64 * KEY_OVERHEAD_BYTES,
             scripts: (scripts + local_scripts) as u64,
@@ -198,29 +211,30 @@ impl StateMachine {
             libraries: libraries as u64,
             functions: functions as u64,
             library_bytes: library_bytes as u64,
-            awaited_keys: awaited_keys as u64,
-            ending_keys: self.state.waiters.ending_keys() as u64,
+            blocking_keys: blocking_keys as u64,
+            wake_on_delete_keys: self.state.waiters.wake_on_delete_key_count() as u64,
             timed_requests: timed_requests as u64,
         }
     }
 
-    /// How many keys and fields have ended at their deadlines.
+    /// Returns the number of keys and hash fields that have expired.
     pub const fn expired(&self) -> u64 {
         self.statistics.expired_keys + self.statistics.expired_fields
     }
 
-    /// Counts anew. Replicas may do so one by one.
+    /// Resets this replica's counters. Other replicas are unaffected.
     pub fn reset_statistics(&mut self) {
         self.statistics = Statistics::default();
-        self.state.local.stats.forget_lookups(Lookups::default());
+        self.state.local.stats.reset_lookups(LookupCounts::default());
     }
 
-    /// Estimate of the bytes that are kept only because a snapshot under way has yet to write them.
+    /// Estimates the bytes that are retained only because a snapshot in progress has not written
+    /// them yet.
     pub fn frozen_bytes(&self) -> u64 {
         self.state.keyspace.frozen_bytes()
     }
 
-    /// Deterministic estimate of the bytes that keys and values take.
+    /// A deterministic estimate of the memory used by keys and values, in bytes.
     pub fn used_bytes(&self) -> u64 {
         self.state.keyspace.used_bytes()
     }

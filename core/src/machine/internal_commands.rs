@@ -1,41 +1,47 @@
-//! What only a gateway can have said in the log, in words that name no command of the core: clients say them to their gateway, which looks
-//! at them first (`server/src/commands/config.rs`, `event_loop/auth.rs`, `replica/blocked.rs`). CONFIG SET of what all nodes know, changes
-//! of ACL users, and CLIENT UNBLOCK among the calls of a transaction; by itself that is a request of its own. And EVICT, MAKEROOM, USED,
-//! REMOVED, CONFIGURE and `CLIENT KILL user`, which no client sends. FENCEFLOOR is checked by its gateway, too.
+//! Commands that only gateways write to the log. They are not in the core's command table. There
+//! are two kinds:
+//!
+//! * Client commands that a gateway validates and rewrites before proposing them
+//!   (`server/src/commands/config.rs`, `event_loop/auth.rs`, `replica/blocked.rs`). These are
+//!   CONFIG SET of replicated settings, changes to ACL users, FENCEFLOOR, and CLIENT UNBLOCK inside
+//!   a transaction. Outside a transaction, CLIENT UNBLOCK has its own request type.
+//! * Commands that nodes generate themselves: EVICT, MAKEROOM, USED, REMOVED, CONFIGURE and
+//!   `CLIENT KILL user`.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::admission::Aborted;
+use super::admission::AbortReason;
 use super::start_config::{CONFIGURE, StartConfig};
-use super::{Run, Sink, StateMachine};
-use crate::acl::Attempt;
-use crate::base::canary::{Canary, is_planted};
+use super::{Invocation, Sink, StateMachine};
+use crate::acl::AclCaller;
+use crate::base::canary::{Canary, is_injected};
 use crate::base::error::ReplyError;
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::commands::server::acl;
-use crate::commands::server::config::{self, ANNOUNCED, ROOM};
-use crate::entry::Unblock;
+use crate::commands::server::config::{self, ADDRESS_PARAMETER, CAPACITY_PARAMETER};
+use crate::entry::UnblockMode;
 use crate::spec::local_commands::CLIENT_UNBLOCK;
 use crate::state::eviction::{EVICT, MAKE_ROOM, REMOVED, USED};
-use crate::state::waiters::Source;
-use crate::txn::{Blocking, Surroundings};
+use crate::state::waiters::RequestSource;
+use crate::txn::{Blocking, Sandbox};
 
-/// Effects of a request that the undo list cannot reverse. They happen once the request has committed.
+/// Effects of a request that the undo list cannot reverse. They are deferred until the request has
+/// committed.
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
-    /// Blocked requests to end, by their numbers.
-    unblocked: BTreeMap<u64, Unblock>,
+    /// Requests to unblock, by waiter id.
+    unblocked: BTreeMap<u64, UnblockMode>,
     /// The gateway's new client address.
     announced: Option<String>,
     /// Bytes of data that the gateway's node can hold.
-    room_bytes: Option<u64>,
-    /// The values that the gateway's node was started with.
+    capacity_bytes: Option<u64>,
+    /// The configuration that the gateway's node was started with.
     start_config: Option<Box<StartConfig>>,
-    /// Users whose connections the other gateways are to close.
+    /// Users whose connections the other gateways must close.
     disconnected: Vec<Vec<u8>>,
 }
 
@@ -43,7 +49,7 @@ impl Deferred {
     pub(super) fn is_empty(&self) -> bool {
         self.unblocked.is_empty()
             && self.announced.is_none()
-            && self.room_bytes.is_none()
+            && self.capacity_bytes.is_none()
             && self.start_config.is_none()
             && self.disconnected.is_empty()
     }
@@ -57,33 +63,36 @@ impl StateMachine {
     /// Runs a command that only gateways send. Returns `None` if `argv` is not such a command.
     pub(super) fn internal_command(
         &mut self,
-        source: Source,
+        source: RequestSource,
         db: usize,
-        attempt: Attempt<'_>,
+        caller: AclCaller<'_>,
         argv: &[&[u8]],
-        surroundings: &mut dyn Surroundings,
+        sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
-    ) -> Result<Option<Reply<'static>>, Aborted> {
-        if let [b"CLIENT", b"UNBLOCK", client, how] = argv {
+    ) -> Result<Option<Reply<'static>>, AbortReason> {
+        if let [b"CLIENT", b"UNBLOCK", client, mode] = argv {
             let client = parse_int(client).and_then(|client| u64::try_from(client).ok());
-            let how = if *how == b"ERROR" { Unblock::Error } else { Unblock::Timeout };
-            return Ok(client.map(|client| self.unblock_by(attempt, source, client, how)));
+            let unblock_mode =
+                if *mode == b"ERROR" { UnblockMode::Error } else { UnblockMode::Timeout };
+            return Ok(
+                client.map(|client| self.unblock_client(caller, source, client, unblock_mode))
+            );
         }
         if let [EVICT, pairs @ ..] = argv {
             return Ok(Some(self.evict(db, pairs, sink)));
         }
         if let [MAKE_ROOM, bytes] = argv {
-            return Ok(Some(self.make_room(bytes, sink)));
+            return Ok(Some(self.apply_make_room(bytes, sink)));
         }
         if let [REMOVED, node] = argv {
-            return Ok(Some(self.forget_room(node)));
+            return Ok(Some(self.clear_capacity(node)));
         }
         if let [b"FENCEFLOOR", token] = argv {
             self.state.raise_revision(parse_int(token).map_or(0, i64::unsigned_abs));
             return Ok(Some(Reply::Ok));
         }
         if let [USED, pairs @ ..] = argv {
-            return Ok(Some(self.hear_of_uses(db, pairs)));
+            return Ok(Some(self.merge_read_reports(db, pairs)));
         }
         if let [CONFIGURE, arguments @ ..] = argv {
             self.deferred.start_config = self.parse_start_config(arguments).map(Box::new);
@@ -97,83 +106,85 @@ impl StateMachine {
         let Some(spec) = acl::resolve(argv).or_else(|| config::resolve(argv)) else {
             return Ok(None);
         };
-        if self.state.is_guarded(attempt.by)
-            && let Err(refusal) = self.state.permit(attempt, spec, argv)
+        if self.state.needs_acl_check(caller.principal)
+            && let Err(error) = self.state.authorize(caller, spec, argv)
         {
-            return Ok(Some(Reply::Error(refusal)));
+            return Ok(Some(Reply::Error(error)));
         }
-        let run = Run { by: None, spec, db: 0, seed: 0, source };
-        let is_own = || sink.wants(source.node, source.incarnation);
-        if is_planted(Canary::SettingOfOneNode) && !is_own() {
+        let invocation = Invocation { principal: None, spec, db: 0, seed: 0, source };
+        let is_local = || sink.is_local_gateway(source.node, source.incarnation);
+        if is_injected(Canary::SettingNotReplicated) && !is_local() {
             return Ok(Some(Reply::Ok));
         }
-        let outcome = self.execute(run, argv, surroundings, sink)?;
-        let set = outcome.map(|blocking| match blocking {
+        let outcome = self.execute(invocation, argv, sandbox, sink)?;
+        let result = outcome.map(|blocking| match blocking {
             Blocking::Done(reply) => reply,
-            Blocking::Wait(_) => Reply::Nil, // it never does
+            Blocking::Wait(_) => Reply::Nil, // these commands never block
         });
-        if set == Ok(Reply::Ok) && spec.name == "CONFIG|SET" {
+        if result == Ok(Reply::Ok) && spec.name == "CONFIG|SET" {
             self.announce(argv);
         }
-        if set == Ok(Reply::Ok) && spec.name == "ACL|LOAD" {
+        if result == Ok(Reply::Ok) && spec.name == "ACL|LOAD" {
             sink.acl_file_loaded();
         }
-        Ok(Some(set.unwrap_or_else(Reply::Error)))
+        Ok(Some(result.unwrap_or_else(Reply::Error)))
     }
 
-    /// CLIENT UNBLOCK, if whoever says it still may. That a connection is gone its gateway says, and asks nobody.
-    pub(super) fn unblock_by(
+    /// Applies CLIENT UNBLOCK if the caller still has permission. No permission is needed when a
+    /// gateway reports a closed connection.
+    pub(super) fn unblock_client(
         &mut self,
-        attempt: Attempt<'_>,
-        source: Source,
+        caller: AclCaller<'_>,
+        source: RequestSource,
         client: u64,
-        how: Unblock,
+        mode: UnblockMode,
     ) -> Reply<'static> {
-        if how != Unblock::Gone
-            && self.state.is_guarded(attempt.by)
-            && let Err(refusal) =
-                self.state.permit(attempt, &CLIENT_UNBLOCK, &[b"CLIENT", b"UNBLOCK"])
+        if mode != UnblockMode::Disconnected
+            && self.state.needs_acl_check(caller.principal)
+            && let Err(error) =
+                self.state.authorize(caller, &CLIENT_UNBLOCK, &[b"CLIENT", b"UNBLOCK"])
         {
-            return Reply::Error(refusal);
+            return Reply::Error(error);
         }
         let mut was_blocked = false;
-        for number in self.waiters_of((source.node, source.incarnation), client) {
-            was_blocked |= !self.deferred.unblocked.contains_key(&number);
-            self.deferred.unblocked.entry(number).or_insert(how);
+        for waiter_id in self.waiters_of((source.node, source.incarnation), client) {
+            was_blocked |= !self.deferred.unblocked.contains_key(&waiter_id);
+            self.deferred.unblocked.entry(waiter_id).or_insert(mode);
         }
         Reply::flag(was_blocked)
     }
 
-    /// Where clients find the gateway from now on, and how much its node can hold, if it says so.
+    /// Records the gateway's client address and its node's capacity, if `argv` contains them.
     fn announce(&mut self, argv: &[&[u8]]) {
         let (pairs, _) = argv[2..].as_chunks::<2>();
-        let told =
-            |name: &[u8]| pairs.iter().find(|[own, _]| *own == name).map(|[_, value]| *value);
-        if let Some(address) = told(ANNOUNCED) {
+        let find_value = |name: &[u8]| {
+            pairs.iter().find(|[parameter, _]| *parameter == name).map(|[_, value]| *value)
+        };
+        if let Some(address) = find_value(ADDRESS_PARAMETER) {
             self.deferred.announced = Some(String::from_utf8_lossy(address).into_owned());
         }
-        if let Some(bytes) = told(ROOM).and_then(parse_int) {
-            self.deferred.room_bytes = Some(bytes.unsigned_abs());
+        if let Some(bytes) = find_value(CAPACITY_PARAMETER).and_then(parse_int) {
+            self.deferred.capacity_bytes = Some(bytes.unsigned_abs());
         }
     }
 
-    /// Carries out the deferred effects of a request from `source` that has committed.
+    /// Runs the deferred effects of a committed request from `source`.
     #[cold]
-    pub(super) fn run_deferred(&mut self, source: Source, sink: &mut dyn Sink) {
-        let Deferred { unblocked, announced, room_bytes, start_config, disconnected } =
+    pub(super) fn run_deferred(&mut self, source: RequestSource, sink: &mut dyn Sink) {
+        let Deferred { unblocked, announced, capacity_bytes, start_config, disconnected } =
             core::mem::take(&mut self.deferred);
         if let Some(config) = start_config {
             self.apply_start_config(source.node, *config, sink);
         }
-        if !sink.wants(source.node, source.incarnation) {
+        if !sink.is_local_gateway(source.node, source.incarnation) {
             disconnected.into_iter().for_each(|user| sink.user_disconnected(user));
         }
-        unblocked.into_iter().for_each(|(number, how)| self.end_waiter(number, how, sink));
+        unblocked.into_iter().for_each(|(waiter_id, mode)| self.end_waiter(waiter_id, mode, sink));
         if let Some(address) = announced {
             self.state.gateways_mut().announce(source.node, address);
         }
-        if let Some(bytes) = room_bytes {
-            self.state.gateways_mut().set_room(source.node, bytes);
+        if let Some(bytes) = capacity_bytes {
+            self.state.gateways_mut().set_capacity(source.node, bytes);
         }
     }
 }

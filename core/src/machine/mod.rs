@@ -1,9 +1,12 @@
-//! [`StateMachine`]: `apply` takes the next entry of the log, and `read` answers from the applied state. Nothing else changes the state,
-//! so the same log gives the same state and the same replies on every replica.
+//! The [`StateMachine`]. `apply` applies the next log entry, and `read` serves reads from the
+//! applied state. Only `apply` changes the state, so the same log produces the same state and the
+//! same replies on every replica.
 //!
-//! An entry first expires the keys and the blocked requests that are due at its stamp. Then each proposal passes its gateway's sequence
-//! check (`apply.rs`), and each of its requests runs (`request.rs`) as one unit that commits or is rolled back (`admission.rs`). After
-//! each request, the blocked requests whose keys it has made ready are served (`blocking.rs`). All results go to a [`Sink`].
+//! Applying an entry first expires the keys and times out the blocked requests that are due at the
+//! entry's stamp. Then each proposal is checked against its gateway's sequence number (`apply.rs`).
+//! Each request in the proposal runs (`request.rs`) and is committed or rolled back atomically
+//! (`admission.rs`). If a request makes a key ready, the requests blocked on that key are served
+//! next (`blocking.rs`). All results go to a [`Sink`].
 
 mod admission;
 mod apply;
@@ -24,188 +27,215 @@ mod transaction_budget;
 use alloc::vec::Vec;
 use core::cell::Cell;
 
-pub use reports::Ran;
+pub use reports::ExecutedCommand;
 
 use admission::{LocalLimits, READ_TOO_LARGE};
 use internal_commands::Deferred;
 
-use crate::acl::{Attempt, Changed, Context, Denial, Users};
-use crate::base::canary::{Canary, is_planted};
+use crate::acl::{AclCaller, AclContext, Denial, UserChange, Users};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::base::stamp::{Stamp, UnixMillis};
 use crate::commands::{TABLE, resolve};
-use crate::entry::{self, By, EntryError, Op, Parcel, Part, Request, SEMANTICS_LEVEL, Watched};
-use crate::keyspace::prefetch::Intent;
-use crate::snapshot::Encoding;
+use crate::entry::{
+    self, BatchPart, EntryError, Op, Principal, Proposal, Request, SEMANTICS_LEVEL, WatchedKey,
+};
+use crate::keyspace::prefetch::PrefetchIntent;
+use crate::snapshot::SnapshotEncoder;
 use crate::spec::CommandSpec;
 use crate::spec::args::Args;
 use crate::state::State;
-use crate::state::local::tracking::Touched;
+use crate::state::local::tracking::TrackedKeys;
 use crate::state::pubsub::{Delivery, Subscriber};
 use crate::state::scrub::Scrub;
 use crate::state::settings::Settings;
-use crate::state::waiters::Source;
-use crate::txn::{Handler, ReadHandler, Surroundings, View, temporary_bytes};
+use crate::state::waiters::RequestSource;
+use crate::txn::{Handler, ReadHandler, Sandbox, View, temporary_bytes};
 
-/// Due keys deleted per entry at the most; those left are logically absent and go with the next entries.
+/// The maximum number of expired keys deleted per entry. The rest are treated as absent until later
+/// entries delete them.
 const EXPIRED_PER_ENTRY_MAX: usize = 1000;
-/// A read of just a name and a key, such as GET, is not charged for its arguments, because it does not copy them.
+/// A read with only a command name and a key, such as GET, does not copy its arguments and is not
+/// charged for them.
 const UNCHARGED_ARGUMENTS_MAX: usize = 2;
 
-/// Where apply puts what came out of it. Who listens to replies alone need not hear of the rest.
+/// Receives the results of applying an entry. Most methods have empty defaults, so a sink that
+/// needs only replies can ignore them.
 pub trait Sink {
-    /// Whether this node answers the clients of that gateway incarnation. Replies of others are not built
-    /// where that can be avoided.
-    fn wants(&self, node: u64, incarnation: u64) -> bool;
-    /// The outcome of request `position` (0-based within its batch) of the own gateway's batch that ended
-    /// with parcel `sequence`.
+    /// Returns whether this node serves the clients of the given gateway incarnation. Where
+    /// possible, the state machine skips building replies for other gateways.
+    fn is_local_gateway(&self, node: u64, incarnation: u64) -> bool;
+    /// Receives the outcome of a request from the local gateway. `position` is its index in the
+    /// batch, and `sequence` identifies the proposal that completed the batch.
     fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>);
-    /// A batch begins to run, of any gateway.
-    fn begins(&mut self) {}
-    /// A request of any gateway is about to run, or with `None`, a batch has ended.
-    fn running(&mut self, _request: Option<&Request<'_>>) {}
-    /// Called before each request of any gateway; true leaves the request out. Only offline recovery may return true: a replica that
-    /// skipped a request would diverge from the others.
-    fn skips(&mut self, _request: &Request<'_>) -> bool {
+    /// Called before each batch from any gateway.
+    fn batch_started(&mut self) {}
+    /// Called before each request from any gateway, and with `None` at the end of a batch.
+    fn set_current_request(&mut self, _request: Option<&Request<'_>>) {}
+    /// Called before each request from any gateway. Returning true skips the request. Only offline
+    /// recovery may do this, because a replica that skipped a request would diverge from the
+    /// others.
+    fn should_skip(&mut self, _request: &Request<'_>) -> bool {
         false
     }
-    /// A command of a wanted gateway has run. Its reply follows, or that of its transaction.
-    fn ran(&mut self, _ran: &Ran<'_>) {}
-    /// The reply that follows is that of a transaction.
-    fn committed(&mut self) {}
-    /// A request of a wanted gateway was rolled back with this error. Its reply follows.
+    /// Called after a local client's command has run, before the reply to the command or its
+    /// transaction.
+    fn command_executed(&mut self, _command: &ExecutedCommand<'_>) {}
+    /// Signals that the next reply belongs to a transaction.
+    fn transaction_finished(&mut self) {}
+    /// Called when a local client's request is rolled back with the given error, before the reply
+    /// is reported.
     fn rolled_back(&mut self, _error: &ReplyError) {}
-    /// The state and a request need `bytes` together, which includes memory that this node has lent to its clients. The node must free
-    /// enough of that, and return how much is still lent (see [`StateMachine::lend_memory`]).
+    /// Asks the node to free client memory, because the state and a request together need `bytes`
+    /// bytes. Returns how many bytes clients still use (see [`StateMachine::set_client_memory`]).
     fn recall_memory(&mut self, _bytes: u64) -> u64 {
         0
     }
-    /// That request waits for a key: its reply comes later, as `served`.
+    /// Called when a local client's request blocks. Its outcome arrives later through
+    /// [`Self::served`].
     fn blocked(&mut self, _sequence: u64, _position: u32) {}
-    /// A command that has waited ends with this error. Its outcome follows.
-    fn failed(&mut self, _spec: &'static CommandSpec<Handler>, _error: &ReplyError) {}
-    /// The outcome of a request that has waited.
+    /// Called before [`Self::served`] when a blocked command fails with this error.
+    fn blocked_command_failed(
+        &mut self,
+        _spec: &'static CommandSpec<Handler>,
+        _error: &ReplyError,
+    ) {
+    }
+    /// Receives the outcome of a request that was blocked.
     fn served(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
-    /// A subscriber of a wanted gateway misses messages: its gateway's session has expired, or a request has produced more keyspace
-    /// notifications than fit into memory.
-    fn cut_off(&mut self, _subscriber: Subscriber) {}
-    /// A client of a wanted gateway is subscribed to what was published. It hears of it behind the reply of the request that has published
-    /// it, as in Redis 7.2 and later: a client that reads one reply for each command gets that first.
+    /// Called when a local subscriber has missed messages, because its gateway's session expired or
+    /// a request produced more keyspace notifications than fit in memory.
+    fn messages_lost(&mut self, _subscriber: Subscriber) {}
+    /// Delivers a published message to a local subscriber. As in Redis 7.2 and later, the message
+    /// is delivered after the reply to the request that published it. A client that subscribes to
+    /// its own messages therefore sees the reply first.
     fn message(&mut self, _to: Subscriber, _message: &Reply<'_>) {}
-    /// These keys were read and changed, by a request of this client if it is one of a wanted gateway; in front of its reply and messages.
-    fn touched(&mut self, _by: Option<u64>, _touched: &Touched, _state: &StateMachine) {}
-    /// A client of a wanted gateway was denied something at apply: its gateway has an ACL log.
+    /// Reports the keys that a request read and changed. Called before the request's reply and
+    /// messages. The client id is `None` unless the client is local.
+    fn keys_touched(
+        &mut self,
+        _client: Option<u64>,
+        _touched: &TrackedKeys,
+        _state: &StateMachine,
+    ) {
+    }
+    /// Reports that ACL rules denied a local client's command during apply, so that the gateway can
+    /// add it to its ACL log.
     fn denied(&mut self, _denial: &Denial) {}
-    /// A user was changed or deleted by the entry with this stamp time.
-    fn user_changed(&mut self, _changed: &Changed, _time: UnixMillis) {}
-    /// A client of another gateway ran `CLIENT KILL USER` for this user.
+    /// Called when a user is changed or deleted, with the stamp time of the entry.
+    fn user_changed(&mut self, _changed: &UserChange, _time: UnixMillis) {}
+    /// Called when a client of another gateway runs `CLIENT KILL USER` for this user.
     fn user_disconnected(&mut self, _name: Vec<u8>) {}
-    /// A client of any gateway ran `ACL LOAD`.
+    /// Called when a client of any gateway runs `ACL LOAD`.
     fn acl_file_loaded(&mut self) {}
-    /// The state machine passed parcel `sequence` of a wanted gateway incarnation (after the replies, if it
-    /// ended a batch).
-    fn passed(&mut self, sequence: u64);
+    /// Called when the local gateway's proposal `sequence` has been applied. If the proposal
+    /// completed a batch, the batch's replies are reported before this call.
+    fn proposal_applied(&mut self, sequence: u64);
 }
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Outcome<'a> {
-    /// It was executed and answered this.
+    /// The request ran and produced this reply.
     Reply(Reply<'a>),
-    /// The entry's stamp was past the request's `latest`: definitely not applied.
+    /// The entry's stamp was later than the request's `latest`, so the request was not applied.
     TooLate,
-    /// It waited, and its gateway was given up: it has taken nothing.
-    GivenUp,
+    /// The gateway's session expired while the request was blocked. The request was cancelled and
+    /// not applied.
+    SessionExpired,
 }
 
-/// What apply did.
+/// The result of applying an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Applied {
     /// The entry's index.
     pub index: u64,
-    /// The stamp it was applied with: its own, with a time not before the last one's.
+    /// The stamp that the entry was applied with. Its time is never earlier than the previous
+    /// stamp's.
     pub stamp: Stamp,
 }
 
-/// What a read answers.
+/// The result of a read.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ReadOutcome<'a> {
     /// The reply.
     Reply(Reply<'a>),
-    /// The read met a key past its deadline by the clock, but not yet by the log: ask again when an entry
-    /// with this stamp time or a later one was applied.
+    /// The read found a key that has expired according to the node's clock, but not yet in log
+    /// time. Retry after applying an entry stamped at or after this time.
     AwaitStamp(UnixMillis),
 }
 
-/// What WATCH answers.
+/// The result of WATCH.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum WatchOutcome {
-    /// The precondition that EXEC carries.
-    Token(Watched),
+    /// The precondition to send with EXEC.
+    Token(WatchedKey),
     /// As in [`ReadOutcome::AwaitStamp`].
     AwaitStamp(UnixMillis),
 }
 
-/// Counters since this replica was made or restored. Not part of the digest.
+/// Counters since this replica was created or restored. They are not part of the digest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Statistics {
     /// Keys deleted because their deadline passed.
     pub expired_keys: u64,
-    /// Fields of hashes that were deleted at their deadlines.
+    /// Hash fields deleted because their deadline passed.
     pub expired_fields: u64,
     /// Requests executed.
     pub requests: u64,
-    /// Keys taken out to make room.
+    /// Keys evicted to free memory.
     pub evicted_keys: u64,
-    /// Lock-like keys among the evicted keys that `evict-protect` could no longer protect.
+    /// The number of evicted keys that were lock-like, but that `evict-protect` could no longer
+    /// protect.
     pub evicted_lock_like_keys: u64,
-    /// Requests refused because memory was full.
-    pub refused_full: u64,
-    /// Requests among those that were refused because only protected keys were left to evict.
-    pub refused_protected: u64,
-    /// Requests not executed because they came too late.
+    /// Requests rejected because memory was full.
+    pub rejected_oom: u64,
+    /// The requests in `rejected_oom` that were rejected because only protected keys were left to
+    /// evict.
+    pub rejected_protected: u64,
+    /// Requests not executed because their deadline had passed.
     pub too_late: u64,
-    /// Parcels dropped as duplicates.
-    pub duplicate_parcels: u64,
-    /// Parcels dropped because one before them was missing.
-    pub gap_parcels: u64,
-    /// Parcels dropped because their gateway incarnation may not write.
-    pub fenced_parcels: u64,
-    /// Commands that panicked and were undone.
+    /// Proposals dropped as duplicates.
+    pub duplicate_proposals: u64,
+    /// Proposals dropped because an earlier one was missing.
+    pub gap_proposals: u64,
+    /// Proposals dropped because their gateway incarnation is fenced.
+    pub fenced_proposals: u64,
+    /// Commands that panicked and were rolled back.
     pub contained_panics: u64,
 }
 
-/// A command that is to run, and for whom.
+/// A resolved command and the context in which it runs.
 #[derive(Clone, Copy)]
-struct Run<'a> {
-    by: Option<By<'a>>,
+struct Invocation<'a> {
+    principal: Option<Principal<'a>>,
     spec: &'static CommandSpec<Handler>,
     db: usize,
     seed: u64,
-    source: Source,
+    source: RequestSource,
 }
 
 /// The context that a command inherits from its request.
 #[derive(Clone, Copy, Debug)]
-struct Origin<'a> {
-    by: Option<By<'a>>,
-    context: Context,
+struct RequestContext<'a> {
+    principal: Option<Principal<'a>>,
+    context: AclContext,
     seed: u64,
-    /// Whether this node answers it.
-    wanted: bool,
-    source: Source,
+    /// Whether the client is connected to this node.
+    is_local: bool,
+    source: RequestSource,
 }
 
-impl<'a> Origin<'a> {
-    const fn of(request: &Request<'a>, seed: u64, wanted: bool, source: Source) -> Self {
-        Self { by: request.by, context: Context::Toplevel, seed, wanted, source }
+impl<'a> RequestContext<'a> {
+    const fn new(request: &Request<'a>, seed: u64, is_local: bool, source: RequestSource) -> Self {
+        Self { principal: request.principal, context: AclContext::Toplevel, seed, is_local, source }
     }
 
-    const fn attempt(&self) -> Attempt<'a> {
-        Attempt {
-            by: self.by,
+    const fn acl_caller(&self) -> AclCaller<'a> {
+        AclCaller {
+            principal: self.principal,
             node: self.source.node,
             client: self.source.client,
             context: self.context,
@@ -213,33 +243,34 @@ impl<'a> Origin<'a> {
     }
 }
 
-/// What became of a request in the step in which it came.
-enum Handled {
+/// The status of a request after its first run.
+enum RequestStatus {
     Outcome(Outcome<'static>),
-    /// It waits for a key.
-    Waits,
+    /// The request is blocked on a key.
+    Blocked,
 }
 
-/// Applies log entries to a [`State`], and answers reads from it. All its other fields are local to this node.
+/// Applies log entries to a [`State`] and serves reads from it. All other fields are local to this
+/// node.
 #[derive(Debug)]
 pub struct StateMachine {
     state: State,
-    /// The highest semantics level that this release knows.
-    known_level: u32,
+    /// The highest semantics level that this release supports.
+    supported_level: u32,
     statistics: Statistics,
-    /// Messages that the request being applied has published, for the clients of wanted gateways.
+    /// Messages for local subscribers that the current request has published.
     deliveries: Vec<Delivery>,
-    /// Effects of the running request that cannot be undone, and so happen after it has committed.
+    /// Effects of the current request that cannot be undone. They run after the request commits.
     deferred: Deferred,
     local_limits: LocalLimits,
     /// Bytes that a read may allocate on this node.
     read_bytes_max: Cell<u64>,
-    /// The total of the budget when the last request or read began.
+    /// The budget's total at the start of the last request or read.
     charged_from: Cell<u64>,
-    /// Set when an entry failed half-way.
+    /// Set if an entry failed after it was partly applied.
     failed: Option<EntryError>,
     /// A snapshot that is being written between entries.
-    encoding: Option<Encoding>,
+    snapshot_encoder: Option<SnapshotEncoder>,
     scrub: Scrub,
 }
 
@@ -253,7 +284,7 @@ impl From<State> for StateMachine {
     fn from(state: State) -> Self {
         Self {
             state,
-            known_level: SEMANTICS_LEVEL,
+            supported_level: SEMANTICS_LEVEL,
             statistics: Statistics::default(),
             deliveries: Vec::new(),
             deferred: Deferred::default(),
@@ -261,28 +292,30 @@ impl From<State> for StateMachine {
             read_bytes_max: Cell::new(u64::MAX),
             charged_from: Cell::new(0),
             failed: None,
-            encoding: None,
+            snapshot_encoder: None,
             scrub: Scrub::default(),
         }
     }
 }
 
 impl StateMachine {
-    /// An empty machine at index 0. The hash key comes with the bootstrap operation.
+    /// Creates an empty state machine at index 0. The bootstrap operation supplies the hash key.
     pub fn new() -> Self {
         Self::from(State::default())
     }
 
-    /// Applies the next entry. An empty payload is raft's own.
+    /// Applies the next entry. An empty payload is an internal Raft entry and only advances the
+    /// index.
     ///
     /// # Errors
-    /// The entry cannot be decoded: the node must stop. Nothing was changed; only where it is a batch in parts that
-    /// cannot be read after its last part has come, the machine is left half-way and refuses all that follows.
+    /// The entry cannot be decoded or applied, and the node must stop. The state is unchanged, with
+    /// one exception: if a multipart batch proves invalid when its last part arrives, the entry is
+    /// left partly applied and later entries are rejected.
     pub fn apply(
         &mut self,
         index: u64,
         payload: &[u8],
-        surroundings: &mut dyn Surroundings,
+        sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
     ) -> Result<Applied, EntryError> {
         if index != self.state.applied + 1 {
@@ -298,9 +331,11 @@ impl StateMachine {
         let (stamp, ops) = entry::decode_entry(payload)?;
         for op in ops.clone() {
             match op? {
-                Op::Parcel(Parcel { part: Part::Whole, bytes, .. }) => entry::check_batch(bytes)?,
+                Op::Proposal(Proposal { part: BatchPart::Whole, bytes, .. }) => {
+                    entry::check_batch(bytes)?
+                }
                 Op::Level(level) => self.check_level(level)?,
-                Op::Bootstrap { settings, users, .. } => check_first_state(settings, users)?,
+                Op::Bootstrap { settings, users, .. } => check_bootstrap_state(settings, users)?,
                 _ => {}
             }
         }
@@ -309,7 +344,7 @@ impl StateMachine {
         self.time_out_waiters(sink);
         self.wake_waiters();
         let mut rng = Rng::seeded(stamp.seed);
-        self.serve_waiters(&mut rng, surroundings, sink); // some wait only while their key is there
+        self.serve_waiters(&mut rng, sandbox, sink); // an expired key unblocks some waiters
         self.deliver(sink);
         for op in ops.flatten() {
             match op {
@@ -321,13 +356,19 @@ impl StateMachine {
                     self.register(node, incarnation, announced, sink);
                 }
                 Op::Retire { node, incarnation } => self.retire(node, incarnation, sink),
-                Op::Away { node, incarnation, is_away } => {
-                    self.note_away((node, incarnation), is_away, &mut rng, surroundings, sink);
+                Op::Unreachable { node, incarnation, is_unreachable } => {
+                    self.set_gateway_unreachable(
+                        (node, incarnation),
+                        is_unreachable,
+                        &mut rng,
+                        sandbox,
+                        sink,
+                    );
                 }
                 Op::Tick => {}
                 Op::Level(level) => self.state.raise_level(level),
-                Op::Parcel(parcel) => {
-                    if let Err(error) = self.parcel(&parcel, &mut rng, surroundings, sink) {
+                Op::Proposal(proposal) => {
+                    if let Err(error) = self.proposal(&proposal, &mut rng, sandbox, sink) {
                         self.failed = Some(error);
                         return Err(error);
                     }
@@ -342,11 +383,11 @@ impl StateMachine {
     fn expire_keys(&mut self, stamp: Stamp, sink: &mut dyn Sink) {
         let now = self.state.stamp.time.0;
         let expired_max = self.state.notifiable_keys().clamp(1, EXPIRED_PER_ENTRY_MAX);
-        let due = if is_planted(Canary::KeysExpireByWallTime) { stamp.wall_ms() } else { now };
+        let due = if is_injected(Canary::KeysExpireByWallTime) { stamp.wall_ms() } else { now };
         let expired = self.state.expire_due(due, expired_max);
         self.statistics.expired_keys += expired as u64;
         self.statistics.expired_fields +=
-            self.state.end_due_fields(now, expired_max - expired) as u64;
+            self.state.expire_due_fields(now, expired_max - expired) as u64;
         self.report_touched(None, sink);
         if self.state.has_published() || self.state.has_missed() {
             self.state.commit();
@@ -355,74 +396,80 @@ impl StateMachine {
         }
     }
 
-    /// Makes this the machine of a release that knows levels up to this one, as the simulator's releases are.
+    /// Sets the highest supported semantics level. The simulator uses this to emulate other
+    /// releases.
     ///
     /// # Errors
-    /// The state is of a later level: this release can't go on with it.
-    pub fn of_release(mut self, known_level: u32) -> Result<Self, EntryError> {
-        self.known_level = known_level;
+    /// The state is already at a higher level.
+    pub fn with_supported_level(mut self, supported_level: u32) -> Result<Self, EntryError> {
+        self.supported_level = supported_level;
         self.check_level(self.state.level)?;
         Ok(self)
     }
 
-    /// Whether it is known what a level means.
+    /// Checks that this release supports `level`.
     fn check_level(&self, level: u32) -> Result<(), EntryError> {
-        let known = self.known_level;
-        if level > known { Err(EntryError::LaterLevel { level, known }) } else { Ok(()) }
+        let known = self.supported_level;
+        if level > known { Err(EntryError::UnsupportedLevel { level, known }) } else { Ok(()) }
     }
 
-    /// A planted bug: keys end by whatever clock the caller has.
+    /// An injected bug: expires keys by the caller's local clock.
     #[cfg(feature = "canaries")]
     pub fn expire_by_local_clock(&mut self, now: UnixMillis) {
         self.state.expire_due(now.0, EXPIRED_PER_ENTRY_MAX);
     }
 
-    /// A cluster is founded once; its identity is never 0.
+    /// Initializes the cluster's id, settings and users. Only the first bootstrap with a non-zero
+    /// id takes effect.
     fn bootstrap(&mut self, cluster_id: u128, hash_key: [u64; 2], settings: &[u8], users: &[u8]) {
         if self.state.cluster_id == 0 && cluster_id != 0 {
             self.state.bootstrap(cluster_id, hash_key);
-            let mut first = self.state.settings().clone();
-            first.read(settings);
-            self.state.configure(first);
-            let users = Users::read(users, &TABLE).expect("`check_first_state` has read them");
+            let mut initial = self.state.settings().clone();
+            initial.read(settings);
+            self.state.configure(initial);
+            let users = Users::read(users, &TABLE)
+                .expect("`check_bootstrap_state` has validated the users");
             users.iter().for_each(|(name, user)| self.state.put_user(name, Some(user.clone())));
             self.state.commit();
         }
     }
 
-    /// The state keeps, per node id for ever, the highest incarnation.
+    /// Registers a gateway's new incarnation. The state keeps the highest incarnation of each node
+    /// id forever.
     fn register(&mut self, node: u64, incarnation: u64, announced: &str, sink: &mut dyn Sink) {
         if self.state.gateways_mut().register(node, incarnation, announced) {
             self.state.raise_revision_to_log_time();
-            self.forget_waiters(node, sink);
-            if !is_planted(Canary::SubscriptionsOutlive) {
-                self.state.unsubscribe_node(node); // its clients were those of an earlier incarnation
+            self.cancel_waiters(node, sink);
+            if !is_injected(Canary::SubscriptionsSurviveRestart) {
+                // these clients belonged to an earlier incarnation
+                self.state.unsubscribe_node(node);
             }
         }
     }
 
-    /// The leader has not heard a gateway for too long: nothing is kept for its clients. If it lives all the same it goes on with its
-    /// numbers, and what it has sent meanwhile counts.
+    /// Expires the session of a gateway that has been unreachable for too long, dropping its
+    /// waiters and subscriptions. If the gateway is still running, its sequence numbers stay valid
+    /// and its pending proposals still apply.
     fn retire(&mut self, node: u64, incarnation: u64, sink: &mut dyn Sink) {
         if !self.state.gateways_mut().expire_session(node, incarnation) {
             return;
         }
-        self.forget_waiters(node, sink);
-        let gone = self.state.unsubscribe_node(node);
-        if sink.wants(node, incarnation) {
-            gone.into_iter().for_each(|subscriber| sink.cut_off(subscriber));
+        self.cancel_waiters(node, sink);
+        let subscribers = self.state.unsubscribe_node(node);
+        if sink.is_local_gateway(node, incarnation) {
+            subscribers.into_iter().for_each(|subscriber| sink.messages_lost(subscriber));
         }
     }
 
-    // ---- reads -------------------------------------------------------------------------------------------------
+    // ---- reads ----
 
-    /// These keys, each of its database, are probably read next, in this order: the first `PREFETCHED_KEYS_MAX` are found sooner then.
-    /// Changes no answer.
+    /// Hints that these `(database, key)` pairs will be read next, in this order. Prefetches the
+    /// first `PREFETCHED_KEYS_MAX` of them. Does not affect any reply.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = (usize, &'k [u8])>) {
-        self.state.keyspace.prefetch(Intent::Read, keys);
+        self.state.keyspace.prefetch(PrefetchIntent::Read, keys);
     }
 
-    /// Serves a read-only command. `clock` is log time by the node's estimate.
+    /// Serves a read-only command. `clock` is the node's estimate of log time.
     pub fn read<'a>(
         &'a self,
         db: usize,
@@ -436,14 +483,15 @@ impl StateMachine {
         };
         let Some(read) = reader else {
             let text = "ERR internal error: a write was sent to a reader";
-            return ReadOutcome::Reply(Reply::Error(ReplyError::fixed(text)));
+            return ReadOutcome::Reply(Reply::Error(ReplyError::from_static(text)));
         };
-        self.read_by(read, db, argv, clock, seed)
+        self.read_with(read, db, argv, clock, seed)
     }
 
-    /// The same for a caller that has resolved the command: `argv` fits the handler's arity.
+    /// Like [`Self::read`], for a command that is already resolved. `argv` must satisfy the
+    /// handler's arity.
     #[inline]
-    pub fn read_by<'a>(
+    pub fn read_with<'a>(
         &'a self,
         handler: ReadHandler,
         db: usize,
@@ -456,7 +504,7 @@ impl StateMachine {
         let budget = view.budget();
         budget.start(0, self.read_bytes_max.get());
         self.charged_from.set(0);
-        if argv.len() > UNCHARGED_ARGUMENTS_MAX && !budget.admits(temporary_bytes(argv)) {
+        if argv.len() > UNCHARGED_ARGUMENTS_MAX && !budget.try_reserve(temporary_bytes(argv)) {
             return ReadOutcome::Reply(Reply::Error(READ_TOO_LARGE));
         }
         let reply = handler(&view, Args::new(argv)).unwrap_or_else(Reply::Error);
@@ -465,19 +513,20 @@ impl StateMachine {
         }
         match self.state.local.overdue() {
             Some(at) => {
-                self.state.local.stats.forget_lookups(lookups); // it looks again
+                // the retry will count these lookups
+                self.state.local.stats.reset_lookups(lookups);
                 ReadOutcome::AwaitStamp(at)
             }
             None => ReadOutcome::Reply(reply),
         }
     }
 
-    /// WATCH: the precondition that EXEC will carry.
+    /// Serves WATCH: returns the precondition to send with EXEC.
     pub fn watch(&self, db: usize, key: &[u8], clock: UnixMillis) -> WatchOutcome {
-        let present = self.view(db, clock, 0).facts(key).is_some();
+        let present = self.view(db, clock, 0).key_info(key).is_some();
         match self.state.local.overdue() {
             Some(at) => WatchOutcome::AwaitStamp(at),
-            None => WatchOutcome::Token(Watched {
+            None => WatchOutcome::Token(WatchedKey {
                 db: db as u16,
                 present,
                 revision: self.state.revision,
@@ -493,11 +542,11 @@ impl StateMachine {
 }
 
 /// Checks that this release understands the settings and the users of a bootstrap operation.
-fn check_first_state(settings: &[u8], users: &[u8]) -> Result<(), EntryError> {
+fn check_bootstrap_state(settings: &[u8], users: &[u8]) -> Result<(), EntryError> {
     if !Settings::default().read(settings) {
-        return Err(EntryError::Malformed("a setting of another release"));
+        return Err(EntryError::Malformed("unsupported setting from another release"));
     }
     Users::read(users, &TABLE)
         .map(drop)
-        .ok_or(EntryError::Malformed("an ACL rule of another release"))
+        .ok_or(EntryError::Malformed("unsupported ACL rule from another release"))
 }

@@ -1,6 +1,6 @@
-//! Answers a write that would change nothing, such as taking a lock that is held or popping an empty queue, as if it were a read. It then
-//! takes no room in the log and waits for no disk (`docs/decisions/2026-12-25-no-ops-are-reads.md`).
-//! `no_ops.rs` and `twins.rs` in `tests/machine` compare each such reply with the one that the log would have produced.
+//! Serves no-op writes as reads, so that they need no log entry or disk sync. Examples are trying
+//! to acquire a lock that is already held, and popping from an empty queue. The tests in
+//! `tests/machine` check that each reply matches what the log would have produced.
 
 use super::StateMachine;
 use crate::base::reply::Reply;
@@ -9,9 +9,10 @@ use crate::spec::args::Args;
 use crate::txn::NoOpHandler;
 
 impl StateMachine {
-    /// What a write answers if it is a no-op in applied state; none if it has to go through the log. `clock` is log time by the node's
-    /// estimate: a key that is due by that has to be ended by the log first.
-    pub fn answer_no_op(
+    /// Returns the reply to a write if it is a no-op in the applied state, or `None` if it must go
+    /// through the log. `clock` is the node's estimate of log time. Also returns `None` if a key
+    /// has expired according to `clock` but not yet in log time.
+    pub fn no_op_reply(
         &self,
         no_op: NoOpHandler,
         db: usize,
@@ -19,15 +20,17 @@ impl StateMachine {
         clock: UnixMillis,
     ) -> Option<Reply<'static>> {
         let (lookups, lru) = (self.lookups(), &self.state.local.lru);
-        let look = || no_op(&self.view(db, clock, 0), Args::new(argv));
-        // A use of its keys counts once: where it is applied, or else here.
-        let was_blind = lru.set_no_touch(true);
-        let reply = look().filter(|_| self.state.local.overdue().is_none());
-        lru.set_no_touch(was_blind);
+        let evaluate = || no_op(&self.view(db, clock, 0), Args::new(argv));
+        // Each key access must be counted exactly once: here if the write is a no-op, or during
+        // apply otherwise.
+        let was_no_touch = lru.set_no_touch(true);
+        let reply = evaluate().filter(|_| self.state.local.overdue().is_none());
+        lru.set_no_touch(was_no_touch);
         if reply.is_some() && lru.is_on() {
-            look();
+            evaluate();
         }
-        self.state.local.stats.forget_lookups(lookups); // those of writes are neither hits nor misses
+        // lookups by writes count as neither hits nor misses
+        self.state.local.stats.reset_lookups(lookups);
         reply
     }
 }

@@ -1,15 +1,17 @@
-//! State changes that only offline recovery (`steadfast recover`) makes: skipping a request, and moving a state into a new cluster.
+//! State changes that only offline recovery (`steadfast recover`) makes: skipping a request, and
+//! moving a state into a new cluster.
 
 use alloc::vec::Vec;
 
 use super::{Sink, StateMachine};
 use crate::base::stamp::Stamp;
 use crate::commands::resolve;
-use crate::entry::{Body, Call, Request};
+use crate::entry::{Call, Request, RequestBody};
 
 impl StateMachine {
-    /// Accounts for a request that [`Sink::skips`] leaves out. Later `WATCH` preconditions and `FENCED` commands in the log name
-    /// revisions, so each skipped write still uses up the revision that it would have got.
+    /// Accounts for a request that [`Sink::should_skip`] has excluded. Each skipped write still
+    /// consumes its revision, because later `WATCH` preconditions and `FENCED` commands in the log
+    /// refer to revisions.
     #[cold]
     pub(super) fn skip(&mut self, request: &Request<'_>) {
         let is_write = |call: &Call<'_>| {
@@ -18,18 +20,22 @@ impl StateMachine {
             resolve(&argv).is_ok_and(|spec| spec.handler.reader(&argv).is_none())
         };
         let writes = match &request.body {
-            Body::Command(call) => u64::from(is_write(call)),
-            Body::Transaction(transaction) => transaction.calls().filter(is_write).count() as u64,
-            Body::Unblock { .. } => 0,
+            RequestBody::Command(call) => u64::from(is_write(call)),
+            RequestBody::Transaction(transaction) => {
+                transaction.calls().filter(is_write).count() as u64
+            }
+            RequestBody::Unblock { .. } => 0,
         };
         self.state.skip_revisions(writes);
     }
 
-    /// Turns this state into the first state of a new cluster. Keys, scripts, functions, users and settings stay. The old members go,
-    /// with their blocked clients, subscriptions, partly received requests and memory limits.
+    /// Turns this state into the initial state of a new cluster. Keys, scripts, functions, users
+    /// and settings are kept. The old members are removed, along with their blocked clients,
+    /// subscriptions, partially received requests and memory limits.
     ///
-    /// `newest_stamp` is the latest stamp of the old cluster that is known, including in entries that were not applied here. Log time and
-    /// fencing tokens continue after it. Its wall offset is kept too: an older one would count a later step of the clocks as downtime.
+    /// `newest_stamp` is the latest known stamp of the old cluster, even if its entry was not
+    /// applied here. Log time and fencing tokens continue from this stamp. Its wall offset is kept
+    /// too, because with an older offset, any clock step since then would be mistaken for downtime.
     pub fn move_to_new_cluster(
         &mut self,
         cluster_id: u128,
@@ -37,7 +43,7 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) {
         for node in self.state.gateways_mut().clear() {
-            self.forget_waiters(node, sink);
+            self.cancel_waiters(node, sink);
             self.state.unsubscribe_node(node);
         }
         self.state.move_to_cluster(cluster_id, newest_stamp);

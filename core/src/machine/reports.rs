@@ -1,9 +1,10 @@
-//! Reports to the [`Sink`] what a request has done besides its reply: commands that ran, tracked keys, messages, denials and changed users.
+//! Reports a request's side effects to the [`Sink`]: executed commands, tracked keys, messages, ACL
+//! denials and user changes.
 
 use alloc::vec::Vec;
 
-use super::{Run, Sink, StateMachine};
-use crate::base::canary::{Canary, is_planted};
+use super::{Invocation, Sink, StateMachine};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
 use crate::script::report::ScriptReport;
@@ -11,17 +12,18 @@ use crate::spec::CommandSpec;
 use crate::state::pubsub::{Delivery, Subscriber};
 use crate::txn::{Blocking, Handler};
 
-/// Capacity for messages that is kept between requests.
-const DELIVERIES_KEPT: usize = 1024;
+/// The capacity that the delivery buffer keeps between requests.
+const RETAINED_DELIVERY_CAPACITY: usize = 1024;
 
-/// A command of this node's gateway that has run, alone or in a transaction. A blocking command is reported after its first attempt.
+/// A command that was executed for a local client, on its own or in a transaction. A blocking
+/// command is reported after its first attempt.
 #[derive(Clone, Copy, Debug)]
-pub struct Ran<'a> {
+pub struct ExecutedCommand<'a> {
     /// The client that sent it.
     pub client: u64,
     /// The selected database.
     pub db: usize,
-    /// Its entry in the table.
+    /// Its entry in the command table.
     pub spec: &'static CommandSpec<Handler>,
     /// Its arguments.
     pub argv: &'a [&'a [u8]],
@@ -32,28 +34,31 @@ pub struct Ran<'a> {
 }
 
 impl StateMachine {
-    /// Sets whether script reports list the calls, for MONITOR. A restore resets it.
-    pub const fn hear_scripts(&mut self, hears: bool) {
-        self.state.local.monitor_scripts(hears);
+    /// Sets whether script reports include each call, for MONITOR. Restoring a snapshot resets this
+    /// flag.
+    pub const fn set_script_monitoring(&mut self, enabled: bool) {
+        self.state.local.monitor_scripts(enabled);
     }
 
-    /// Sets whether [`Sink::touched`] reports the keys that requests read and change. A restore resets it.
-    pub const fn hear_touched(&mut self, hears: bool) {
-        self.state.local.tracking.hear(hears);
+    /// Sets whether [`Sink::keys_touched`] reports the keys that requests read and change.
+    /// Restoring a snapshot resets this flag.
+    pub const fn set_key_tracking(&mut self, enabled: bool) {
+        self.state.local.tracking.set_enabled(enabled);
     }
 
-    /// Reports the keys that were read and changed since the last call. `by` is the client, if it is one of this node.
-    pub(super) fn report_touched(&mut self, by: Option<u64>, sink: &mut dyn Sink) {
+    /// Reports the keys that were read and changed since the last call. `client` is set only for a
+    /// local client.
+    pub(super) fn report_touched(&mut self, client: Option<u64>, sink: &mut dyn Sink) {
         if !self.state.local.tracking.is_empty() {
             let touched = self.state.local.tracking.take();
-            sink.touched(by, &touched, self);
+            sink.keys_touched(client, &touched, self);
         }
     }
 
-    /// Reports a command that has run, if there is a sink for it, and clears its script report.
+    /// Reports an executed command to `sink`, if given, and clears the script report.
     pub(super) fn report_command(
         &mut self,
-        run: Run<'_>,
+        invocation: Invocation<'_>,
         argv: &[&[u8]],
         outcome: &Blocking,
         sink: Option<&mut dyn Sink>,
@@ -62,17 +67,24 @@ impl StateMachine {
             Blocking::Done(Reply::Error(error)) => Some(error),
             _ => None,
         };
-        let Run { spec, db, source, .. } = run;
+        let Invocation { spec, db, source, .. } = invocation;
         let script = &mut self.state.local.script_report;
         if let Some(sink) = sink {
-            sink.ran(&Ran { client: source.client, db, spec, argv, error, script });
+            sink.command_executed(&ExecutedCommand {
+                client: source.client,
+                db,
+                spec,
+                argv,
+                error,
+                script,
+            });
         }
         if !script.is_empty() {
             script.clear();
         }
     }
 
-    /// Reports the denials and the changed users of the last request.
+    /// Reports the ACL denials and user changes of the last request.
     pub(super) fn report_users(&mut self, sink: &mut dyn Sink) {
         for denial in self.state.take_denials(0) {
             if self.is_local_node(denial.node, sink) {
@@ -84,28 +96,30 @@ impl StateMachine {
         }
     }
 
-    /// Whether this replica answers the clients of a node's current incarnation.
+    /// Returns whether this replica serves the clients of a node's current incarnation.
     pub(super) fn is_local_node(&self, node: u64, sink: &dyn Sink) -> bool {
-        self.gateway(node).is_some_and(|gateway| sink.wants(node, gateway.incarnation))
+        self.gateway(node).is_some_and(|gateway| sink.is_local_gateway(node, gateway.incarnation))
     }
 
-    /// Addresses the messages that were just published to those of this node's clients that are subscribed now.
+    /// Queues the newly published messages for the local clients that are currently subscribed.
     #[inline]
     pub(super) fn gather_deliveries(&mut self, sink: &dyn Sink) {
         if self.state.has_published() {
-            self.address_messages(sink);
+            self.collect_local_messages(sink);
         }
     }
 
     #[inline(never)]
-    fn address_messages(&mut self, sink: &dyn Sink) {
-        let local =
-            self.gateways().filter(|(node, gateway)| sink.wants(*node, gateway.incarnation));
+    fn collect_local_messages(&mut self, sink: &dyn Sink) {
+        let local = self
+            .gateways()
+            .filter(|(node, gateway)| sink.is_local_gateway(*node, gateway.incarnation));
         let nodes: Vec<u64> = local.map(|(node, _)| node).collect();
         self.state.take_messages(&nodes, &mut self.deliveries);
     }
 
-    /// Sends the gathered messages, and reports denials, changed users and subscribers that have missed a message.
+    /// Delivers the queued messages. Also reports ACL denials, user changes, and subscribers that
+    /// have missed a message.
     #[inline]
     pub(super) fn deliver(&mut self, sink: &mut dyn Sink) {
         if !self.deliveries.is_empty() || self.state.has_reports() {
@@ -123,23 +137,23 @@ impl StateMachine {
                 (0..copies).for_each(|_| sink.message(Subscriber { node, client }, &message));
             }
         }
-        self.deliveries.shrink_to(DELIVERIES_KEPT);
+        self.deliveries.shrink_to(RETAINED_DELIVERY_CAPACITY);
         for subscriber in self.state.take_missed() {
             if self.is_local_node(subscriber.node, sink) {
-                sink.cut_off(subscriber);
+                sink.messages_lost(subscriber);
             }
         }
     }
 }
 
-/// Returns how often each message is sent, which is once unless a bug is injected.
+/// Returns how many times to send each message: once, unless a bug is injected.
 fn inject_delivery_bugs(deliveries: &mut [Delivery], applied: u64) -> usize {
-    if is_planted(Canary::MessagesTurned) {
+    if is_injected(Canary::MessagesReversed) {
         deliveries.reverse();
     }
     match applied % 5 {
-        0 if is_planted(Canary::MessageSkipped) => 0,
-        0 if is_planted(Canary::MessageTwice) => 2,
+        0 if is_injected(Canary::MessageSkipped) => 0,
+        0 if is_injected(Canary::MessageTwice) => 2,
         _ => 1,
     }
 }

@@ -1,18 +1,21 @@
-//! CONFIGURE, the request with which a starting node applies its flags and files to the replicated settings and users
-//! (`server/src/replica/startup.rs`). The same request stores the node's start record, from which its next start learns what has changed.
-//! So no crash can separate the two.
+//! CONFIGURE, the request that a node sends at startup to apply its flags and config files to the
+//! replicated settings and users (`server/src/replica/startup.rs`). The same request stores the
+//! node's start record, which the next startup uses to detect changes. A crash therefore cannot
+//! leave the settings and the record out of sync.
 //!
-//! The request runs outside the memory budget: a full cluster must still let its operator replace a password.
+//! The request is exempt from the memory budget, so that an operator can change a password even
+//! when memory is full.
 
 use alloc::vec::Vec;
 
 use super::{Sink, StateMachine};
-use crate::acl::{Part, Users};
-use crate::base::canary::{Canary, is_planted};
+use crate::acl::{AclPart, Users};
+use crate::base::canary::{Canary, is_injected};
 use crate::commands::TABLE;
 use crate::state::settings::Settings;
 
-/// `CONFIGURE record (name value)*`. A name is that of a setting or of a [`Part`], whose value is written by [`Users::write`].
+/// `CONFIGURE record (name value)*`. Each name is a setting or an [`AclPart`]. The value of an ACL
+/// part is encoded by [`Users::write`].
 pub const CONFIGURE: &[u8] = b"CONFIGURE";
 
 /// A parsed CONFIGURE request.
@@ -24,7 +27,8 @@ pub(super) struct StartConfig {
 }
 
 impl StateMachine {
-    /// The start record that a node stored last. It is empty if the node has stored none. Only the server interprets the bytes.
+    /// Returns the last start record that a node stored, or an empty slice if there is none. The
+    /// bytes are opaque to the core; only the server interprets them.
     pub fn start_record(&self, node: u64) -> &[u8] {
         self.state.gateways.get(node).map_or(&[], |gateway| &gateway.start_record)
     }
@@ -35,7 +39,7 @@ impl StateMachine {
         let (pairs, []) = pairs.as_chunks::<2>() else { return None };
         let (mut settings, mut users) = (self.settings().clone(), self.users().clone());
         for [name, value] in pairs {
-            match Part::named(name) {
+            match AclPart::from_name(name) {
                 Some(part) => users = users.with(part, &Users::read(value, &TABLE)?),
                 None => settings.set(name, value)?.ok()?,
             }
@@ -43,7 +47,7 @@ impl StateMachine {
         Some(StartConfig { record: record.to_vec(), settings, users })
     }
 
-    /// Applies a CONFIGURE request of `node`.
+    /// Applies a CONFIGURE request from `node`.
     pub(super) fn apply_start_config(
         &mut self,
         node: u64,
@@ -53,16 +57,16 @@ impl StateMachine {
         let StartConfig { record, settings, users } = config;
 
         let is_ignored =
-            is_planted(Canary::StartValuesOfOneNode) && !self.is_local_node(node, sink);
+            is_injected(Canary::StartupSettingsNotReplicated) && !self.is_local_node(node, sink);
         if settings != *self.settings() && !is_ignored {
             self.state.configure(settings);
         }
         for changed in users.changes_since(self.users()) {
-            self.state.put_user(&changed.name, changed.now);
+            self.state.put_user(&changed.name, changed.after);
         }
         self.state.commit();
         self.report_users(sink);
         let is_stored = self.state.gateways_mut().set_start_record(node, record);
-        assert!(is_stored, "only a registered node makes requests");
+        assert!(is_stored, "requests come only from registered nodes");
     }
 }

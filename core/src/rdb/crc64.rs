@@ -1,6 +1,7 @@
-//! The checksum of payloads: CRC-64 with Jones's polynomial, lowest bit first, begun with 0.
+//! The checksum of DUMP payloads and RDB files: CRC-64 with the Jones polynomial, reflected, with
+//! an initial value of 0.
 
-const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5; // 0xad93d23594c935a9, its bits turned round
+const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5; // 0xad93d23594c935a9 with its bits reversed
 
 const TABLE: [u64; 256] = {
     let mut table = [0; 256];
@@ -17,7 +18,7 @@ const TABLE: [u64; 256] = {
     table
 };
 
-/// The checksum of bytes that come behind those of `sum`, which is 0 in front of the first.
+/// Extends the checksum `sum` with `bytes`. Pass 0 to start a new checksum.
 pub fn crc64(sum: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(sum, |sum: u64, byte| TABLE[usize::from(sum as u8 ^ byte)] ^ (sum >> 8))
 }
@@ -27,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_check_value_is_that_of_redis() {
+    fn check_value_matches_redis() {
         assert_eq!(crc64(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);
         assert_eq!(crc64(crc64(0, b"1234"), b"56789"), 0xe9c6_d914_c4b8_d9ca);
     }

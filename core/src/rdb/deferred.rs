@@ -1,21 +1,23 @@
-//! Writes a large stream, or a large hash with field deadlines, without holding its elements. A snapshot stores a stream's field names and
-//! a hash's deadlines after the elements, but RDB needs them with each element. So the elements are handed to the caller in blocks, which
-//! it keeps, in a file for example, and hands back once the rest has been read.
+//! Writes a large stream, or a large hash with field deadlines, without holding its elements in
+//! memory. A snapshot stores a stream's field names and a hash's deadlines after the elements, but
+//! RDB needs them with each element. The caller therefore receives the elements in blocks, stores
+//! them (in a file, for example), and passes them back once the metadata has been read.
 
 use alloc::vec::Vec;
 
-use super::kind;
+use super::rdb_type;
 use super::stream::{put_entries, put_metadata};
 use super::write::{put_length, put_string};
 use crate::base::stamp::{Now, UnixMillis};
-use crate::types::{self, Id, Sorted, Stream, length_and_rest};
+use crate::types::{self, SortedTree, Stream, StreamId, split_length};
 
-/// The most elements and bytes in a block. A block of a stream becomes one node, so these are the defaults of Redis for a node.
+/// The maximum number of elements and bytes in a block. These match Redis's default limits for a
+/// stream node, because each block of a stream is written as one node.
 const BLOCK_ELEMENTS_MAX: usize = 100;
 const BLOCK_BYTES_MAX: usize = 4096;
 
-/// A value whose elements the caller keeps in blocks. It is written by [`Self::put_head`], [`Self::put_block`] for each block in order, and
-/// [`Self::put_tail`].
+/// A value whose elements the caller stores in blocks. To write it, call [`Self::put_header`], then
+/// [`Self::put_block`] for each block in order, then [`Self::put_trailer`].
 #[derive(Debug)]
 pub struct DeferredValue {
     metadata: Metadata,
@@ -23,7 +25,7 @@ pub struct DeferredValue {
     now: Now,
     elements: usize,
     block_count: u64,
-    /// The block that is being filled, and the number of its elements.
+    /// The block being filled, and its element count.
     open: (Vec<u8>, usize),
     /// Blocks that have not been handed to the caller yet.
     closed: Vec<Vec<u8>>,
@@ -31,10 +33,11 @@ pub struct DeferredValue {
 
 #[derive(Debug)]
 enum Metadata {
-    /// The stream without its entries, and the ID of the first entry once its block has been written.
-    Stream(Stream, Option<Id>),
-    /// The deadlines by field, the earliest one, and how many have passed.
-    Hash { deadlines: Sorted, earliest: u64, passed: usize },
+    /// The stream without its entries, and the ID of the first entry once its block has been
+    /// written.
+    Stream(Stream, Option<StreamId>),
+    /// The deadlines by field, the earliest deadline, and the number of expired fields.
+    Hash { deadlines: SortedTree, earliest: u64, expired: usize },
 }
 
 fn deadline(bytes: &[u8]) -> Option<u64> {
@@ -42,12 +45,13 @@ fn deadline(bytes: &[u8]) -> Option<u64> {
 }
 
 impl DeferredValue {
-    /// An empty stream, or else an empty hash, of a snapshot that was taken at `now`.
+    /// Creates an empty stream if `is_stream` is set, or an empty hash otherwise. `now` is the time
+    /// of the snapshot.
     pub(crate) fn new(is_stream: bool, now: Now) -> Self {
         let metadata = if is_stream {
             Metadata::Stream(Stream::default(), None)
         } else {
-            Metadata::Hash { deadlines: Sorted::default(), earliest: u64::MAX, passed: 0 }
+            Metadata::Hash { deadlines: SortedTree::default(), earliest: u64::MAX, expired: 0 }
         };
         Self {
             metadata,
@@ -59,7 +63,8 @@ impl DeferredValue {
         }
     }
 
-    /// Takes the next entry of the snapshot: an element, or one of those that follow the elements. False if it is invalid.
+    /// Adds the next snapshot entry, which is either an element or metadata. Returns false if the
+    /// entry is invalid.
     pub(crate) fn push(&mut self, entry: &[u8], is_metadata: bool) -> bool {
         if !is_metadata {
             if self.open.1 >= BLOCK_ELEMENTS_MAX
@@ -75,12 +80,12 @@ impl DeferredValue {
         }
         match &mut self.metadata {
             Metadata::Stream(stream, _) => stream.push(entry, true),
-            Metadata::Hash { deadlines, earliest, passed } => {
-                let Some(at) = Sorted::split(entry).and_then(|(_, rest)| deadline(rest)) else {
+            Metadata::Hash { deadlines, earliest, expired } => {
+                let Some(at) = SortedTree::split(entry).and_then(|(_, rest)| deadline(rest)) else {
                     return false;
                 };
                 *earliest = at.min(*earliest);
-                *passed += usize::from(at <= self.now.time.0);
+                *expired += usize::from(at <= self.now.time.0);
                 deadlines.push(entry)
             }
         }
@@ -93,7 +98,8 @@ impl DeferredValue {
         }
     }
 
-    /// The blocks that were completed since the last call, or all remaining ones if the value has been read to its end.
+    /// Returns the blocks completed since the last call. If `is_at_end` is set, the final partial
+    /// block is included.
     pub(crate) fn take_blocks(&mut self, is_at_end: bool) -> Vec<Vec<u8>> {
         if is_at_end {
             self.close_block();
@@ -101,33 +107,34 @@ impl DeferredValue {
         core::mem::take(&mut self.closed)
     }
 
-    /// Appends the RDB type and the beginning of the value. False, with nothing appended, for a hash whose fields have all expired.
-    pub fn put_head(&self, out: &mut Vec<u8>) -> bool {
+    /// Appends the RDB type and the header of the value. Appends nothing and returns false for a
+    /// hash whose fields have all expired.
+    pub fn put_header(&self, out: &mut Vec<u8>) -> bool {
         match self.metadata {
             Metadata::Stream(..) => {
-                out.push(kind::STREAM_LISTPACKS_2);
+                out.push(rdb_type::STREAM_LISTPACKS_2);
                 put_length(out, self.block_count);
             }
-            Metadata::Hash { passed, .. } if passed >= self.elements => return false,
+            Metadata::Hash { expired, .. } if expired >= self.elements => return false,
             Metadata::Hash { earliest: u64::MAX, .. } => {
-                out.push(kind::HASH);
+                out.push(rdb_type::HASH);
                 put_length(out, self.elements as u64);
             }
-            Metadata::Hash { earliest, passed, .. } => {
-                out.push(kind::HASH_METADATA);
+            Metadata::Hash { earliest, expired, .. } => {
+                out.push(rdb_type::HASH_METADATA);
                 let earliest = self.now.wall_offset.to_wall(UnixMillis(earliest));
                 out.extend_from_slice(&earliest.to_le_bytes());
-                put_length(out, (self.elements - passed) as u64);
+                put_length(out, (self.elements - expired) as u64);
             }
         }
         true
     }
 
-    /// Appends the elements of the next block. False if the block is not as it was handed out.
+    /// Appends the elements of the next block. Returns false if the block is malformed.
     pub fn put_block(&mut self, mut block: &[u8], out: &mut Vec<u8>) -> bool {
         let mut elements = Vec::new();
         while let Some((element, rest)) =
-            length_and_rest(block).and_then(|(length, rest)| rest.split_at_checked(length))
+            split_length(block).and_then(|(length, rest)| rest.split_at_checked(length))
         {
             elements.push(element);
             block = rest;
@@ -136,13 +143,13 @@ impl DeferredValue {
             Metadata::Stream(stream, first) => {
                 let mut part = stream.clone();
                 let are_valid = elements.iter().all(|entry| part.push(entry, false));
-                let entries: Vec<_> = part.range(Id::MIN, Id::MAX).collect();
+                let entries: Vec<_> = part.range(StreamId::MIN, StreamId::MAX).collect();
                 *first = first.or_else(|| entries.first().map(|entry| entry.id));
                 put_entries(out, &entries);
                 are_valid && entries.len() == elements.len()
             }
             Metadata::Hash { deadlines, earliest, .. } => elements.iter().all(|entry| {
-                let Some((field, value)) = Sorted::split(entry) else { return false };
+                let Some((field, value)) = SortedTree::split(entry) else { return false };
                 let at = deadlines.value_of(field).and_then(deadline);
                 if at.is_none_or(|at| at > self.now.time.0) {
                     if *earliest != u64::MAX {
@@ -158,10 +165,10 @@ impl DeferredValue {
         written && block.is_empty()
     }
 
-    /// Appends the end of the value.
-    pub fn put_tail(&self, out: &mut Vec<u8>) {
+    /// Appends the data that follows the elements.
+    pub fn put_trailer(&self, out: &mut Vec<u8>) {
         if let Metadata::Stream(stream, first) = &self.metadata {
-            let entries = (self.elements, first.unwrap_or(Id::MIN));
+            let entries = (self.elements, first.unwrap_or(StreamId::MIN));
             put_metadata(out, stream, entries, self.now.wall_offset);
         }
     }

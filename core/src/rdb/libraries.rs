@@ -1,45 +1,46 @@
-//! Libraries of functions as RDB files have them, which is what FUNCTION DUMP answers and FUNCTION RESTORE takes.
+//! Function libraries in RDB encoding: the payload of FUNCTION DUMP and FUNCTION RESTORE.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use super::read::Reader;
-use super::{Refusal, VERSION_WRITTEN, body, finish, write};
+use super::read::RdbDecoder;
+use super::{PayloadError, VERSION_WRITTEN, append_footer, body, write};
 use crate::base::budget::Budget;
 use crate::base::error::ReplyError;
 
-/// What stands in front of a library.
-const LIBRARY: u8 = 245;
-/// The same as release candidates of Redis 7.0 had it.
-const EARLY_LIBRARY: u8 = 246;
+/// The opcode that precedes a library.
+const OPCODE_FUNCTION: u8 = 245;
+/// The opcode that the release candidates of Redis 7.0 used.
+const OPCODE_FUNCTION_PRE_GA: u8 = 246;
 
-/// The payload of these libraries.
-pub(crate) fn dump<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+/// Returns a payload that contains the given library sources.
+pub(crate) fn dump<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
-    for text in texts {
-        out.push(LIBRARY);
+    for text in sources {
+        out.push(OPCODE_FUNCTION);
         write::put_bytes(&mut out, text);
     }
-    finish(&mut out, VERSION_WRITTEN);
+    append_footer(&mut out, VERSION_WRITTEN);
     out
 }
 
-/// The texts of a payload's libraries, one by one.
+/// Returns an iterator over the library sources in a payload.
 ///
 /// # Errors
-/// Redis's texts for what is none: here for the payload, and later for what stands in it, behind which nothing comes.
+/// Fails if the payload's version or checksum is wrong. The iterator yields an error for a
+/// malformed library, and must not be advanced after that. The error texts match Redis.
 pub(crate) fn restore<'a>(
     payload: &'a [u8],
     budget: &'a Budget,
 ) -> Result<impl Iterator<Item = Result<Vec<u8>, ReplyError>> + use<'a>, ReplyError> {
-    let mut reader = Reader::new(body(payload).map_err(Refusal::error)?, budget);
+    let mut reader = RdbDecoder::new(body(payload).map_err(PayloadError::error)?, budget);
     Ok(core::iter::from_fn(move || {
         let text = match reader.byte()? {
-            LIBRARY => reader.string().ok_or("ERR Failed loading library payload"),
-            EARLY_LIBRARY => Err("ERR Pre-GA function format not supported"),
+            OPCODE_FUNCTION => reader.string().ok_or("ERR Failed loading library payload"),
+            OPCODE_FUNCTION_PRE_GA => Err("ERR Pre-GA function format not supported"),
             _ => Err("ERR given type is not a function"),
         };
-        Some(text.map(Cow::into_owned).map_err(ReplyError::fixed))
+        Some(text.map(Cow::into_owned).map_err(ReplyError::from_static))
     }))
 }
 
@@ -50,13 +51,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_dumped_is_restored() {
+    fn dump_and_restore_round_trip() {
         let long = vec![7; 20_000];
-        let texts = [&b"#!lua name=a\n"[..], b"17", &long];
-        let payload = dump(texts.into_iter());
+        let sources = [&b"#!lua name=a\n"[..], b"17", &long];
+        let payload = dump(sources.into_iter());
         let restored: Result<Vec<_>, _> =
-            restore(&payload, &Budget::default()).expect("it was just dumped").collect();
-        assert_eq!(restored.expect("they are libraries"), texts);
+            restore(&payload, &Budget::default()).expect("the payload is valid").collect();
+        assert_eq!(restored.expect("the libraries are valid"), sources);
         for cut in 0..payload.len() {
             assert!(restore(&payload[..cut], &Budget::default()).is_err(), "{cut}");
         }

@@ -1,22 +1,23 @@
-//! Redis's listpack: a length in bytes, a count, entries with their own lengths in front and behind, and an end mark.
+//! Redis's listpack format: the total size in bytes, an entry count, the entries and a terminator.
+//! Each entry stores its length at both ends.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use crate::base::number::{int_bytes, parse_int, signed};
-use crate::types::listpack_size::{HEADER_BYTES, entry_bytes, size_bytes};
+use crate::base::number::{decode_signed_le, int_bytes, parse_int};
+use crate::types::listpack_size::{HEADER_BYTES, backlen_bytes, entry_bytes};
 
 const END: u8 = 0xFF;
-/// Stands for a count that has no room.
+/// The sentinel stored in the header when the entry count does not fit in 16 bits.
 const COUNT_UNKNOWN: u16 = u16::MAX;
 
-/// One that is being written.
-pub(super) struct Writer {
+/// Builds a listpack.
+pub(super) struct ListpackWriter {
     bytes: Vec<u8>,
     count: usize,
 }
 
-impl Writer {
+impl ListpackWriter {
     pub(super) fn new() -> Self {
         Self { bytes: [0; HEADER_BYTES].into(), count: 0 }
     }
@@ -25,30 +26,30 @@ impl Writer {
         self.count == 0
     }
 
-    /// Bytes so far.
+    /// Returns the current size in bytes, including the terminator.
     pub(super) fn size(&self) -> usize {
         self.bytes.len() + 1
     }
 
-    pub(super) fn put(&mut self, word: &[u8]) {
+    pub(super) fn put(&mut self, element: &[u8]) {
         let start = self.bytes.len();
-        match parse_int(word) {
+        match parse_int(element) {
             Some(number) => self.put_int(number),
-            None => self.put_text(word),
+            None => self.put_string(element),
         }
         let size = self.bytes.len() - start;
-        put_size(&mut self.bytes, size);
+        put_backlen(&mut self.bytes, size);
         debug_assert_eq!(
             self.bytes.len() - start,
-            entry_bytes(word),
-            "streams predict the size of an entry"
+            entry_bytes(element),
+            "`entry_bytes` matches the encoded size"
         );
         self.count += 1;
     }
 
     fn put_int(&mut self, number: i64) {
         let wide = number.to_le_bytes();
-        let (mark, bytes) = match number {
+        let (prefix, bytes) = match number {
             0..=127 => return self.bytes.push(number as u8),
             -4096..=4095 => {
                 let bits = number as u16;
@@ -59,12 +60,12 @@ impl Writer {
             -0x8000_0000..=0x7FFF_FFFF => (0xF3, 4),
             _ => (0xF4, 8),
         };
-        self.bytes.push(mark);
+        self.bytes.push(prefix);
         self.bytes.extend_from_slice(&wide[..bytes]);
     }
 
-    fn put_text(&mut self, word: &[u8]) {
-        let length = word.len();
+    fn put_string(&mut self, element: &[u8]) {
+        let length = element.len();
         match length {
             0..64 => self.bytes.push(0x80 | length as u8),
             64..4096 => self.bytes.extend([0xE0 | (length >> 8) as u8, length as u8]),
@@ -73,7 +74,7 @@ impl Writer {
                 self.bytes.extend_from_slice(&(length as u32).to_le_bytes());
             }
         }
-        self.bytes.extend_from_slice(word);
+        self.bytes.extend_from_slice(element);
     }
 
     pub(super) fn finish(mut self) -> Vec<u8> {
@@ -86,24 +87,24 @@ impl Writer {
     }
 }
 
-/// Writes the size of an entry so that it can be read backwards.
-fn put_size(out: &mut Vec<u8>, size: usize) {
-    let bytes = size_bytes(size);
+/// Appends the size of an entry in an encoding that can be read backward.
+fn put_backlen(out: &mut Vec<u8>, size: usize) {
+    let bytes = backlen_bytes(size);
     for at in (0..bytes).rev() {
         let more = if at + 1 == bytes { 0 } else { 0x80 };
         out.push((size >> (7 * at)) as u8 & 0x7F | more);
     }
 }
 
-/// Entries that are being read; none if there is something wrong with the next one.
-pub(super) struct Entries<'a> {
+/// Reads and validates the entries of a listpack.
+pub(super) struct ListpackReader<'a> {
     rest: &'a [u8],
     count: u16,
     seen: usize,
 }
 
-impl<'a> Entries<'a> {
-    /// None if these bytes can't be one.
+impl<'a> ListpackReader<'a> {
+    /// Returns `None` if the header is truncated or the size it declares does not match the input.
     pub(super) fn new(bytes: &'a [u8]) -> Option<Self> {
         let (length, rest) = bytes.split_first_chunk()?;
         let (count, rest) = rest.split_first_chunk()?;
@@ -114,26 +115,26 @@ impl<'a> Entries<'a> {
 
     fn entry(&mut self) -> Option<Cow<'a, [u8]>> {
         let start = self.rest;
-        let (&mark, rest) = start.split_first()?;
+        let (&prefix, rest) = start.split_first()?;
         let int = |bytes: usize| {
             let (number, rest) = rest.split_at_checked(bytes)?;
-            Some((Cow::Owned(int_bytes(signed(number))), rest))
+            Some((Cow::Owned(int_bytes(decode_signed_le(number))), rest))
         };
         let text = |length: usize, rest: &'a [u8]| {
             rest.split_at_checked(length).map(|(text, rest)| (Cow::Borrowed(text), rest))
         };
-        let (word, rest) = match mark {
-            0..0x80 => (Cow::Owned(int_bytes(i64::from(mark))), rest),
-            0x80..0xC0 => text(usize::from(mark & 0x3F), rest)?,
+        let (element, rest) = match prefix {
+            0..0x80 => (Cow::Owned(int_bytes(i64::from(prefix))), rest),
+            0x80..0xC0 => text(usize::from(prefix & 0x3F), rest)?,
             0xC0..0xE0 => {
                 let (&low, rest) = rest.split_first()?;
-                let high = (mark & 0x1F) << 3;
+                let high = (prefix & 0x1F) << 3;
                 let number = i64::from((high as i8) >> 3) << 8 | i64::from(low);
                 (Cow::Owned(int_bytes(number)), rest)
             }
             0xE0..0xF0 => {
                 let (&low, rest) = rest.split_first()?;
-                text(usize::from(mark & 0x0F) << 8 | usize::from(low), rest)?
+                text(usize::from(prefix & 0x0F) << 8 | usize::from(low), rest)?
             }
             0xF0 => {
                 let (length, rest) = rest.split_first_chunk()?;
@@ -146,16 +147,16 @@ impl<'a> Entries<'a> {
             _ => return None,
         };
         let size = start.len() - rest.len();
-        let mut behind = Vec::new();
-        put_size(&mut behind, size);
-        self.rest = rest.strip_prefix(behind.as_slice())?;
+        let mut backlen = Vec::new();
+        put_backlen(&mut backlen, size);
+        self.rest = rest.strip_prefix(backlen.as_slice())?;
         self.seen += 1;
-        Some(word)
+        Some(element)
     }
 
-    /// The next entry; none at the end.
-    #[allow(clippy::type_complexity, clippy::option_option)] // no entry, or no listpack
-    pub(super) fn next(&mut self) -> Option<Option<Cow<'a, [u8]>>> {
+    /// Returns the next entry, `Some(None)` at the end, or `None` if the listpack is malformed.
+    #[allow(clippy::type_complexity, clippy::option_option)] // distinguishes the end from an error
+    pub(super) fn next_entry(&mut self) -> Option<Option<Cow<'a, [u8]>>> {
         if self.rest == [END] {
             let fits = self.count == COUNT_UNKNOWN || usize::from(self.count) == self.seen;
             return fits.then_some(None);

@@ -1,33 +1,36 @@
-//! LZF, as Redis compresses longer strings: runs of plain bytes, and repetitions of what came at most 8 KB before.
+//! Decompresses LZF, which Redis uses for long strings. The format consists of literal runs and
+//! back-references of up to 8 KB.
 
 use alloc::vec::Vec;
 
-/// The text of these bytes; none if they are damaged, or it is not as long as announced. The text grows as it comes: an announcement
-/// reserves nothing.
+/// Returns the decompressed bytes, or `None` if the input is corrupted or does not expand to
+/// `length` bytes. The output is not preallocated, because `length` is untrusted.
 pub(super) fn decompress(bytes: &[u8], length: usize) -> Option<Vec<u8>> {
-    let (mut text, mut rest) = (Vec::new(), bytes);
-    while let Some((&control, behind)) = rest.split_first() {
+    let (mut output, mut rest) = (Vec::new(), bytes);
+    while let Some((&control, tail)) = rest.split_first() {
         if control < 32 {
-            let (plain, behind) = behind.split_at_checked(usize::from(control) + 1)?;
-            text.extend_from_slice(plain);
-            rest = behind;
+            let (literal, remaining) = tail.split_at_checked(usize::from(control) + 1)?;
+            output.extend_from_slice(literal);
+            rest = remaining;
         } else {
-            let (long, behind) = match control >> 5 {
-                7 => behind.split_first().map(|(more, behind)| (7 + usize::from(*more), behind))?,
-                short => (usize::from(short), behind),
+            let (match_len, remaining) = match control >> 5 {
+                7 => tail
+                    .split_first()
+                    .map(|(more, after_length)| (7 + usize::from(*more), after_length))?,
+                short => (usize::from(short), tail),
             };
-            let (low, behind) = behind.split_first()?;
+            let (low, tail) = remaining.split_first()?;
             let distance = (usize::from(control & 31) << 8) + usize::from(*low) + 1;
-            let start = text.len().checked_sub(distance)?;
-            // What is repeated may reach into what it makes.
-            for at in start..start + long + 2 {
-                text.push(text[at]);
+            let start = output.len().checked_sub(distance)?;
+            // Copy byte by byte, because the source may overlap the output.
+            for at in start..start + match_len + 2 {
+                output.push(output[at]);
             }
-            rest = behind;
+            rest = tail;
         }
-        if text.len() > length {
+        if output.len() > length {
             return None;
         }
     }
-    (text.len() == length).then_some(text)
+    (output.len() == length).then_some(output)
 }

@@ -1,29 +1,31 @@
-//! Writes a large value in parts, so that converting a snapshot into an RDB file never holds the whole value. It uses the RDB types that
-//! consist of a length followed by the elements.
+//! Writes a large value in parts, so that converting a snapshot to an RDB file never needs the
+//! whole value in memory. Only RDB types that consist of a length followed by the elements are
+//! used.
 
 use alloc::vec::Vec;
 
-use super::kind;
+use super::rdb_type;
 use super::write::{put_length, put_string};
 use crate::types::value::{Value, tag};
 
-/// The RDB type and the length that begin a value with this snapshot tag. `length` counts the bytes of a string or the elements of a
-/// collection. `None` for small collections, and for the types of [`super::DeferredValue`].
-pub(crate) fn head(tag: u8, length: usize) -> Option<Vec<u8>> {
-    let kind = match tag {
-        tag::STRING => kind::STRING,
-        tag::LIST_LARGE | tag::LIST_QUICK => kind::LIST,
-        tag::HASH_LARGE => kind::HASH,
-        tag::SET_LARGE => kind::SET,
-        tag::ZSET_LARGE => kind::ZSET_2,
+/// Returns the RDB header (type and length) for a value with the snapshot tag `tag`. `length` is
+/// the byte length of a string or the element count of a collection. Returns `None` for small
+/// collections and for the types that [`super::DeferredValue`] handles.
+pub(crate) fn header(tag: u8, length: usize) -> Option<Vec<u8>> {
+    let rdb_type = match tag {
+        tag::STRING => rdb_type::STRING,
+        tag::LIST_LARGE | tag::LIST_QUICKLIST => rdb_type::LIST,
+        tag::HASH_LARGE => rdb_type::HASH,
+        tag::SET_LARGE => rdb_type::SET,
+        tag::ZSET_LARGE => rdb_type::ZSET_2,
         _ => return None,
     };
-    let mut out = Vec::from([kind]);
+    let mut out = Vec::from([rdb_type]);
     put_length(&mut out, length as u64);
     Some(out)
 }
 
-/// Appends the elements of `part`, a collection that holds the next elements of a value that has a [`head`].
+/// Appends the elements of `part`, the next chunk of a value that was started with [`header`].
 pub(crate) fn put_elements(out: &mut Vec<u8>, part: &Value) {
     match part {
         Value::List(list) => list.iter_from(0).for_each(|element| put_string(out, element)),

@@ -1,71 +1,76 @@
-//! From bytes to a value. Everything here answers none where the bytes are no such thing.
+//! Decodes RDB values. Every function here returns `None` if its input is malformed.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::stream::read_stream;
-use super::{kind, listpack, lzf, ziplist};
+use super::{listpack, lzf, rdb_type, ziplist};
 use crate::base::budget::Budget;
-use crate::base::number::{int_bytes, parse_double, parse_int, signed};
+use crate::base::number::{decode_signed_le, int_bytes, parse_double, parse_int};
 use crate::base::stamp::WallOffset;
 use crate::types::value::{STRING_BYTES_MAX, Value};
-use crate::types::{End, Hash, List, Set, Zset};
+use crate::types::{Hash, List, ListEnd, Set, Zset};
 
-/// The last deadline that Redis takes for a field, in milliseconds.
+/// The latest field deadline that Redis accepts, in Unix milliseconds.
 const DEADLINE_MAX: u64 = (1 << 48) - 1;
-/// Kinds of nodes in a list: one element, or a listpack of them.
+/// The node types of a quicklist: a single element, or a listpack.
 const NODE_PLAIN: u64 = 1;
 const NODE_PACKED: u64 = 2;
 
-type Word<'a> = Cow<'a, [u8]>;
-/// Takes a word; none if it can't be one here.
-type Visit<'v, W> = &'v mut dyn FnMut(W) -> Option<()>;
-/// Takes a field and its value, or a member and its score.
-type VisitPair<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Option<()>;
+type Element<'a> = Cow<'a, [u8]>;
+/// A callback for one element. Returns `None` to reject the element.
+type ElementVisitor<'v, W> = &'v mut dyn FnMut(W) -> Option<()>;
+/// A callback for a field and its value, or a member and its score.
+type PairVisitor<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Option<()>;
 
-/// What is left to be read.
-pub(super) struct Reader<'a, 'b> {
+/// A cursor over RDB-encoded bytes.
+pub(super) struct RdbDecoder<'a, 'b> {
     rest: &'a [u8],
-    /// Decoding fails when what is decoded exceeds it.
+    /// Decoding fails if the decoded value exceeds this budget.
     pub(super) budget: &'b Budget,
 }
 
-/// What stands where a length is expected.
+/// A decoded length prefix.
 enum Length {
     Plain(u64),
-    /// A string of another form.
+    /// Marks an integer-encoded or compressed string.
     Special(u8),
 }
 
-impl<'a, 'b> Reader<'a, 'b> {
+impl<'a, 'b> RdbDecoder<'a, 'b> {
     pub(super) const fn new(bytes: &'a [u8], budget: &'b Budget) -> Self {
         Self { rest: bytes, budget }
     }
 
-    /// A type and what follows of it. Bytes behind it are left, as Redis does.
+    /// Reads a type byte and the value that follows it. Like Redis, ignores trailing bytes.
     pub(super) fn value(&mut self, wall_offset: WallOffset) -> Option<Value> {
         let kind = self.byte()?;
         match kind {
-            kind::STRING => self
+            rdb_type::STRING => self
                 .string()
-                .filter(|text| self.budget.admits_element(text.len(), 1))
+                .filter(|bytes| self.budget.try_reserve_element(bytes.len(), 1))
                 .map(|text| Value::string(&text)),
-            kind::LIST | kind::LIST_ZIPLIST | kind::LIST_QUICKLIST | kind::LIST_QUICKLIST_2 => {
-                self.list(kind).map(Value::List)
+            rdb_type::LIST
+            | rdb_type::LIST_ZIPLIST
+            | rdb_type::LIST_QUICKLIST
+            | rdb_type::LIST_QUICKLIST_2 => self.list(kind).map(Value::List),
+            rdb_type::SET | rdb_type::SET_INTSET | rdb_type::SET_LISTPACK => {
+                self.set(kind).map(Value::Set)
             }
-            kind::SET | kind::SET_INTSET | kind::SET_LISTPACK => self.set(kind).map(Value::Set),
-            kind::HASH | kind::HASH_ZIPMAP | kind::HASH_ZIPLIST | kind::HASH_LISTPACK => {
-                self.hash(kind).map(Value::Hash)
+            rdb_type::HASH
+            | rdb_type::HASH_ZIPMAP
+            | rdb_type::HASH_ZIPLIST
+            | rdb_type::HASH_LISTPACK => self.hash(kind).map(Value::Hash),
+            rdb_type::HASH_METADATA | rdb_type::HASH_LISTPACK_EX => {
+                self.hash_with_ttl(kind, wall_offset).map(Value::Hash)
             }
-            kind::HASH_METADATA | kind::HASH_LISTPACK_EX => {
-                self.timed(kind, wall_offset).map(Value::Hash)
-            }
-            kind::ZSET | kind::ZSET_2 | kind::ZSET_ZIPLIST | kind::ZSET_LISTPACK => {
-                self.zset(kind).map(Value::Zset)
-            }
-            kind::STREAM_LISTPACKS | kind::STREAM_LISTPACKS_2 | kind::STREAM_LISTPACKS_3 => {
-                read_stream(self, kind, wall_offset).map(Value::from)
-            }
+            rdb_type::ZSET
+            | rdb_type::ZSET_2
+            | rdb_type::ZSET_ZIPLIST
+            | rdb_type::ZSET_LISTPACK => self.zset(kind).map(Value::Zset),
+            rdb_type::STREAM_LISTPACKS
+            | rdb_type::STREAM_LISTPACKS_2
+            | rdb_type::STREAM_LISTPACKS_3 => read_stream(self, kind, wall_offset).map(Value::from),
             _ => None,
         }
     }
@@ -73,20 +78,22 @@ impl<'a, 'b> Reader<'a, 'b> {
     fn list(&mut self, kind: u8) -> Option<List> {
         let mut list = List::default();
         let budget = self.budget;
-        let mut push = |word: Word<'_>| {
-            budget.admits_element(word.len(), 1).then(|| list.push(End::Right, &word))
+        let mut push = |element: Element<'_>| {
+            budget
+                .try_reserve_element(element.len(), 1)
+                .then(|| list.push(ListEnd::Right, &element))
         };
         match kind {
-            kind::LIST => self.each_string(&mut push)?,
-            kind::LIST_ZIPLIST => ziplist::each_entry(&self.string()?, &mut push)?,
-            kind::LIST_QUICKLIST => {
-                self.each_string(&mut |node| ziplist::each_entry(&node, &mut push))?;
+            rdb_type::LIST => self.for_each_string(&mut push)?,
+            rdb_type::LIST_ZIPLIST => ziplist::for_each_entry(&self.string()?, &mut push)?,
+            rdb_type::LIST_QUICKLIST => {
+                self.for_each_string(&mut |node| ziplist::for_each_entry(&node, &mut push))?;
             }
             _ => {
                 for _ in 0..self.count()? {
                     match self.count()? {
                         NODE_PLAIN => push(self.string()?)?,
-                        NODE_PACKED => each_entry(&self.string()?, &mut push)?,
+                        NODE_PACKED => for_each_listpack_entry(&self.string()?, &mut push)?,
                         _ => return None,
                     }
                 }
@@ -98,21 +105,21 @@ impl<'a, 'b> Reader<'a, 'b> {
     fn set(&mut self, kind: u8) -> Option<Set> {
         let mut set = None;
         let budget = self.budget;
-        let mut add = |word: &[u8], count: u64| {
-            budget.admits_element(word.len(), 1).then_some(())?;
+        let mut add = |element: &[u8], count: u64| {
+            budget.try_reserve_element(element.len(), 1).then_some(())?;
             let count = usize::try_from(count).unwrap_or(usize::MAX);
-            set.get_or_insert_with(|| Set::for_members(word, count)).add(word).then_some(())
+            set.get_or_insert_with(|| Set::for_members(element, count)).add(element).then_some(())
         };
         match kind {
-            kind::SET => {
+            rdb_type::SET => {
                 let count = self.count()?;
                 for _ in 0..count {
                     add(&self.string()?, count)?;
                 }
             }
-            kind::SET_INTSET => {
-                let text = self.string()?;
-                let (width, numbers) = text.split_first_chunk()?;
+            rdb_type::SET_INTSET => {
+                let bytes = self.string()?;
+                let (width, numbers) = bytes.split_first_chunk()?;
                 let (count, numbers) = numbers.split_first_chunk()?;
                 let (width, count) = (u32::from_le_bytes(*width), u32::from_le_bytes(*count));
                 let bytes = u64::from(width) * u64::from(count);
@@ -120,17 +127,17 @@ impl<'a, 'b> Reader<'a, 'b> {
                     return None;
                 }
                 for number in numbers.chunks(width as usize) {
-                    add(&int_bytes(signed(number)), count.into())?;
+                    add(&int_bytes(decode_signed_le(number)), count.into())?;
                 }
             }
             _ => {
-                let text = self.string()?;
+                let bytes = self.string()?;
                 let mut count = 0;
-                each_entry(&text, &mut |_| {
+                for_each_listpack_entry(&bytes, &mut |_| {
                     count += 1;
                     Some(())
                 })?;
-                each_entry(&text, &mut |word| add(&word, count))?;
+                for_each_listpack_entry(&bytes, &mut |element| add(&element, count))?;
             }
         }
         set
@@ -139,63 +146,68 @@ impl<'a, 'b> Reader<'a, 'b> {
     fn hash(&mut self, kind: u8) -> Option<Hash> {
         let (mut hash, budget) = (Hash::default(), self.budget);
         let set = |hash: &mut Hash, field: &[u8], value: &[u8]| {
-            (budget.admits_element(field.len() + value.len(), 1) && hash.set(field, value))
+            (budget.try_reserve_element(field.len() + value.len(), 1) && hash.set(field, value))
                 .then_some(())
         };
         match kind {
-            kind::HASH => {
+            rdb_type::HASH => {
                 let count = self.count()?;
-                // More than a small one holds are at least two bytes each.
+                // Trust the count only if the input could hold that many pairs, at two bytes or
+                // more each.
                 if count <= self.rest.len() as u64 / 2 {
-                    hash.expect(count as usize);
+                    hash.reserve(count as usize);
                 }
                 for _ in 0..count {
                     let (field, value) = (self.string()?, self.string()?);
                     set(&mut hash, &field, &value)?;
                 }
             }
-            kind::HASH_ZIPMAP => ziplist::each_of_zipmap(&self.string()?, &mut |field, value| {
-                set(&mut hash, field, value)
-            })?,
-            _ => self.each_pair(kind == kind::HASH_LISTPACK, &mut |field, value| {
+            rdb_type::HASH_ZIPMAP => {
+                ziplist::for_each_zipmap_pair(&self.string()?, &mut |field, value| {
+                    set(&mut hash, field, value)
+                })?
+            }
+            _ => self.for_each_pair(kind == rdb_type::HASH_LISTPACK, &mut |field, value| {
                 set(&mut hash, field, value)
             })?,
         }
         (hash.len() > 0).then_some(hash)
     }
 
-    /// A hash with deadlines of fields: numbers of milliseconds, in one form from just before the first one on. 0 stands for none.
-    fn timed(&mut self, kind: u8, wall_offset: WallOffset) -> Option<Hash> {
+    /// Reads a hash with field deadlines. Deadlines are in milliseconds, and 0 means no deadline.
+    /// `HASH_METADATA` stores each deadline as `deadline - earliest + 1`.
+    fn hash_with_ttl(&mut self, kind: u8, wall_offset: WallOffset) -> Option<Hash> {
         let (mut hash, first) = (Hash::default(), u64::from_le_bytes(self.array()?));
         let budget = self.budget;
         let mut set = |field: &[u8], value: &[u8], at: Option<u64>| {
-            // A field with a deadline is in three trees.
-            (budget.admits_element(field.len(), 3) && budget.admits_element(value.len(), 1))
-                .then_some(())?;
+            // A field with a deadline is stored in three trees.
+            (budget.try_reserve_element(field.len(), 3)
+                && budget.try_reserve_element(value.len(), 1))
+            .then_some(())?;
             hash.set(field, value).then_some(())?;
             if let Some(at) = at {
                 (at <= DEADLINE_MAX).then(|| hash.set_deadline(field, wall_offset.to_log(at).0))?;
             }
             Some(())
         };
-        if kind == kind::HASH_METADATA {
+        if kind == rdb_type::HASH_METADATA {
             for _ in 0..self.count()? {
-                let after = self.count()?;
-                let at = if after == 0 { None } else { Some(first.checked_add(after - 1)?) };
+                let delta = self.count()?;
+                let at = if delta == 0 { None } else { Some(first.checked_add(delta - 1)?) };
                 set(&self.string()?, &self.string()?, at)?;
             }
         } else {
-            let mut words = Vec::new();
-            each_entry(&self.string()?, &mut |word| {
-                words.push(word.into_owned());
-                if let [field, value, at] = &words[..] {
+            let mut elements = Vec::new();
+            for_each_listpack_entry(&self.string()?, &mut |element| {
+                elements.push(element.into_owned());
+                if let [field, value, at] = &elements[..] {
                     let at = u64::try_from(parse_int(at)?).ok()?;
                     set(field, value, (at > 0).then_some(at))?;
-                    words.clear();
+                    elements.clear();
                 }
                 Some(())
             })?;
-            words.is_empty().then_some(())?;
+            elements.is_empty().then_some(())?;
         }
         (hash.len() > 0).then_some(hash)
     }
@@ -204,44 +216,45 @@ impl<'a, 'b> Reader<'a, 'b> {
         let mut zset = Zset::default();
         let budget = self.budget;
         let mut set = |member: &[u8], score: f64| {
-            budget.admits_element(member.len(), 2).then_some(())?;
+            budget.try_reserve_element(member.len(), 2).then_some(())?;
             (!score.is_nan() && zset.set(member, score).is_none()).then_some(())
         };
         match kind {
-            kind::ZSET | kind::ZSET_2 => {
+            rdb_type::ZSET | rdb_type::ZSET_2 => {
                 for _ in 0..self.count()? {
                     let member = self.string()?;
-                    let score = if kind == kind::ZSET { self.score() } else { self.double() };
+                    let score =
+                        if kind == rdb_type::ZSET { self.text_score() } else { self.double() };
                     set(&member, score?)?;
                 }
             }
-            _ => self.each_pair(kind == kind::ZSET_LISTPACK, &mut |member, score| {
+            _ => self.for_each_pair(kind == rdb_type::ZSET_LISTPACK, &mut |member, score| {
                 set(member, parse_double(score)?)
             })?,
         }
         (zset.len() > 0).then_some(zset)
     }
 
-    /// A count of strings, and they.
-    fn each_string(&mut self, visit: Visit<'_, Word<'a>>) -> Option<()> {
+    /// Reads a count followed by that many strings, and calls `visit` on each string.
+    fn for_each_string(&mut self, visit: ElementVisitor<'_, Element<'a>>) -> Option<()> {
         (0..self.count()?).try_for_each(|_| visit(self.string()?))
     }
 
-    /// A listpack or ziplist of pairs.
-    fn each_pair(&mut self, is_listpack: bool, visit: VisitPair<'_>) -> Option<()> {
-        let text = self.string()?;
-        let mut first: Option<Word<'_>> = None;
-        let mut pair = |word: Word<'_>| match first.take() {
+    /// Reads a listpack or ziplist, and calls `visit` for each pair of entries.
+    fn for_each_pair(&mut self, is_listpack: bool, visit: PairVisitor<'_>) -> Option<()> {
+        let bytes = self.string()?;
+        let mut first: Option<Element<'_>> = None;
+        let mut pair = |element: Element<'_>| match first.take() {
             None => {
-                first = Some(Cow::Owned(word.into_owned()));
+                first = Some(Cow::Owned(element.into_owned()));
                 Some(())
             }
-            Some(first) => visit(&first, &word),
+            Some(first) => visit(&first, &element),
         };
         if is_listpack {
-            each_entry(&text, &mut pair)?;
+            for_each_listpack_entry(&bytes, &mut pair)?;
         } else {
-            ziplist::each_entry(&text, &mut pair)?;
+            ziplist::for_each_entry(&bytes, &mut pair)?;
         }
         first.is_none().then_some(())
     }
@@ -252,7 +265,7 @@ impl<'a, 'b> Reader<'a, 'b> {
         Some(byte)
     }
 
-    fn take(&mut self, length: u64) -> Option<&'a [u8]> {
+    fn read_bytes(&mut self, length: u64) -> Option<&'a [u8]> {
         let (taken, rest) = self.rest.split_at_checked(usize::try_from(length).ok()?)?;
         self.rest = rest;
         Some(taken)
@@ -283,20 +296,21 @@ impl<'a, 'b> Reader<'a, 'b> {
         }
     }
 
-    pub(super) fn string(&mut self) -> Option<Word<'a>> {
+    pub(super) fn string(&mut self) -> Option<Element<'a>> {
         let number = |number: i64| Some(Cow::Owned(int_bytes(number)));
         match self.length()? {
-            Length::Plain(length) => self.take(length).map(Cow::Borrowed),
+            Length::Plain(length) => self.read_bytes(length).map(Cow::Borrowed),
             Length::Special(0) => number(i8::from_le_bytes(self.array()?).into()),
             Length::Special(1) => number(i16::from_le_bytes(self.array()?).into()),
             Length::Special(2) => number(i32::from_le_bytes(self.array()?).into()),
             Length::Special(3) => {
                 let (packed, length) = (self.count()?, self.count()?);
-                let packed = self.take(packed)?;
+                let packed = self.read_bytes(packed)?;
                 let length = usize::try_from(length).ok()?;
                 (length as u64 <= STRING_BYTES_MAX as u64).then_some(())?;
-                // A field and its value may be decompressed at the same time.
-                self.budget.admits_briefly(2 * length).then_some(())?;
+                // Reserve twice the length, because a decompressed field and its value may both be
+                // in memory.
+                self.budget.try_reserve_temporary(2 * length).then_some(())?;
                 lzf::decompress(packed, length).map(Cow::Owned)
             }
             Length::Special(_) => None,
@@ -307,22 +321,26 @@ impl<'a, 'b> Reader<'a, 'b> {
         self.array().map(f64::from_le_bytes)
     }
 
-    /// A score as text, with its length in front; three lengths stand for what is no number.
-    fn score(&mut self) -> Option<f64> {
+    /// Reads a score stored as length-prefixed text. The lengths 253 to 255 encode NaN and the
+    /// infinities.
+    fn text_score(&mut self) -> Option<f64> {
         match self.byte()? {
             255 => Some(f64::NEG_INFINITY),
             254 => Some(f64::INFINITY),
             253 => None,
-            length => parse_double(self.take(length.into())?),
+            length => parse_double(self.read_bytes(length.into())?),
         }
     }
 }
 
 /// Calls `visit` for every entry of a listpack.
-fn each_entry<'a>(bytes: &'a [u8], visit: Visit<'_, Word<'a>>) -> Option<()> {
-    let mut entries = listpack::Entries::new(bytes)?;
-    while let Some(word) = entries.next()? {
-        visit(word)?;
+fn for_each_listpack_entry<'a>(
+    bytes: &'a [u8],
+    visit: ElementVisitor<'_, Element<'a>>,
+) -> Option<()> {
+    let mut entries = listpack::ListpackReader::new(bytes)?;
+    while let Some(element) = entries.next_entry()? {
+        visit(element)?;
     }
     Some(())
 }

@@ -1,50 +1,57 @@
-//! Streams as Redis has them in its RDB files: a listpack for each node, whose first entry says what fields most of them have;
-//! then ids and counts; then groups, with what is pending and with whom. To Redis before 8.8 that is always somebody: what consumers have
-//! given back is written as if one without a name had it since the beginning of time. Whoever claims it gets it at once there, too.
+//! Encodes and decodes streams in RDB format.
+//!
+//! A stream starts with one listpack per node. The first entry of each listpack holds the field
+//! names that most entries share. The stream's IDs and counters follow, and then its consumer
+//! groups with their pending entries.
+//!
+//! Before Redis 8.8, every pending entry has an owner. Entries that were released with XNACK are
+//! therefore written as owned by a consumer with an empty name, with a delivery time of 0. This
+//! makes them immediately claimable in Redis as well.
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::read::Reader;
+use super::read::RdbDecoder;
 use super::write::{put_bytes, put_length, put_string};
-use super::{kind, listpack};
+use super::{listpack, rdb_type};
 use crate::base::budget::Budget;
 use crate::base::number::{int_bytes, parse_int};
 use crate::base::stamp::{UnixMillis, WallOffset};
-use crate::types::{Entry, Group, Id, NodeLimits, Stream};
+use crate::types::{ConsumerGroup, NodeLimits, Stream, StreamEntry, StreamId};
 
-/// A listpack stores shared field names once, but they are processed again for each entry. This limits the bytes processed, as a multiple
-/// of the listpack's size. A listpack of no more entries than this always passes.
+/// Guards against decompression bombs. A listpack stores shared field names once, but the decoder
+/// expands them for every entry. The expanded names may total at most this many times the size of
+/// the listpack. A listpack with no more than this many entries is always within the limit.
 const NAME_EXPANSION_MAX: usize = 1024;
-/// Stands for a count that nobody knows.
-const UNKNOWN: u64 = u64::MAX;
-/// Bytes that decoding needs for each field of an entry.
+/// The value of a group's `entries-read` counter when it is unknown.
+const ENTRIES_READ_UNKNOWN: u64 = u64::MAX;
+/// The memory in bytes that decoding needs for each field of an entry.
 const FIELD_BYTES: usize = 192;
-/// Bytes of a record in the ledger, or of a pending id in a table.
+/// The size in bytes of a metadata record, or of a pending ID in a temporary map.
 const RECORD_BYTES: usize = 64;
 
 bitflags::bitflags! {
-    /// The flags in front of each entry of a node.
+    /// The flags that precede each entry of a node.
     #[derive(Clone, Copy)]
     struct EntryFlags: i64 {
         const DELETED = 1;
-        /// The entry has the field names that the node begins with.
+        /// The entry uses the field names at the start of the node.
         const SAME_FIELDS = 2;
     }
 }
 
-// ---- from a stream to bytes ----------------------------------------------------------------------------------------
+// ---- Encoding ----
 
 pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream, wall_offset: WallOffset) {
     let (mut nodes, mut count, mut node) = (Vec::new(), 0, Vec::new());
-    let mut put_node = |node: &mut Vec<Entry<'_>>| {
+    let mut put_node = |node: &mut Vec<StreamEntry<'_>>| {
         count += u64::from(!node.is_empty());
         put_entries(&mut nodes, node);
         node.clear();
     };
     let mut starts = stream.node_starts().peekable();
-    for entry in stream.range(Id::MIN, Id::MAX) {
+    for entry in stream.range(StreamId::MIN, StreamId::MAX) {
         if starts.next_if(|start| *start <= entry.id).is_some() || node.len() >= NAME_EXPANSION_MAX
         {
             put_node(&mut node);
@@ -52,248 +59,252 @@ pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream, wall_offset: WallOf
         node.push(entry);
     }
     put_node(&mut node);
-    out.push(kind::STREAM_LISTPACKS_2);
+    out.push(rdb_type::STREAM_LISTPACKS_2);
     put_length(out, count);
     out.append(&mut nodes);
-    let first = stream.first().map_or(Id::MIN, |entry| entry.id);
+    let first = stream.first().map_or(StreamId::MIN, |entry| entry.id);
     put_metadata(out, stream, (stream.len(), first), wall_offset);
 }
 
-/// Appends one node with these entries, if there are any.
-pub(super) fn put_entries(out: &mut Vec<u8>, entries: &[Entry<'_>]) {
+/// Appends a node that contains `entries`. Does nothing if `entries` is empty.
+pub(super) fn put_entries(out: &mut Vec<u8>, entries: &[StreamEntry<'_>]) {
     if let Some(first) = entries.first() {
-        put_bytes(out, &raw(first.id));
-        put_bytes(out, &packed(entries));
+        put_bytes(out, &encode_id(first.id));
+        put_bytes(out, &encode_node(entries));
     }
 }
 
-/// Appends what follows the nodes of a stream that has `length` entries, the first of which has the ID `first`.
+/// Appends the data that follows a stream's nodes. `length` is the number of entries and `first` is
+/// the ID of the first entry.
 pub(super) fn put_metadata(
     out: &mut Vec<u8>,
     stream: &Stream,
-    (length, first): (usize, Id),
+    (length, first): (usize, StreamId),
     wall_offset: WallOffset,
 ) {
-    let head = stream.head();
+    let header = stream.header();
     put_length(out, length as u64);
-    [head.last, first, head.deleted].iter().for_each(|id| put_id(out, *id));
-    put_length(out, head.added);
-    put_length(out, stream.ledger.group_count() as u64);
-    for (name, group) in stream.ledger.groups() {
+    [header.last_id, first, header.max_deleted_id].iter().for_each(|id| put_id(out, *id));
+    put_length(out, header.entries_added);
+    put_length(out, stream.metadata.group_count() as u64);
+    for (name, group) in stream.metadata.groups() {
         put_string(out, &name);
         put_group(out, stream, &group, wall_offset);
     }
 }
 
-fn put_id(out: &mut Vec<u8>, id: Id) {
+fn put_id(out: &mut Vec<u8>, id: StreamId) {
     put_length(out, id.ms);
     put_length(out, id.seq);
 }
 
-fn raw(id: Id) -> [u8; 16] {
+fn encode_id(id: StreamId) -> [u8; 16] {
     (u128::from(id.ms) << 64 | u128::from(id.seq)).to_be_bytes()
 }
 
-/// The listpack of some entries.
-fn packed(entries: &[Entry<'_>]) -> Vec<u8> {
-    let mut out = listpack::Writer::new();
+/// Encodes entries as a listpack.
+fn encode_node(entries: &[StreamEntry<'_>]) -> Vec<u8> {
+    let mut out = listpack::ListpackWriter::new();
     let mut put = |number: i64| out.put(&int_bytes(number));
     let Some(first) = entries.first() else { return Vec::new() };
     put(entries.len() as i64);
-    put(0); // none of them was deleted
+    put(0); // the number of deleted entries
     put(first.fields().count() as i64);
     first.fields().for_each(|(name, _)| out.put(&name));
     out.put(b"0");
     for entry in entries {
         let count = entry.fields().count() as i64;
-        let is_same = entry.fields().map(|(name, _)| name).eq(first.fields().map(|(name, _)| name));
-        let flags = if is_same { EntryFlags::SAME_FIELDS } else { EntryFlags::empty() };
+        let has_same_fields =
+            entry.fields().map(|(name, _)| name).eq(first.fields().map(|(name, _)| name));
+        let flags = if has_same_fields { EntryFlags::SAME_FIELDS } else { EntryFlags::empty() };
         let (ms, seq) = (entry.id.ms - first.id.ms, entry.id.seq.wrapping_sub(first.id.seq));
         [flags.bits(), ms as i64, seq as i64]
             .iter()
             .for_each(|number| out.put(&int_bytes(*number)));
-        if !is_same {
+        if !has_same_fields {
             out.put(&int_bytes(count));
         }
         for (name, value) in entry.fields() {
-            if !is_same {
+            if !has_same_fields {
                 out.put(&name);
             }
             out.put(&value);
         }
-        out.put(&int_bytes(if is_same { count + 3 } else { 2 * count + 4 }));
+        out.put(&int_bytes(if has_same_fields { count + 3 } else { 2 * count + 4 }));
     }
     out.finish()
 }
 
-fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &Group, wall_offset: WallOffset) {
-    let ledger = &stream.ledger;
+fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &ConsumerGroup, wall_offset: WallOffset) {
+    let metadata = &stream.metadata;
     let wall = |at| wall_offset.to_wall(UnixMillis(at));
-    put_id(out, group.last);
-    put_length(out, group.read.unwrap_or(UNKNOWN));
-    put_length(out, ledger.pending_count(group) as u64);
-    for pending in ledger.pending_from(group, Id::MIN) {
-        out.extend_from_slice(&raw(pending.id));
-        let at = if pending.is_given_back() { pending.at } else { wall(pending.at) };
+    put_id(out, group.last_delivered);
+    put_length(out, group.entries_read.unwrap_or(ENTRIES_READ_UNKNOWN));
+    put_length(out, metadata.pending_count(group) as u64);
+    for pending in metadata.pending_from(group, StreamId::MIN) {
+        out.extend_from_slice(&encode_id(pending.id));
+        let at =
+            if pending.is_released() { pending.delivered_at } else { wall(pending.delivered_at) };
         out.extend_from_slice(&at.to_le_bytes());
         put_length(out, pending.deliveries);
     }
-    let given_back: Vec<Id> = ledger.given_back(group).collect();
-    let is_made_up = !given_back.is_empty() && ledger.consumer(group, b"").is_none();
-    let made_up = is_made_up.then_some((&b""[..], None));
-    let consumers = ledger.consumers(group).map(|(name, consumer)| (name, Some(consumer)));
-    put_length(out, (ledger.consumer_count(group) + usize::from(is_made_up)) as u64);
-    for (name, consumer) in made_up.into_iter().chain(consumers) {
+    let released: Vec<StreamId> = metadata.released(group).collect();
+    let is_synthetic = !released.is_empty() && metadata.consumer(group, b"").is_none();
+    let synthetic = is_synthetic.then_some((&b""[..], None));
+    let consumers = metadata.consumers(group).map(|(name, consumer)| (name, Some(consumer)));
+    put_length(out, (metadata.consumer_count(group) + usize::from(is_synthetic)) as u64);
+    for (name, consumer) in synthetic.into_iter().chain(consumers) {
         put_string(out, name);
-        out.extend_from_slice(&consumer.map_or(0, |consumer| wall(consumer.seen)).to_le_bytes());
-        let owned = consumer.iter().flat_map(|consumer| ledger.owned(consumer, Id::MIN));
-        let more = given_back.iter().copied().filter(|_| name.is_empty());
-        let ids: Vec<Id> = owned.chain(more).collect();
+        out.extend_from_slice(&consumer.map_or(0, |consumer| wall(consumer.seen_at)).to_le_bytes());
+        let owned = consumer.iter().flat_map(|consumer| metadata.owned(consumer, StreamId::MIN));
+        let unowned = released.iter().copied().filter(|_| name.is_empty());
+        let ids: Vec<StreamId> = owned.chain(unowned).collect();
         put_length(out, ids.len() as u64);
-        ids.iter().for_each(|id| out.extend_from_slice(&raw(*id)));
+        ids.iter().for_each(|id| out.extend_from_slice(&encode_id(*id)));
     }
 }
 
-// ---- from bytes to a stream ----------------------------------------------------------------------------------------
+// ---- Decoding ----
 
-/// Reads a stream of this type; none if it is none.
+/// Reads a stream of the given RDB type. Returns `None` if it is malformed.
 pub(super) fn read_stream(
-    from: &mut Reader<'_, '_>,
+    reader: &mut RdbDecoder<'_, '_>,
     kind: u8,
     wall_offset: WallOffset,
 ) -> Option<Stream> {
-    let (mut stream, mut last_added) = (Stream::default(), Id::MIN);
-    for _ in 0..from.count()? {
-        let first = of_raw(from.string()?.as_ref().try_into().ok()?);
-        last_added = add_packed(&mut stream, (first, last_added), &from.string()?, from.budget)?;
+    let (mut stream, mut last_added) = (Stream::default(), StreamId::MIN);
+    for _ in 0..reader.count()? {
+        let first = decode_id(reader.string()?.as_ref().try_into().ok()?);
+        last_added = read_node(&mut stream, (first, last_added), &reader.string()?, reader.budget)?;
     }
-    let length = from.count()?;
-    let last = id(from)?;
+    let length = reader.count()?;
+    let last = id(reader)?;
     (stream.len() as u64 == length && last_added <= last).then_some(())?;
-    let mut head = stream.head();
-    (head.last, head.added) = (last, length);
-    if kind != kind::STREAM_LISTPACKS {
-        id(from)?; // the first one, which follows from the entries
-        (head.deleted, head.added) = (id(from)?, from.count()?);
+    let mut header = stream.header();
+    (header.last_id, header.entries_added) = (last, length);
+    if kind != rdb_type::STREAM_LISTPACKS {
+        id(reader)?; // the first ID, which can be derived from the entries
+        (header.max_deleted_id, header.entries_added) = (id(reader)?, reader.count()?);
     }
-    stream.set_head(head);
-    for _ in 0..from.count()? {
-        read_group(from, &mut stream, kind, wall_offset)?;
+    stream.set_header(header);
+    for _ in 0..reader.count()? {
+        read_group(reader, &mut stream, kind, wall_offset)?;
     }
     Some(stream)
 }
 
-fn of_raw(bytes: [u8; 16]) -> Id {
+fn decode_id(bytes: [u8; 16]) -> StreamId {
     let both = u128::from_be_bytes(bytes);
-    Id { ms: (both >> 64) as u64, seq: both as u64 }
+    StreamId { ms: (both >> 64) as u64, seq: both as u64 }
 }
 
-fn id(from: &mut Reader<'_, '_>) -> Option<Id> {
-    Some(Id { ms: from.count()?, seq: from.count()? })
+fn id(reader: &mut RdbDecoder<'_, '_>) -> Option<StreamId> {
+    Some(StreamId { ms: reader.count()?, seq: reader.count()? })
 }
 
-/// Adds the entries of a listpack that are not deleted, behind `last`; answers the last one's id.
-fn add_packed(
+/// Adds the live entries of a listpack to `stream`. Their IDs must be greater than `last`. Returns
+/// the ID of the last entry added.
+fn read_node(
     stream: &mut Stream,
-    (first, mut last): (Id, Id),
+    (first, mut last): (StreamId, StreamId),
     bytes: &[u8],
     budget: &Budget,
-) -> Option<Id> {
-    type Word<'a> = Cow<'a, [u8]>;
-    let mut entries = listpack::Entries::new(bytes)?;
-    let mut word = || entries.next()?;
-    let number = |word: Word<'_>| parse_int(&word);
-    let count = number(word()?)?.checked_add(number(word()?)?)?;
-    let fields = usize::try_from(number(word()?)?).ok()?;
-    budget.admits_briefly(fields.min(bytes.len()) * FIELD_BYTES).then_some(())?;
-    let names: Vec<Word<'_>> = (0..fields).map(|_| word()).collect::<Option<_>>()?;
-    (number(word()?)? == 0).then_some(())?;
+) -> Option<StreamId> {
+    type Element<'a> = Cow<'a, [u8]>;
+    let mut entries = listpack::ListpackReader::new(bytes)?;
+    let mut next_element = || entries.next_entry()?;
+    let number = |encoded: Element<'_>| parse_int(&encoded);
+    let count = number(next_element()?)?.checked_add(number(next_element()?)?)?;
+    let fields = usize::try_from(number(next_element()?)?).ok()?;
+    budget.try_reserve_temporary(fields.min(bytes.len()) * FIELD_BYTES).then_some(())?;
+    let names: Vec<Element<'_>> = (0..fields).map(|_| next_element()).collect::<Option<_>>()?;
+    (number(next_element()?)? == 0).then_some(())?;
     let name_bytes: usize = names.iter().map(|name| name.len()).sum();
     let mut expansions_left = NAME_EXPANSION_MAX.saturating_mul(bytes.len()) / name_bytes.max(1);
     let mut limits = NodeLimits::NEW_NODE;
     for _ in 0..count {
-        let flags = EntryFlags::from_bits_truncate(number(word()?)?);
-        let (ms, seq) = (number(word()?)? as u64, number(word()?)? as u64);
-        let id = Id { ms: first.ms.wrapping_add(ms), seq: first.seq.wrapping_add(seq) };
-        let mut words: Vec<Word<'_>> = Vec::new();
+        let flags = EntryFlags::from_bits_truncate(number(next_element()?)?);
+        let (ms, seq) = (number(next_element()?)? as u64, number(next_element()?)? as u64);
+        let id = StreamId { ms: first.ms.wrapping_add(ms), seq: first.seq.wrapping_add(seq) };
+        let mut elements: Vec<Element<'_>> = Vec::new();
         if flags.contains(EntryFlags::SAME_FIELDS) {
             expansions_left = expansions_left.checked_sub(1)?;
             for name in &names {
-                words.extend([name.clone(), word()?]);
+                elements.extend([name.clone(), next_element()?]);
             }
         } else {
-            let fields = usize::try_from(number(word()?)?).ok()?;
-            budget.admits_briefly(fields.min(bytes.len()) * FIELD_BYTES).then_some(())?;
+            let fields = usize::try_from(number(next_element()?)?).ok()?;
+            budget.try_reserve_temporary(fields.min(bytes.len()) * FIELD_BYTES).then_some(())?;
             for _ in 0..fields.checked_mul(2)? {
-                words.push(word()?);
+                elements.push(next_element()?);
             }
         }
-        word()?; // how many words that was
+        next_element()?; // the entry's element count
         if flags.contains(EntryFlags::DELETED) {
             continue;
         }
-        (id > last && !words.is_empty()).then_some(())?;
+        (id > last && !elements.is_empty()).then_some(())?;
         last = id;
-        let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-        let stored = |stream: &Stream| stream.entries().bytes() + stream.ledger.records().bytes();
+        let fields: Vec<&[u8]> = elements.iter().map(|element| &**element).collect();
+        let stored = |stream: &Stream| stream.entries().bytes() + stream.metadata.records().bytes();
         let before = stored(stream);
         budget
-            .admits_briefly(2 * words.iter().map(|word| word.len()).sum::<usize>())
+            .try_reserve_temporary(2 * fields.iter().map(|element| element.len()).sum::<usize>())
             .then_some(())?;
-        stream.add(id, &words, core::mem::replace(&mut limits, NodeLimits::NONE));
-        budget.admits_element(stored(stream).saturating_sub(before), 1).then_some(())?;
+        stream.add(id, &fields, core::mem::replace(&mut limits, NodeLimits::NONE));
+        budget.try_reserve_element(stored(stream).saturating_sub(before), 1).then_some(())?;
     }
-    entries.next()?.is_none().then_some(last)
+    entries.next_entry()?.is_none().then_some(last)
 }
 
 fn read_group(
-    from: &mut Reader<'_, '_>,
+    reader: &mut RdbDecoder<'_, '_>,
     stream: &mut Stream,
     kind: u8,
     wall_offset: WallOffset,
 ) -> Option<()> {
     let log_time = |at| wall_offset.to_log(at).0;
-    let (name, last) = (from.string()?, id(from)?);
+    let (name, last) = (reader.string()?, id(reader)?);
     let read = match kind {
-        kind::STREAM_LISTPACKS => stream.added_up_to(last),
-        _ => Some(from.count()?).filter(|read| *read != UNKNOWN),
+        rdb_type::STREAM_LISTPACKS => stream.added_up_to(last),
+        _ => Some(reader.count()?).filter(|read| *read != ENTRIES_READ_UNKNOWN),
     };
-    stream.ledger.group(&name).is_none().then_some(())?;
-    from.budget.admits_element(name.len() + RECORD_BYTES, 2).then_some(())?;
-    let group = stream.ledger.add_group(&name, last, read);
+    stream.metadata.group(&name).is_none().then_some(())?;
+    reader.budget.try_reserve_element(name.len() + RECORD_BYTES, 2).then_some(())?;
+    let group = stream.metadata.add_group(&name, last, read);
     let (mut pending, mut owned) = (BTreeMap::new(), BTreeMap::new());
-    for _ in 0..from.count()? {
-        let id = of_raw(from.array()?);
-        from.budget.admits(4 * RECORD_BYTES).then_some(())?;
-        pending.insert(id, (u64::from_le_bytes(from.array()?), from.count()?));
+    for _ in 0..reader.count()? {
+        let id = decode_id(reader.array()?);
+        reader.budget.try_reserve(4 * RECORD_BYTES).then_some(())?;
+        pending.insert(id, (u64::from_le_bytes(reader.array()?), reader.count()?));
     }
-    for _ in 0..from.count()? {
-        let (name, seen) = (from.string()?, u64::from_le_bytes(from.array()?));
+    for _ in 0..reader.count()? {
+        let (name, seen) = (reader.string()?, u64::from_le_bytes(reader.array()?));
         let active = match kind {
-            kind::STREAM_LISTPACKS_3 => u64::try_from(i64::from_le_bytes(from.array()?)).ok(),
+            rdb_type::STREAM_LISTPACKS_3 => u64::try_from(i64::from_le_bytes(reader.array()?)).ok(),
             _ => Some(seen),
         };
-        stream.ledger.consumer(&group, &name).is_none().then_some(())?;
-        from.budget.admits_element(name.len() + RECORD_BYTES, 3).then_some(())?;
-        let is_made_up = name.is_empty() && seen == 0;
-        let consumer = (!is_made_up).then(|| {
-            let mut consumer = stream.ledger.add_consumer(&group, &name, log_time(seen));
-            consumer.active = active.map(log_time);
-            stream.ledger.set_consumer(&name, &consumer);
+        stream.metadata.consumer(&group, &name).is_none().then_some(())?;
+        reader.budget.try_reserve_element(name.len() + RECORD_BYTES, 3).then_some(())?;
+        let is_synthetic = name.is_empty() && seen == 0;
+        let consumer = (!is_synthetic).then(|| {
+            let mut consumer = stream.metadata.add_consumer(&group, &name, log_time(seen));
+            consumer.active_at = active.map(log_time);
+            stream.metadata.set_consumer(&name, &consumer);
             consumer
         });
-        for _ in 0..from.count()? {
-            let id = of_raw(from.array()?);
+        for _ in 0..reader.count()? {
+            let id = decode_id(reader.array()?);
             let (at, deliveries) = pending.remove(&id)?;
             match consumer.filter(|_| at > 0 || !name.is_empty()) {
                 Some(consumer) => drop(owned.insert(id, (consumer, at, deliveries))),
-                None => stream.ledger.give_back(&group, id, deliveries),
+                None => stream.metadata.release(&group, id, deliveries),
             }
         }
     }
-    // Who had what first in a millisecond is not written: it is in the order of ids from now on.
+    // RDB does not record the order of deliveries within a millisecond, so use ID order.
     for (id, (consumer, at, deliveries)) in owned {
-        stream.ledger.deliver(&consumer, id, log_time(at), deliveries);
+        stream.metadata.deliver(&consumer, id, log_time(at), deliveries);
     }
     pending.is_empty().then_some(())
 }

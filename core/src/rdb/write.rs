@@ -1,17 +1,19 @@
-//! From a value to bytes: the types and forms that Redis 7.0 reads. Nothing is compressed; a reader does not need it to be.
+//! Encodes values in the RDB types that Redis 7.0 can read. Compression is optional in RDB, and is
+//! not used.
 
 use alloc::vec::Vec;
 
 use super::stream::put_stream;
-use super::{kind, listpack};
+use super::{listpack, rdb_type};
 use crate::base::number::{parse_int, print_double};
 use crate::base::stamp::{NEVER, Now, UnixMillis};
 use crate::types::value::Value;
-use crate::types::{Hash, HashForm, HashRef, List, Set, SetRef, Zset};
+use crate::types::{Hash, HashRef, HashRepr, List, Set, SetRef, Zset};
 
-/// Bytes of a node of a list, if it has more than one element: `list-max-listpack-size -2`.
+/// The maximum size of a list node, as with `list-max-listpack-size -2`. A node with a single
+/// element may be larger.
 const NODE_BYTES_MAX: usize = 8192;
-/// What an entry of a listpack takes beside its bytes, at most.
+/// The maximum overhead of a listpack entry.
 const ENTRY_OVERHEAD_BYTES: usize = 10;
 const NODE_PACKED: u64 = 2;
 
@@ -23,15 +25,15 @@ pub(super) fn put_value(out: &mut Vec<u8>, value: &Value, now: Now) {
         Value::Zset(zset) => put_zset(out, zset),
         Value::Stream(stream) => put_stream(out, stream, now.wall_offset),
         Value::Short { .. } | Value::Exact(_) | Value::Growing(_) => {
-            out.push(kind::STRING);
+            out.push(rdb_type::STRING);
             put_string(out, value.as_string().expect("these variants are strings"));
         }
     }
 }
 
 fn put_list(out: &mut Vec<u8>, list: &List) {
-    let (mut nodes, mut count, mut node) = (Vec::new(), 0, listpack::Writer::new());
-    let mut put_node = |node: listpack::Writer| {
+    let (mut nodes, mut count, mut node) = (Vec::new(), 0, listpack::ListpackWriter::new());
+    let mut put_node = |node: listpack::ListpackWriter| {
         put_length(&mut nodes, NODE_PACKED);
         put_bytes(&mut nodes, &node.finish());
         count += 1;
@@ -39,39 +41,41 @@ fn put_list(out: &mut Vec<u8>, list: &List) {
     for element in list.iter_from(0) {
         let fits = node.size() + element.len() + ENTRY_OVERHEAD_BYTES <= NODE_BYTES_MAX;
         if !fits && !node.is_empty() {
-            put_node(core::mem::replace(&mut node, listpack::Writer::new()));
+            put_node(core::mem::replace(&mut node, listpack::ListpackWriter::new()));
         }
         node.put(element);
     }
     put_node(node);
-    out.push(kind::LIST_QUICKLIST_2);
+    out.push(rdb_type::LIST_QUICKLIST_2);
     put_length(out, count);
     out.append(&mut nodes);
 }
 
 fn put_hash(out: &mut Vec<u8>, hash: &Hash, now: Now) {
-    if let HashForm::Timed(timed) = hash.form()
-        && let Some(first) = timed.next_due()
+    if let HashRepr::WithTtl(timed) = hash.repr()
+        && let Some(first) = timed.earliest_deadline()
     {
         let wall = |at| now.wall_offset.to_wall(UnixMillis(at));
         let first = wall(first);
-        out.push(kind::HASH_METADATA);
+        out.push(rdb_type::HASH_METADATA);
         out.extend_from_slice(&first.to_le_bytes());
-        let lasting = HashRef::Timed(timed, now.time.0);
-        put_length(out, lasting.len() as u64);
-        for (field, value) in lasting.iter() {
-            let at = lasting.deadline(field).filter(|at| *at != NEVER);
+        let unexpired = HashRef::WithTtl(timed, now.time.0);
+        put_length(out, unexpired.len() as u64);
+        for (field, value) in unexpired.iter() {
+            let at = unexpired.deadline(field).filter(|at| *at != NEVER);
             put_length(out, at.map_or(0, |at| wall(at) - first + 1));
             put_string(out, field);
             put_string(out, value);
         }
     } else if hash.is_small() {
-        let mut pairs = listpack::Writer::new();
-        hash.iter().flat_map(|(field, value)| [field, value]).for_each(|word| pairs.put(word));
-        out.push(kind::HASH_LISTPACK);
+        let mut pairs = listpack::ListpackWriter::new();
+        hash.iter()
+            .flat_map(|(field, value)| [field, value])
+            .for_each(|element| pairs.put(element));
+        out.push(rdb_type::HASH_LISTPACK);
         put_bytes(out, &pairs.finish());
     } else {
-        out.push(kind::HASH);
+        out.push(rdb_type::HASH);
         put_length(out, hash.len() as u64);
         for (field, value) in hash.iter() {
             put_string(out, field);
@@ -83,13 +87,13 @@ fn put_hash(out: &mut Vec<u8>, hash: &Hash, now: Now) {
 fn put_set(out: &mut Vec<u8>, set: &Set) {
     if let SetRef::Ints(ints) = set.as_ref() {
         let (width, numbers) = ints.bytes().split_first().expect("an intset begins with its width");
-        let mut text = u32::from(*width).to_le_bytes().to_vec();
-        text.extend_from_slice(&(ints.len() as u32).to_le_bytes());
-        text.extend_from_slice(numbers);
-        out.push(kind::SET_INTSET);
-        put_bytes(out, &text);
+        let mut intset = u32::from(*width).to_le_bytes().to_vec();
+        intset.extend_from_slice(&(ints.len() as u32).to_le_bytes());
+        intset.extend_from_slice(numbers);
+        out.push(rdb_type::SET_INTSET);
+        put_bytes(out, &intset);
     } else {
-        out.push(kind::SET);
+        out.push(rdb_type::SET);
         put_length(out, set.len() as u64);
         set.iter().for_each(|member| put_string(out, &member));
     }
@@ -97,17 +101,18 @@ fn put_set(out: &mut Vec<u8>, set: &Set) {
 
 fn put_zset(out: &mut Vec<u8>, zset: &Zset) {
     if let Zset::Small(_) = zset {
-        let mut pairs = listpack::Writer::new();
+        let mut pairs = listpack::ListpackWriter::new();
         for (member, score) in zset.as_ref().iter_from(0) {
             pairs.put(member);
             pairs.put(print_double(score).as_bytes());
         }
-        out.push(kind::ZSET_LISTPACK);
+        out.push(rdb_type::ZSET_LISTPACK);
         put_bytes(out, &pairs.finish());
     } else {
-        out.push(kind::ZSET_2);
+        out.push(rdb_type::ZSET_2);
         put_length(out, zset.len() as u64);
-        // From the highest down: then each goes in front, where a skip list is fastest.
+        // Write in descending order, so that Redis inserts each member at the head of its skiplist,
+        // which is fastest.
         for (member, score) in zset.as_ref().iter_back_from(zset.len()) {
             put_string(out, member);
             out.extend_from_slice(&score.to_le_bytes());
@@ -135,18 +140,18 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// A string; as a number, if it is a short one.
+/// Appends a string, using the integer encoding if it is a 32-bit integer.
 pub(super) fn put_string(out: &mut Vec<u8>, text: &[u8]) {
     let Some(number) = parse_int(text).and_then(|number| i32::try_from(number).ok()) else {
         put_bytes(out, text);
         return;
     };
-    let wide = number.to_le_bytes();
-    let (mark, bytes) = match number {
+    let le_bytes = number.to_le_bytes();
+    let (prefix, bytes) = match number {
         -0x80..=0x7F => (0xC0, 1),
         -0x8000..=0x7FFF => (0xC1, 2),
         _ => (0xC2, 4),
     };
-    out.push(mark);
-    out.extend_from_slice(&wide[..bytes]);
+    out.push(prefix);
+    out.extend_from_slice(&le_bytes[..bytes]);
 }

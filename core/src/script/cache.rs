@@ -1,51 +1,52 @@
-//! The script cache, which is part of the state. What SCRIPT LOAD has put there stays until SCRIPT FLUSH. What is there by EVAL alone is
-//! forgotten when there is too much of it, the script first that was not run for longest, as in Redis 7.4: clients that write arguments
-//! into their scripts fill any cache.
+//! The replicated script cache. Scripts added by SCRIPT LOAD stay until SCRIPT FLUSH. Scripts added
+//! only by EVAL are evicted in LRU order, as in Redis 7.4. Otherwise, clients that embed arguments
+//! in their scripts would eventually fill the cache.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// The name of a script: lower-case hex SHA-1.
+/// The id of a script: its SHA-1 in lower-case hex.
 pub(crate) type ScriptSha = [u8; 40];
 
-/// The name of a script from a client's argument, in any case.
+/// Parses a script id from a client's argument, ignoring case.
 pub(crate) fn parse_sha(sha: &[u8]) -> Option<ScriptSha> {
     let mut key: ScriptSha = sha.try_into().ok()?;
     key.make_ascii_lowercase();
     Some(key)
 }
 
-/// The name of a script or library as text.
+/// Returns the SHA-1 of a script or library as text.
 pub(crate) fn sha_text(sha: &ScriptSha) -> &str {
-    core::str::from_utf8(sha).expect("the name of a script is hexadecimal")
+    core::str::from_utf8(sha).expect("a SHA-1 is stored as hex digits")
 }
 
-/// Scripts that are there by EVAL alone, as in Redis.
+/// The limit on the number of scripts added only by EVAL, as in Redis.
 const EVALED_MAX: usize = 500;
-/// Bytes of all scripts together.
+/// The limit on the total bytes of all scripts.
 const BYTES_MAX: usize = 64 << 20;
-/// Bytes of all scripts in a node's own cache. They are not charged to a memory budget, so the limit is small.
+/// The maximum total size of a node's local cache, in bytes. This memory is not charged to any
+/// budget, so the limit is small.
 const LOCAL_BYTES_MAX: usize = 2 << 20;
-/// What a script takes beside its body.
-const SCRIPT_BYTES: usize = 128;
+/// The memory overhead of a script, in addition to its body.
+const SCRIPT_OVERHEAD_BYTES: usize = 128;
 
-/// A script, and how it came.
+/// A script in the cache.
 #[derive(Clone, Debug)]
-pub(crate) struct Cached {
+pub(crate) struct CachedScript {
     pub(crate) body: Arc<[u8]>,
-    /// Its number among those that are there by EVAL alone: the higher, the later it was run.
+    /// The LRU position of a script added only by EVAL. Higher means more recently run.
     evaled: Option<u64>,
 }
 
-/// What a script was before a change: none if it was not there.
+/// Undo record: a script's previous value, or `None` if it was not cached.
 #[derive(Debug)]
-pub(crate) struct Change(ScriptSha, Option<Cached>);
+pub(crate) struct ScriptUndo(ScriptSha, Option<CachedScript>);
 
-/// See the file's head.
+/// The cached scripts by SHA-1, with an LRU index of those added only by EVAL.
 #[derive(Debug, Default)]
-pub(crate) struct Scripts {
-    all: BTreeMap<ScriptSha, Cached>,
+pub(crate) struct ScriptCache {
+    all: BTreeMap<ScriptSha, CachedScript>,
     evaled: BTreeMap<u64, ScriptSha>,
     bytes: usize,
     evaled_bytes: usize,
@@ -53,18 +54,18 @@ pub(crate) struct Scripts {
 
 /// Estimated bytes of a cached script.
 pub(crate) const fn size(body: &[u8]) -> usize {
-    body.len() + SCRIPT_BYTES
+    body.len() + SCRIPT_OVERHEAD_BYTES
 }
 
-impl Change {
-    /// Estimated bytes of the script that the change keeps.
+impl ScriptUndo {
+    /// Returns the estimated bytes that this record retains.
     pub(crate) fn bytes(&self) -> usize {
         self.1.as_ref().map_or(0, |script| size(&script.body))
     }
 }
 
-impl Scripts {
-    /// How many there are, and the bytes that they take.
+impl ScriptCache {
+    /// Returns the number of scripts and their estimated bytes.
     pub(crate) fn size(&self) -> (usize, usize) {
         (self.all.len(), self.bytes)
     }
@@ -73,12 +74,14 @@ impl Scripts {
         self.all.get(sha).map(|script| &script.body)
     }
 
-    /// Whether a script is there, and stays at least as one that came so.
+    /// Returns whether a script is cached. Unless `is_evaled` is set, it must have been added by
+    /// SCRIPT LOAD.
     pub(crate) fn has(&self, sha: &ScriptSha, is_evaled: bool) -> bool {
         self.all.get(sha).is_some_and(|script| is_evaled || script.evaled.is_none())
     }
 
-    /// Names of those that were loaded, in order, and of those that were not, the one first that was not run for longest.
+    /// Returns the ids of the loaded scripts in sorted order, and the ids of the EVAL scripts from
+    /// least to most recently run.
     pub(crate) fn names(
         &self,
     ) -> (impl Iterator<Item = &ScriptSha>, impl Iterator<Item = &ScriptSha>) {
@@ -86,16 +89,16 @@ impl Scripts {
         (loaded.map(|(sha, _)| sha), self.evaled.values())
     }
 
-    /// Bodies in the same order.
+    /// Returns the bodies in the order of [`Self::names`].
     pub(crate) fn bodies(&self) -> [Vec<Arc<[u8]>>; 2] {
         let (loaded, evaled) = self.names();
         let body = |sha| self.get(sha).map(Arc::clone);
         [loaded.filter_map(body).collect(), evaled.filter_map(body).collect()]
     }
 
-    /// Puts a script in, or takes one out; answers what takes that back.
-    fn put(&mut self, sha: ScriptSha, new: Option<Cached>) -> Change {
-        if let Some(Cached { body, evaled }) = &new {
+    /// Inserts or removes a script, and returns the undo record.
+    fn put(&mut self, sha: ScriptSha, new: Option<CachedScript>) -> ScriptUndo {
+        if let Some(CachedScript { body, evaled }) = &new {
             self.bytes += size(body);
             if let Some(number) = evaled {
                 self.evaled_bytes += size(body);
@@ -106,18 +109,18 @@ impl Scripts {
             Some(new) => self.all.insert(sha, new),
             None => self.all.remove(&sha),
         };
-        if let Some(Cached { body, evaled }) = &old {
+        if let Some(CachedScript { body, evaled }) = &old {
             self.bytes -= size(body);
             if let Some(number) = evaled {
                 self.evaled_bytes -= size(body);
                 self.evaled.remove(number);
             }
         }
-        Change(sha, old)
+        ScriptUndo(sha, old)
     }
 
-    /// Takes a change back; the latest one first.
-    pub(crate) fn undo(&mut self, change: Change) {
+    /// Reverts a change. Changes must be reverted in reverse order.
+    pub(crate) fn undo(&mut self, change: ScriptUndo) {
         self.put(change.0, change.1);
     }
 
@@ -125,42 +128,43 @@ impl Scripts {
         self.evaled.last_key_value().map_or(0, |(number, _)| number + 1)
     }
 
-    /// A script that is there is run; what takes that back, if anything has changed.
-    pub(crate) fn run(&mut self, sha: &ScriptSha) -> Option<Change> {
+    /// Marks an EVAL script as most recently run. Returns the undo record if anything changed.
+    pub(crate) fn touch(&mut self, sha: &ScriptSha) -> Option<ScriptUndo> {
         let number = self.all.get(sha)?.evaled?;
         let next = self.next_number();
         if number + 1 == next {
             return None;
         }
         let body = Arc::clone(&self.all.get(sha)?.body);
-        Some(self.put(*sha, Some(Cached { body, evaled: Some(next) })))
+        Some(self.put(*sha, Some(CachedScript { body, evaled: Some(next) })))
     }
 
-    /// Whether there is room for a script, once others were forgotten.
-    pub(crate) fn has_room(&self, body: &[u8]) -> bool {
+    /// Returns whether a script would fit after evicting all EVAL scripts.
+    pub(crate) fn can_fit(&self, body: &[u8]) -> bool {
         self.bytes - self.evaled_bytes + size(body) <= BYTES_MAX
     }
 
-    /// Forgets a script if there has to be room for this one; to be asked until it has none to forget.
-    pub(crate) fn forget_for(&mut self, body: &[u8], is_evaled: bool) -> Option<Change> {
+    /// Evicts the least recently run script if that is needed to add `body`. Call it until it
+    /// returns `None`.
+    pub(crate) fn evict_for(&mut self, body: &[u8], is_evaled: bool) -> Option<ScriptUndo> {
         let is_full = self.bytes + size(body) > BYTES_MAX;
         let (_, oldest) = self.evaled.first_key_value()?;
         let oldest = *oldest;
         (is_full || (is_evaled && self.evaled.len() >= EVALED_MAX)).then(|| self.put(oldest, None))
     }
 
-    /// Adds a script, or has one stay that came by EVAL.
-    pub(crate) fn add(&mut self, sha: ScriptSha, body: &[u8], is_evaled: bool) -> Change {
+    /// Adds a script. Adding an EVAL script again with `is_evaled` unset makes it permanent.
+    pub(crate) fn add(&mut self, sha: ScriptSha, body: &[u8], is_evaled: bool) -> ScriptUndo {
         let evaled = is_evaled.then(|| self.next_number());
-        self.put(sha, Some(Cached { body: body.into(), evaled }))
+        self.put(sha, Some(CachedScript { body: body.into(), evaled }))
     }
 }
 
-/// The scripts that this node has run as reads. The cache is not replicated, and evicts the least recently used script.
+/// The scripts that this node has run as reads. This LRU cache is not replicated.
 #[derive(Debug, Default)]
-pub(crate) struct LocalScripts(Scripts);
+pub(crate) struct LocalScriptCache(ScriptCache);
 
-impl LocalScripts {
+impl LocalScriptCache {
     /// The number of scripts, and their estimated bytes.
     pub(crate) fn size(&self) -> (usize, usize) {
         self.0.size()
@@ -170,9 +174,9 @@ impl LocalScripts {
         self.0.get(sha)
     }
 
-    /// Makes a script the most recently used one, if it is in the cache.
+    /// Marks a script as most recently used, if it is in the cache.
     pub(crate) fn mark_used(&mut self, sha: &ScriptSha) {
-        self.0.run(sha);
+        self.0.touch(sha);
     }
 
     /// Adds a script, unless it is larger than the whole cache.

@@ -1,5 +1,6 @@
-//! Libraries of functions (`FUNCTION LOAD`), which are part of the state: their texts, and which functions each has registered. No value
-//! of the interpreter is kept: a library's code runs again for each call (docs/decisions/2026-12-22-libraries-run-anew-for-each-call.md).
+//! Function libraries (`FUNCTION LOAD`). The replicated state contains each library's source text
+//! and the functions that it registered. It contains no interpreter values: a library's code runs
+//! again for each call, so that all replicas behave the same.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -10,111 +11,114 @@ use alloc::vec::Vec;
 use super::cache::ScriptSha;
 use super::source::{ScriptFlags, sha1_hex, split_shebang};
 use crate::base::error::{ReplyError, Result};
-use crate::base::quoting::words;
+use crate::base::quoting::split_args;
 use crate::base::reply::Reply;
 use crate::base::xxh3::xxh3_128;
 
-/// Bytes of all libraries together.
+/// The limit on the total bytes of all libraries.
 const BYTES_MAX: usize = 64 << 20;
-/// What a library, and each of its functions, takes beside its bytes.
+/// The memory overhead of a library and of each of its functions.
 const OVERHEAD_BYTES: usize = 128;
 
 /// A function that a library has registered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Function {
-    /// Its name: letters, digits and underscores.
+    /// The function's name: letters, digits and underscores.
     pub name: String,
-    /// What it says that it does.
+    /// The description that the function was registered with.
     pub description: Option<Vec<u8>>,
-    /// What it says of itself.
+    /// The flags that the function was registered with.
     pub flags: ScriptFlags,
 }
 
-/// What the first line of a library, `#!lua name=mylib`, says of the rest.
+/// A library's parsed shebang line, such as `#!lua name=mylib`, and its code.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Head<'a> {
+pub(crate) struct LibraryHeader<'a> {
     pub(crate) name: String,
-    /// What is compiled: without that line, but with its end, so that lines keep their numbers.
+    /// The code after the shebang. It includes the line break, which preserves line numbers.
     pub(crate) code: &'a [u8],
 }
 
-impl<'a> Head<'a> {
-    /// Takes the first line off a library's text.
+impl<'a> LibraryHeader<'a> {
+    /// Parses the shebang line of a library.
     ///
     /// # Errors
-    /// Redis's texts for a line that is not understood.
+    /// Returns Redis's error for an invalid line.
     pub(crate) fn parse(text: &'a [u8]) -> Result<Self> {
-        const INVALID: ReplyError = ReplyError::fixed("ERR Invalid library metadata");
-        const TWICE: ReplyError =
-            ReplyError::fixed("ERR Invalid metadata value, name argument was given multiple times");
+        const INVALID: ReplyError = ReplyError::from_static("ERR Invalid library metadata");
+        const DUPLICATE_NAME: ReplyError = ReplyError::from_static(
+            "ERR Invalid metadata value, name argument was given multiple times",
+        );
         if !text.starts_with(b"#!") {
-            return Err(ReplyError::fixed("ERR Missing library metadata"));
+            return Err(ReplyError::from_static("ERR Missing library metadata"));
         }
         let (line, code) = split_shebang(text).ok_or(INVALID)?;
-        let mut said = words(line).ok_or(INVALID)?.into_iter();
-        let engine = said.next().expect("the line begins with #!");
+        let mut args = split_args(line).ok_or(INVALID)?.into_iter();
+        let engine = args.next().expect("the line begins with #!");
         let mut name = None;
-        for word in said {
-            let Some((head, value)) = word.split_at_checked(5) else { return Err(unknown(&word)) };
+        for arg in args {
+            let Some((head, value)) = arg.split_at_checked(5) else {
+                return Err(unknown_metadata(&arg));
+            };
             if !head.eq_ignore_ascii_case(b"name=") {
-                return Err(unknown(&word));
+                return Err(unknown_metadata(&arg));
             }
             if name.replace(value.to_vec()).is_some() {
-                return Err(TWICE);
+                return Err(DUPLICATE_NAME);
             }
         }
-        let name = name.ok_or(ReplyError::fixed("ERR Library name was not given"))?;
-        let name = String::from_utf8(name).ok().filter(|name| is_name(name));
-        let name = name.ok_or(ReplyError::fixed(WRONG_NAME))?;
+        let name = name.ok_or(ReplyError::from_static("ERR Library name was not given"))?;
+        let name = String::from_utf8(name).ok().filter(|name| is_valid_name(name));
+        let name = name.ok_or(ReplyError::from_static(INVALID_NAME))?;
         let engine = &engine[2..];
         if !engine.eq_ignore_ascii_case(b"lua") {
-            return Err(ReplyError::made([b"ERR Engine '", engine, b"' not found"].concat()));
+            return Err(ReplyError::new([b"ERR Engine '", engine, b"' not found"].concat()));
         }
         Ok(Self { name, code })
     }
 }
 
-/// What Redis says of names of libraries and of functions.
-pub const WRONG_NAME: &str = "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
+/// Redis's error for an invalid library or function name.
+pub const INVALID_NAME: &str = "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
 
-fn unknown(word: &[u8]) -> ReplyError {
-    ReplyError::made([b"ERR Invalid metadata value given: ", word].concat())
+fn unknown_metadata(arg: &[u8]) -> ReplyError {
+    ReplyError::new([b"ERR Invalid metadata value given: ", arg].concat())
 }
 
-/// Whether a library or a function can have this name.
-fn is_name(name: &str) -> bool {
+/// Returns whether `name` is a valid library or function name.
+fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// A library that was loaded.
+/// A loaded library.
 #[derive(Debug)]
 pub(crate) struct Library {
     pub(crate) name: String,
-    /// Of its text.
+    /// The SHA-1 of the source text.
     pub(crate) sha: ScriptSha,
     pub(crate) functions: Vec<Function>,
-    /// The library as snapshots have it, which begins with its text.
+    /// The library in snapshot encoding, which begins with the source text.
     record: Arc<[u8]>,
-    /// Where in that the text stands, and where the code begins.
+    /// The offsets in `record` at which the text ends and the code begins.
     text_end: usize,
     code_start: usize,
 }
 
-/// Of the text's length, in front of it.
+/// The size of a length prefix.
 const LENGTH_BYTES: usize = 4;
 
 impl Library {
     /// # Errors
-    /// See [`Head::parse`].
+    /// See [`LibraryHeader::parse`].
     pub(crate) fn new(text: &[u8], functions: Vec<Function>) -> Result<Self> {
-        let head = Head::parse(text)?;
+        let head = LibraryHeader::parse(text)?;
         let mut record = Vec::new();
-        put_word(&mut record, text);
+        put_bytes(&mut record, text);
         for function in &functions {
             record.push(function.flags.bits());
-            put_word(&mut record, function.name.as_bytes());
+            put_bytes(&mut record, function.name.as_bytes());
             record.push(u8::from(function.description.is_some()));
-            put_word(&mut record, function.description.as_deref().unwrap_or_default());
+            put_bytes(&mut record, function.description.as_deref().unwrap_or_default());
         }
         let text_end = LENGTH_BYTES + text.len();
         let code_start = text_end - head.code.len();
@@ -122,33 +126,36 @@ impl Library {
         Ok(Self { name, sha, functions, record: record.into(), text_end, code_start })
     }
 
-    /// All of it, with its first line.
+    /// Returns the full source text, including the shebang line.
     pub(crate) fn text(&self) -> &[u8] {
         &self.record[LENGTH_BYTES..self.text_end]
     }
 
-    /// What is compiled.
+    /// Returns the code to compile.
     pub(crate) fn code(&self) -> &[u8] {
         &self.record[self.code_start..self.text_end]
     }
 
-    /// As snapshots have it: `text length u32 · text · (flags u8 · name length u32 · name · has a description u8 · description length u32 ·
-    /// description)*`.
+    /// Returns the snapshot encoding: `text length u32 · text · (flags u8 · name length u32 · name
+    /// · has a description u8 · description length u32 · description)*`.
     pub(crate) const fn record(&self) -> &Arc<[u8]> {
         &self.record
     }
 
-    /// Reads what `record` has written; none if it is something else.
+    /// Decodes the output of `record`. Returns `None` if it is malformed.
     pub(crate) fn read(mut record: &[u8]) -> Option<Self> {
         let (rest, mut functions) = (&mut record, Vec::new());
-        let text = word(rest)?;
-        while let Some((flags, behind)) = rest.split_first() {
-            *rest = behind;
+        let text = length_prefixed(rest)?;
+        while let Some((flags, tail)) = rest.split_first() {
+            *rest = tail;
             let flags = ScriptFlags::from_bits(*flags)?;
-            let name = core::str::from_utf8(word(rest)?).ok().filter(|name| is_name(name))?;
-            let (has_description, behind) = rest.split_first()?;
-            *rest = behind;
-            let description = Some(word(rest)?.to_vec()).filter(|_| *has_description == 1);
+            let name = core::str::from_utf8(length_prefixed(rest)?)
+                .ok()
+                .filter(|name| is_valid_name(name))?;
+            let (has_description, tail) = rest.split_first()?;
+            *rest = tail;
+            let description =
+                Some(length_prefixed(rest)?.to_vec()).filter(|_| *has_description == 1);
             functions.push(Function { name: name.into(), description, flags });
         }
         Self::new(text, functions).ok()
@@ -160,46 +167,47 @@ impl Library {
     }
 }
 
-fn put_word(out: &mut Vec<u8>, word: &[u8]) {
-    out.extend_from_slice(&(word.len() as u32).to_le_bytes());
-    out.extend_from_slice(word);
+fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
+    out.extend_from_slice(bytes);
 }
 
-fn word<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn length_prefixed<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, rest) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
-    let (word, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    let (length_prefixed, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
     *bytes = rest;
-    Some(word)
+    Some(length_prefixed)
 }
 
-/// What becomes of libraries that are there, when others come.
+/// How existing libraries are treated when libraries are added.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Present {
-    /// They stay, and none that comes may have the name of one.
-    Stay,
-    /// Those are replaced that have the name of one that comes.
-    Replaced,
-    /// They go.
-    Flushed,
+pub(crate) enum ConflictPolicy {
+    /// Keeps existing libraries. A name conflict is an error.
+    Append,
+    /// Replaces existing libraries of the same name.
+    Replace,
+    /// Deletes all existing libraries.
+    Flush,
 }
 
-/// What a library was before a change; none if there was none.
+/// Undo record: a library's previous value, or `None` if it did not exist.
 #[derive(Debug)]
-pub(crate) struct Change(Box<str>, Option<Arc<Library>>);
+pub(crate) struct LibraryUndo(Box<str>, Option<Arc<Library>>);
 
-/// All libraries, in order of their names.
+/// All libraries, sorted by name.
 #[derive(Debug, Default)]
 pub(crate) struct Libraries {
     all: BTreeMap<Box<str>, Arc<Library>>,
-    /// Names of functions, in lower case, with the libraries that they are of, and their places there.
+    /// Maps each lower-case function name to its library and its index within that library.
     functions: BTreeMap<String, (Arc<Library>, usize)>,
-    /// No function has a longer name. It never shrinks, so replicas may differ in it.
+    /// An upper bound on the length of function names. It never shrinks, so it may differ between
+    /// replicas.
     name_bytes_max: usize,
     bytes: usize,
 }
 
-impl Change {
-    /// Estimated bytes of the library that the change keeps.
+impl LibraryUndo {
+    /// Returns the estimated bytes that this record retains.
     pub(crate) fn bytes(&self) -> usize {
         self.0.len() + self.1.as_ref().map_or(0, |library| library.bytes())
     }
@@ -227,30 +235,31 @@ impl Libraries {
         self.all.values()
     }
 
-    /// A function with its library. Case does not matter, as in Redis.
+    /// Returns a function and its library. The name is case-insensitive, as in Redis.
     pub(crate) fn function(&self, name: &[u8]) -> Option<(&Arc<Library>, &Function)> {
         if name.len() > self.name_bytes_max {
-            return None; // a client's word may be of any length, and is not worth a copy
+            return None; // avoids copying an arbitrarily long argument
         }
         let name = core::str::from_utf8(name).ok()?.to_ascii_lowercase();
         let (library, at) = self.functions.get(&name)?;
         Some((library, library.functions.get(*at)?))
     }
 
-    /// How many libraries and functions there are, and the bytes that they take.
+    /// Returns the number of libraries, the number of functions, and their estimated bytes.
     pub(crate) fn size(&self) -> (usize, usize, usize) {
         (self.all.len(), self.functions.len(), self.bytes)
     }
 
-    /// Puts a library in the place of that name, or takes it out; answers what takes that back. None of its functions may be that of a
-    /// library that stays.
-    pub(crate) fn put(&mut self, name: &str, library: Option<Arc<Library>>) -> Change {
+    /// Inserts, replaces or removes a library, and returns the undo record. Its function names must
+    /// not conflict with those of any library that is kept.
+    pub(crate) fn put(&mut self, name: &str, library: Option<Arc<Library>>) -> LibraryUndo {
         let old = self.all.remove(name);
         if let Some(old) = &old {
             self.bytes -= old.bytes();
             for function in &old.functions {
                 let name = function.name.to_ascii_lowercase();
-                // Where several libraries are replaced, another one may have the function by now.
+                // When several libraries are replaced, another one may already own this function
+                // name.
                 if self.functions.get(&name).is_some_and(|(library, _)| Arc::ptr_eq(library, old)) {
                     self.functions.remove(&name);
                 }
@@ -264,24 +273,25 @@ impl Libraries {
             }
             self.all.insert(name.into(), new);
         }
-        Change(name.into(), old)
+        LibraryUndo(name.into(), old)
     }
 
-    pub(crate) fn undo(&mut self, change: Change) {
+    pub(crate) fn undo(&mut self, change: LibraryUndo) {
         self.put(&change.0, change.1);
     }
 
-    /// Whether they take no more than they may.
-    pub(crate) const fn fit(&self) -> bool {
+    /// Returns whether the libraries are within the size limit.
+    pub(crate) const fn is_within_limit(&self) -> bool {
         self.bytes <= BYTES_MAX
     }
 
-    /// Whether texts of so many bytes could ever fit.
+    /// Returns whether source text of this size could fit if there were no other libraries.
     pub(crate) const fn could_fit(bytes: usize) -> bool {
         bytes <= BYTES_MAX
     }
 
-    /// Shares of the state digest. What a library has registered follows from its text.
+    /// Returns each library's contribution to the state digest. The text determines the registered
+    /// functions, so only the text is hashed.
     pub(crate) fn digests(&self) -> impl Iterator<Item = u128> {
         self.iter().map(|library| xxh3_128(&library.sha))
     }
@@ -294,36 +304,38 @@ mod tests {
     use super::*;
 
     fn function(name: &str, description: Option<&[u8]>, bits: u8) -> Function {
-        let flags = ScriptFlags::from_bits(bits).expect("there are such flags");
+        let flags = ScriptFlags::from_bits(bits).expect("valid flags");
         Function { name: name.into(), description: description.map(<[u8]>::to_vec), flags }
     }
 
-    /// What a snapshot holds of a library is read as it was, and nothing else is taken for one.
+    /// Also checks that a truncated record does not decode to the full library.
     #[test]
-    fn records_are_read() {
+    fn record_round_trips() {
         let functions = vec![function("f", None, 0), function("G_1", Some(b""), 31)];
-        let library = Library::new(b"#!lua name='l'\ncode", functions.clone()).expect("it is one");
+        let library =
+            Library::new(b"#!lua name='l'\ncode", functions.clone()).expect("valid library");
         assert_eq!(
             (library.text(), library.code()),
             (&b"#!lua name='l'\ncode"[..], &b"\ncode"[..])
         );
-        let again = Library::read(library.record()).expect("it was just written");
-        assert_eq!((&*again.name, &again.functions), ("l", &functions));
-        assert_eq!((again.text(), again.sha), (library.text(), library.sha));
+        let decoded = Library::read(library.record()).expect("the record was just encoded");
+        assert_eq!((&*decoded.name, &decoded.functions), ("l", &functions));
+        assert_eq!((decoded.text(), decoded.sha), (library.text(), library.sha));
         let record = library.record();
         for cut in 0..record.len() {
-            let is_whole = Library::read(&record[..cut]).is_none_or(|it| it.functions.len() < 2);
-            assert!(is_whole, "{cut}");
+            let is_rejected_or_shorter =
+                Library::read(&record[..cut]).is_none_or(|it| it.functions.len() < 2);
+            assert!(is_rejected_or_shorter, "{cut}");
         }
     }
 
-    /// Names of functions come and go with their libraries, whatever their case.
+    /// Lookups ignore case, and follow the replacement and removal of libraries.
     #[test]
     fn functions_are_found_by_name() {
         let mut libraries = Libraries::default();
         let library = |names: &[&str]| {
             let functions = names.iter().map(|name| function(name, None, 0)).collect();
-            Some(Arc::new(Library::new(b"#!lua name=l\n", functions).expect("it is one")))
+            Some(Arc::new(Library::new(b"#!lua name=l\n", functions).expect("valid library")))
         };
         let found = |libraries: &Libraries, name: &[u8]| {
             libraries.function(name).map(|(_, function)| function.name.clone())
@@ -338,13 +350,13 @@ mod tests {
         assert_eq!(libraries.size(), (0, 0, 0));
     }
 
-    /// Libraries that are replaced together may hand functions to each other, and take that back.
+    /// Also checks that such a swap can be undone.
     #[test]
-    fn functions_change_their_libraries() {
+    fn functions_can_move_between_libraries() {
         let library = |name: &str, function_name: &str| {
             let text = ["#!lua name=", name, "\n"].concat();
             let functions = vec![function(function_name, None, 0)];
-            Some(Arc::new(Library::new(text.as_bytes(), functions).expect("it is one")))
+            Some(Arc::new(Library::new(text.as_bytes(), functions).expect("valid library")))
         };
         let owner = |libraries: &Libraries, name: &[u8]| {
             libraries.function(name).map(|(library, _)| library.name.clone())

@@ -1,8 +1,9 @@
 //! Scripts and functions: the engine trait, the script cache and function libraries.
 //!
-//! The crate `steadfast-lua` implements [`ScriptEngine`]; the core links no interpreter. A script that may write runs on every replica, so
-//! its result and its cost must be the same everywhere. The script cache and the libraries are replicated state. A read-only script runs
-//! on its client's node alone, and is cached there (`docs/decisions/2026-12-26-read-only-scripts-are-reads.md`).
+//! The crate `steadfast-lua` implements [`ScriptEngine`]; the core links no interpreter. A script
+//! that may write runs on every replica, so its result and its cost must be the same everywhere.
+//! The script cache and the libraries are replicated state. A read-only script runs only on its
+//! client's node, and is cached there.
 
 pub(crate) mod cache;
 pub mod functions;
@@ -17,13 +18,13 @@ pub use source::{Script, ScriptFlags, sha1_hex};
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
 
-/// Why a script did not end by itself.
+/// The reason why a script failed.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ScriptFailure {
-    /// An uncaught error, a compile error, or a value that is an error reply: the text for the client.
-    /// What the script wrote before it stays, as in Redis.
+    /// An uncaught error, a compile error or a returned error reply. As in Redis, the script's
+    /// earlier writes are kept.
     Error(ReplyError),
-    /// A budget was used up. The core rolls the script's writes back and says so.
+    /// A budget was exceeded. The core rolls back the script's writes and returns this error.
     BudgetExceeded(ReplyError),
 }
 
@@ -35,65 +36,72 @@ impl ScriptFailure {
     }
 }
 
-/// What a call of a command came to.
+/// The result of a command that a script called.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Called {
-    /// What it answered; errors are `Reply::Error`.
+pub struct CallResult {
+    /// The command's reply. Errors are `Reply::Error`.
     pub reply: Reply<'static>,
-    /// What it did beside answering, to be paid out of the budget of instructions.
+    /// The command's work, to be charged to the script's instruction budget.
     pub instructions: u64,
 }
 
-/// What a running script may reach. Implemented by the core's transaction.
+/// The interface through which a script accesses the server. The core's transaction implements it.
 pub trait ScriptHost {
     /// `redis.call` / `redis.pcall`: runs one command.
     ///
     /// # Errors
-    /// The request's memory budget is exceeded. The script must end with [`ScriptFailure::BudgetExceeded`], even inside `pcall`.
-    fn call(&mut self, argv: &[&[u8]]) -> Result<Called, ReplyError>;
-    /// `redis.acl_check_cmd`: whether the script's user may call a command that there is.
+    /// The request's memory budget is exceeded. The script must end with
+    /// [`ScriptFailure::BudgetExceeded`], even inside `pcall`.
+    fn call(&mut self, argv: &[&[u8]]) -> Result<CallResult, ReplyError>;
+    /// `redis.acl_check_cmd`: returns whether the script's user may call an existing command.
     fn may_call(&self, _argv: &[&[u8]]) -> bool {
         true
     }
-    /// Called about every half millisecond of a script's work, so that the node can serve its sockets. Must not change the state.
+    /// Called after roughly every half millisecond of script work, so that the node can service its
+    /// sockets. Must not change the state.
     ///
     /// # Errors
-    /// A client has killed the script, which must end with this error. Only a script that runs outside the log can be killed.
+    /// A client has killed the script, and the script must end with this error. Only a script that
+    /// runs outside the log can be killed.
     fn poll(&mut self) -> Result<(), ReplyError> {
         Ok(())
     }
     /// `redis.log`: `level` is 0 (debug) to 3 (warning). Must not change the state.
     fn log(&mut self, _level: u8, _message: &[u8]) {}
-    /// Bytes that [`Self::reserve`] can still grant. For a script in the log, they are the same on every replica.
+    /// Returns the bytes that [`Self::reserve`] can still grant. For a logged script, the result is
+    /// the same on every replica.
     fn available_bytes(&self) -> usize {
         usize::MAX
     }
-    /// Charges memory of the engine to the request, before the engine allocates it.
+    /// Charges `bytes` to the request's memory budget. The engine calls this before it allocates.
     ///
     /// # Errors
-    /// The request's memory budget is exceeded. The script must end with [`ScriptFailure::BudgetExceeded`], even inside `pcall`.
+    /// The request's memory budget is exceeded. The script must end with
+    /// [`ScriptFailure::BudgetExceeded`], even inside `pcall`.
     fn reserve(&mut self, _bytes: usize) -> Result<(), ReplyError> {
         Ok(())
     }
-    /// Returns bytes that [`Self::reserve`] has granted.
+    /// Releases bytes that [`Self::reserve`] has granted.
     fn release(&mut self, _bytes: usize) {}
-    /// Seed of `math.random`, from the entry's stamp; the same each time it is asked during one run.
+    /// Returns the seed for `math.random`, derived from the entry's stamp. It is constant during a
+    /// run.
     fn seed(&self) -> u64;
 }
 
-/// A function of a library, as it is about to run.
+/// A library function to call.
 #[derive(Clone, Copy, Debug)]
-pub struct Callee<'a> {
-    /// Its name.
+pub struct FunctionRef<'a> {
+    /// The function's name.
     pub name: &'a str,
-    /// Lower-case hex SHA-1 of the library's text, by which compiled code is found again.
+    /// The lower-case hex SHA-1 of the library's text, used as the cache key for compiled code.
     pub sha: &'a str,
     /// The library's code, without its first line.
     pub code: &'a [u8],
 }
 
-/// A Lua 5.1 engine. The result and the cost of a script must depend only on its text, its arguments, its limit of instructions and the
-/// host's answers: never on earlier scripts, addresses or time.
+/// A Lua 5.1 engine. The result and the cost of a script must depend only on its text, its
+/// arguments, its instruction limit and the host's replies, never on earlier scripts, addresses or
+/// time.
 pub trait ScriptEngine {
     /// Compiles `body`, whose SHA-1 is `sha`, without running it.
     ///
@@ -106,7 +114,8 @@ pub trait ScriptEngine {
         host: &mut dyn ScriptHost,
     ) -> Result<(), ReplyError>;
 
-    /// Runs `body` (`sha` is its lower-case hex SHA-1, the name that Redis's error texts use).
+    /// Runs `body`. `sha` is its lower-case hex SHA-1, which Redis's error messages use as the
+    /// script's name.
     fn run(
         &mut self,
         sha: &str,
@@ -117,10 +126,11 @@ pub trait ScriptEngine {
         host: &mut dyn ScriptHost,
     ) -> Result<Reply<'static>, ScriptFailure>;
 
-    /// Runs a library's top-level code, and returns the functions that it has registered, in that order.
+    /// Runs a library's top-level code, and returns the functions that it registered, in order.
     ///
     /// # Errors
-    /// Redis's texts for code that does not compile, or is wrong in what it registers; a budget that ran out.
+    /// The code does not compile, registers an invalid function, or exceeds a budget. The messages
+    /// match Redis where possible.
     fn load(
         &mut self,
         code: &[u8],
@@ -128,25 +138,27 @@ pub trait ScriptEngine {
         host: &mut dyn ScriptHost,
     ) -> Result<Vec<Function>, ReplyError>;
 
-    /// Runs a function of a library, whose code runs anew before it, within the same budget: what an earlier call has left in the
-    /// library's variables must not show.
+    /// Calls a library function. The library's top-level code runs again first, within the same
+    /// budget, so that no variables survive from earlier calls.
     fn call(
         &mut self,
-        callee: Callee<'_>,
+        callee: FunctionRef<'_>,
         keys: &[&[u8]],
         argv: &[&[u8]],
         instructions_max: u64,
         host: &mut dyn ScriptHost,
     ) -> Result<Reply<'static>, ScriptFailure>;
 
-    /// The instructions that the last `check`, `run`, `load` or `call` used, including the commands that the script called.
+    /// The instructions that the last `check`, `run`, `load` or `call` used, including the commands
+    /// that the script called.
     fn last_run_instructions(&self) -> u64 {
         0
     }
-    /// Bytes that the engine holds between scripts (`used_memory_lua`). They differ between replicas.
+    /// Returns the bytes that the engine retains between scripts (`used_memory_lua`). The value
+    /// differs between replicas.
     fn memory_bytes(&self) -> usize {
         0
     }
-    /// Forgets compiled scripts (`SCRIPT FLUSH`).
-    fn forget(&mut self);
+    /// Discards compiled scripts (`SCRIPT FLUSH`).
+    fn flush_cache(&mut self);
 }

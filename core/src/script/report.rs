@@ -1,28 +1,31 @@
-//! What a script did besides replying, for the node of its client: calls for `MONITOR` and `INFO commandstats`, and lines of `redis.log`.
-//! The report is bounded and is not part of the replicated state.
+//! Diagnostics of a script run, reported to the client's node: calls for `MONITOR` and
+//! `INFO commandstats`, and lines from `redis.log`. The report is bounded and is not part of the
+//! replicated state.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::base::error::ReplyError;
 
-/// Bytes of calls that are kept for `MONITOR`, which sees them only when the script has ended.
+/// The limit on the bytes of calls kept for `MONITOR`, which receives them only after the script
+/// has ended.
 const CALLS_BYTES_MAX: usize = 1 << 20;
-/// Bytes that an argument of such a call takes beside its contents.
+/// The memory overhead per argument of a recorded call.
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
-/// Bytes of an error that are kept to recognize it in the reply of the script.
+/// The length of the error prefix that is kept to recognize the error in the script's reply.
 const ERROR_PREFIX_BYTES: usize = 64;
-/// The levels of `redis.log`.
+/// The number of `redis.log` levels.
 const LOG_LEVELS: usize = 4;
-/// Lines that are kept per level, so that debug lines cannot displace a warning.
+/// The maximum number of lines kept per level. The limit is per level so that debug lines cannot
+/// displace a warning.
 const LOG_LINES_PER_LEVEL_MAX: u64 = 100;
-/// A longer line is truncated, as in Redis.
+/// Longer lines are truncated, as in Redis.
 const LOG_LINE_BYTES_MAX: usize = 1024;
 
-/// A command that a script has called: the database that was selected, and its arguments.
+/// A command that a script called, as `(database, argv)`.
 pub type ScriptCall = (usize, Vec<Vec<u8>>);
 
-/// How often a script has called one command.
+/// How many times a script called one command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CallCount {
     /// The command's name in its table.
@@ -31,7 +34,7 @@ pub struct CallCount {
     pub calls: u64,
     /// Calls that ran and returned an error.
     pub failed: u64,
-    /// Calls that were refused before they ran.
+    /// Calls that were rejected before they ran.
     pub rejected: u64,
 }
 
@@ -41,9 +44,9 @@ pub struct ScriptReport {
     calls: Vec<ScriptCall>,
     calls_bytes: usize,
     counts: Vec<CallCount>,
-    /// How many calls failed with each error code. The codes of commands are a small fixed set.
+    /// How many calls failed with each error code. Commands use a small, fixed set of codes.
     errors: BTreeMap<Vec<u8>, u64>,
-    /// The start of the last of these errors.
+    /// A prefix of the most recent error.
     last_error: Vec<u8>,
     log_lines: Vec<(u8, Vec<u8>)>,
     /// Lines that were logged at each level, including the dropped ones.
@@ -52,12 +55,14 @@ pub struct ScriptReport {
 }
 
 impl ScriptReport {
-    /// Whether there is nothing to report, as for every command that is not a script.
+    /// Returns whether there is nothing to report. This is always true for commands other than
+    /// scripts.
     pub const fn is_empty(&self) -> bool {
         !self.has_contents
     }
 
-    /// The first calls with their arguments, if a client monitors this node.
+    /// Returns the calls with their arguments, up to a size limit. Calls are recorded only while a
+    /// client runs MONITOR on this node.
     pub fn calls(&self) -> &[ScriptCall] {
         &self.calls
     }
@@ -67,7 +72,8 @@ impl ScriptReport {
         &self.counts
     }
 
-    /// The number of failed calls by error code, without an error that became the script's own reply.
+    /// Returns the number of failed calls per error code, excluding an error that became the
+    /// script's own reply.
     pub fn errors(&self) -> impl Iterator<Item = (&[u8], u64)> {
         self.errors.iter().map(|(code, count)| (&code[..], *count)).filter(|(_, count)| *count > 0)
     }
@@ -77,7 +83,7 @@ impl ScriptReport {
         &self.log_lines
     }
 
-    /// The levels at which lines were dropped, each with the number of those lines.
+    /// Returns `(level, count)` for each level at which lines were dropped.
     pub fn dropped_log_lines(&self) -> impl Iterator<Item = (u8, u64)> {
         let dropped = self.logged.map(|lines| lines.saturating_sub(LOG_LINES_PER_LEVEL_MAX));
         (0..=u8::MAX).zip(dropped).filter(|(_, lines)| *lines > 0)
@@ -110,7 +116,8 @@ impl ScriptReport {
         *self.errors.entry(code_of(&self.last_error).to_vec()).or_default() += 1;
     }
 
-    /// Notes the error that a script replies with. If it passes on the error of its last failed call, Redis counts that only once.
+    /// Records the error that a script replies with. If it is the error of the last failed call, it
+    /// is counted only once, as in Redis.
     pub(crate) fn end_with_error(&mut self, error: &ReplyError) {
         let last = core::mem::take(&mut self.last_error);
         if let Some(count) = self.errors.get_mut(code_of(&last))

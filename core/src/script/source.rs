@@ -1,12 +1,13 @@
-//! The source text of a script: its first line with the flags, and its SHA-1.
+//! The source text of a script: its shebang line with the flags, and its SHA-1.
 
 use sha1::{Digest, Sha1};
 
 use crate::base::error::ReplyError;
-use crate::base::quoting::words;
+use crate::base::quoting::split_args;
 
 bitflags::bitflags! {
-    /// The flags that a script or a function declares. Snapshots store these bits. Only the first two have an effect here.
+    /// The flags that a script or a function declares. Snapshots store these bits. Only the first
+    /// two have an effect in Steadfast.
     #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
     pub struct ScriptFlags: u8 {
         /// The script must not write.
@@ -27,12 +28,12 @@ impl ScriptFlags {
     const NAMES: [&'static str; 5] =
         ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-    /// The flag with this name.
-    pub fn named(name: &[u8]) -> Option<Self> {
+    /// Returns the flag with this name.
+    pub fn parse_flag(name: &[u8]) -> Option<Self> {
         Self::all()
             .iter()
             .zip(Self::NAMES)
-            .find(|(_, own)| own.as_bytes() == name)
+            .find(|(_, flag_name)| flag_name.as_bytes() == name)
             .map(|(flag, _)| flag)
     }
 
@@ -42,25 +43,26 @@ impl ScriptFlags {
     }
 }
 
-/// What the first line of a script, `#!lua flags=no-writes`, says of the rest.
+/// A script with its parsed shebang line, such as `#!lua flags=no-writes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Script<'a> {
-    /// What is compiled: without that line, but with its end, so that lines keep their numbers.
+    /// The code after the shebang. It includes the line break, which preserves line numbers.
     pub code: &'a [u8],
-    /// Its flags.
+    /// The declared flags.
     pub flags: ScriptFlags,
-    /// Whether there is such a line: what it does not say of the script does not hold then.
-    pub is_declared: bool,
+    /// Whether the script has a shebang line. If so, flags that it does not list are explicitly
+    /// off.
+    pub has_shebang: bool,
 }
 
 impl<'a> Script<'a> {
-    /// The same where the caller wants it not to write, whatever it says (`EVAL_RO`).
+    /// Marks the script as read-only, for `EVAL_RO`.
     ///
     /// # Errors
-    /// It says that it writes.
+    /// The script has a shebang line without `no-writes`.
     pub fn read_only(self) -> Result<Self, ReplyError> {
-        if self.is_declared && !self.flags.contains(ScriptFlags::NO_WRITES) {
-            return Err(ReplyError::fixed(
+        if self.has_shebang && !self.flags.contains(ScriptFlags::NO_WRITES) {
+            return Err(ReplyError::from_static(
                 "ERR Can not execute a script with write flag using *_ro command.",
             ));
         }
@@ -72,33 +74,33 @@ impl<'a> Script<'a> {
         Script::parse(body).is_ok_and(|script| script.flags.contains(ScriptFlags::NO_WRITES))
     }
 
-    /// Takes the first line off a body, if it is one of those.
+    /// Parses the shebang line of `body`, if there is one.
     ///
     /// # Errors
-    /// Redis's texts for a line that is not understood.
+    /// Returns Redis's error for an invalid line.
     pub fn parse(body: &'a [u8]) -> Result<Self, ReplyError> {
-        let mut script = Self { code: body, flags: ScriptFlags::default(), is_declared: false };
+        let mut script = Self { code: body, flags: ScriptFlags::default(), has_shebang: false };
         if !body.starts_with(b"#!") {
             return Ok(script);
         }
-        script.is_declared = true;
+        script.has_shebang = true;
         let (line, code) =
-            split_shebang(body).ok_or(ReplyError::fixed("ERR Invalid script shebang"))?;
+            split_shebang(body).ok_or(ReplyError::from_static("ERR Invalid script shebang"))?;
         script.code = code;
-        let unknown = |text: &[u8], word: &[u8]| ReplyError::made([text, word].concat());
-        let invalid = ReplyError::fixed("ERR Invalid engine in script shebang");
-        let mut words = words(line).ok_or(invalid)?.into_iter();
-        let engine = words.next().expect("the line begins with #!");
+        let unknown = |text: &[u8], arg: &[u8]| ReplyError::new([text, arg].concat());
+        let invalid = ReplyError::from_static("ERR Invalid engine in script shebang");
+        let mut args = split_args(line).ok_or(invalid)?.into_iter();
+        let engine = args.next().expect("the line begins with #!");
         if engine != b"#!lua" {
             return Err(unknown(b"ERR Unexpected engine in script shebang: ", &engine));
         }
-        for word in words {
-            let Some(flags) = word.strip_prefix(b"flags=") else {
-                return Err(unknown(b"ERR Unknown lua shebang option: ", &word));
+        for arg in args {
+            let Some(flags) = arg.strip_prefix(b"flags=") else {
+                return Err(unknown(b"ERR Unknown lua shebang option: ", &arg));
             };
             let flags = flags.split(|byte| *byte == b',').filter(|_| !flags.is_empty());
             for flag in flags {
-                let Some(flag) = ScriptFlags::named(flag) else {
+                let Some(flag) = ScriptFlags::parse_flag(flag) else {
                     return Err(unknown(b"ERR Unexpected flag in script shebang: ", flag));
                 };
                 script.flags |= flag;
@@ -108,13 +110,13 @@ impl<'a> Script<'a> {
     }
 }
 
-/// Splits `text` before its first line end. Returns `None` if there is none within 1024 bytes: the line is parsed for every call, and
-/// that work is not charged.
+/// Splits `text` before its first line break. Returns `None` if there is none within 1024 bytes.
+/// The limit exists because the line is parsed on every call, and that work is not charged.
 pub(crate) fn split_shebang(text: &[u8]) -> Option<(&[u8], &[u8])> {
     text.iter().take(1024).position(|byte| *byte == b'\n').map(|end| text.split_at(end))
 }
 
-/// Lower-case hex SHA-1, the name of a script.
+/// Returns the lower-case hex SHA-1 that identifies a script.
 pub fn sha1_hex(body: &[u8]) -> [u8; 40] {
     let digest: [u8; 20] = Sha1::digest(body).into();
     let digit = |nibble: u8| if nibble < 10 { b'0' + nibble } else { b'a' + nibble - 10 };

@@ -1,4 +1,5 @@
-//! Writes a snapshot, in steps of a bounded size. Between them the state moves on: what is not written yet is kept as it was (`frozen`).
+//! Encodes a snapshot in steps of bounded size. The state may change between steps, so
+//! copy-on-write preserves the old values of anything not yet written (`frozen`).
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -6,77 +7,81 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::{CHUNK_BYTES, MAGIC, VERSION};
-use crate::base::canary::{Canary, is_planted};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
 use crate::base::key_hash::SLOTS;
 use crate::base::stamp::NEVER;
 use crate::base::xxh3::xxh3_64;
 use crate::keyspace::Database;
-use crate::keyspace::cow::{Frozen, Written};
-use crate::state::pubsub::Piece;
-use crate::state::scrub::Decay;
+use crate::keyspace::cow::{FrozenDatabase, WriteProgress};
+use crate::state::pubsub::SubscriptionChunk;
+use crate::state::scrub::Corruption;
 use crate::state::{Replicated, State};
 use crate::types::digest::deletion_term;
 use crate::types::value::{Content, Item, ItemRef, TtlClass};
-use crate::types::value_reader::{Reached, read_piece};
+use crate::types::value_reader::{ReadPosition, read_chunk};
 
-/// Slots without a key that cost as much as a byte written.
+/// Visiting this many slots costs as much of the step budget as writing one byte.
 const SLOTS_PER_BYTE: usize = 4;
 
-/// Clients of one name in a section.
+/// The maximum number of subscribers in one section.
 const SUBSCRIBERS_MAX: usize = 8192;
 
-/// A snapshot that is being written.
+/// An incremental snapshot encoder.
 #[derive(Debug)]
-pub(crate) struct Encoding {
-    /// What is small, encoded at the start.
-    front: Vec<u8>,
-    /// Scripts and libraries, with the kinds of their sections.
+pub(crate) struct SnapshotEncoder {
+    /// The small sections, which are encoded up front.
+    preamble: Vec<u8>,
+    /// Scripts and libraries, as `(section kind, body)`.
     scripts: vec::IntoIter<(u8, Arc<[u8]>)>,
-    subscriptions: vec::IntoIter<Piece>,
+    subscriptions: vec::IntoIter<SubscriptionChunk>,
     cursor: Cursor,
     digest: u128,
-    /// The databases that are not completely written, with the digests that they had. The cursor is in the first one.
+    /// The databases that are not yet fully written, each with its digest from when the snapshot
+    /// began. The cursor is in the first database.
     pending: VecDeque<(usize, u128)>,
-    /// The sum of the digest terms that were written of that database.
+    /// The sum of the digest terms written so far for the current database.
     sum: u128,
     scratch: Vec<u8>,
-    ended: bool,
+    is_finished: bool,
 }
 
-/// What is to be written next.
+/// The next position to write.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cursor {
     db: usize,
     slot: usize,
     item: usize,
-    /// How much of the item's value is written; none of the item is if that is nothing.
-    reached: Reached,
+    /// How much of the item's value has been written. The start position means that the item's
+    /// header has not been written either.
+    progress: ReadPosition,
 }
 
-/// A database as it is to be written.
-struct View<'a> {
+/// A database as it was when the snapshot began.
+struct DatabaseView<'a> {
     database: &'a Database,
-    frozen: Option<&'a Frozen>,
+    frozen: Option<&'a FrozenDatabase>,
 }
 
-/// The whole state at once, as it is.
+/// Encodes the whole current state in one call.
 pub(crate) fn encode(state: &Replicated, emit: &mut dyn FnMut(Vec<u8>)) {
-    let mut encoding = Encoding::new(state);
-    while !encoding.ended {
+    let mut encoding = SnapshotEncoder::new(state);
+    while !encoding.is_finished {
         let chunk = encoding.step(CHUNK_BYTES, |db| {
             let database = state.keyspace.db(db);
-            Some(View { database, frozen: None })
+            Some(DatabaseView { database, frozen: None })
         });
-        let Ok(chunk) = chunk else { return }; // it lacks its end: nobody takes it for a snapshot
+        // without its end section, the output cannot be restored
+        let Ok(chunk) = chunk else { return };
         if !chunk.is_empty() {
             emit(chunk);
         }
     }
 }
 
-impl Encoding {
-    /// Starts a snapshot of the current state, which [`Self::step_frozen`] writes while the state changes.
+impl SnapshotEncoder {
+    /// Starts a point-in-time snapshot. [`Self::step_frozen`] then writes it incrementally while
+    /// the state keeps changing.
     pub(crate) fn begin(state: &mut State) -> Self {
         state.freeze();
         Self::new(state)
@@ -84,74 +89,76 @@ impl Encoding {
 
     fn new(state: &Replicated) -> Self {
         let mut scripts = Vec::new();
-        if !is_planted(Canary::SnapshotLacksScripts) {
+        if !is_injected(Canary::SnapshotLacksScripts) {
             let [loaded, evaled] = state.scripts.bodies();
             scripts.extend(loaded.into_iter().map(|body| (3, body)));
             scripts.extend(evaled.into_iter().map(|body| (13, body)));
         }
         let libraries = state.libraries.iter();
         scripts.extend(libraries.map(|library| (15, Arc::clone(library.record()))));
-        let is_lost = |db: usize| is_planted(Canary::SnapshotLacksHighDatabases) && db > 15;
+        let is_lost = |db: usize| is_injected(Canary::SnapshotLacksHighDatabases) && db > 15;
         let databases = state.keyspace.databases().replicated().filter(|(db, _)| !is_lost(*db));
         Self {
-            front: front(state),
+            preamble: encode_preamble(state),
             scripts: scripts.into_iter(),
-            subscriptions: state.subscriptions.pieces(SUBSCRIBERS_MAX).into_iter(),
+            subscriptions: state.subscriptions.chunks(SUBSCRIBERS_MAX).into_iter(),
             cursor: Cursor::default(),
             digest: state.digest(),
             pending: databases.map(|(db, database)| (db, database.digest())).collect(),
             sum: 0,
             scratch: Vec::new(),
-            ended: false,
+            is_finished: false,
         }
     }
 
-    /// Some `budget` bytes more of the state as it was when the keyspace was frozen, and whether they are the last.
+    /// Encodes about `budget` more bytes of the frozen state. Also returns whether the snapshot is
+    /// complete.
     pub(crate) fn step_frozen(
         &mut self,
         state: &mut State,
         budget: usize,
-    ) -> Result<(Vec<u8>, bool), Decay> {
+    ) -> Result<(Vec<u8>, bool), Corruption> {
         let source = &state.keyspace;
         let bytes = self.step(budget, |db| {
             let database = source.frozen(db)?;
-            Some(View { database, frozen: database.frozen() })
+            Some(DatabaseView { database, frozen: database.frozen() })
         })?;
-        if self.ended {
+        if self.is_finished {
             state.thaw();
         } else {
-            let Cursor { db, slot, item, reached } = self.cursor;
-            state.release_written(db, Written { slot, item, entries: reached.entries });
+            let Cursor { db, slot, item, progress } = self.cursor;
+            state.release_written(db, WriteProgress { slot, item, entries: progress.entries });
         }
-        Ok((bytes, self.ended))
+        Ok((bytes, self.is_finished))
     }
 
     fn step<'a>(
         &mut self,
         budget: usize,
-        view: impl Fn(usize) -> Option<View<'a>>,
-    ) -> Result<Vec<u8>, Decay> {
+        view: impl Fn(usize) -> Option<DatabaseView<'a>>,
+    ) -> Result<Vec<u8>, Corruption> {
         let budget = budget.clamp(1, CHUNK_BYTES);
-        let mut out = core::mem::take(&mut self.front);
-        out.reserve(budget + budget / 4); // once: to grow would move it again and again, and its last key may go over
+        let mut out = core::mem::take(&mut self.preamble);
+        out.reserve(budget + budget / 4); // allocate once, with slack for the last key
         while out.len() < budget
             && let Some((kind, script)) = self.scripts.next()
         {
             section(&mut out, kind, |body| body.extend_from_slice(&script));
         }
         while out.len() < budget
-            && let Some(piece) = self.subscriptions.next()
+            && let Some(part) = self.subscriptions.next()
         {
-            section(&mut out, 8, |body| put_subscription(body, &piece));
+            section(&mut out, 8, |body| put_subscription(body, &part));
         }
-        let mut spent = 0;
+        let mut visited_slots = 0;
         let mut current = view(self.cursor.db);
-        while !self.pending.is_empty() && out.len() + spent / SLOTS_PER_BYTE < budget {
+        while !self.pending.is_empty() && out.len() + visited_slots / SLOTS_PER_BYTE < budget {
             match &current {
                 Some(view) if self.cursor.slot < SLOTS && !view.database.slots().is_empty() => {
-                    spent += 1;
-                    let decay = Decay { db: self.cursor.db, slot: Some(self.cursor.slot) };
-                    self.slot(view, &mut out, budget).ok_or(decay)?;
+                    visited_slots += 1;
+                    let corruption =
+                        Corruption { db: self.cursor.db, slot: Some(self.cursor.slot) };
+                    self.slot(view, &mut out, budget).ok_or(corruption)?;
                 }
                 _ => {
                     self.end_database()?;
@@ -161,25 +168,26 @@ impl Encoding {
                 }
             }
         }
-        if self.pending.is_empty() && out.len() < budget && !self.ended {
+        if self.pending.is_empty() && out.len() < budget && !self.is_finished {
             section(&mut out, 6, |body| body.extend_from_slice(&self.digest.to_le_bytes()));
-            self.ended = true;
+            self.is_finished = true;
         }
         Ok(out)
     }
 
-    /// What was written of the database must be what it had to hold: otherwise it would replace a good snapshot, and could not be read.
-    fn end_database(&mut self) -> Result<(), Decay> {
+    /// Verifies the written data against the database's digest, so that an unreadable snapshot
+    /// never replaces a good one.
+    fn end_database(&mut self) -> Result<(), Corruption> {
         let sum = core::mem::take(&mut self.sum);
         if self.pending.pop_front().is_some_and(|(_, digest)| digest != sum) {
-            return Err(Decay { db: self.cursor.db, slot: None });
+            return Err(Corruption { db: self.cursor.db, slot: None });
         }
         Ok(())
     }
 
-    /// Writes one section of the slot at the cursor. `None` if an item is corrupt.
-    fn slot(&mut self, view: &View<'_>, out: &mut Vec<u8>, budget: usize) -> Option<()> {
-        let Cursor { db, slot, mut item, mut reached } = self.cursor;
+    /// Writes one section of the slot at the cursor. Returns `None` if an item is corrupt.
+    fn slot(&mut self, view: &DatabaseView<'_>, out: &mut Vec<u8>, budget: usize) -> Option<()> {
+        let Cursor { db, slot, mut item, mut progress } = self.cursor;
         let (count, deleted_at) = view.slot(slot);
         let next_slot = Cursor { db, slot: slot + 1, ..Cursor::default() };
         if count == 0 && deleted_at == 0 {
@@ -187,52 +195,53 @@ impl Encoding {
             return Some(());
         }
         let (mut sum, scratch) = (self.sum, &mut self.scratch);
-        if reached.is_start() {
+        if progress.is_start() {
             section(out, 5, |body| {
                 body.extend_from_slice(&(db as u16).to_le_bytes());
                 body.extend_from_slice(&(slot as u16).to_le_bytes());
                 put(body, &[deleted_at]);
-                let first = item; // a section without an item would never come to an end
+                let first = item; // always write at least one item, to guarantee progress
                 if first == 0 {
                     sum = sum.wrapping_add(deletion_term(slot as u16, deleted_at));
                 }
-                while item < count && reached.is_start() && (item == first || body.len() < budget) {
+                while item < count && progress.is_start() && (item == first || body.len() < budget)
+                {
                     let next = view.item(slot, item)?;
-                    put_head(body, next);
-                    let piece = read_piece(next, reached, budget, scratch, Some(body));
-                    sum = sum.wrapping_add(piece.terms);
-                    (item, reached) = behind(item, piece.next);
+                    put_item_header(body, next);
+                    let part = read_chunk(next, progress, budget, scratch, Some(body));
+                    sum = sum.wrapping_add(part.terms);
+                    (item, progress) = advance(item, part.next);
                 }
                 Some(())
             })?;
         } else {
             section(out, 7, |body| {
-                let piece =
-                    read_piece(view.item(slot, item)?, reached, budget, scratch, Some(body));
-                sum = sum.wrapping_add(piece.terms);
-                (item, reached) = behind(item, piece.next);
+                let part =
+                    read_chunk(view.item(slot, item)?, progress, budget, scratch, Some(body));
+                sum = sum.wrapping_add(part.terms);
+                (item, progress) = advance(item, part.next);
                 Some(())
             })?;
         }
         self.sum = sum;
-        self.cursor = if item == count { next_slot } else { Cursor { db, slot, item, reached } };
+        self.cursor = if item == count { next_slot } else { Cursor { db, slot, item, progress } };
         Some(())
     }
 }
 
-/// What comes behind a piece of an item.
-fn behind(item: usize, next: Option<Reached>) -> (usize, Reached) {
+/// Returns the position after a chunk of an item.
+fn advance(item: usize, next: Option<ReadPosition>) -> (usize, ReadPosition) {
     match next {
-        Some(reached) => {
-            coverage::reached(Mark::SnapshotCutValue);
-            (item, reached)
+        Some(progress) => {
+            coverage::reached(Mark::SnapshotSplitValue);
+            (item, progress)
         }
-        None => (item + 1, Reached::default()),
+        None => (item + 1, ReadPosition::default()),
     }
 }
 
-impl View<'_> {
-    /// Count of items and last deletion.
+impl DatabaseView<'_> {
+    /// Returns a slot's item count and the revision of its last deletion.
     fn slot(&self, number: usize) -> (usize, u64) {
         let frozen = self.frozen.and_then(|frozen| frozen.slot(number));
         frozen.unwrap_or_else(|| {
@@ -244,14 +253,15 @@ impl View<'_> {
     fn item(&self, slot: usize, position: usize) -> Option<ItemRef<'_>> {
         let items = self.database.slots().at(slot as u16);
         let frozen = self.frozen.and_then(|frozen| frozen.item(slot, position));
-        let is_lost = |_: &&Item| is_planted(Canary::SnapshotUnfrozen) && position < items.len();
+        let is_lost = |_: &&Item| is_injected(Canary::SnapshotUnfrozen) && position < items.len();
         let frozen = frozen.filter(|item| !is_lost(item));
         frozen.map(Item::as_ref).or_else(|| items.try_item(position))
     }
 }
 
-/// Magic, version, machine, gateways, and what stands above the slots of the databases.
-fn front(state: &Replicated) -> Vec<u8> {
+/// Encodes the magic, the version and all small sections: machine, settings, users, deletions,
+/// gateways, waiters and database metadata.
+fn encode_preamble(state: &Replicated) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     out.push(VERSION);
     section(&mut out, 1, |body| {
@@ -267,25 +277,25 @@ fn front(state: &Replicated) -> Vec<u8> {
         section(&mut out, 14, |body| state.users().write(body));
     }
     section(&mut out, 12, |body| {
-        state.tombstones.numbers().for_each(|number| put(body, &[number]));
+        state.tombstones.snapshot_values().for_each(|number| put(body, &[number]));
     });
     let gateways = state.gateways.iter();
-    for (node, gateway) in gateways.filter(|_| !is_planted(Canary::SnapshotLacksGateways)) {
+    for (node, gateway) in gateways.filter(|_| !is_injected(Canary::SnapshotLacksGateways)) {
         section(&mut out, 2, |body| {
-            put(body, &[node, gateway.state.incarnation, gateway.state.passed]);
+            put(body, &[node, gateway.state.incarnation, gateway.state.last_applied]);
             body.push(gateway.flags());
-            put(body, &[gateway.room_bytes]);
-            gateway.away_since.inspect(|since| put(body, &[since.0]));
+            put(body, &[gateway.capacity_bytes]);
+            gateway.unreachable_since.inspect(|since| put(body, &[since.0]));
             body.extend_from_slice(&(gateway.announced.len() as u32).to_le_bytes());
             body.extend_from_slice(gateway.announced.as_bytes());
-            if !is_planted(Canary::SnapshotLacksParts) {
+            if !is_injected(Canary::SnapshotLacksParts) {
                 if !gateway.joined.is_empty() {
                     coverage::reached(Mark::SnapshotWithParts);
                 }
                 body.extend_from_slice(&gateway.joined);
             }
         });
-        if !gateway.start_record.is_empty() && !is_planted(Canary::SnapshotLacksStartRecords) {
+        if !gateway.start_record.is_empty() && !is_injected(Canary::SnapshotLacksStartRecords) {
             section(&mut out, 19, |body| {
                 put(body, &[node]);
                 body.extend_from_slice(&gateway.start_record);
@@ -293,11 +303,11 @@ fn front(state: &Replicated) -> Vec<u8> {
         }
     }
     let waiters = &state.waiters;
-    if !is_planted(Canary::SnapshotLacksWaiters) {
+    if !is_injected(Canary::SnapshotLacksWaiters) {
         section(&mut out, 9, |body| put(body, &[waiters.next_number()]));
         for (number, waiter) in waiters.iter() {
             coverage::reached(Mark::SnapshotWithWaiters);
-            let kind = if waiter.again == NEVER { 10 } else { 16 };
+            let kind = if waiter.retry_at == NEVER { 10 } else { 16 };
             section(&mut out, kind, |body| waiter.encode(number, body));
         }
     }
@@ -310,17 +320,20 @@ fn front(state: &Replicated) -> Vec<u8> {
     out
 }
 
-fn put_subscription(body: &mut Vec<u8>, piece: &Piece) {
-    body.push(piece.kind as u8);
-    body.extend_from_slice(&(piece.name.len() as u32).to_le_bytes());
-    body.extend_from_slice(&piece.name);
-    piece.subscribers.iter().for_each(|who| put(body, &[who.node, who.client]));
+fn put_subscription(body: &mut Vec<u8>, chunk: &SubscriptionChunk) {
+    body.push(chunk.kind as u8);
+    body.extend_from_slice(&(chunk.name.len() as u32).to_le_bytes());
+    body.extend_from_slice(&chunk.name);
+    chunk
+        .subscribers
+        .iter()
+        .for_each(|subscriber| put(body, &[subscriber.node, subscriber.client]));
 }
 
-/// What stands in front of an item's value.
-fn put_head(body: &mut Vec<u8>, item: ItemRef<'_>) {
+/// Writes an item's metadata and key, which precede its value.
+fn put_item_header(body: &mut Vec<u8>, item: ItemRef<'_>) {
     let record = item.record;
-    put(body, &[record.expires_at, record.changed, record.granted]);
+    put(body, &[record.expires_at, record.modified_revision, record.fencing_token]);
     body.push(record.tag());
     body.extend(record.lock_ttl.map(TtlClass::byte));
     let (length, first) = match record.value.content() {
@@ -339,13 +352,13 @@ fn section<T>(out: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Vec<u8>) -> T)
     let start = out.len();
     out.extend_from_slice(&[0; 12]);
     out.push(kind);
-    let outcome = body(out);
+    let result = body(out);
     let covered = &out[start + 12..];
     let length = u32::try_from(covered.len()).expect("a section is far below 4 GiB");
     let checksum = xxh3_64(covered);
     out[start..start + 4].copy_from_slice(&length.to_le_bytes());
     out[start + 4..start + 12].copy_from_slice(&checksum.to_le_bytes());
-    outcome
+    result
 }
 
 fn put(out: &mut Vec<u8>, numbers: &[u64]) {

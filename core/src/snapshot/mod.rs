@@ -1,79 +1,100 @@
-//! The snapshot format, version 10. Slot by slot, in the state's own order, every section checksummed, the digest at the end.
-//! `encode` writes it in steps, between which the state moves on; `keyspace/cow.rs` keeps what such a change replaces; `decode` reads it.
+//! The snapshot format, version 10.
+//!
+//! Keys are written slot by slot in the state's own order. Every section has a checksum, and the
+//! state digest comes last. `encode` writes a snapshot in steps while the state keeps changing, and
+//! `keyspace/cow.rs` preserves the values that those changes replace. `decode` reads a snapshot.
 //!
 //! ```text
-//! snapshot = magic "SFSTATE" · version u8 · section* , the last one of kind 6
-//! section  = length u32 (of kind and body) · checksum u64 (XXH3 of kind and body) · kind u8 · body
-//!   1 machine   applied u64 · stamp time u64 · stamp seed u64 · wall offset i64 · cluster id u128 · revision u64 · hash key u64 u64 ·
-//!               level u32 · exhausted at u64
-//!   2 gateway   node u64 · incarnation u64 · passed u64 · flags u8 (1 dropped, 2 away) · room in bytes u64 ·
-//!               announced length u32 · announced address · joined bytes
-//!   3 script    body, of one that was loaded
-//!   4 database  db u16 · swapped at u64 · flushed at u64
-//!   5 slot      db u16 · slot u16 · deleted at u64 · (expires at u64 · changed u64 · granted u64 · type u8 · [TTL class u8] ·
-//!               key length u32 · length u32 · [number of the first element, or of deadlines i64] · key · value)*
-//!   6 end       digest u128
-//!   7 more      bytes
-//!   8 subscription  kind u8 (0 channel, 1 pattern, 2 shard channel) · name length u32 · name · (node u64 · client u64)*
-//!   9 waiters   number of the next one u64
-//!  10 waiter    number u64 · node u64 · incarnation u64 · sequence u64 · client u64 · position u32 · deadline u64 · db u16 · keys ·
-//!               words, both as count u32 · (length u32 · bytes)* · ACL user, none for `default`
-//!  11 settings  (number u8 · value u64)*  , numbered as in `settings::TABLE`; `evict-protect-keys` has a pair for each 8 bytes
-//!  12 deletions  known from u64 · (name of the key u64 · its last change u64)*  , see `deletions`
-//!  13 script    body, of one that is there by EVAL alone; the one that was not run for longest comes first
-//!  14 users     as `acl::Users` writes them; missing where nobody has touched them
-//!  15 library   of functions, as `script::functions::Library` has it
-//!  16 waiter    looks again at u64 · as of kind 10
-//!  19 start record  node u64 · bytes, see `start_config`; it follows the node's gateway
+//! snapshot = magic "SFSTATE" · version u8 · section*    (the last has kind 6)
+//! section  = length u32 (of kind and body) · checksum u64 (XXH3 of kind and body)
+//!            · kind u8 · body
+//!   1 machine       applied u64 · stamp time u64 · stamp seed u64 · wall offset i64
+//!                   · cluster id u128 · revision u64 · hash key u64 u64 · level u32
+//!                   · exhausted at u64
+//!   2 gateway       node u64 · incarnation u64 · applied sequence u64
+//!                   · flags u8 (1 dropped, 2 unreachable) · capacity in bytes u64
+//!                   · [unreachable since u64] · announced length u32
+//!                   · announced address · bytes of a partial batch
+//!   3 script        body (added by SCRIPT LOAD)
+//!   4 database      db u16 · swapped at u64 · flushed at u64
+//!   5 slot          db u16 · slot u16 · deleted at u64 · item*
+//!   6 end           digest u128
+//!   7 continuation  bytes
+//!   8 subscription  kind u8 (0 channel, 1 pattern, 2 shard channel)
+//!                   · name length u32 · name · (node u64 · client u64)*
+//!   9 waiters       next waiter number u64
+//!  10 waiter        number u64 · node u64 · incarnation u64 · sequence u64
+//!                   · client u64 · position u32 · deadline u64 · db u16
+//!                   · keys list · argv list · ACL user (empty for `default`)
+//!  11 settings      (id u8 · value u64)*, with the ids of `settings::TABLE`;
+//!                   `evict-protect-keys` has one pair per 8 bytes
+//!  12 deletions     known from u64 · (key hash u64 · last change u64)*
+//!  13 script        body (added only by EVAL; least recently run first)
+//!  14 users         see `acl::Users`; omitted if the users were never changed
+//!  15 library       see `script::functions::Library`
+//!  16 waiter        retry at u64 · body of kind 10
+//!  19 start record  node u64 · bytes (see `start_config`); follows its gateway
+//! item     = expires at u64 · changed u64 · fencing token u64 · type u8
+//!            · [TTL class u8] · key length u32 · length u32
+//!            · [first element number, or count of deadlines i64] · key · value
+//! list     = count u32 · (length u32 · bytes)*
 //! ```
 //!
-//! `type` says in which form a value is as well, and whether its key is lock-like and so has a TTL class (`types::value::tag`).
-//! One that is a tree has `length` entries, each with its own length (7 bits a byte) in front, and a list says how its first element is
-//! numbered; any other has `length` bytes. A value longer than its section goes on in sections of kind 7 right behind, wherever it was cut.
-//! A slot may have several sections, in order; all sections of kind 4 come before the first of kind 5. A name may have several of kind 8.
+//! `type` also specifies the value's encoding and whether the key is lock-like and therefore has a
+//! TTL class (`types::value::tag`). A tree-encoded value has `length` entries, each prefixed with
+//! its length as a varint, and a list value also stores the number of its first element. Any other
+//! value has `length` bytes. A value that does not fit in its section may be split at any byte, and
+//! continues in the sections of kind 7 that directly follow. A slot may have several sections, in
+//! order. All sections of kind 4 precede the first of kind 5. A channel may have several sections
+//! of kind 8.
 //!
-//! All integers are little-endian. Decoding trusts nothing, never panics, and never reserves more than the input holds.
+//! All integers are little-endian. Decoding validates all input, never panics, and never allocates
+//! more than the input's size.
 
 mod decode;
 mod encode;
 mod value;
 
-pub use decode::{Dumped, DumpedPart, Restoring};
-pub(crate) use encode::{Encoding, encode};
+pub use decode::{DumpedKey, DumpedPart, SnapshotDecoder};
+pub(crate) use encode::{SnapshotEncoder, encode};
 
 const MAGIC: &[u8; 7] = b"SFSTATE";
 const VERSION: u8 = 10;
-/// Bytes of a chunk, and of a value's piece, at the most (a chunk may end with a whole key).
+/// The target size of an output chunk, and of each part of a split value. A chunk may exceed this
+/// size in order to finish a key.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Why a snapshot cannot be restored.
+/// An error from restoring a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// It ends too early.
-    #[error("the snapshot ends too early")]
+    /// The input ends before the end section.
+    #[error("the snapshot is truncated")]
     Truncated,
-    /// It is no snapshot.
-    #[error("this is not a snapshot")]
+    /// The input does not start with the snapshot magic.
+    #[error("the data is not a snapshot")]
     NotASnapshot,
-    /// Its format version is not known here.
+    /// The format version is not supported.
     #[error("the snapshot has unknown format version {0}")]
     UnknownVersion(u8),
-    /// The state is of a later semantics level than this release knows: a later one has written it, in whatever form.
-    #[error("it is of semantics level {level}; this release knows levels up to {known}")]
-    LaterLevel {
-        /// The state's.
+    /// A newer release wrote the snapshot, at a semantics level that this release does not support.
+    #[error(
+        "the snapshot has semantics level {level}, but this release supports only levels up to \
+         {known}"
+    )]
+    UnsupportedLevel {
+        /// The snapshot's level.
         level: u32,
-        /// The highest one that is known here.
+        /// The highest level that this release supports.
         known: u32,
     },
-    /// A checksum, the digest, or something that the format promises does not hold.
+    /// A checksum or the digest does not match, or the data is malformed.
     #[error("the snapshot is damaged: {0}")]
     Damaged(&'static str),
 }
 
 impl SnapshotError {
-    /// Whether a later release has written it.
-    pub const fn is_of_later_release(self) -> bool {
-        matches!(self, Self::UnknownVersion(_) | Self::LaterLevel { .. })
+    /// Returns whether a newer release wrote the snapshot.
+    pub const fn is_from_newer_release(self) -> bool {
+        matches!(self, Self::UnknownVersion(_) | Self::UnsupportedLevel { .. })
     }
 }

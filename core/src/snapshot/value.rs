@@ -1,5 +1,5 @@
-//! Values as a snapshot has them: bytes, or a stream of entries that may be cut anywhere. Nothing is taken that the value's type could
-//! not have made.
+//! Decodes snapshot values. A value is either a byte string or a sequence of entries, and may be
+//! split at any byte. Data that is invalid for the value's type is rejected.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -8,12 +8,12 @@ use super::SnapshotError;
 use crate::base::stamp::Now;
 use crate::rdb::{self, DeferredValue};
 use crate::types::collection::{Encoding, Layout};
-use crate::types::length_and_rest;
+use crate::types::split_length;
 use crate::types::value::{Content, TypeName, Value};
 
-/// A value that is being read.
+/// A partially decoded value.
 #[derive(Debug)]
-pub(super) enum Reading {
+pub(super) enum ValueDecoder {
     Bytes {
         type_name: TypeName,
         tag: u8,
@@ -22,65 +22,73 @@ pub(super) enum Reading {
     },
     Entries {
         value: Value,
-        left: usize,
-        /// How many of them, the last ones, are deadlines of fields, or a stream's ledger.
-        ends: usize,
-        /// The beginning of the next one.
-        part: Vec<u8>,
-        /// If set, it takes the entries instead of `value`.
+        remaining: usize,
+        /// The number of trailing entries that belong to the second tree: field deadlines, or a
+        /// stream's bookkeeping.
+        secondary_count: usize,
+        /// The bytes of an incomplete entry.
+        partial: Vec<u8>,
+        /// If set, entries are added here instead of to `value`.
         deferred: Option<Box<DeferredValue>>,
     },
 }
 
-const NO_VALUE: SnapshotError = SnapshotError::Damaged("a value that is none of its type");
+const INVALID_VALUE: SnapshotError = SnapshotError::Damaged("a value is invalid for its type");
 
-impl Reading {
-    /// Begins to read a value of `length` bytes or entries. The meaning of `first` depends on the encoding's [`Layout`].
+impl ValueDecoder {
+    /// Begins to read a value of `length` bytes or entries. The meaning of `first` depends on the
+    /// encoding's [`Layout`].
     pub(super) fn new(
         (type_name, Encoding { tag, layout, .. }): (TypeName, Encoding),
         length: usize,
         first: i64,
     ) -> Result<Self, SnapshotError> {
-        let ends = match layout {
+        let secondary_count = match layout {
             Layout::Bytes => return Ok(Self::Bytes { type_name, tag, length, bytes: Vec::new() }),
             Layout::Tree | Layout::NumberedTree => 0,
-            Layout::TwoTrees => usize::try_from(first).map_err(|_| NO_VALUE)?,
+            Layout::TwoTrees => usize::try_from(first).map_err(|_| INVALID_VALUE)?,
         };
         let value = type_name.begin_decoding(tag, first);
-        Ok(Self::Entries { value, left: length, ends, part: Vec::new(), deferred: None })
+        Ok(Self::Entries {
+            value,
+            remaining: length,
+            secondary_count,
+            partial: Vec::new(),
+            deferred: None,
+        })
     }
 
-    /// Takes what there is of it; answers what stands behind it.
-    pub(super) fn feed<'b>(&mut self, piece: &'b [u8]) -> Result<&'b [u8], SnapshotError> {
+    /// Consumes the bytes of `chunk` that belong to this value, and returns the rest.
+    pub(super) fn feed<'b>(&mut self, chunk: &'b [u8]) -> Result<&'b [u8], SnapshotError> {
         match self {
             Self::Bytes { length, bytes, .. } => {
-                let (own, rest) = piece.split_at(piece.len().min(*length - bytes.len()));
-                bytes.extend_from_slice(own);
+                let (consumed, rest) = chunk.split_at(chunk.len().min(*length - bytes.len()));
+                bytes.extend_from_slice(consumed);
                 Ok(rest)
             }
-            Self::Entries { value, left, ends, part, deferred } => {
-                let mut push = |entry: &[u8], is_end| match deferred {
-                    Some(deferred) => deferred.push(entry, is_end),
-                    None => value.decode_entry(entry, is_end),
+            Self::Entries { value, remaining, secondary_count, partial, deferred } => {
+                let mut push = |entry: &[u8], is_secondary| match deferred {
+                    Some(deferred) => deferred.push(entry, is_secondary),
+                    None => value.decode_entry(entry, is_secondary),
                 };
-                let mut rest = piece;
-                while *left > 0 && !rest.is_empty() {
-                    rest = feed_entry(&mut push, left, *ends, part, rest)?;
+                let mut rest = chunk;
+                while *remaining > 0 && !rest.is_empty() {
+                    rest = feed_entry(&mut push, remaining, *secondary_count, partial, rest)?;
                 }
                 Ok(rest)
             }
         }
     }
 
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         match self {
             Self::Bytes { length, bytes, .. } => bytes.len() == *length,
-            Self::Entries { left, .. } => *left == 0,
+            Self::Entries { remaining, .. } => *remaining == 0,
         }
     }
 
-    /// Appends what has been read since the last call to `out` in RDB encoding, and frees it. `tag` is the value's, and must have an
-    /// [`rdb::parts::head`].
+    /// Appends the data decoded since the last call to `out` in RDB encoding, and frees that data.
+    /// `tag` is the value's tag, and [`rdb::parts::header`] must support it.
     pub(super) fn drain(&mut self, tag: u8, out: &mut Vec<u8>) {
         match self {
             Self::Bytes { length, bytes, .. } => {
@@ -94,68 +102,75 @@ impl Reading {
         }
     }
 
-    /// Moves the entries of a stream or a hash with field deadlines into a [`DeferredValue`], which also takes the entries that follow.
-    /// Returns where that is stored, or `None` for other types. `now` is the snapshot's time.
+    /// Moves the entries of a stream, or of a hash with field deadlines, into a [`DeferredValue`].
+    /// Later entries are added to it as well. Returns the field that holds the deferred value, or
+    /// `None` for other types. `now` is the snapshot's time.
     pub(super) fn defer(&mut self, now: Now) -> Option<&mut Option<Box<DeferredValue>>> {
         let Self::Entries { value, deferred, .. } = self else { return None };
-        if let Content::Entries { tree, ends: Some(ends), .. } = value.content() {
+        if let Content::Entries { tree, second_tree: Some(secondary), .. } = value.content() {
             let is_stream = match value.type_name() {
                 TypeName::Stream => true,
                 TypeName::Hash => false,
                 TypeName::String | TypeName::List | TypeName::Set | TypeName::Zset => return None,
             };
-            let mut taken = DeferredValue::new(is_stream, now);
+            let mut moved = DeferredValue::new(is_stream, now);
             let elements = tree.iter_from(0).map(|entry| (entry, false));
-            for (entry, is_end) in elements.chain(ends.iter_from(0).map(|entry| (entry, true))) {
-                taken.push(entry, is_end); // it was checked when it was read
+            for (entry, is_secondary) in
+                elements.chain(secondary.iter_from(0).map(|entry| (entry, true)))
+            {
+                moved.push(entry, is_secondary); // already validated during decoding
             }
-            (*value, *deferred) = (Value::default(), Some(Box::new(taken)));
+            (*value, *deferred) = (Value::default(), Some(Box::new(moved)));
         }
         deferred.is_some().then_some(deferred)
     }
 
-    /// The value, which is whole.
+    /// Returns the value, which must be complete.
     pub(super) fn finish(self) -> Result<Value, SnapshotError> {
         match self {
             Self::Bytes { type_name, tag, bytes, .. } => {
-                type_name.decode_bytes(tag, &bytes).ok_or(NO_VALUE)
+                type_name.decode_bytes(tag, &bytes).ok_or(INVALID_VALUE)
             }
             Self::Entries { value, .. } => Ok(value),
         }
     }
 }
 
-/// Takes one entry, or what there is of it.
+/// Consumes one entry, or the part of it that is in `chunk`.
 fn feed_entry<'b>(
     push: &mut impl FnMut(&[u8], bool) -> bool,
-    left: &mut usize,
-    ends: usize,
-    part: &mut Vec<u8>,
-    piece: &'b [u8],
+    remaining: &mut usize,
+    secondary_count: usize,
+    partial: &mut Vec<u8>,
+    chunk: &'b [u8],
 ) -> Result<&'b [u8], SnapshotError> {
-    if part.is_empty()
-        && let Some((length, rest)) = length_and_rest(piece)
+    if partial.is_empty()
+        && let Some((length, rest)) = split_length(chunk)
         && let Some((entry, rest)) = rest.split_at_checked(length)
     {
-        *left -= 1;
-        return if push(entry, *left < ends) { Ok(rest) } else { Err(NO_VALUE) };
+        *remaining -= 1;
+        return if push(entry, *remaining < secondary_count) {
+            Ok(rest)
+        } else {
+            Err(INVALID_VALUE)
+        };
     }
-    // It was cut: gathered first its length, then the rest of it.
-    let missing = match length_and_rest(part) {
+    // The entry is split across chunks. Buffer its length first, then its contents.
+    let missing = match split_length(partial) {
         Some((length, have)) => length - have.len(),
-        None if part.len() < 5 => 1,
-        None => return Err(NO_VALUE),
+        None if partial.len() < 5 => 1,
+        None => return Err(INVALID_VALUE),
     };
-    let (own, rest) = piece.split_at(missing.min(piece.len()));
-    part.extend_from_slice(own);
-    if let Some((length, entry)) = length_and_rest(part)
+    let (consumed, rest) = chunk.split_at(missing.min(chunk.len()));
+    partial.extend_from_slice(consumed);
+    if let Some((length, entry)) = split_length(partial)
         && entry.len() == length
     {
-        *left -= 1;
-        if !push(entry, *left < ends) {
-            return Err(NO_VALUE);
+        *remaining -= 1;
+        if !push(entry, *remaining < secondary_count) {
+            return Err(INVALID_VALUE);
         }
-        part.clear();
+        partial.clear();
     }
     Ok(rest)
 }

@@ -1,20 +1,22 @@
-//! The argument cursor: a handler reads all its arguments into typed values, says `end`, and only then acts.
+//! The argument cursor. A handler parses all its arguments into typed values and calls `end` before
+//! it changes anything.
 
 use alloc::vec::Vec;
 
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::{Extended, parse_int};
 
-/// No name of a command, a subcommand or an option has more bytes than this.
+/// The maximum length of the name of a command, subcommand or option.
 pub(crate) const KEYWORD_BYTES_MAX: usize = 64;
 
-/// Returns an argument in upper case, for comparison with the names of options. A longer argument than any name is not copied, because
-/// the copy would not be charged to the request; the result is then empty.
-pub(crate) fn keyword(word: &[u8]) -> Vec<u8> {
-    if word.len() <= KEYWORD_BYTES_MAX { word.to_ascii_uppercase() } else { Vec::new() }
+/// Returns an argument in upper case, for comparison with option names. Returns an empty vector if
+/// the argument is longer than any name. This avoids a large copy that would not be charged to the
+/// request.
+pub(crate) fn keyword(arg: &[u8]) -> Vec<u8> {
+    if arg.len() <= KEYWORD_BYTES_MAX { arg.to_ascii_uppercase() } else { Vec::new() }
 }
 
-/// The words of one command, its name first.
+/// A cursor over the arguments of a command.
 #[derive(Clone, Copy, Debug)]
 pub struct Args<'a> {
     argv: &'a [&'a [u8]],
@@ -22,78 +24,80 @@ pub struct Args<'a> {
 }
 
 impl<'a> Args<'a> {
-    /// Behind the name.
+    /// Creates a cursor positioned after the command name.
     pub const fn new(argv: &'a [&'a [u8]]) -> Self {
         Self { argv, next: 1 }
     }
 
-    /// How many words are left.
-    pub const fn left(&self) -> usize {
+    /// Returns the number of remaining arguments.
+    pub const fn remaining(&self) -> usize {
         self.argv.len() - self.next
     }
 
-    /// All words, the name included.
+    /// Returns all arguments, including the command name.
     pub const fn argv(&self) -> &'a [&'a [u8]] {
         self.argv
     }
 
-    /// The next word, if there is one.
-    pub fn maybe(&mut self) -> Option<&'a [u8]> {
-        let word = self.argv.get(self.next).copied()?;
+    /// Returns the next argument, if any.
+    pub fn next_arg(&mut self) -> Option<&'a [u8]> {
+        let arg = self.argv.get(self.next).copied()?;
         self.next += 1;
-        Some(word)
+        Some(arg)
     }
 
-    /// The next word.
+    /// Returns the next argument, or a syntax error if there is none.
     pub fn bytes(&mut self) -> Result<&'a [u8]> {
-        self.maybe().ok_or(ReplyError::SYNTAX)
+        self.next_arg().ok_or(ReplyError::SYNTAX)
     }
 
-    /// A 64-bit integer.
+    /// Parses the next argument as a 64-bit integer.
     pub fn int(&mut self) -> Result<i64> {
         parse_int(self.bytes()?).ok_or(ReplyError::NOT_AN_INTEGER)
     }
 
-    /// The index of a database, which Redis reads as a 32-bit integer.
+    /// Parses a database index, which Redis reads as a 32-bit integer.
     pub fn database_index(&mut self) -> Result<i32> {
         const RANGE: &str =
             "ERR value is out of range, value must between -2147483648 and 2147483647";
-        i32::try_from(self.int()?).map_err(|_| ReplyError::fixed(RANGE))
+        i32::try_from(self.int()?).map_err(|_| ReplyError::from_static(RANGE))
     }
 
-    /// A finite decimal number, in the precision of INCRBYFLOAT.
+    /// Parses a number in the extended precision of INCRBYFLOAT.
     pub fn extended(&mut self) -> Result<Extended> {
         Extended::parse(self.bytes()?).ok_or(ReplyError::NOT_A_FLOAT)
     }
 
-    /// Eats the next word if it is this one, in any case.
-    pub fn eat(&mut self, word: &str) -> bool {
-        let is =
-            self.argv.get(self.next).is_some_and(|next| next.eq_ignore_ascii_case(word.as_bytes()));
-        self.next += usize::from(is);
-        is
+    /// Consumes the next argument if it equals `expected`, ignoring case.
+    pub fn consume(&mut self, expected: &str) -> bool {
+        let is_match = self
+            .argv
+            .get(self.next)
+            .is_some_and(|next| next.eq_ignore_ascii_case(expected.as_bytes()));
+        self.next += usize::from(is_match);
+        is_match
     }
 
-    /// The next words, if there are so many.
-    pub fn take(&mut self, count: usize) -> Option<&'a [&'a [u8]]> {
-        let words = self.argv.get(self.next..)?.get(..count)?;
+    /// Consumes the next `count` arguments, or returns `None` if fewer remain.
+    pub fn next_n(&mut self, count: usize) -> Option<&'a [&'a [u8]]> {
+        let args = self.argv.get(self.next..)?.get(..count)?;
         self.next += count;
-        Some(words)
+        Some(args)
     }
 
-    /// The words that are left.
+    /// Consumes all remaining arguments.
     pub fn rest(&mut self) -> &'a [&'a [u8]] {
         let rest = &self.argv[self.next..];
         self.next = self.argv.len();
         rest
     }
 
-    /// Whether words are left.
+    /// Returns whether any arguments remain.
     pub const fn has_more(&self) -> bool {
         self.next < self.argv.len()
     }
 
-    /// Nothing may be left.
+    /// Returns a syntax error if any arguments remain.
     pub fn end(&self) -> Result<()> {
         if self.has_more() { Err(ReplyError::SYNTAX) } else { Ok(()) }
     }

@@ -1,4 +1,4 @@
-//! The ACL categories of Redis, which ACL rules, `ACL CAT` and `COMMAND` name.
+//! Redis's ACL categories, as used by ACL rules, `ACL CAT` and `COMMAND`.
 
 bitflags::bitflags! {
     /// A set of ACL categories.
@@ -54,10 +54,10 @@ const NAMES: &str = "keyspace read write set sortedset list hash string bitmap h
     fast slow blocking dangerous connection transaction scripting";
 
 impl Categories {
-    /// The category with this name, in any case.
-    pub fn named(name: &[u8]) -> Option<Self> {
+    /// Returns the category with this name, ignoring case.
+    pub fn parse_category(name: &[u8]) -> Option<Self> {
         Self::with_names()
-            .find(|(_, own)| own.as_bytes().eq_ignore_ascii_case(name))
+            .find(|(_, category_name)| category_name.as_bytes().eq_ignore_ascii_case(name))
             .map(|(category, _)| category)
     }
 

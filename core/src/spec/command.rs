@@ -6,7 +6,7 @@ use crate::base::error::Result;
 
 /// Redis's command groups, as `COMMAND DOCS` names them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Group {
+pub enum CommandGroup {
     /// `bitmap`
     Bitmap,
     /// `cluster`
@@ -43,7 +43,7 @@ pub enum Group {
     Transactions,
 }
 
-/// How many arguments a command takes, its name included.
+/// The number of arguments that a command takes, including its name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Arity {
     /// This many.
@@ -52,7 +52,8 @@ pub enum Arity {
     AtLeast(usize),
 }
 
-/// Everything that is known about one command. `H` is the handler type: the core's, or the server's for node-local commands.
+/// The metadata and handler of one command. `H` is the handler type: the core's, or the server's
+/// for node-local commands.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandSpec<H> {
     /// The name in upper case; `SCRIPT|LOAD` for a subcommand.
@@ -63,7 +64,7 @@ pub struct CommandSpec<H> {
     pub keys: Keys,
     /// When the command is allowed and how it is treated.
     pub flags: Flags,
-    /// The ACL categories, except those that follow from the flags (see [`Self::acl_categories`]).
+    /// The ACL categories, except those implied by the flags (see [`Self::acl_categories`]).
     pub categories: Categories,
     /// The code that runs the command.
     pub handler: H,
@@ -71,7 +72,7 @@ pub struct CommandSpec<H> {
     pub summary: &'static str,
     /// The arguments in Redis's notation. Tests generate random calls from it.
     pub syntax: &'static str,
-    /// The first release of Redis or Valkey that had the command.
+    /// The Redis or Valkey release that introduced the command.
     pub since: &'static str,
     /// The time complexity.
     pub complexity: &'static str,
@@ -104,7 +105,8 @@ impl<H> CommandSpec<H> {
         }
     }
 
-    /// All ACL categories: the declared ones, and as in Redis `@fast` or `@slow`, `@blocking` and `@admin` according to the flags.
+    /// Returns the declared ACL categories plus those that the flags imply, as in Redis: `@fast` or
+    /// `@slow`, `@blocking` and `@admin`.
     pub fn acl_categories(&self) -> Categories {
         let implied = |flag, categories| {
             if self.flags.contains(flag) { categories } else { Categories::empty() }
@@ -117,7 +119,8 @@ impl<H> CommandSpec<H> {
             | implied(Flags::ADMIN, Categories::ADMIN | Categories::DANGEROUS)
     }
 
-    /// Whether Redis counts the command as a write. Scripts, messages and subscriptions go through the log, but are not writes.
+    /// Whether Redis counts the command as a write. Scripts, messages and subscriptions go through
+    /// the log, but are not writes.
     pub const fn writes_data(&self) -> bool {
         self.categories.contains(Categories::WRITE)
     }
@@ -125,7 +128,7 @@ impl<H> CommandSpec<H> {
     /// Checks the number of arguments, including the name.
     ///
     /// # Errors
-    /// Redis's text for a wrong number of arguments.
+    /// Returns Redis's error for a wrong number of arguments.
     #[inline]
     pub fn check_arity(&self, arguments: usize) -> Result<&Self> {
         let fits = match self.arity {
@@ -146,9 +149,9 @@ impl<H> CommandSpec<H> {
 
 /// The commands that one file declares.
 #[derive(Clone, Copy, Debug)]
-pub struct Family<H: 'static> {
+pub struct CommandFamily<H: 'static> {
     /// The group in which the documentation lists them.
-    pub group: Group,
+    pub group: CommandGroup,
     /// The commands, sorted by name.
     pub commands: &'static [CommandSpec<H>],
 }

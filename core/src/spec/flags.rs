@@ -1,12 +1,13 @@
 //! The flags of a table entry.
 
 bitflags::bitflags! {
-    /// When a command is allowed, and how it is treated. Whether it goes through the log follows from its handler.
+    /// When a command is allowed, and how it is treated. The handler, not a flag, determines
+    /// whether the command goes through the log.
     #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
     pub struct Flags: u64 {
         /// Takes O(1) or O(log n) time.
         const FAST = 1;
-        /// May use more memory, and is refused at `maxmemory`.
+        /// May increase memory usage, so it is rejected once `maxmemory` is reached.
         const DENY_OOM = 1 << 1;
         /// Scripts cannot call it.
         const NO_SCRIPT = 1 << 2;
@@ -20,20 +21,23 @@ bitflags::bitflags! {
         const NO_AUTH = 1 << 6;
         /// May block the client.
         const BLOCKING = 1 << 7;
-        /// About channels and messages.
+        /// A pub/sub command.
         const PUB_SUB = 1 << 8;
 
         /// Sends a message to the channel in its first argument.
         const PUBLISHES = 1 << 9;
         /// Subscribes to the channels in its arguments.
         const SUBSCRIBES = 1 << 10;
-        /// Ends subscriptions. The log does not check permissions for it, because a node also sends it for a closed connection.
+        /// Ends subscriptions. Its permissions are not checked at apply time, because a node also
+        /// sends it on behalf of closed connections.
         const UNSUBSCRIBES = 1 << 11;
         /// Its channels are patterns.
         const CHANNEL_PATTERNS = 1 << 12;
-        /// Only deletes keys. It is accepted when the disk is full, and needs no memory per argument.
+        /// Only deletes keys. It is accepted when the disk is full, and needs no memory per
+        /// argument.
         const ONLY_DELETES = 1 << 13;
-        /// A write that, like a read, sends a `keymiss` event for each missing key whose data it would access.
+        /// A write that, like a read, sends a `keymiss` event for each missing key that it tries to
+        /// read.
         const NOTIFIES_MISSES = 1 << 14;
         /// A read that sends no `keymiss` event.
         const HIDES_MISSES = 1 << 15;
@@ -42,23 +46,25 @@ bitflags::bitflags! {
         /// Runs the code of a function library.
         const RUNS_LIBRARY = 1 << 17;
 
-        /// A node-local command of which scripts have their own version.
+        /// A node-local command that has a separate implementation for scripts.
         const IN_SCRIPTS = 1 << 18;
-        /// Never held back by `CLIENT PAUSE`: clients send it when they connect, or to end the pause.
+        /// Never blocked by `CLIENT PAUSE`, because clients send it when they connect or to end the
+        /// pause.
         const NO_PAUSE = 1 << 19;
-        /// Runs at once inside `MULTI`.
+        /// Runs immediately inside `MULTI` instead of being queued.
         const NO_QUEUE = 1 << 20;
         /// Allowed for a RESP2 client that has subscriptions.
         const WHILE_SUBSCRIBED = 1 << 21;
         /// Allowed while the node's state is disputed or has diverged.
         const WHILE_DIVERGED = 1 << 22;
-        /// May change ACL users. Its client gets the reply even if that closes the connection.
+        /// May change ACL users. The calling client gets the reply even if the change closes its
+        /// connection.
         const CHANGES_USERS = 1 << 23;
         /// Logs must not show its arguments.
         const SECRET_ARGUMENTS = 1 << 24;
         /// Never recorded in the slow log.
         const SKIP_SLOWLOG = 1 << 25;
-        /// Replies with the description of one command for each argument, which takes much memory.
+        /// Returns one command description per argument, so the reply can be very large.
         const DESCRIBES_COMMANDS = 1 << 26;
 
         /// Tip: the reply may differ between calls on the same data.
@@ -94,7 +100,8 @@ impl Flags {
         self.intersects(Self::SUBSCRIBES.union(Self::UNSUBSCRIBES))
     }
 
-    /// The [command tips](https://redis.io/docs/latest/develop/reference/command-tips/) among these flags, as `COMMAND` names them.
+    /// The [command tips](https://redis.io/docs/latest/develop/reference/command-tips/) among these
+    /// flags, as `COMMAND` names them.
     pub fn tips(self) -> impl Iterator<Item = &'static str> {
         let names = [
             (Self::NONDETERMINISTIC, "nondeterministic_output"),

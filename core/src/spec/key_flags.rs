@@ -1,11 +1,14 @@
-//! What a command does with a key, in the terms of Redis's [key specifications](https://redis.io/docs/latest/develop/reference/key-specs/).
-//! `COMMAND` reports these flags, and ACL key permissions follow from them.
+//! How a command uses a key, in terms of Redis's [key
+//! specifications](https://redis.io/docs/latest/develop/reference/key-specs/). `COMMAND` reports
+//! these flags, and ACL key permissions are derived from them.
 
 bitflags::bitflags! {
-    /// The flags of one key specification: one effect on the value (`RO`, `RW`, `OW` or `RM`), and the effects on the user's data.
+    /// The flags of one key specification. Exactly one of `RO`, `RW`, `OW` and `RM` describes the
+    /// effect on the value. The other flags describe the effect on user data.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct KeyFlags: u16 {
-        /// Does not change the value. Alone, it means that only metadata such as the length are read.
+        /// Does not change the value. Without other flags, it means that only metadata, such as the
+        /// length, is read.
         const RO = 1;
         /// Changes the value.
         const RW = 1 << 1;
@@ -23,11 +26,13 @@ bitflags::bitflags! {
         const DELETE = 1 << 7;
         /// A shard channel, which cluster clients route like a key.
         const NOT_KEY = 1 << 8;
-        /// The other flags are an upper bound: the arguments of a call decide which of them apply.
+        /// The other flags are an upper bound. The arguments of each call determine which of them
+        /// apply.
         const VARIABLE = 1 << 9;
     }
 
-    /// The permissions that a call needs for a key, or that an ACL key pattern grants. Any matching pattern allows access to metadata.
+    /// The permissions that a call needs for a key, or that an ACL key pattern grants. Any matching
+    /// pattern allows access to metadata.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct KeyAccess: u8 {
         /// The value is read.
@@ -48,7 +53,7 @@ impl KeyFlags {
     pub const RW_ACCESS: Self = Self::RW.union(Self::ACCESS);
     /// Changes data and returns some of it.
     pub const RW_ACCESS_UPDATE: Self = Self::RW.union(Self::ACCESS).union(Self::UPDATE);
-    /// Adds data and reads what is there.
+    /// Adds data and reads existing data.
     pub const RW_ACCESS_INSERT: Self = Self::RW.union(Self::ACCESS).union(Self::INSERT);
     /// Removes data and returns it.
     pub const RW_ACCESS_DELETE: Self = Self::RW.union(Self::ACCESS).union(Self::DELETE);

@@ -1,4 +1,4 @@
-//! Where the keys of a command are among its arguments, and what it does with each.
+//! Describes which arguments of a command are keys, and how the command uses each key.
 
 use alloc::vec::Vec;
 use core::iter::once;
@@ -7,12 +7,13 @@ use super::KeyFlags;
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 
-/// Where the keys are in argv (index 0 is the command's name), and what the command does with them ([`Keys::flags`]).
+/// Where the keys are in argv (index 0 is the command's name), and what the command does with them
+/// ([`Keys::flags`]).
 #[derive(Clone, Copy, Debug)]
 pub enum Keys {
     /// No keys.
     None,
-    /// From `first` to `last` (negative counts from the end), every `step`-th.
+    /// Every `step`-th argument from `first` to `last`. A negative `last` counts from the end.
     Range {
         /// Index of the first key.
         first: usize,
@@ -25,12 +26,12 @@ pub enum Keys {
     },
     /// The first argument; the other arguments decide what the command does with it (SET).
     Variable {
-        /// The most that a call does with the key.
+        /// All flags that any call may have.
         flags: KeyFlags,
-        /// What the call with this argv does with the key.
-        of_call: fn(&[&[u8]]) -> KeyFlags,
+        /// Returns the flags for a specific call.
+        for_call: fn(&[&[u8]]) -> KeyFlags,
     },
-    /// Consecutive keys, of which the first has another role than the rest (LMOVE, SINTERSTORE).
+    /// Consecutive keys, where the first has a different role from the rest (LMOVE, SINTERSTORE).
     FirstAndRest {
         /// Index of the first key.
         first: usize,
@@ -39,38 +40,39 @@ pub enum Keys {
         /// What the command does with the first key, and with each of the others.
         flags: [KeyFlags; 2],
     },
-    /// A count stands at this index and the keys follow it (EVAL).
+    /// A key count at this index, followed by the keys (EVAL).
     Counted {
         /// Index of the count.
         at: usize,
         /// What the command does with each key.
         flags: KeyFlags,
     },
-    /// The same, and behind each key stands its value (MSETEX).
+    /// A key count at this index, followed by key-value pairs (MSETEX).
     CountedPairs {
         /// Index of the count.
         at: usize,
     },
-    /// Behind the word STREAMS, which stands at this index or later: the first half of what follows it (XREAD).
+    /// The first half of the arguments after the STREAMS keyword (XREAD).
     Streams {
-        /// Index of the first word that may be it.
+        /// The first index at which STREAMS may appear.
         from: usize,
     },
-    /// The first argument, and the keys of the command that follows the second argument (FENCED).
+    /// The first argument, plus the keys of the inner command that starts at the third argument
+    /// (FENCED).
     Fenced {
         /// Finds the keys of the inner command from its argv.
         inner: fn(&[&[u8]]) -> Result<Self>,
     },
-    /// The first argument, and the one behind the last STORE (SORT).
+    /// The first argument, and the one after the last STORE (SORT).
     Sort,
     /// The first argument; patterns name further keys (SORT_RO).
     SortReadOnly,
-    /// The first argument, and the one behind the last STORE or STOREDIST (GEORADIUS).
+    /// The first argument, and the one after the last STORE or STOREDIST (GEORADIUS).
     Radius {
         /// Index of the first option.
         from: usize,
     },
-    /// The first argument, and those behind the count that stands at this index (ZUNIONSTORE).
+    /// The first argument, and the keys after the count at this index (ZUNIONSTORE).
     FirstAndCounted {
         /// Index of the count.
         at: usize,
@@ -79,12 +81,13 @@ pub enum Keys {
 
 /// Which of its keys a blocking command waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Awaits {
+pub enum AwaitedKeys {
     /// Any of them.
     All,
-    /// Any of them, and only while all of them exist: deleting a key also deletes the consumer group that the command reads from.
-    AllWhileThere,
-    /// The first one, from which the command moves elements to the second.
+    /// Any of them, but only while all of them exist. Deleting a key also deletes the consumer
+    /// group that the command reads from.
+    AllWhileExisting,
+    /// Only the first key. The command moves elements from it to the second key.
     First,
 }
 
@@ -102,7 +105,7 @@ impl Keys {
         matches!(self, Self::None)
     }
 
-    /// Whether the first key, the last key and the step of [`Self::legacy_range`] do not describe all keys.
+    /// Returns whether the command has keys that [`Self::legacy_range`] does not describe.
     pub const fn are_movable(self) -> bool {
         !matches!(
             self,
@@ -147,7 +150,7 @@ impl Keys {
     /// The positions of the keys in `argv`.
     ///
     /// # Errors
-    /// Redis's text, if the count of keys does not fit the arguments.
+    /// Returns Redis's error if the key count does not match the arguments.
     pub fn positions(self, argv: &[&[u8]]) -> Result<Vec<usize>> {
         let positions = match self {
             Self::None => Some(Vec::new()),
@@ -162,7 +165,7 @@ impl Keys {
                 let positions = keys.positions(argv).ok()?.into_iter();
                 Some(once(1).chain(positions.map(|at| at + Self::FENCED_AT)).collect())
             }),
-            Self::Streams { .. } => behind_streams(argv)
+            Self::Streams { .. } => first_stream_key(argv)
                 .map(|first| (first..first + (argv.len() - first) / 2).collect()),
             Self::Sort => Some(once(1).chain(sort_target(argv)).collect()),
             Self::Radius { .. } => Some(once(1).chain(radius_target(argv)).collect()),
@@ -170,24 +173,25 @@ impl Keys {
                 counted(argv, at, 1).map(|rest| once(1).chain(rest).collect())
             }
         };
-        // `redis.acl_check_cmd` asks about calls whose arity is not checked.
+        // `redis.acl_check_cmd` passes calls whose arity has not been checked.
         let positions = positions.filter(|positions| positions.iter().all(|at| *at < argv.len()));
-        positions.ok_or(ReplyError::fixed("ERR Invalid arguments specified for command"))
+        positions.ok_or(ReplyError::from_static("ERR Invalid arguments specified for command"))
     }
 
-    /// The keys in `argv`. A call whose keys cannot be found has none: its handler will refuse it.
-    pub fn of<'a>(self, argv: &[&'a [u8]]) -> impl ExactSizeIterator<Item = &'a [u8]> {
+    /// Returns the keys in `argv`, or none if they cannot be located. The handler rejects such a
+    /// call.
+    pub fn extract<'a>(self, argv: &[&'a [u8]]) -> impl ExactSizeIterator<Item = &'a [u8]> {
         self.positions(argv).unwrap_or_default().into_iter().map(move |at| argv[at])
     }
 
     /// The position in `argv` of each key, and what the call does with it.
     ///
     /// # Errors
-    /// Redis's text, if the count of keys does not fit the arguments.
+    /// Returns Redis's error if the key count does not match the arguments.
     pub fn with_flags(self, argv: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>> {
         let positions = self.positions(argv)?.into_iter();
         Ok(match self {
-            Self::Variable { of_call, .. } => positions.map(|at| (at, of_call(argv))).collect(),
+            Self::Variable { for_call, .. } => positions.map(|at| (at, for_call(argv))).collect(),
             Self::Fenced { inner } => {
                 let argv = &argv[Self::FENCED_AT..];
                 let keys = inner(argv)?.with_flags(argv)?.into_iter();
@@ -200,26 +204,27 @@ impl Keys {
     }
 }
 
-/// Every `step`-th position from `first` to `last`, which counts from the end if it is negative.
+/// Returns every `step`-th position from `first` to `last`. A negative `last` counts from the end.
 fn range(argv: &[&[u8]], first: usize, last: isize, step: usize) -> Option<Vec<usize>> {
     let last = if last < 0 { argv.len() as isize + last } else { last };
     let last = usize::try_from(last).ok().filter(|last| *last < argv.len())?;
     Some((first..=last).step_by(step).collect())
 }
 
-/// Every `step`-th position after the count at index `at`, as many as it says.
+/// Reads the key count at index `at`, and returns that many positions after it, `step` apart.
 fn counted(argv: &[&[u8]], at: usize, step: usize) -> Option<Vec<usize>> {
     let count = usize::try_from(parse_int(argv.get(at)?)?).ok()?;
     let available = argv.len().saturating_sub(at + 1) / step;
     (count <= available).then(|| (0..count).map(|nth| at + 1 + nth * step).collect())
 }
 
-/// The index behind the word STREAMS of XREAD and XREADGROUP, in front of which options stand.
-fn behind_streams(argv: &[&[u8]]) -> Option<usize> {
+/// Returns the index after the STREAMS keyword of XREAD and XREADGROUP, skipping the options before
+/// it.
+fn first_stream_key(argv: &[&[u8]]) -> Option<usize> {
     let mut at = 1;
     loop {
-        let word = argv.get(at)?;
-        let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+        let arg = argv.get(at)?;
+        let is = |option: &str| arg.eq_ignore_ascii_case(option.as_bytes());
         at += match () {
             () if is("STREAMS") => return Some(at + 1).filter(|first| *first < argv.len()),
             () if is("BLOCK") || is("CLAIM") || is("COUNT") => 2,
@@ -230,11 +235,12 @@ fn behind_streams(argv: &[&[u8]]) -> Option<usize> {
     }
 }
 
-/// Where GEORADIUS stores, if it does. In front of its options stand five words at the least.
+/// Returns the index of the destination key of GEORADIUS, if any. At least five arguments precede
+/// the options.
 pub(crate) fn radius_target(argv: &[&[u8]]) -> Option<usize> {
     let (mut at, mut target) = (5, None);
-    while let Some([word, _, ..]) = argv.get(at..) {
-        if word.eq_ignore_ascii_case(b"STORE") || word.eq_ignore_ascii_case(b"STOREDIST") {
+    while let Some([arg, _, ..]) = argv.get(at..) {
+        if arg.eq_ignore_ascii_case(b"STORE") || arg.eq_ignore_ascii_case(b"STOREDIST") {
             at += 1; // the key may itself be named STORE
             target = Some(at);
         }
@@ -243,11 +249,12 @@ pub(crate) fn radius_target(argv: &[&[u8]]) -> Option<usize> {
     target
 }
 
-/// Where SORT stores, if it does. Words behind other options are not taken for a STORE.
+/// Returns the index of the destination key of SORT, if any. The values of other options are not
+/// mistaken for STORE.
 pub(crate) fn sort_target(argv: &[&[u8]]) -> Option<usize> {
     let (mut at, mut target) = (2, None);
-    while let Some(word) = argv.get(at) {
-        let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+    while let Some(arg) = argv.get(at) {
+        let is = |option: &str| arg.eq_ignore_ascii_case(option.as_bytes());
         if is("STORE") && at + 1 < argv.len() {
             target = Some(at + 1);
         }

@@ -1,12 +1,14 @@
-//! What the core knows about node-local commands, whose table and handlers are in the server.
+//! The core's metadata about node-local commands, whose table and handlers are in the server.
 //!
-//! It knows their names, because ACL rules are replicated state and may name them. It has the entries of those that also run or are checked
-//! in the log; the server's table takes these entries from here.
+//! The core needs their names because ACL rules are replicated state and may refer to them. This
+//! module also defines the table entries of the local commands that the state machine runs or
+//! checks. The server's table reuses those entries.
 
 use super::{Arity, CommandSpec, Keys, Table, categories, flags};
 
-/// The node-local commands, each with its subcommands. These include the subcommands of Redis that are not implemented, because ACL files
-/// that were written for Redis name them. A test in the server compares the list with its table.
+/// The node-local commands with their subcommands. Unimplemented Redis subcommands are included,
+/// because ACL files written for Redis refer to them. A test in the server compares this list with
+/// its table.
 pub const LOCAL: &[(&str, &str)] = &[
     ("ACL", "CAT DELUSER DRYRUN GENPASS GETUSER HELP LIST LOAD LOG SAVE SETUSER USERS WHOAMI"),
     ("ASKING", ""),
@@ -65,8 +67,8 @@ pub const LOCAL: &[(&str, &str)] = &[
     ("WATCH", ""),
 ];
 
-/// Commands of Redis that are not implemented. ACL rules may name them.
-const MISSING: [&str; 2] = ["MIGRATE", "RESTORE-ASKING"];
+/// Redis commands that are not implemented. ACL rules may still name them.
+const UNIMPLEMENTED: [&str; 2] = ["MIGRATE", "RESTORE-ASKING"];
 
 /// `ACL DELUSER`
 pub const ACL_DELUSER: CommandSpec<()> = CommandSpec {
@@ -83,10 +85,10 @@ pub const ACL_DELUSER: CommandSpec<()> = CommandSpec {
     ),
     categories: categories!(),
     handler: (),
-    summary: "Deletes ACL users on all nodes, and terminates their connections.",
+    summary: "Removes ACL users from the whole cluster and disconnects their clients.",
     syntax: "username [username ...]",
     since: "6.0.0",
-    complexity: "O(1) amortized time considering the typical user.",
+    complexity: "O(1) per user, amortized",
 };
 
 /// `ACL LOAD`
@@ -97,10 +99,10 @@ pub const ACL_LOAD: CommandSpec<()> = CommandSpec {
     flags: flags!(ADMIN | STALE | CHANGES_USERS),
     categories: categories!(),
     handler: (),
-    summary: "Reloads the rules from this node's ACL file, on all nodes.",
+    summary: "Replaces the users of the whole cluster with those in this node's ACL file.",
     syntax: "",
     since: "6.0.0",
-    complexity: "O(N). Where N is the number of configured users.",
+    complexity: "O(N) for N users",
 };
 
 /// `ACL SETUSER`
@@ -118,10 +120,10 @@ pub const ACL_SETUSER: CommandSpec<()> = CommandSpec {
     ),
     categories: categories!(),
     handler: (),
-    summary: "Creates and modifies an ACL user and its rules on all nodes.",
+    summary: "Applies rules to an ACL user on all nodes, creating the user if needed.",
     syntax: "username [rule [rule ...]]",
     since: "6.0.0",
-    complexity: "O(N). Where N is the number of rules provided.",
+    complexity: "O(N) for N rules",
 };
 
 /// `CLIENT UNBLOCK`
@@ -132,10 +134,10 @@ pub const CLIENT_UNBLOCK: CommandSpec<()> = CommandSpec {
     flags: flags!(ADMIN),
     categories: categories!(CONNECTION),
     handler: (),
-    summary: "Unblocks a client blocked by a blocking command from a different connection.",
+    summary: "Ends another client's blocking command with a timeout or an error.",
     syntax: "client-id [TIMEOUT | ERROR]",
     since: "5.0.0",
-    complexity: "O(log N) where N is the number of client connections",
+    complexity: "O(log N) for N connected clients",
 };
 
 /// `CONFIG SET`
@@ -146,10 +148,10 @@ pub const CONFIG_SET: CommandSpec<()> = CommandSpec {
     flags: flags!(ADMIN | STALE | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
     categories: categories!(),
     handler: (),
-    summary: "Sets configuration parameters in-flight.",
+    summary: "Changes one or more settings at run time.",
     syntax: "parameter value [parameter value ...]",
     since: "2.0.0",
-    complexity: "O(N) where N is the number of parameters",
+    complexity: "O(N) for N parameters",
 };
 
 /// `INFO`
@@ -160,7 +162,7 @@ pub const INFO: CommandSpec<()> = CommandSpec {
     flags: flags!(STALE | IN_SCRIPTS | NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL),
     categories: categories!(DANGEROUS),
     handler: (),
-    summary: "Returns information and statistics about the server.",
+    summary: "Reports the status and counters of this node, by section.",
     syntax: "[section [section ...]]",
     since: "1.0.0",
     complexity: "O(1)",
@@ -174,7 +176,7 @@ pub const LASTSAVE: CommandSpec<()> = CommandSpec {
     flags: flags!(FAST | STALE | IN_SCRIPTS | NONDETERMINISTIC),
     categories: categories!(ADMIN | DANGEROUS),
     handler: (),
-    summary: "Returns the Unix timestamp of the last successful save of the RDB file.",
+    summary: "Reports when this node last wrote its RDB file, in Unix seconds.",
     syntax: "",
     since: "1.0.0",
     complexity: "O(1)",
@@ -188,7 +190,7 @@ pub const SELECT: CommandSpec<()> = CommandSpec {
     flags: flags!(FAST | STALE | IN_SCRIPTS | NO_PAUSE),
     categories: categories!(CONNECTION),
     handler: (),
-    summary: "Changes the selected database.",
+    summary: "Switches the connection to another database.",
     syntax: "index",
     since: "1.0.0",
     complexity: "O(1)",
@@ -202,7 +204,7 @@ pub const WAIT: CommandSpec<()> = CommandSpec {
     flags: flags!(BLOCKING | IN_SCRIPTS | REQUEST_ALL_SHARDS | RESPONSE_AGG_MIN),
     categories: categories!(CONNECTION),
     handler: (),
-    summary: "Blocks until what the connection wrote is on the disks of other nodes.",
+    summary: "Waits until other nodes have persisted the connection's earlier writes.",
     syntax: "numreplicas timeout",
     since: "3.0.0",
     complexity: "O(1)",
@@ -216,29 +218,29 @@ pub const WAITAOF: CommandSpec<()> = CommandSpec {
     flags: flags!(BLOCKING | IN_SCRIPTS | REQUEST_ALL_SHARDS | RESPONSE_AGG_MIN),
     categories: categories!(CONNECTION),
     handler: (),
-    summary: "Blocks until what the connection wrote is on the disks of this node and of others.",
+    summary: "Waits until this node and other nodes have persisted the connection's earlier writes.",
     syntax: "numlocal numreplicas timeout",
     since: "7.2.0",
     complexity: "O(1)",
 };
 
-/// Stands for any other node-local command when a script asks whether its user may call it. The core does not know the command's
-/// categories, so it assumes the most restricted ones.
+/// A stand-in for any other node-local command when a script checks its user's permissions. The
+/// core does not know the command's categories, so it assumes the most restricted ones.
 pub(crate) const ANY: CommandSpec<()> =
     CommandSpec { name: "", flags: flags!(ADMIN), categories: categories!(), ..SELECT };
 
-/// What a rule can name.
+/// The kind of command that an ACL rule refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Named {
+pub(crate) enum CommandKind {
     /// A command without subcommands.
     Plain,
-    /// A command whose subcommands are commands of their own.
+    /// A command with subcommands, each of which has its own entry.
     Container,
-    /// One of these.
+    /// A subcommand of a container.
     Subcommand,
 }
 
-/// Whether this is the name of a node-local command or container, in any case.
+/// Returns whether `name` is a node-local command or container, ignoring case.
 pub fn is_local(name: &[u8]) -> bool {
     subcommands_of(name).is_some()
 }
@@ -246,36 +248,40 @@ pub fn is_local(name: &[u8]) -> bool {
 fn subcommands_of(name: &[u8]) -> Option<&'static str> {
     LOCAL
         .iter()
-        .find(|(own, _)| own.as_bytes().eq_ignore_ascii_case(name))
+        .find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name))
         .map(|(_, subcommands)| *subcommands)
 }
 
-/// Whether an ACL rule can name this command or `container|subcommand`. `commands` is the core's table.
+/// Whether an ACL rule can name this command or `container|subcommand`. `commands` is the core's
+/// table.
 pub fn is_known<H>(name: &str, commands: &Table<H>) -> bool {
-    named(name, commands).is_some()
+    command_kind(name, commands).is_some()
 }
 
-/// The kind of command that has this name, in any case.
-pub(crate) fn named<H>(name: &str, commands: &Table<H>) -> Option<Named> {
+/// Returns the kind of the command with this name, ignoring case.
+pub(crate) fn command_kind<H>(name: &str, commands: &Table<H>) -> Option<CommandKind> {
     let is_in_table = commands.get(name.as_bytes()).is_some();
     if let Some((container, name)) = name.split_once('|') {
         let mut local =
             subcommands_of(container.as_bytes()).into_iter().flat_map(str::split_whitespace);
-        return (is_in_table || local.any(|own| own.eq_ignore_ascii_case(name)))
-            .then_some(Named::Subcommand);
+        return (is_in_table || local.any(|known| known.eq_ignore_ascii_case(name)))
+            .then_some(CommandKind::Subcommand);
     }
     match subcommands_of(name.as_bytes()) {
-        Some("") => Some(Named::Plain),
-        Some(_) => Some(Named::Container),
-        None if is_in_table || MISSING.iter().any(|own| own.eq_ignore_ascii_case(name)) => {
-            Some(Named::Plain)
+        Some("") => Some(CommandKind::Plain),
+        Some(_) => Some(CommandKind::Container),
+        None if is_in_table
+            || UNIMPLEMENTED.iter().any(|known| known.eq_ignore_ascii_case(name)) =>
+        {
+            Some(CommandKind::Plain)
         }
-        None => commands.is_container(name.as_bytes()).then_some(Named::Container),
+        None => commands.is_container(name.as_bytes()).then_some(CommandKind::Container),
     }
 }
 
-/// Whether a rule that names a command, in lower case, speaks of this one: a container's speaks of its subcommands.
-pub(crate) fn speaks_of(rule: &str, name: &str) -> bool {
-    let head = name.get(..rule.len()).is_some_and(|head| head.eq_ignore_ascii_case(rule));
-    head && (name.len() == rule.len() || name.as_bytes().get(rule.len()) == Some(&b'|'))
+/// Returns whether a lower-case command rule applies to the command `name`. A rule for a container
+/// also applies to its subcommands.
+pub(crate) fn rule_matches(rule: &str, name: &str) -> bool {
+    let has_prefix = name.get(..rule.len()).is_some_and(|head| head.eq_ignore_ascii_case(rule));
+    has_prefix && (name.len() == rule.len() || name.as_bytes().get(rule.len()) == Some(&b'|'))
 }

@@ -1,39 +1,42 @@
-//! Finds the table entry of a command by its name, in an open-addressed index that the compiler builds.
+//! Looks up a command's table entry by name, in an open-addressed index that is built at compile
+//! time.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::args::KEYWORD_BYTES_MAX;
-use super::{CommandSpec, Family, Group};
+use super::{CommandFamily, CommandGroup, CommandSpec};
 use crate::base::error::{ReplyError, Result};
 
 const INDEX_BITS: u32 = 10;
 const INDEX_SIZE: usize = 1 << INDEX_BITS;
-/// Bytes of arguments that the error for an unknown command repeats.
+/// The maximum bytes of arguments that an unknown-command error quotes.
 const SHOWN_BYTES_MAX: usize = 128;
 
-/// A set of commands with an index over their names. Names are compared without regard to case.
+/// A set of commands with a case-insensitive index over their names.
 #[derive(Debug)]
 pub struct Table<H: 'static> {
-    families: &'static [Family<H>],
-    index: [Option<Indexed<H>>; INDEX_SIZE],
+    families: &'static [CommandFamily<H>],
+    index: [Option<IndexEntry<H>>; INDEX_SIZE],
 }
 
 /// A command in the index.
 #[derive(Debug)]
-struct Indexed<H: 'static> {
-    code: u64,
+struct IndexEntry<H: 'static> {
+    fingerprint: u64,
     spec: &'static CommandSpec<H>,
-    group: Group,
+    group: CommandGroup,
     is_subcommand: bool,
-    /// Whether the name is at most eight letters and nothing else, so that no other word of its length has this code.
+    /// Set if the name consists of at most eight letters. No other name of the same length then has
+    /// this fingerprint.
     is_exact: bool,
 }
 
-/// A name as a number, without the bit that tells the case of a letter. Of a name of up to eight bytes, each is in it.
+/// Packs a name into a number, clearing the ASCII case bit of each byte. For names of up to eight
+/// bytes, every byte is included.
 #[inline]
-const fn code_of(name: &[u8]) -> u64 {
+const fn fingerprint_of(name: &[u8]) -> u64 {
     const CASELESS: u64 = !0x2020_2020_2020_2020;
     if let (Some(front), Some(back)) = (name.first_chunk(), name.last_chunk()) {
         let (front, back) = (u64::from_le_bytes(*front), u64::from_le_bytes(*back));
@@ -49,42 +52,47 @@ const fn code_of(name: &[u8]) -> u64 {
     (low as u64 | (high as u64) << 32) & CASELESS
 }
 
-/// Where the search for a code begins (Fibonacci hashing).
-const fn place_of(code: u64) -> usize {
-    (code.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - INDEX_BITS)) as usize
+/// Returns the first bucket to probe for a fingerprint (Fibonacci hashing).
+const fn bucket_of(fingerprint: u64) -> usize {
+    (fingerprint.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - INDEX_BITS)) as usize
 }
 
 impl<H> Table<H> {
     /// Builds the index. Call it in the initializer of a `static`.
-    #[allow(clippy::large_stack_arrays)] // evaluated by the compiler
-    pub const fn new(families: &'static [Family<H>]) -> Self {
+    #[allow(clippy::large_stack_arrays)] // evaluated at compile time
+    pub const fn new(families: &'static [CommandFamily<H>]) -> Self {
         let mut index = [const { None }; INDEX_SIZE];
         let (mut rest, mut count) = (families, 0);
-        while let [family, later @ ..] = rest {
+        while let [family, tail @ ..] = rest {
             count += family.commands.len();
             assert!(
                 2 * count <= INDEX_SIZE,
-                "the index is at most half full, so that every search ends soon"
+                "the index must be at most half full to keep probe sequences short"
             );
             let mut commands = family.commands;
             while let [spec, later @ ..] = commands {
                 let mut name = spec.name.as_bytes();
-                let code = code_of(name);
+                let fingerprint = fingerprint_of(name);
                 let (mut is_subcommand, mut is_exact) = (false, name.len() <= size_of::<u64>());
                 while let [byte, rest @ ..] = name {
                     is_subcommand |= *byte == b'|';
                     is_exact &= byte.is_ascii_alphabetic();
                     name = rest;
                 }
-                let mut place = place_of(code);
-                while index[place].is_some() {
-                    place = (place + 1) % INDEX_SIZE;
+                let mut bucket = bucket_of(fingerprint);
+                while index[bucket].is_some() {
+                    bucket = (bucket + 1) % INDEX_SIZE;
                 }
-                index[place] =
-                    Some(Indexed { code, spec, group: family.group, is_subcommand, is_exact });
+                index[bucket] = Some(IndexEntry {
+                    fingerprint,
+                    spec,
+                    group: family.group,
+                    is_subcommand,
+                    is_exact,
+                });
                 commands = later;
             }
-            rest = later;
+            rest = tail;
         }
         Self { families, index }
     }
@@ -110,16 +118,17 @@ impl<H> Table<H> {
     }
 
     /// The group of the command with this name.
-    pub fn group_of(&self, name: &str) -> Option<Group> {
+    pub fn group_of(&self, name: &str) -> Option<CommandGroup> {
         self.find(name.as_bytes()).map(|found| found.group)
     }
 
-    /// Whether the table has subcommands of the command with this name.
+    /// Returns whether `name` is a command with subcommands in this table.
     pub fn is_container(&self, name: &[u8]) -> bool {
         self.specs().any(|spec| is_container_of(spec.name, name))
     }
 
-    /// The entry of the subcommand or command that `argv` begins with, whatever its arity.
+    /// Returns the entry of the subcommand or command that `argv` begins with, without checking the
+    /// arity.
     pub fn identify(&self, argv: &[&[u8]]) -> Option<&'static CommandSpec<H>> {
         let name = argv.first()?;
         let subcommand = argv.get(1).and_then(|subcommand| self.get_subcommand(name, subcommand));
@@ -128,10 +137,11 @@ impl<H> Table<H> {
         })
     }
 
-    /// The entry of `argv`, with its arity checked.
+    /// Returns the entry for `argv`, after checking its arity.
     ///
     /// # Errors
-    /// Redis's texts for an unknown command, an unknown subcommand, and a wrong number of arguments.
+    /// Returns Redis's error for an unknown command, an unknown subcommand, or a wrong number of
+    /// arguments.
     #[inline]
     pub fn resolve(&self, argv: &[&[u8]]) -> Result<&'static CommandSpec<H>> {
         self.resolve_top_level(argv).unwrap_or_else(|| self.resolve_subcommand(argv))
@@ -140,14 +150,14 @@ impl<H> Table<H> {
     /// Like [`Self::resolve`], but returns `None` unless the first argument alone names an entry.
     #[inline]
     pub fn resolve_top_level(&self, argv: &[&[u8]]) -> Option<Result<&'static CommandSpec<H>>> {
-        let Indexed { spec, is_subcommand, .. } = *self.find(argv.first()?)?;
+        let IndexEntry { spec, is_subcommand, .. } = *self.find(argv.first()?)?;
         if is_subcommand {
             return None;
         }
         Some(spec.check_arity(argv.len()))
     }
 
-    /// Like [`Self::resolve`], but takes the first argument for a container.
+    /// Like [`Self::resolve`], but treats the first argument as a container.
     ///
     /// # Errors
     /// As for [`Self::resolve`].
@@ -162,22 +172,24 @@ impl<H> Table<H> {
         }
     }
 
-    /// Most names are short, and are found where the search for them begins.
+    /// The fast path handles short names in their first bucket, which covers most lookups.
     #[inline]
-    fn find(&self, name: &[u8]) -> Option<&Indexed<H>> {
-        let code = code_of(name);
-        let first = self.index[place_of(code)].as_ref()?;
-        if first.code == code && first.is_exact && first.spec.name.len() == name.len() {
+    fn find(&self, name: &[u8]) -> Option<&IndexEntry<H>> {
+        let fingerprint = fingerprint_of(name);
+        let first = self.index[bucket_of(fingerprint)].as_ref()?;
+        if first.fingerprint == fingerprint && first.is_exact && first.spec.name.len() == name.len()
+        {
             return Some(first);
         }
-        self.search(name, code)
+        self.search(name, fingerprint)
     }
 
     #[inline(never)]
-    fn search(&self, name: &[u8], code: u64) -> Option<&Indexed<H>> {
-        let places = (place_of(code)..).map_while(|place| self.index[place % INDEX_SIZE].as_ref());
-        places
-            .filter(|found| found.code == code)
+    fn search(&self, name: &[u8], fingerprint: u64) -> Option<&IndexEntry<H>> {
+        let candidates =
+            (bucket_of(fingerprint)..).map_while(|bucket| self.index[bucket % INDEX_SIZE].as_ref());
+        candidates
+            .filter(|found| found.fingerprint == fingerprint)
             .find(|found| found.spec.name.as_bytes().eq_ignore_ascii_case(name))
     }
 }
@@ -192,7 +204,7 @@ pub fn is_container_of(spec_name: &str, name: &[u8]) -> bool {
 /// `ERR wrong number of arguments for 'get' command`.
 #[cold]
 pub fn wrong_arity(name: &str) -> ReplyError {
-    ReplyError::made(format!(
+    ReplyError::new(format!(
         "ERR wrong number of arguments for '{}' command",
         name.to_ascii_lowercase()
     ))
@@ -201,39 +213,39 @@ pub fn wrong_arity(name: &str) -> ReplyError {
 /// `ERR unknown subcommand 'x'. Try SCRIPT HELP.`
 fn unknown_subcommand(name: &[u8], sub: &[u8]) -> ReplyError {
     let name = String::from_utf8_lossy(name).to_ascii_uppercase();
-    let sub = shown(sub, SHOWN_BYTES_MAX);
-    ReplyError::made(
+    let sub = truncate_for_error(sub, SHOWN_BYTES_MAX);
+    ReplyError::new(
         [b"ERR unknown subcommand '", sub, b"'. Try ", name.as_bytes(), b" HELP."].concat(),
     )
 }
 
 /// `ERR unknown subcommand or wrong number of arguments for 'x'. Try SCRIPT HELP.`
 pub(crate) fn wrong_subcommand(container: &str, argv: &[&[u8]]) -> ReplyError {
-    let sub = shown(argv[1], SHOWN_BYTES_MAX);
+    let sub = truncate_for_error(argv[1], SHOWN_BYTES_MAX);
     let front = b"ERR unknown subcommand or wrong number of arguments for '";
-    ReplyError::made([front, sub, b"'. Try ", container.as_bytes(), b" HELP."].concat())
+    ReplyError::new([front, sub, b"'. Try ", container.as_bytes(), b" HELP."].concat())
 }
 
-/// What an error repeats of a word: not more than there is room for, and nothing from a NUL on, where Redis's texts end.
-fn shown(word: &[u8], room: usize) -> &[u8] {
-    let word = word.get(..room).unwrap_or(word);
-    memchr::memchr(0, word).map_or(word, |end| &word[..end])
+/// Truncates an argument for an error message, at `max_bytes` or at the first NUL, as Redis does.
+fn truncate_for_error(arg: &[u8], max_bytes: usize) -> &[u8] {
+    let truncated = arg.get(..max_bytes).unwrap_or(arg);
+    memchr::memchr(0, truncated).map_or(truncated, |end| &truncated[..end])
 }
 
 /// `ERR unknown command 'x', with args beginning with: 'a' 'b' `
 fn unknown_command(name: &[u8], arguments: &[&[u8]]) -> ReplyError {
-    let name = shown(name, SHOWN_BYTES_MAX);
+    let name = truncate_for_error(name, SHOWN_BYTES_MAX);
     let mut shown_args: Vec<u8> = Vec::new();
-    for word in arguments {
+    for arg in arguments {
         if shown_args.len() >= SHOWN_BYTES_MAX {
             break;
         }
-        let room = SHOWN_BYTES_MAX - shown_args.len();
+        let max_bytes = SHOWN_BYTES_MAX - shown_args.len();
         shown_args.push(b'\'');
-        shown_args.extend_from_slice(shown(word, room));
+        shown_args.extend_from_slice(truncate_for_error(arg, max_bytes));
         shown_args.extend_from_slice(b"' ");
     }
-    ReplyError::made(
+    ReplyError::new(
         [b"ERR unknown command '", name, b"', with args beginning with: ", &shown_args].concat(),
     )
 }

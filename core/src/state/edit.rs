@@ -1,180 +1,221 @@
-//! How a collection is changed so that it can be taken back, also from the middle of a panic: a small one as a copy, one of trees in place,
-//! with their inverses in the journal (`types/btree/journal.rs`). What it costs a script is the same either way.
+//! Edits collections in a way that can be undone, even after a panic. A small collection is copied,
+//! and the copy is edited. A tree-based collection is edited in place, and the inverse operations
+//! are recorded in the journal (`types/btree/journal.rs`). A script is charged the same amount of
+//! work either way.
 
 use super::State;
 use super::local::lazy_free;
-use super::undo::Kept;
-use crate::keyspace::Place;
+use super::undo::OldValueKind;
+use crate::keyspace::Location;
 use crate::types::value::{Content, Record, RecordRef, Value};
-use crate::types::{Grave, Journal, Tree};
+use crate::types::{FreeQueue, Journal, Tree};
 
-/// A value whose trees are lent. When this is dropped with the husk still in it, the value is as it was.
-struct Lending<'a> {
+/// Guards an in-place edit. `placeholder` is the old value without its trees. If it is still set
+/// when the guard is dropped, the old value is restored.
+struct EditGuard<'a> {
     value: &'a mut Value,
-    husk: Option<Value>,
+    placeholder: Option<Value>,
     journal: &'a Journal,
-    grave: &'a mut Grave,
+    free_queue: &'a mut FreeQueue,
 }
 
-impl<'a> Lending<'a> {
-    fn begin(value: &'a mut Value, journal: &'a Journal, grave: &'a mut Grave) -> Self {
-        let mut husk = value.clone();
-        for pair in value.trees_mut().iter_mut().zip(&mut husk.trees_mut()) {
+impl<'a> EditGuard<'a> {
+    fn begin(value: &'a mut Value, journal: &'a Journal, free_queue: &'a mut FreeQueue) -> Self {
+        let mut placeholder = value.clone();
+        for pair in value.trees_mut().iter_mut().zip(&mut placeholder.trees_mut()) {
             if let (Some(tree), Some(clone)) = pair {
-                journal.lend(tree, clone);
+                journal.attach(tree, clone);
             }
         }
-        Self { value, husk: Some(husk), journal, grave }
+        Self { value, placeholder: Some(placeholder), journal, free_queue }
     }
 }
 
-impl Drop for Lending<'_> {
+impl Drop for EditGuard<'_> {
     fn drop(&mut self) {
-        if let Some(husk) = self.husk.take() {
-            core::mem::replace(self.value, husk).bury(self.grave);
+        if let Some(placeholder) = self.placeholder.take() {
+            core::mem::replace(self.value, placeholder).defer_free(self.free_queue);
             self.journal.restore(self.value.trees_mut());
         }
     }
 }
 
-/// How large a value is, for those who count what a change of it costs.
+/// The size of a value, used to compute the cost of an edit.
 #[derive(Clone, Copy)]
-struct Extent {
+struct ValueSize {
     entries: usize,
     bytes: usize,
-    trees: lazy_free::Size,
+    trees: lazy_free::TreeStats,
 }
 
-impl Extent {
+impl ValueSize {
     #[inline]
     fn of(value: &Value) -> Self {
         let (entries, bytes) = value.content().tree_size();
-        Self { entries, bytes, trees: lazy_free::size(value) }
+        Self { entries, bytes, trees: lazy_free::tree_stats(value) }
     }
 }
 
 impl State {
-    /// Changes a collection by `work`, which answers whether it has changed anything: if not, or should it panic, nothing has happened.
-    /// What was there before the command stays in the undo list, once however often the command changes it.
+    /// Edits a collection. `edit` returns its result and whether it changed the value. If it
+    /// reports no change or panics, the state is unchanged. The undo list saves the original value
+    /// only once, no matter how many times the command edits it.
     pub(crate) fn change<T>(
         &mut self,
-        place: Place,
-        work: impl FnOnce(&mut Value) -> (T, bool),
+        location: Location,
+        edit: impl FnOnce(&mut Value) -> (T, bool),
     ) -> T {
-        self.change_as(place, true, work)
+        self.change_with_visibility(location, true, edit)
     }
 
-    /// The same, where who watches the key need not see it (`is_seen`): what a stream's groups know is none of its content.
-    pub(crate) fn change_as<T>(
+    /// Like [`Self::change`], but if `is_visible` is false, the edit is invisible to WATCH and
+    /// client tracking. This is used for the consumer groups of a stream, which are not part of its
+    /// content.
+    pub(crate) fn change_with_visibility<T>(
         &mut self,
-        place: Place,
-        is_seen: bool,
-        work: impl FnOnce(&mut Value) -> (T, bool),
+        location: Location,
+        is_visible: bool,
+        edit: impl FnOnce(&mut Value) -> (T, bool),
     ) -> T {
-        // All the rest is compiled once, not for each command.
-        let (mut work, mut outcome) = (Some(work), None);
-        self.change_by(place, is_seen, &mut |value| {
-            work.take().is_some_and(|work| outcome.insert(work(value)).1)
+        // Erase the closure's type, so that the rest is compiled once instead of once per command.
+        let (mut pending_edit, mut outcome) = (Some(edit), None);
+        self.change_dyn(location, is_visible, &mut |value| {
+            pending_edit.take().is_some_and(|edit| outcome.insert(edit(value)).1)
         });
-        outcome.expect("the work is done in any case").0
+        outcome.expect("the edit is always called").0
     }
 
-    fn change_by(&mut self, place: Place, is_seen: bool, work: &mut dyn FnMut(&mut Value) -> bool) {
-        let RecordRef { value, expires_at, changed, granted, lock_ttl } =
-            self.keyspace.item(place).record;
-        let revisions = |revision| if is_seen { (revision, revision) } else { (changed, granted) };
-        if matches!(value.content(), Content::Entries { .. }) && self.may_lend(place) {
-            let Some((husk, after)) = self.work_in_place(place, work) else { return };
+    fn change_dyn(
+        &mut self,
+        location: Location,
+        is_visible: bool,
+        edit: &mut dyn FnMut(&mut Value) -> bool,
+    ) {
+        let RecordRef { value, expires_at, modified_revision, fencing_token, lock_ttl } =
+            self.keyspace.item(location).record;
+        let revisions = |revision| {
+            if is_visible { (revision, revision) } else { (modified_revision, fencing_token) }
+        };
+        if matches!(value.content(), Content::Entries { .. }) && self.can_edit_in_place(location) {
+            let Some((placeholder, after)) = self.edit_in_place(location, edit) else { return };
             self.mutate(|state| {
-                let before = Extent::of(&husk);
-                let old = Record { value: husk, expires_at, changed, granted, lock_ttl };
+                let before = ValueSize::of(&placeholder);
+                let old = Record {
+                    value: placeholder,
+                    expires_at,
+                    modified_revision,
+                    fencing_token,
+                    lock_ttl,
+                };
                 let revisions = revisions(state.touch());
-                state.replicated.keyspace.finish_edit(place, &old, revisions, &state.pending.work);
-                state.note_write(place);
-                state.record_change(place, (old, Kept::Husk), (before, after), is_seen);
+                state.replicated.keyspace.finish_edit(
+                    location,
+                    &old,
+                    revisions,
+                    &state.pending.work,
+                );
+                state.record_write(location);
+                state.record_change(
+                    location,
+                    (old, OldValueKind::Placeholder),
+                    (before, after),
+                    is_visible,
+                );
             });
         } else {
             let mut value = value.to_value();
-            let before = Extent::of(&value);
-            if !work(&mut value) {
+            let before = ValueSize::of(&value);
+            if !edit(&mut value) {
                 return;
             }
             self.mutate(|state| {
-                let after = Extent::of(&value);
-                let (changed, granted) = revisions(state.touch());
-                let old =
-                    state.replace(place, Record { value, expires_at, changed, granted, lock_ttl });
-                state.record_change(place, (old, Kept::Shared), (before, after), is_seen);
+                let after = ValueSize::of(&value);
+                let (modified_revision, fencing_token) = revisions(state.touch());
+                let old = state.replace(
+                    location,
+                    Record { value, expires_at, modified_revision, fencing_token, lock_ttl },
+                );
+                state.record_change(
+                    location,
+                    (old, OldValueKind::Shared),
+                    (before, after),
+                    is_visible,
+                );
             });
         }
     }
 
-    /// Keeps the inverse of a change of a collection, and counts what the change costs a script.
+    /// Records the inverse of an edit, and charges its cost to the running script.
     #[inline]
     fn record_change(
         &mut self,
-        place: Place,
-        (old, kept): (Record, Kept),
-        (before, after): (Extent, Extent),
-        is_seen: bool,
+        location: Location,
+        (old, old_kind): (Record, OldValueKind),
+        (before, after): (ValueSize, ValueSize),
+        is_visible: bool,
     ) {
-        self.local.lazy_free.note_change(before.trees, after.trees); // what is not kept is freed at once
-        self.keep_old(place, old, kept);
-        if is_seen {
-            self.track_change_at(place);
+        // must come first, because `save_for_undo` may free the old value immediately
+        self.local.lazy_free.record_edit(before.trees, after.trees);
+        self.save_for_undo(location, old, old_kind);
+        if is_visible {
+            self.track_change_at(location);
         }
         self.work().visit(before.entries.abs_diff(after.entries));
         self.work().write(before.bytes.abs_diff(after.bytes));
         if before.entries > 0 {
-            self.work().rework();
-            self.pending.undo.note_copies(before.bytes.saturating_sub(after.bytes));
+            self.work().update_tree();
+            self.pending.undo.record_copied_bytes(before.bytes.saturating_sub(after.bytes));
         }
     }
 
     /// Records that the last change has copied `bytes` of a tree that the undo list shares.
-    pub(crate) const fn note_copies(&mut self, bytes: usize) {
-        self.pending.undo.note_copies(bytes);
+    pub(crate) const fn record_copied_bytes(&mut self, bytes: usize) {
+        self.pending.undo.record_copied_bytes(bytes);
     }
 
-    /// Not where a snapshot needs the value as it is: it gets a clone, but only if something changes.
-    fn may_lend(&self, place: Place) -> bool {
-        !self.keyspace.is_needed_by_snapshot(place) && self.pending.journal.has_room()
+    /// A value that a snapshot still needs is not edited in place. The edit runs on a clone
+    /// instead, and the snapshot keeps the original only if the edit changes something.
+    fn can_edit_in_place(&self, location: Location) -> bool {
+        !self.keyspace.is_needed_by_snapshot(location) && self.pending.journal.has_capacity()
     }
 
-    /// If `work` changes the value: the husk of what it was, and how large it is now.
-    fn work_in_place(
+    /// Runs the edit. If the value changed, returns the placeholder for the old value and the new
+    /// size.
+    fn edit_in_place(
         &mut self,
-        place: Place,
-        work: &mut dyn FnMut(&mut Value) -> bool,
-    ) -> Option<(Value, Extent)> {
+        location: Location,
+        edit: &mut dyn FnMut(&mut Value) -> bool,
+    ) -> Option<(Value, ValueSize)> {
         let Self { replicated, pending, local } = self;
-        pending.edit_in_progress = Some(place);
+        pending.edit_in_progress = Some(location);
         let value =
-            replicated.keyspace.value_mut(place).expect("trees are stored outside the arena");
-        let mut lending = Lending::begin(value, &pending.journal, local.lazy_free.queue());
-        let after = work(lending.value).then(|| Extent::of(lending.value));
-        let changed = after.and_then(|after| Some((lending.husk.take()?, after)));
-        drop(lending);
+            replicated.keyspace.value_mut(location).expect("trees are stored outside the arena");
+        let mut guard = EditGuard::begin(value, &pending.journal, local.lazy_free.queue());
+        let after = edit(guard.value).then(|| ValueSize::of(guard.value));
+        let changed = after.and_then(|after| Some((guard.placeholder.take()?, after)));
+        drop(guard);
         pending.edit_in_progress = None;
         changed
     }
 
-    /// Makes a husk the value that it was. All that came later is undone: so the trees that were lent are dropped, or at this place.
-    pub(super) fn restore_husk(&mut self, place: Place, husk: &mut Value) {
-        self.checkpoint(place);
-        self.pending.journal.restore(husk.trees_mut());
+    /// Turns a placeholder back into the old value. All later changes must already be undone, so
+    /// the value's trees are either at `location` or have been dropped.
+    pub(super) fn restore_placeholder(&mut self, location: Location, placeholder: &mut Value) {
+        self.checkpoint(location);
+        self.pending.journal.restore(placeholder.trees_mut());
     }
 
-    /// The husk of the change that was just made here is not kept: the journal need not keep anything for it either.
-    pub(super) fn forgive_husk(&mut self, place: Place, husk: &Value) {
-        self.checkpoint(place);
+    /// Discards the journal records of the last edit, because its placeholder is not needed for
+    /// undo.
+    pub(super) fn discard_placeholder(&mut self, location: Location, placeholder: &Value) {
+        self.checkpoint(location);
         self.pending
             .journal
-            .forgive(husk.trees().iter().flatten().count(), self.local.lazy_free.queue());
+            .discard(placeholder.trees().iter().flatten().count(), self.local.lazy_free.queue());
     }
 
-    fn checkpoint(&mut self, place: Place) {
-        if let Some(value) = self.replicated.keyspace.value_mut(place) {
+    fn checkpoint(&mut self, location: Location) {
+        if let Some(value) = self.replicated.keyspace.value_mut(location) {
             value.trees_mut().into_iter().flatten().for_each(Tree::checkpoint);
         }
     }

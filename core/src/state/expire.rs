@@ -1,17 +1,19 @@
-//! What ends by its deadline: keys, and fields of hashes. The stamp of an entry decides, so it is the same on all nodes.
+//! Expires keys and hash fields. Expiry is driven by the stamp of a log entry, so it is identical
+//! on all nodes.
 
 use alloc::boxed::Box;
 
 use super::State;
-use super::notify::Class;
-use crate::base::canary::{Canary, is_planted};
+use super::notify::EventClass;
+use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
-use crate::keyspace::{Database, Place};
-use crate::types::HashForm;
+use crate::keyspace::{Database, Location};
+use crate::types::HashRepr;
 use crate::types::value::{Item, Value};
 
 impl State {
-    /// Deletes keys whose deadline has come, at most `max`; answers how many. Not undone; what is told of it waits for `commit`.
+    /// Deletes up to `max` keys that have expired at `now`, and returns how many it deleted. This
+    /// cannot be undone. The notifications are held until `commit`.
     pub(crate) fn expire_due(&mut self, now: u64, max: usize) -> usize {
         let (mut expired, mut next) = (0, 0);
         let is_due = |it: &Database| it.deadlines().first().is_some_and(|due| due.at <= now);
@@ -24,9 +26,9 @@ impl State {
                 if due.at == now {
                     coverage::reached(Mark::ExpiredAtDeadline);
                 }
-                let key = self.end_key(self.keyspace.find_deadline(db, due));
-                if expired == 0 || !is_planted(Canary::EndsUntold) {
-                    self.notify(db, Class::Expired, "expired", &key);
+                let key = self.expire_key(self.keyspace.find_deadline(db, due));
+                if expired == 0 || !is_injected(Canary::ExpiryEventsDropped) {
+                    self.notify(db, EventClass::Expired, "expired", &key);
                 }
                 expired += 1;
             }
@@ -35,62 +37,68 @@ impl State {
         expired
     }
 
-    /// Takes out a key that has ended, and answers it. It was logically absent already, so the revision stays; the slot remembers the key's
-    /// own last change as its deletion, which is what breaks a WATCH that found the key missing before it was made.
-    fn end_key(&mut self, place: Place) -> Box<[u8]> {
-        let Item { key, record } = self.replicated.keyspace.remove(place);
-        if !is_planted(Canary::EndsKeepCopies) {
+    /// Removes an expired key and returns its name. The key was already logically absent, so the
+    /// revision does not change. The key's last change is recorded as the slot's deletion, which
+    /// aborts a WATCH that began before the key was created.
+    fn expire_key(&mut self, location: Location) -> Box<[u8]> {
+        let Item { key, record } = self.replicated.keyspace.remove(location);
+        if !is_injected(Canary::NoInvalidationOnExpiry) {
             self.track_change(&key);
         }
-        let deleted_at = self.keyspace.db(place.db).slots().at(place.slot).deleted_at;
-        self.replicated.keyspace.record_deletion(place, deleted_at.max(record.changed));
+        let deleted_at = self.keyspace.db(location.db).slots().at(location.slot).deleted_at;
+        self.replicated
+            .keyspace
+            .record_deletion(location, deleted_at.max(record.modified_revision));
         let hash = self.keyspace.hash(&key);
-        self.replicated.tombstones.push(place.db, hash, record.changed);
-        self.local.lazy_free.note_unfreed(record.value.used_bytes() as u64);
-        record.value.bury(self.local.lazy_free.queue());
-        self.signal_gone(place.db, &key);
+        self.replicated.tombstones.push(location.db, hash, record.modified_revision);
+        self.local.lazy_free.add_unfreed_bytes(record.value.used_bytes() as u64);
+        record.value.defer_free(self.local.lazy_free.queue());
+        self.signal_deleted(location.db, &key);
         key
     }
 
-    /// Ends fields of hashes whose deadlines have come, at most `max`, but for hashes that end as a whole; answers how many. The other
-    /// hashes have changed. Every key whose own deadline has come must be gone.
-    pub(crate) fn end_due_fields(&mut self, now: u64, max: usize) -> usize {
-        let (mut ended, mut next) = (0, 0);
+    /// Deletes hash fields that have expired at `now`, and returns how many it deleted. At most
+    /// `max` fields are deleted, except that a fully expired hash is removed as a whole. A hash
+    /// that loses only some fields counts as changed. All expired keys must already be deleted.
+    pub(crate) fn expire_due_fields(&mut self, now: u64, max: usize) -> usize {
+        let (mut expired, mut next) = (0, 0);
         let is_due = |it: &Database| it.deadlines().first_field().is_some_and(|(at, _)| at <= now);
         while let Some(db) = self.keyspace.databases().find_from(next, is_due) {
             next = db + 1;
-            while ended < max
+            while expired < max
                 && let Some((at, key)) = self.keyspace.db(db).deadlines().first_field()
                 && at <= now
             {
                 let key = key.to_vec();
-                ended += self.end_fields(db, &key, now, max - ended).max(1); // it ends in any case
+                // count at least one, so that the loop terminates
+                expired += self.expire_fields(db, &key, now, max - expired).max(1);
             }
         }
-        if ended > 0 {
+        if expired > 0 {
             self.commit();
         }
-        ended
+        expired
     }
 
-    /// Ends fields of one hash whose deadlines have come, or the hash if none is left; answers how many.
-    fn end_fields(&mut self, db: usize, key: &[u8], now: u64, max: usize) -> usize {
-        let place = self.keyspace.find(db, key).expect("every hash in the expiry index exists");
-        let timed = self.keyspace.item(place).record.value.as_timed();
-        if let Some(timed) = timed.filter(|timed| timed.is_over(now)) {
-            let ended = timed.fields().entries().len();
-            self.end_key(place);
-            self.notify(db, Class::Hash, "hexpired", key);
-            self.notify(db, Class::Generic, "del", key);
-            return ended;
+    /// Deletes the expired fields of one hash, or the whole hash if all have expired. Returns the
+    /// number of fields deleted.
+    fn expire_fields(&mut self, db: usize, key: &[u8], now: u64, max: usize) -> usize {
+        let location = self.keyspace.find(db, key).expect("every hash in the expiry index exists");
+        let ttl_hash = self.keyspace.item(location).record.value.as_ttl_hash();
+        if let Some(expiring_hash) = ttl_hash.filter(|ttl_hash| ttl_hash.is_fully_expired(now)) {
+            let expired = expiring_hash.fields().entries().len();
+            self.expire_key(location);
+            self.notify(db, EventClass::Hash, "hexpired", key);
+            self.notify(db, EventClass::Generic, "del", key);
+            return expired;
         }
-        let ended = self.change(place, |value| {
+        let expired = self.change(location, |value| {
             let Value::Hash(hash) = value else { return (0, false) };
-            let HashForm::Timed(timed) = hash.form_mut() else { return (0, false) };
-            let ended = timed.end(now, max);
-            (ended, ended > 0)
+            let HashRepr::WithTtl(ttl_hash) = hash.repr_mut() else { return (0, false) };
+            let removed = ttl_hash.remove_expired(now, max);
+            (removed, removed > 0)
         });
-        self.notify(db, Class::Hash, "hexpired", key);
-        ended
+        self.notify(db, EventClass::Hash, "hexpired", key);
+        expired
     }
 }

@@ -1,7 +1,9 @@
-//! The replicated record of each node's gateway, through which its proposals apply exactly once.
+//! The replicated state of each node's gateway, which ensures that its proposals are applied
+//! exactly once.
 //!
-//! The state keeps the highest incarnation of each node for ever, and the number of the last proposal that was applied of it. Only the
-//! next number applies. A gateway sends a proposal again until it has been applied, so a change of leader costs only a pause.
+//! The state permanently keeps each node's highest incarnation and the sequence number of its last
+//! applied proposal. Only the next sequence number is applied. A gateway resends a proposal until
+//! it is applied, so a leader change only causes a delay.
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
@@ -9,33 +11,34 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::base::budget::grow;
-use crate::base::canary::{Canary, is_planted};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
 use crate::base::stamp::UnixMillis;
-use crate::entry::{Parcel, Part};
+use crate::entry::{BatchPart, Proposal};
 
-/// Bytes of a batch that comes in parts; nothing of a longer one is executed. The gateways refuse larger requests
-/// before they number them.
+/// The maximum size of a multi-part batch. A larger batch is discarded entirely. Gateways reject
+/// larger requests before assigning sequence numbers.
 const JOINED_BYTES_MAX: usize = 1 << 30;
 
-/// Copies of a request that arrives in parts: the state's own, and that of its gateway or of a snapshot.
+/// The number of copies of a multi-part request: one in the state, and one in its gateway or in a
+/// snapshot.
 pub(crate) const PART_COPIES: u64 = 2;
 
-/// How far the proposals of a gateway are applied.
+/// A gateway's incarnation and its last applied proposal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GatewayState {
     /// The highest incarnation that has registered.
     pub incarnation: u64,
-    /// The number of its last proposal that was applied; 0 if none.
-    pub passed: u64,
+    /// The sequence number of the last applied proposal, or 0 if there is none.
+    pub last_applied: u64,
 }
 
-/// Why a proposal does not apply.
+/// The reason why a proposal is not applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OutOfSequence {
     /// Its incarnation is not the registered one.
     Fenced,
-    /// It was applied before.
+    /// The proposal has already been applied.
     Duplicate,
     /// An earlier proposal is missing.
     Gap,
@@ -43,16 +46,16 @@ pub(crate) enum OutOfSequence {
 
 /// Why the parts of a request were discarded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Dropped {
+pub(crate) enum DropReason {
     /// The gateway's session expired.
     Expired,
     /// The request did not fit into memory.
     TooLarge,
 }
 
-impl Dropped {
+impl DropReason {
     /// Reads the reason from [`Gateway::flags`].
-    pub(crate) const fn of_flags(flags: u8) -> Option<Self> {
+    pub(crate) const fn from_flags(flags: u8) -> Option<Self> {
         match flags & 0b101 {
             0 => None,
             1 => Some(Self::Expired),
@@ -61,21 +64,22 @@ impl Dropped {
     }
 }
 
-/// A gateway, and the batch of it that has come in part.
+/// A gateway and its partially received batch.
 #[derive(Clone, Debug)]
 pub(crate) struct Gateway {
     pub(crate) state: GatewayState,
-    /// Where its clients find it, as it last said.
+    /// The client address that the gateway last announced.
     pub(crate) announced: String,
-    /// Bytes of data that its node can hold, as it last said; 0 if it never said.
-    pub(crate) room_bytes: u64,
-    /// What its node was last started with (`machine/start_config.rs`); empty if it has not said.
+    /// The data capacity in bytes that the node last announced, or 0 if it never did.
+    pub(crate) capacity_bytes: u64,
+    /// The configuration of the node's last startup (`machine/start_config.rs`), or empty if it was
+    /// not reported.
     pub(crate) start_record: Vec<u8>,
     pub(crate) joined: Vec<u8>,
-    /// Parts of that batch were dropped: nothing of it is executed.
-    pub(crate) dropped: Option<Dropped>,
-    /// Since when the leader cannot reach it. Meanwhile its waiters are passed over.
-    pub(crate) away_since: Option<UnixMillis>,
+    /// Set if parts of the current batch were dropped. None of the batch is then executed.
+    pub(crate) dropped: Option<DropReason>,
+    /// When the node became unreachable from the leader. Its waiters are skipped while this is set.
+    pub(crate) unreachable_since: Option<UnixMillis>,
 }
 
 impl Gateway {
@@ -84,38 +88,43 @@ impl Gateway {
         Self {
             state,
             announced,
-            room_bytes: 0,
+            capacity_bytes: 0,
             start_record,
             joined,
             dropped: None,
-            away_since: None,
+            unreachable_since: None,
         }
     }
 
-    /// The batch that ends with this parcel, empty while parts are missing. `fits` says whether there is memory for the parcel.
+    /// Returns the batch that this proposal completes, or an empty batch if more parts follow.
+    /// `fits` is true if there is enough memory for the proposal.
     ///
     /// # Errors
-    /// This is the last part of a batch of which some part was discarded.
-    fn join<'p>(&mut self, parcel: &Parcel<'p>, fits: bool) -> Result<Cow<'p, [u8]>, Dropped> {
-        if parcel.part == Part::Whole {
+    /// Fails on the last part of a batch if any of its parts was discarded.
+    fn join<'p>(
+        &mut self,
+        proposal: &Proposal<'p>,
+        fits: bool,
+    ) -> Result<Cow<'p, [u8]>, DropReason> {
+        if proposal.part == BatchPart::Whole {
             (self.joined, self.dropped) = (Vec::new(), None);
-            return Ok(Cow::Borrowed(parcel.bytes));
+            return Ok(Cow::Borrowed(proposal.bytes));
         }
-        if !fits || self.joined.len() + parcel.bytes.len() > JOINED_BYTES_MAX {
-            (self.joined, self.dropped) = (Vec::new(), self.dropped.or(Some(Dropped::TooLarge)));
+        if !fits || self.joined.len() + proposal.bytes.len() > JOINED_BYTES_MAX {
+            (self.joined, self.dropped) = (Vec::new(), self.dropped.or(Some(DropReason::TooLarge)));
         }
         if self.dropped.is_none() {
-            grow(&mut self.joined, parcel.bytes.len());
-            self.joined.extend_from_slice(parcel.bytes);
+            grow(&mut self.joined, proposal.bytes.len());
+            self.joined.extend_from_slice(proposal.bytes);
         }
-        if parcel.part == Part::More {
+        if proposal.part == BatchPart::More {
             return Ok(Cow::Borrowed(&[]));
         }
         coverage::reached(Mark::PartsJoined);
         if let Some(dropped) = self.dropped.take() {
             return Err(dropped);
         }
-        let joined = if is_planted(Canary::PartsKept) {
+        let joined = if is_injected(Canary::PartsKept) {
             self.joined.clone()
         } else {
             core::mem::take(&mut self.joined)
@@ -123,20 +132,20 @@ impl Gateway {
         Ok(Cow::Owned(joined))
     }
 
-    /// What is so or not, as digest and snapshots have it.
+    /// Encodes the drop reason and the reachability as bits, for the digest and snapshots.
     pub(crate) fn flags(&self) -> u8 {
         let dropped = match self.dropped {
             None => 0,
-            Some(Dropped::Expired) => 1,
-            Some(Dropped::TooLarge) => 0b100,
+            Some(DropReason::Expired) => 1,
+            Some(DropReason::TooLarge) => 0b100,
         };
-        dropped | u8::from(self.away_since.is_some()) << 1
+        dropped | u8::from(self.unreachable_since.is_some()) << 1
     }
 
-    /// Forgets what has come of a batch in parts.
+    /// Discards the partially received batch.
     fn drop_parts(&mut self) {
         if !self.joined.is_empty() {
-            self.dropped = Some(Dropped::Expired);
+            self.dropped = Some(DropReason::Expired);
         }
         self.joined = Vec::new();
     }
@@ -146,7 +155,7 @@ impl Gateway {
 #[derive(Debug, Default)]
 pub(crate) struct Gateways {
     all: BTreeMap<u64, Gateway>,
-    room_min: Option<u64>,
+    min_capacity: Option<u64>,
     partial_bytes: u64,
 }
 
@@ -159,34 +168,38 @@ impl Gateways {
         self.all.iter().map(|(node, gateway)| (*node, gateway))
     }
 
-    /// Bytes of data that the node with the least memory can hold, if any node has announced that.
-    pub(crate) const fn room_min(&self) -> Option<u64> {
-        self.room_min
+    /// Returns the smallest data capacity in bytes that any node has announced.
+    pub(crate) const fn min_capacity(&self) -> Option<u64> {
+        self.min_capacity
     }
 
-    /// Bytes that are charged for requests that arrive in parts.
+    /// Returns the bytes charged for multi-part requests.
     pub(crate) const fn partial_bytes(&self) -> u64 {
         self.partial_bytes
     }
 
-    /// Whether an incarnation is the registered one, and its proposal `sequence` is applied or being applied.
+    /// Returns whether `incarnation` is the registered incarnation and its proposal `sequence` has
+    /// been applied or is being applied.
     pub(crate) fn has_applied(&self, node: u64, incarnation: u64, sequence: u64) -> bool {
         let state = self.get(node).map(|gateway| gateway.state);
-        state.is_some_and(|state| state.incarnation == incarnation && state.passed >= sequence)
+        state
+            .is_some_and(|state| state.incarnation == incarnation && state.last_applied >= sequence)
     }
 
     fn current(&mut self, node: u64, incarnation: u64) -> Option<&mut Gateway> {
         self.all.get_mut(&node).filter(|gateway| gateway.state.incarnation == incarnation)
     }
 
-    /// Registers a new incarnation of a node. Returns false if that one or a higher one is registered.
+    /// Registers a new incarnation of a node. Returns false if the same or a higher incarnation is
+    /// already registered.
     pub(crate) fn register(&mut self, node: u64, incarnation: u64, announced: &str) -> bool {
         if incarnation <= self.get(node).map_or(0, |gateway| gateway.state.incarnation) {
             return false;
         }
-        let mut gateway = Gateway::new(GatewayState { incarnation, passed: 0 }, announced.into());
+        let mut gateway =
+            Gateway::new(GatewayState { incarnation, last_applied: 0 }, announced.into());
         if let Some(old) = self.all.remove(&node) {
-            (gateway.room_bytes, gateway.start_record) = (old.room_bytes, old.start_record);
+            (gateway.capacity_bytes, gateway.start_record) = (old.capacity_bytes, old.start_record);
         }
         self.insert(node, gateway);
         true
@@ -198,35 +211,38 @@ impl Gateways {
         self.update_totals();
     }
 
-    /// Counts a proposal as applied if it is the next one of its gateway. Returns the gateway.
-    pub(crate) fn advance(&mut self, parcel: &Parcel<'_>) -> Result<&Gateway, OutOfSequence> {
-        let gateway = self.current(parcel.node, parcel.incarnation).ok_or(OutOfSequence::Fenced)?;
-        let passed = gateway.state.passed;
-        if parcel.sequence <= passed && !is_planted(Canary::ResendApplied) {
+    /// Marks a proposal as applied if it has its gateway's next sequence number. Returns the
+    /// gateway.
+    pub(crate) fn advance(&mut self, proposal: &Proposal<'_>) -> Result<&Gateway, OutOfSequence> {
+        let gateway =
+            self.current(proposal.node, proposal.incarnation).ok_or(OutOfSequence::Fenced)?;
+        let last_applied = gateway.state.last_applied;
+        if proposal.sequence <= last_applied && !is_injected(Canary::ResendApplied) {
             return Err(OutOfSequence::Duplicate);
         }
-        if parcel.sequence > passed + 1 {
+        if proposal.sequence > last_applied + 1 {
             return Err(OutOfSequence::Gap);
         }
-        gateway.state.passed = parcel.sequence.max(passed);
+        gateway.state.last_applied = proposal.sequence.max(last_applied);
         Ok(gateway)
     }
 
-    /// Returns the batch that ends with a proposal, which is empty while parts are missing. `fits` says whether there is memory for the
-    /// proposal. A batch that was joined from parts stays charged until [`Self::update_totals`].
+    /// Returns the batch that `proposal` completes, or an empty batch if more parts follow. `fits`
+    /// is true if there is enough memory for the proposal. A batch that was joined from parts still
+    /// counts as used memory until [`Self::update_totals`] is called.
     ///
     /// # Errors
-    /// This is the last part of a batch of which some part was discarded.
+    /// Fails on the last part of a batch if any of its parts was discarded.
     pub(crate) fn join<'p>(
         &mut self,
-        parcel: &Parcel<'p>,
+        proposal: &Proposal<'p>,
         fits: bool,
-    ) -> Result<Cow<'p, [u8]>, Dropped> {
-        let gateway = self.current(parcel.node, parcel.incarnation);
-        let gateway = gateway.filter(|gateway| gateway.state.passed >= parcel.sequence);
+    ) -> Result<Cow<'p, [u8]>, DropReason> {
+        let gateway = self.current(proposal.node, proposal.incarnation);
+        let gateway = gateway.filter(|gateway| gateway.state.last_applied >= proposal.sequence);
         let batch = gateway
             .expect("a proposal runs only after `advance` has counted it")
-            .join(parcel, fits);
+            .join(proposal, fits);
         match &batch {
             Ok(Cow::Borrowed(_)) => {}
             Ok(Cow::Owned(joined)) => {
@@ -238,15 +254,16 @@ impl Gateways {
         batch
     }
 
-    /// Computes [`Self::room_min`] and [`Self::partial_bytes`] again.
+    /// Recomputes [`Self::min_capacity`] and [`Self::partial_bytes`].
     pub(crate) fn update_totals(&mut self) {
-        let rooms = self.all.values().map(|gateway| gateway.room_bytes);
-        self.room_min = rooms.filter(|bytes| *bytes > 0).min();
+        let capacities = self.all.values().map(|gateway| gateway.capacity_bytes);
+        self.min_capacity = capacities.filter(|bytes| *bytes > 0).min();
         let parts = self.all.values().map(|gateway| gateway.joined.len() as u64);
         self.partial_bytes = PART_COPIES * parts.sum::<u64>();
     }
 
-    /// Discards the partly received request of an incarnation whose session has expired. Returns false if it is not the registered one.
+    /// Discards the partially received request of an incarnation whose session has expired. Returns
+    /// false if that incarnation is not the registered one.
     pub(crate) fn expire_session(&mut self, node: u64, incarnation: u64) -> bool {
         let Some(gateway) = self.current(node, incarnation) else { return false };
         gateway.drop_parts();
@@ -254,16 +271,18 @@ impl Gateways {
         true
     }
 
-    /// Records since when the leader cannot reach an incarnation, or that it can. Returns whether that is a change.
-    pub(crate) fn set_away(
+    /// Marks an incarnation as unreachable, or as reachable if `since` is `None`. Returns whether
+    /// its reachability changed.
+    pub(crate) fn set_unreachable(
         &mut self,
         node: u64,
         incarnation: u64,
         since: Option<UnixMillis>,
     ) -> bool {
         let gateway = self.current(node, incarnation);
-        let changed = gateway.filter(|gateway| gateway.away_since.is_some() != since.is_some());
-        changed.map(|gateway| gateway.away_since = since).is_some()
+        let changed =
+            gateway.filter(|gateway| gateway.unreachable_since.is_some() != since.is_some());
+        changed.map(|gateway| gateway.unreachable_since = since).is_some()
     }
 
     /// Sets the client address of a node that has registered.
@@ -271,10 +290,11 @@ impl Gateways {
         self.all.get_mut(&node).expect("only a registered node makes requests").announced = address;
     }
 
-    /// Sets the bytes of data that a node can hold; 0 for unknown. A node that never registered is ignored.
-    pub(crate) fn set_room(&mut self, node: u64, bytes: u64) {
+    /// Sets a node's data capacity in bytes, or 0 for unknown. Does nothing if the node never
+    /// registered.
+    pub(crate) fn set_capacity(&mut self, node: u64, bytes: u64) {
         if let Some(gateway) = self.all.get_mut(&node) {
-            gateway.room_bytes = bytes;
+            gateway.capacity_bytes = bytes;
             self.update_totals();
         }
     }

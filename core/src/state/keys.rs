@@ -1,39 +1,42 @@
-//! The changes that commands make to whole keys and databases. Each one sets the revision, wakes blocked requests, records the key for
-//! client-side caching and for LRU, and pushes its inverse onto the undo list.
+//! The changes that commands make to whole keys and databases. Each one sets the revision, wakes
+//! blocked requests, records the key for client-side caching and for LRU, and pushes its inverse
+//! onto the undo list.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::State;
 use super::local::lazy_free;
-use super::undo::{Kept, Undo};
+use super::undo::{OldValueKind, Undo};
 use crate::base::stamp::NEVER;
-use crate::keyspace::Place;
+use crate::keyspace::Location;
 use crate::keyspace::slot::Removal;
-use crate::keyspace::slot_groups::KEYS_PER_DATABASE;
+use crate::keyspace::slot_groups::DATABASE_FREE_COST;
 use crate::types::value::{
-    INLINE_STRING_MAX, Inline, Record, RecordRef, TtlClass, Value, ValueRef,
+    INLINE_STRING_MAX, InlineValue, Record, RecordRef, TtlClass, Value, ValueRef,
 };
 
 impl State {
-    /// Creates or overwrites a key with a value that the command has built, and charges the work of building it.
+    /// Creates or overwrites a key with a value that the command has built, and charges the work of
+    /// building it.
     pub(crate) fn set(&mut self, db: usize, key: &[u8], value: Value, expires_at: u64) {
         let (_, bytes) = value.content().tree_size();
-        self.local.lazy_free.note(0, lazy_free::size(&value).nodes);
-        self.work().build(value.entries());
+        self.local.lazy_free.record_allocation(0, lazy_free::tree_stats(&value).nodes);
+        self.work().insert(value.entries());
         self.work().write(bytes);
         self.put(db, key, value, expires_at);
     }
 
-    /// Like [`Self::set`], for the value of another key. It shares its trees, so its size costs nothing.
+    /// Like [`Self::set`], but for a copy of another key's value. The copy shares the original's
+    /// trees, so the cost does not depend on its size.
     pub(crate) fn put(&mut self, db: usize, key: &[u8], value: Value, expires_at: u64) {
         self.mutate(|state| {
-            let found = state.begin_to_put(db, key);
+            let found = state.prepare_put(db, key);
             state.put_at(db, key, found, Record::new(value, expires_at, state.revision));
         });
     }
 
-    /// Like [`Self::set`], for a string. `lock_ttl` makes the key lock-like.
+    /// Like [`Self::set`], but for a string. `lock_ttl` makes the key lock-like.
     pub(crate) fn set_string(
         &mut self,
         db: usize,
@@ -41,178 +44,196 @@ impl State {
         bytes: &[u8],
         (expires_at, lock_ttl): (u64, Option<TtlClass>),
     ) {
-        self.work().build(1);
+        self.work().insert(1);
         self.mutate(|state| {
-            let found = state.begin_to_put(db, key);
-            let (changed, granted) = (state.revision, state.revision);
+            let found = state.prepare_put(db, key);
+            let (modified_revision, fencing_token) = (state.revision, state.revision);
             let lock_ttl = match found {
-                Ok(place) if expires_at != NEVER && lock_ttl.is_none() => {
-                    state.renewed_lock(place, bytes)
+                Ok(location) if expires_at != NEVER && lock_ttl.is_none() => {
+                    state.renewed_lock(location, bytes)
                 }
                 _ => lock_ttl,
             };
             match found {
-                Ok(place) if bytes.len() <= INLINE_STRING_MAX => {
-                    let value = ValueRef::Inline(Inline::String(bytes));
-                    let record = RecordRef { value, expires_at, changed, granted, lock_ttl };
-                    let old = state.replicated.keyspace.replace_by_string(
-                        place,
+                Ok(location) if bytes.len() <= INLINE_STRING_MAX => {
+                    let value = ValueRef::Inline(InlineValue::String(bytes));
+                    let record =
+                        RecordRef { value, expires_at, modified_revision, fencing_token, lock_ttl };
+                    let old = state.replicated.keyspace.replace_with_string(
+                        location,
                         record,
                         &state.pending.work,
                     );
-                    state.note_write(place);
-                    state.keep_old(place, old, Kept::Whole);
+                    state.record_write(location);
+                    state.save_for_undo(location, old, OldValueKind::Independent);
                 }
                 _ => {
                     let value = Value::string(bytes);
-                    let record = Record { value, expires_at, changed, granted, lock_ttl };
+                    let record =
+                        Record { value, expires_at, modified_revision, fencing_token, lock_ttl };
                     state.put_at(db, key, found, record);
                 }
             }
         });
     }
 
-    /// The TTL class of the key at `place`, if it is lock-like and has the value `token`. Clients extend a lock by setting its token again.
+    /// The TTL class of the key at `location`, if it is lock-like and has the value `token`.
+    /// Clients extend a lock by setting its token again.
     #[inline]
-    fn renewed_lock(&self, place: Place, token: &[u8]) -> Option<TtlClass> {
-        let record = self.keyspace.item(place).record;
-        record.lock_ttl.filter(|_| record.value.flat() == token)
+    fn renewed_lock(&self, location: Location, token: &[u8]) -> Option<TtlClass> {
+        let record = self.keyspace.item(location).record;
+        record.lock_ttl.filter(|_| record.value.flat_bytes() == token)
     }
 
-    /// Raises the revision and wakes the key's blocked requests. Returns the key's location, or its slot if it is missing.
+    /// Increments the revision and wakes the key's blocked requests. Returns the key's location, or
+    /// its slot if it is missing.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
-    fn begin_to_put(&mut self, db: usize, key: &[u8]) -> Result<Place, u16> {
+    // on the hot path of SET, where the call costs about as much as the body
+    #[allow(clippy::inline_always)]
+    fn prepare_put(&mut self, db: usize, key: &[u8]) -> Result<Location, u16> {
         self.touch();
         self.track_change(key);
-        if self.waiters.await_key(db, key) {
+        if self.waiters.is_blocked_on(db, key) {
             self.signal(db, key);
         }
         self.keyspace.find_or_slot(db, key)
     }
 
-    fn put_at(&mut self, db: usize, key: &[u8], found: Result<Place, u16>, record: Record) {
+    fn put_at(&mut self, db: usize, key: &[u8], found: Result<Location, u16>, record: Record) {
         match found {
-            Ok(place) => {
-                let old = self.replace(place, record);
-                self.keep_old(place, old, Kept::Whole);
+            Ok(location) => {
+                let old = self.replace(location, record);
+                self.save_for_undo(location, old, OldValueKind::Independent);
             }
             Err(slot) => {
-                self.local.lazy_free.note(1, 0);
-                let place =
+                self.local.lazy_free.record_allocation(1, 0);
+                let location =
                     self.replicated.keyspace.insert(db, slot, key, record, &self.pending.work);
-                self.note_write(place);
-                self.pending.undo.push(Undo::Pushed(place));
+                self.record_write(location);
+                self.pending.undo.push(Undo::Pushed(location));
             }
         }
     }
 
-    /// Replaces the record of an item without an inverse, and returns the old one.
+    /// Replaces the record of an item without recording an inverse, and returns the old record.
     #[inline]
-    pub(super) fn replace(&mut self, place: Place, record: Record) -> Record {
-        let old = self.replicated.keyspace.replace(place, record, &self.pending.work);
-        self.note_write(place);
+    pub(super) fn replace(&mut self, location: Location, record: Record) -> Record {
+        let old = self.replicated.keyspace.replace(location, record, &self.pending.work);
+        self.record_write(location);
         old
     }
 
-    /// Whether the running request or script has created a value. A rollback then needs only the value from before it.
+    /// Returns whether a value was created by the running request or script. Rollback does not need
+    /// such a value, because it restores the original one.
     pub(super) fn is_intermediate<'k>(
         &self,
         db: usize,
-        granted: u64,
+        fencing_token: u64,
         key: impl FnOnce() -> &'k [u8],
     ) -> bool {
-        granted >= self.pending.first_revision && {
+        fencing_token >= self.pending.first_revision && {
             let key = key();
             !self.pending.moved.has(db, key)
                 && !self.pending.edited.contains(&self.keyspace.hash(key))
         }
     }
 
-    /// Keeps the record that was just replaced at `place` if undo needs it, and frees it otherwise.
+    /// Keeps the record that was just replaced at `location` if undo needs it, and frees it
+    /// otherwise.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
-    pub(super) fn keep_old(&mut self, place: Place, old: Record, kept: Kept) {
-        let key = || self.keyspace.item(place).key;
-        if self.is_intermediate(place.db, old.granted, key) {
-            if kept == Kept::Husk {
-                self.forgive_husk(place, &old.value);
+    // on the hot path of SET, where the call costs about as much as the body
+    #[allow(clippy::inline_always)]
+    pub(super) fn save_for_undo(
+        &mut self,
+        location: Location,
+        old: Record,
+        old_kind: OldValueKind,
+    ) {
+        let key = || self.keyspace.item(location).key;
+        if self.is_intermediate(location.db, old.fencing_token, key) {
+            if old_kind == OldValueKind::Placeholder {
+                self.discard_placeholder(location, &old.value);
             }
-            old.value.bury(self.local.lazy_free.queue());
-            self.local.lazy_free.settle(); // a script may do so a million times
+            old.value.defer_free(self.local.lazy_free.queue());
+            self.local.lazy_free.free_inline(); // a script may overwrite a key millions of times
         } else {
             if !self.pending.moved.is_empty() {
                 let key = key().into();
-                self.list_renamed(place.db, key, false);
+                self.mark_renamed(location.db, key, false);
             }
-            self.pending.undo.push(Undo::Replaced { place, old, kept });
+            self.pending.undo.push(Undo::Replaced { location, old, kept: old_kind });
         }
     }
 
     /// Deletes a key.
-    pub(crate) fn remove(&mut self, place: Place) {
+    pub(crate) fn remove(&mut self, location: Location) {
         self.mutate(|state| {
             let revision = state.touch();
-            let mut item = state.replicated.keyspace.remove(place);
+            let mut item = state.replicated.keyspace.remove(location);
             state.track_change(&item.key);
-            if state.is_intermediate(place.db, item.record.granted, || &item.key) {
-                core::mem::take(&mut item.record.value).bury(state.local.lazy_free.queue());
-                state.local.lazy_free.settle();
+            if state.is_intermediate(location.db, item.record.fencing_token, || &item.key) {
+                core::mem::take(&mut item.record.value).defer_free(state.local.lazy_free.queue());
+                state.local.lazy_free.free_inline();
             }
             if !state.pending.moved.is_empty() {
-                state.list_renamed(place.db, item.key.clone(), false);
+                state.mark_renamed(location.db, item.key.clone(), false);
             }
-            state.signal_gone(place.db, &item.key);
-            let deleted_at = state.replicated.keyspace.record_deletion(place, revision);
-            let Place { db, slot, position } = place;
+            state.signal_deleted(location.db, &item.key);
+            let deleted_at = state.replicated.keyspace.record_deletion(location, revision);
+            let Location { db, slot, position } = location;
             state.pending.undo.push_removal(Removal { db, slot, position, deleted_at, item });
         });
     }
 
-    /// Sets the deadline of a key. Its fencing token stays.
-    pub(crate) fn set_deadline(&mut self, place: Place, expires_at: u64) {
+    /// Sets the deadline of a key without changing its fencing token.
+    pub(crate) fn set_deadline(&mut self, location: Location, expires_at: u64) {
         self.mutate(|state| {
             let revision = state.touch();
-            state.track_change_at(place);
-            let record = state.keyspace.item(place).record;
-            let undo =
-                Undo::Retimed { place, expires_at: record.expires_at, changed: record.changed };
+            state.track_change_at(location);
+            let record = state.keyspace.item(location).record;
+            let undo = Undo::DeadlineChanged {
+                location,
+                expires_at: record.expires_at,
+                modified_revision: record.modified_revision,
+            };
             state.replicated.keyspace.set_deadline(
-                place,
+                location,
                 expires_at,
                 revision,
                 &state.pending.work,
             );
-            state.note_write(place);
+            state.record_write(location);
             state.pending.undo.push(undo);
         });
     }
 
-    /// Overwrites a string from `offset` on, after padding it with zeroes. Returns the new length.
-    pub(crate) fn overwrite(&mut self, place: Place, offset: usize, bytes: &[u8]) -> usize {
+    /// Writes `bytes` into a string at `offset`, padding with zeros if necessary. Returns the new
+    /// length.
+    pub(crate) fn overwrite(&mut self, location: Location, offset: usize, bytes: &[u8]) -> usize {
         self.mutate(|state| {
             let revision = state.touch();
-            state.track_change_at(place);
-            let item = state.keyspace.item(place);
+            state.track_change_at(location);
+            let item = state.keyspace.item(location);
             let old = item.record.value.as_string().expect("the caller has checked the type");
             let (length, end) = (old.len(), offset + bytes.len());
-            let revisions = (item.record.changed, item.record.granted);
-            let (_, hash) = state.keyspace.address(item.key);
-            let is_needed = !state.is_intermediate(place.db, item.record.granted, || item.key);
-            let kept = is_needed.then(|| Box::from(&old[offset.min(length)..end.min(length)]));
+            let revisions = (item.record.modified_revision, item.record.fencing_token);
+            let (_, hash) = state.keyspace.slot_and_hash(item.key);
+            let is_needed =
+                !state.is_intermediate(location.db, item.record.fencing_token, || item.key);
+            let old_bytes = is_needed.then(|| Box::from(&old[offset.min(length)..end.min(length)]));
             let (new_length, work) = (length.max(end), &state.pending.work);
             state.replicated.keyspace.edit_string(
-                place,
+                location,
                 new_length,
                 (offset, bytes),
                 (revision, revision),
                 work,
             );
-            state.note_write(place);
-            if let Some(bytes) = kept {
+            state.record_write(location);
+            if let Some(bytes) = old_bytes {
                 let (is_first, offset) = (state.pending.edited.insert(hash), offset.min(length));
                 state.pending.undo.push(Undo::Overwritten {
-                    place,
+                    location,
                     revisions,
                     length,
                     offset,
@@ -235,11 +256,11 @@ impl State {
             let revision = state.touch();
             state.local.stats.count_changes(keys as u64 - 1);
             let old = Box::new(state.replicated.keyspace.flush(db, revision));
-            state.local.lazy_free.note(KEYS_PER_DATABASE, 0);
+            state.local.lazy_free.record_allocation(DATABASE_FREE_COST, 0);
             let is_repeated = old.flushed_at() > state.pending.committed_revision;
             state.pending.undo.push(Undo::Flushed { db, old, is_repeated });
         });
-        self.signal_all(db, &self.waiters.ending_in(db));
+        self.signal_all(db, &self.waiters.wake_on_delete_keys(db));
     }
 
     /// Empties all databases.
@@ -265,7 +286,7 @@ impl State {
     }
 
     fn signal_all(&mut self, db: usize, keys: &[Box<[u8]>]) {
-        self.work().build(keys.len());
+        self.work().insert(keys.len());
         keys.iter().for_each(|key| self.signal(db, key));
     }
 }

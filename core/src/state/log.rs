@@ -1,24 +1,26 @@
-//! The changes that the log makes between requests: its index and time, the cluster's identity, gateways and blocked clients. None of
-//! them is undone.
+//! Changes that log entries make between requests: the applied index, log time, the cluster's
+//! identity, gateways and blocked clients. They are never undone.
 
 use super::State;
 use super::gateways::Gateways;
 use super::waiters::Waiters;
 use crate::base::stamp::{NEVER, Stamp, UnixMillis};
 
-/// Revisions count from this time on, the beginning of 2025.
+/// The epoch of revisions: the start of 2025, in Unix milliseconds.
 const REVISION_EPOCH_MS: u64 = 1_735_689_600_000;
-/// Each millisecond has 2^10 revisions, which is more than a cluster can use.
+/// Each millisecond of log time allows for 2^10 revisions, which is more than a cluster can
+/// consume.
 const REVISION_BITS: u32 = 10;
 
 impl State {
-    /// Adopts the stamp of the next entry. Log time never runs back, and never reaches the number that stands for "no deadline".
+    /// Adopts the stamp of the next entry. Log time never decreases, and never reaches the value
+    /// that means "no deadline".
     pub(crate) fn begin_entry(&mut self, stamp: Stamp) {
         self.assert_readable();
         let time = stamp.time.max(self.stamp.time).min(UnixMillis(NEVER - 1));
         self.replicated.stamp = Stamp { time, ..stamp };
-        self.local.lru.tell_time(time.0);
-        self.forget_exhaustion();
+        self.local.lru.set_time(time.0);
+        self.clear_exhaustion_if_recovered();
     }
 
     /// Records that the entry at `index` is applied.
@@ -31,16 +33,17 @@ impl State {
         self.replicated.level = self.level.max(level);
     }
 
-    /// Gives a new cluster its identity and the key of its hash function.
+    /// Sets the id and the hash key of a new cluster.
     pub(crate) fn bootstrap(&mut self, cluster_id: u128, hash_key: [u64; 2]) {
         assert_eq!(self.cluster_id, 0, "a cluster is bootstrapped once");
         self.replicated.cluster_id = cluster_id;
         self.raise_revision_to_log_time();
         self.replicated.keyspace.set_hash_key(hash_key);
-        self.replicated.tombstones.forget(self.replicated.revision);
+        self.replicated.tombstones.reset(self.replicated.revision);
     }
 
-    /// Gives a recovered state another identity. Log time and revisions continue after `newest_stamp`.
+    /// Assigns a new cluster id to a recovered state. Log time and revisions continue after
+    /// `newest_stamp`.
     pub(crate) fn move_to_cluster(&mut self, cluster_id: u128, newest_stamp: Stamp) {
         let replicated = &mut self.replicated;
         replicated.cluster_id = cluster_id;
@@ -51,24 +54,25 @@ impl State {
         self.raise_revision_to_log_time();
     }
 
-    /// Must be called when a node has started. Revisions are fencing tokens, so none may be used twice, even if a log has lost entries
-    /// that were not synced, or a backup is restored. Log time is ahead of all revisions that were ever used.
+    /// Must be called after a node has started. Revisions are fencing tokens, so they must never be
+    /// reused, even if the log lost unsynced entries or a backup was restored. A revision derived
+    /// from the current log time is higher than any revision used before.
     pub(crate) fn raise_revision_to_log_time(&mut self) {
         let floor = self.stamp.time.0.saturating_sub(REVISION_EPOCH_MS) << REVISION_BITS;
         self.replicated.revision = self.revision.max(floor);
     }
 
-    /// Uses up the revisions of writes that offline recovery skips.
+    /// Advances the revision past the writes that offline recovery skips.
     pub(crate) const fn skip_revisions(&mut self, count: u64) {
         self.replicated.revision += count;
     }
 
-    /// The gateways, for a change that a rollback does not undo.
+    /// Returns the gateways for modification. A rollback does not undo these changes.
     pub(crate) const fn gateways_mut(&mut self) -> &mut Gateways {
         &mut self.replicated.gateways
     }
 
-    /// The blocked requests, for a change between requests.
+    /// Returns the blocked requests for modification. Must be called between requests.
     pub(crate) fn waiters_mut(&mut self) -> &mut Waiters {
         self.assert_committed();
         &mut self.replicated.waiters

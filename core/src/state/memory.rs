@@ -1,36 +1,39 @@
-//! How much memory the state holds, and how much a request may add.
+//! Computes how much memory the state uses, and how much a request may add.
 //!
-//! The limits follow from replicated state alone: the memory that the smallest node has announced for data (its `room`), and the estimate
-//! of what is stored. Above the room there is headroom for one request. Data may grow into half of the headroom, so that the other half
-//! is always free for a request that deletes something.
+//! The limits depend only on replicated state: the data capacity that the smallest node has
+//! announced, and the estimate of the stored data. Above the capacity there is headroom for one
+//! request. Data may grow into half of the headroom, so that the other half is always available to
+//! a request that deletes data.
 
 use super::{Replicated, State};
 
-/// The headroom is this fraction of the room: 24 MiB on a single node with 256 MiB.
+/// The headroom is `capacity / HEADROOM_DIVISOR`. This gives 24 MiB on a single node with 256 MiB
+/// of memory.
 const HEADROOM_DIVISOR: u64 = 7;
-/// Twice the amount by which data may exceed their limit while keys are being evicted.
+/// Twice the amount by which data may exceed the limit while keys are being evicted.
 const HEADROOM_BYTES_MIN: u64 = 16 << 20;
 /// Bytes of keyspace notifications that one request may produce, if memory allows.
 const NOTIFICATION_BYTES_MAX: u64 = 64 << 20;
 
 /// The limits of a request, in bytes. They are the same on every replica.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
-    /// What the state held when the request began.
+pub(crate) struct MemoryLimits {
+    /// The size of the state when the request began.
     pub(crate) stored: u64,
-    /// The most that the state may hold after the request.
+    /// The maximum size of the state after the request.
     pub(crate) stored_max: u64,
-    /// The most that the state, the undo list and the request's reservations may take together.
+    /// The maximum combined size of the state, the undo list and the request's reservations.
     pub(crate) total_max: u64,
 }
 
-const fn headroom(room: u64) -> u64 {
-    let share = room / HEADROOM_DIVISOR;
+const fn headroom(capacity: u64) -> u64 {
+    let share = capacity / HEADROOM_DIVISOR;
     if share > HEADROOM_BYTES_MIN { share } else { HEADROOM_BYTES_MIN }
 }
 
 impl Replicated {
-    /// Estimated bytes of the rest of the state: scripts, functions, settings, users, subscriptions and blocked requests.
+    /// Returns the estimated bytes of everything except keys: scripts, functions, settings, users,
+    /// subscriptions and blocked requests.
     #[inline]
     pub(crate) fn metadata_bytes(&self) -> u64 {
         let code = self.scripts.size().1 + self.libraries.size().2 + self.settings.used_bytes();
@@ -46,30 +49,33 @@ impl Replicated {
         self.keyspace.charged_bytes() + self.metadata_bytes()
     }
 
-    /// The limits of a request that begins now. There are none until a node has announced its room.
+    /// Returns the limits for a request that starts now. Memory is unlimited until a node has
+    /// announced its capacity.
     #[inline]
-    pub(crate) fn limits(&self) -> Limits {
+    pub(crate) fn limits(&self) -> MemoryLimits {
         let stored = self.stored_bytes();
-        let Some(room) = self.gateways.room_min() else {
-            return Limits { stored, stored_max: u64::MAX, total_max: u64::MAX };
+        let Some(capacity) = self.gateways.min_capacity() else {
+            return MemoryLimits { stored, stored_max: u64::MAX, total_max: u64::MAX };
         };
-        let headroom = headroom(room);
-        let total = (room + headroom).saturating_sub(self.gateways.partial_bytes());
-        Limits {
+        let headroom = headroom(capacity);
+        let total = (capacity + headroom).saturating_sub(self.gateways.partial_bytes());
+        MemoryLimits {
             stored,
-            stored_max: total.min(room + headroom / 2).max(stored),
-            // A state that is too large already, as after a smaller node has joined, can still shrink.
+            stored_max: total.min(capacity + headroom / 2).max(stored),
+            // Allow requests to shrink a state that is already too large, for example after a
+            // smaller node has joined.
             total_max: total.max(stored + headroom / 4),
         }
     }
 
-    /// Bytes by which requests that arrive in parts would exceed the limit if they took `more` bytes; 0 if they fit.
-    pub(crate) fn shortfall_of_parts(&self, more: u64) -> u64 {
-        let Some(room) = self.gateways.room_min() else { return 0 };
-        let headroom = headroom(room);
-        // Every request keeps a quarter of the headroom to run in.
-        let available = (room + headroom).saturating_sub(self.stored_bytes()).max(headroom / 2);
-        (self.gateways.partial_bytes() + more).saturating_sub(available - headroom / 4)
+    /// Returns how many bytes over the limit multi-part requests would be if they grew by `extra`
+    /// bytes, or 0 if they would fit.
+    pub(crate) fn multipart_shortfall(&self, extra: u64) -> u64 {
+        let Some(capacity) = self.gateways.min_capacity() else { return 0 };
+        let headroom = headroom(capacity);
+        // A quarter of the headroom is always reserved for running a request.
+        let available = (capacity + headroom).saturating_sub(self.stored_bytes()).max(headroom / 2);
+        (self.gateways.partial_bytes() + extra).saturating_sub(available - headroom / 4)
     }
 }
 
@@ -80,12 +86,14 @@ impl State {
         self.stored_bytes() + self.pending.undo.bytes()
     }
 
-    /// Bytes of keyspace notifications that the running request may produce. Notifications are not part of its budget, because they must
-    /// not prevent a deletion.
+    /// Bytes of keyspace notifications that the running request may produce. Notifications are not
+    /// part of its budget, because they must not prevent a deletion.
     pub(crate) fn notification_bytes_max(&self) -> usize {
-        let Some(room) = self.gateways.room_min() else { return NOTIFICATION_BYTES_MAX as usize };
-        let headroom = headroom(room);
-        let available = (room + headroom).saturating_sub(self.held_bytes()).max(headroom);
+        let Some(capacity) = self.gateways.min_capacity() else {
+            return NOTIFICATION_BYTES_MAX as usize;
+        };
+        let headroom = headroom(capacity);
+        let available = (capacity + headroom).saturating_sub(self.held_bytes()).max(headroom);
         (available / 4).min(NOTIFICATION_BYTES_MAX) as usize
     }
 }

@@ -1,17 +1,21 @@
-//! The state of one replica, every change to it, and undo. It never looks a command up.
+//! The state of one replica, every change to it, and undo. This module does not use the command
+//! table.
 //!
 //! [`State`] has three parts:
 //!
-//! * [`Replicated`] is equal on all replicas at the same log index. Snapshots and the digest see nothing else. Other modules can read it,
-//!   but change it only through the methods of `State`.
-//! * `Pending` belongs to the running request: its undo list, its budget, and the messages and wake-ups that it has caused.
-//! * `Local` belongs to this node. Nothing in the other two parts may depend on it.
+//! * [`Replicated`] is equal on all replicas at the same log index. Snapshots and the digest cover
+//!   only this part. Other modules can read it, but change it only through the methods of `State`.
+//! * `RequestState` belongs to the running request: its undo list, its budget, and the messages and
+//!   wake-ups that it has caused.
+//! * `LocalState` belongs to this node. Nothing in the other two parts may depend on it.
 //!
-//! A change that a command makes pushes its exact inverse onto the undo list (`undo.rs`). The request then either commits or is rolled
-//! back (`rollback.rs`). A small collection is changed as a copy, and a large one in place, with a journal (`edit.rs`). Expiry and the
-//! changes of gateways and blocked clients happen between requests, and are never undone.
+//! Every change that a command makes pushes its exact inverse onto the undo list (`undo.rs`). The
+//! request then either commits or is rolled back (`rollback.rs`). A small collection is copied
+//! before it is changed. A large one is changed in place, with a journal (`edit.rs`). Expiry and
+//! changes to gateways and blocked clients happen between requests, and are never undone.
 //!
-//! Each command that changes a key gets the next *revision*. WATCH compares revisions, and they also serve as fencing tokens.
+//! Each command that changes a key gets the next *revision*. WATCH compares revisions, and they
+//! also serve as fencing tokens.
 
 mod edit;
 pub mod eviction;
@@ -41,62 +45,65 @@ use alloc::rc::Rc;
 use alloc::vec::Vec;
 use core::ops::Deref;
 
-pub(crate) use memory::Limits;
+pub(crate) use memory::MemoryLimits;
 pub use replicated::Replicated;
 pub(crate) use rollback::Savepoint;
 
-use local::Local;
-use pubsub::Messages;
+use local::LocalState;
+use pubsub::PendingMessages;
 use ready::ReadyKeys;
-use rename::Moved;
+use rename::RenamedKeys;
 use undo::{Undo, UndoList};
 
-use crate::acl::{Changed, Denial};
+use crate::acl::{Denial, UserChange};
 use crate::base::budget::Budget;
 use crate::base::cost::Work;
-use crate::keyspace::Place;
+use crate::keyspace::Location;
 use crate::keyspace::slot::Removal;
 use crate::types::Journal;
 
-/// The state of one replica. It dereferences to its replicated part, for reading only.
+/// The state of one replica. It dereferences to a read-only view of its replicated part.
 #[derive(Debug)]
 pub struct State {
     replicated: Replicated,
-    pending: Pending,
-    /// Open to the whole crate, because no change of it can make replicas differ. Each of its members guards its own fields.
-    pub(crate) local: Local,
+    pending: RequestState,
+    /// Visible to the whole crate, because changing it cannot make replicas diverge. Each member
+    /// keeps its own fields private.
+    pub(crate) local: LocalState,
 }
 
 /// The data of the running request. Between requests it holds nothing that a snapshot would need.
 #[derive(Debug, Default)]
-struct Pending {
+struct RequestState {
     undo: UndoList,
-    /// The inverses of changes that were made to trees in place.
+    /// The inverse operations of in-place tree edits.
     journal: Journal,
-    /// The hashes of the strings that were changed in part. Undo needs every later version of them.
+    /// The key hashes of the strings that were partially overwritten. Undo needs every later
+    /// version of these strings.
     edited: BTreeSet<u64>,
     /// The keys that were given an existing value by a rename.
-    moved: Moved,
-    /// Whether the running command has got its revision.
+    moved: RenamedKeys,
+    /// Whether the running command has been assigned a revision.
     has_revision: bool,
-    /// The first revision of the request, or of the script that runs in it; `u64::MAX` until that changes a key.
+    /// The first revision of the request, or of the script that it is running. `u64::MAX` until the
+    /// request or script changes a key.
     first_revision: u64,
     /// The revision at the last commit.
     committed_revision: u64,
     /// The collection that a command is changing in place.
-    edit_in_progress: Option<Place>,
-    /// Whether a panic has interrupted a change, so that the undo list no longer matches the state.
+    edit_in_progress: Option<Location>,
+    /// Set if a panic interrupted a change, so that the undo list no longer matches the state.
     is_torn: bool,
 
     budget: Rc<Budget>,
     work: Work,
-    /// Whether `min-replicas-to-write` forbids the request to write.
+    /// Set if `min-replicas-to-write` prevents the request from writing.
     lacks_replicas: bool,
 
     ready: ReadyKeys,
-    messages: Messages,
+    messages: PendingMessages,
     denials: Vec<Denial>,
-    changed_users: Vec<Changed>,
+    changed_users: Vec<UserChange>,
 }
 
 impl Deref for State {
@@ -118,15 +125,19 @@ impl From<Replicated> for State {
         replicated.keyspace.assert_totals();
         let committed_revision = replicated.revision;
         Self {
-            pending: Pending { first_revision: u64::MAX, committed_revision, ..Pending::default() },
-            local: Local::new(replicated.initial_lru()),
+            pending: RequestState {
+                first_revision: u64::MAX,
+                committed_revision,
+                ..RequestState::default()
+            },
+            local: LocalState::new(replicated.initial_lru()),
             replicated,
         }
     }
 }
 
 impl State {
-    /// The replicated part, for `const` functions, which cannot dereference.
+    /// Returns the replicated part. Needed by `const` functions, which cannot use `Deref`.
     pub(crate) const fn replicated(&self) -> &Replicated {
         &self.replicated
     }
@@ -136,12 +147,12 @@ impl State {
         &self.pending.budget
     }
 
-    /// The count of the work that commands do. Its growth during a command is the same on every replica.
+    /// Returns the work counter. A command increases it by the same amount on every replica.
     pub(crate) const fn work(&self) -> &Work {
         &self.pending.work
     }
 
-    /// Decides whether `min-replicas-to-write` forbids the next request to write.
+    /// Determines whether `min-replicas-to-write` prevents the next request from writing.
     #[inline]
     pub(crate) fn check_replicas(&mut self, is_exempt: bool) {
         self.pending.lacks_replicas = self.has_too_few_replicas() && !is_exempt;
@@ -152,14 +163,16 @@ impl State {
         self.pending.lacks_replicas
     }
 
-    /// Whether denials, changed users or subscribers that missed a message wait to be reported to the gateways.
+    /// Returns whether there is anything to report to the gateways: ACL denials, changed users, or
+    /// subscribers that missed a message.
     #[inline]
     pub(crate) fn has_reports(&self) -> bool {
-        let Pending { denials, changed_users, messages, .. } = &self.pending;
+        let RequestState { denials, changed_users, messages, .. } = &self.pending;
         !denials.is_empty() || !changed_users.is_empty() || messages.has_missed()
     }
 
-    /// Counts a change of a key, and returns the revision of the running command. The command's first change raises it.
+    /// Counts a change to a key, and returns the revision of the running command. The command's
+    /// first change increments the revision.
     fn touch(&mut self) -> u64 {
         let Self { replicated, pending, local } = self;
         local.stats.count_changes(1);
@@ -174,13 +187,14 @@ impl State {
         replicated.revision
     }
 
-    /// Makes every later revision, and so every later fencing token, higher than `floor`.
+    /// Ensures that every later revision, and therefore every later fencing token, is higher than
+    /// `floor`.
     pub(crate) fn raise_revision(&mut self, floor: u64) {
         self.pending.undo.push(Undo::Revision(self.revision));
         self.replicated.revision = self.revision.max(floor);
     }
 
-    /// Ends a command. The next command of the same request gets a revision of its own.
+    /// Ends a command. The next command of the same request gets a new revision.
     pub(crate) const fn end_command(&mut self) {
         self.local.lru.next_command();
         self.pending.has_revision = false;
@@ -195,13 +209,13 @@ impl State {
         );
         let (keyspace, lazy_free) = (&mut replicated.keyspace, &mut local.lazy_free);
         let (mut has_removals, mut swapped) = (false, Vec::new());
-        lazy_free.note_unfreed(pending.undo.bytes());
+        lazy_free.add_unfreed_bytes(pending.undo.bytes());
         for undo in pending.undo.drain() {
             match undo {
                 Undo::Flushed { old, .. } => {
                     lazy_free.add_databases(keyspace.keep_for_snapshot(*old));
                 }
-                Undo::Replaced { old, .. } => old.value.bury(lazy_free.queue()),
+                Undo::Replaced { old, .. } => old.value.defer_free(lazy_free.queue()),
                 Undo::Removed(_) => has_removals = true,
                 Undo::Swapped { one, other, .. } => swapped.extend([one, other]),
                 _ => {}
@@ -212,8 +226,12 @@ impl State {
         }
         if has_removals {
             pending.undo.drain_removals(&mut |Removal { db, item, .. }| {
-                replicated.tombstones.push(db, keyspace.hash(&item.key), item.record.changed);
-                item.record.value.bury(lazy_free.queue());
+                replicated.tombstones.push(
+                    db,
+                    keyspace.hash(&item.key),
+                    item.record.modified_revision,
+                );
+                item.record.value.defer_free(lazy_free.queue());
             });
         }
         keyspace.shrink_scratch();
@@ -226,7 +244,7 @@ impl State {
         pending.messages.commit();
         pending.committed_revision = replicated.revision;
         (pending.has_revision, pending.first_revision) = (false, u64::MAX);
-        local.tracking.settle();
-        lazy_free.settle();
+        local.tracking.commit();
+        lazy_free.free_inline();
     }
 }

@@ -1,4 +1,5 @@
-//! Blocks requests, and queues the keys whose blocked requests may now be served. `machine` serves them after the running request.
+//! Blocks requests, and queues the keys whose blocked requests may now be served. `machine` serves
+//! them after the running request.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -7,7 +8,7 @@ use super::State;
 use super::undo::Undo;
 use super::waiters::Waiter;
 
-/// Keys with their databases, each once, in the order in which they became ready.
+/// A deduplicated queue of `(database, key)` pairs, in the order in which they became ready.
 #[derive(Debug, Default)]
 pub(super) struct ReadyKeys {
     queue: VecDeque<(usize, Box<[u8]>)>,
@@ -28,12 +29,12 @@ impl ReadyKeys {
 }
 
 impl State {
-    /// Blocks a request. A rollback removes it again.
+    /// Adds a waiter for a blocked request. A rollback removes the waiter.
     pub(crate) fn add_waiter(&mut self, waiter: Waiter) {
         let source = waiter.source;
         assert!(
             self.gateways.has_applied(source.node, source.incarnation, source.sequence),
-            "a request blocks only after its proposal is numbered as applied"
+            "a request blocks only after its proposal is counted as applied"
         );
         self.pending.undo.push(Undo::Blocked(self.replicated.waiters.next_number()));
         self.replicated.waiters.add(waiter);
@@ -47,9 +48,9 @@ impl State {
         }
     }
 
-    /// Queues a deleted key if a request is blocked only as long as that key exists.
-    pub(super) fn signal_gone(&mut self, db: usize, key: &[u8]) {
-        if self.waiters.ending_with(db, key, 0).is_some() {
+    /// Queues a deleted key if a blocked request must be woken when that key is deleted.
+    pub(super) fn signal_deleted(&mut self, db: usize, key: &[u8]) {
+        if self.waiters.next_woken_by_delete(db, key, 0).is_some() {
             self.signal(db, key);
         }
     }

@@ -1,19 +1,20 @@
-//! How a value gets another name: it moves there, and back if that is undone. It is never there twice, so that a script may take over a
-//! queue of any length.
+//! Renames a key by moving its value, and moves it back on rollback. The value is never copied, so
+//! a script can rename a queue of any length.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::State;
 use super::undo::Undo;
-use crate::keyspace::Place;
+use crate::keyspace::Location;
 use crate::types::value::{Record, RecordRef, Value};
 
-/// Keys whose values are older than the command being applied, though they came there with it: what takes the command back needs them.
+/// Keys that received an existing value through a rename in the running request. Their values look
+/// new but predate the request, so rollback needs them.
 #[derive(Debug, Default)]
-pub(super) struct Moved(BTreeMap<usize, BTreeSet<Box<[u8]>>>);
+pub(super) struct RenamedKeys(BTreeMap<usize, BTreeSet<Box<[u8]>>>);
 
-impl Moved {
+impl RenamedKeys {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -22,7 +23,7 @@ impl Moved {
         self.0.get(&db).is_some_and(|keys| keys.contains(key))
     }
 
-    /// Adds a key or removes it, and returns whether it was listed before.
+    /// Adds or removes a key, and returns whether it was listed before.
     pub(super) fn set(&mut self, db: usize, key: &[u8], is_listed: bool) -> bool {
         if is_listed {
             return !self.0.entry(db).or_default().insert(key.into());
@@ -30,7 +31,7 @@ impl Moved {
         self.0.get_mut(&db).is_some_and(|keys| keys.remove(key))
     }
 
-    /// Two databases have got each other's numbers.
+    /// Updates the list after two databases are swapped.
     pub(super) fn swap(&mut self, one: usize, other: usize) {
         let (of_one, of_other) = (self.0.remove(&one), self.0.remove(&other));
         self.0.extend(of_one.map(|keys| (other, keys)));
@@ -43,43 +44,51 @@ impl Moved {
 }
 
 impl State {
-    /// Adds a key to [`Moved`], or removes it because its old value is now in the undo list or under another name.
-    pub(super) fn list_renamed(&mut self, db: usize, key: Box<[u8]>, is_listed: bool) {
+    /// Adds a key to [`RenamedKeys`] if `is_listed` is set. Otherwise removes it, because its old
+    /// value is now in the undo list or stored under another name.
+    pub(super) fn mark_renamed(&mut self, db: usize, key: Box<[u8]>, is_listed: bool) {
         let was_listed = self.pending.moved.set(db, &key, is_listed);
         if was_listed != is_listed {
             self.pending.undo.push(Undo::Renamed { db, key, was_listed });
         }
     }
 
-    /// Moves the value and the deadline of a key to the key `to` in database `db`, and replaces what is there.
-    pub(crate) fn rename(&mut self, from: Place, db: usize, to: &[u8]) {
+    /// Moves the value and the deadline of a key to the key `to` in database `db`, replacing any
+    /// existing value.
+    pub(crate) fn rename(&mut self, from: Location, db: usize, to: &[u8]) {
         self.mutate(|state| {
             state.touch(); // so that the values of earlier commands do not count as intermediate
             state.track_change_at(from); // the source comes first, as in Redis
             let item = state.keyspace.item(from);
             let expires_at = item.record.expires_at;
-            let is_intermediate = state.is_intermediate(from.db, item.record.granted, || item.key);
+            let is_intermediate =
+                state.is_intermediate(from.db, item.record.fencing_token, || item.key);
             state.put(db, to, Value::default(), expires_at);
             if !is_intermediate {
-                state.list_renamed(db, to.into(), true);
+                state.mark_renamed(db, to.into(), true);
             }
-            let to = state.keyspace.find(db, to).expect("it was put there");
-            state.hand_over(from, to);
+            let to = state.keyspace.find(db, to).expect("the destination was just created");
+            state.move_value(from, to);
             state.pending.undo.push(Undo::Moved { from, to });
             state.remove(from);
         });
     }
 
-    /// Moves a value from one item to another, and leaves an empty one behind; nothing else of them changes.
-    pub(super) fn hand_over(&mut self, from: Place, to: Place) {
-        let value = self.exchange_value(from, Value::default());
-        self.exchange_value(to, value);
+    /// Moves a value from one item to another, leaving an empty value behind. The metadata of both
+    /// is unchanged.
+    pub(super) fn move_value(&mut self, from: Location, to: Location) {
+        let value = self.replace_value(from, Value::default());
+        self.replace_value(to, value);
     }
 
-    fn exchange_value(&mut self, place: Place, value: Value) -> Value {
-        let record = self.keyspace.item(place).record;
-        let RecordRef { expires_at, changed, granted, lock_ttl, .. } = record;
-        self.replace(place, Record { value, expires_at, changed, granted, lock_ttl }).value
+    fn replace_value(&mut self, location: Location, value: Value) -> Value {
+        let record = self.keyspace.item(location).record;
+        let RecordRef { expires_at, modified_revision, fencing_token, lock_ttl, .. } = record;
+        self.replace(
+            location,
+            Record { value, expires_at, modified_revision, fencing_token, lock_ttl },
+        )
+        .value
     }
 }
 
@@ -87,33 +96,33 @@ impl State {
 mod tests {
     use super::*;
     use crate::base::stamp::NEVER;
-    use crate::types::{End, List};
+    use crate::types::{List, ListEnd};
 
-    /// A script that takes over a queue and works through it keeps what the queue was, once, and gets it back if it is undone.
+    /// Simulates a script that renames a queue, consumes most of it, and is rolled back.
     #[test]
-    fn what_was_taken_over_is_kept_once() {
+    fn renamed_value_is_not_duplicated_and_is_restored() {
         let mut state = State::default();
         let mut queue = List::default();
-        (0..3000).for_each(|_| queue.push(End::Right, b"one of many elements"));
+        (0..3000).for_each(|_| queue.push(ListEnd::Right, b"one of many elements"));
         state.set(0, b"queue", Value::List(queue), 77);
         state.set(0, b"taken", Value::string(b"in the way"), NEVER);
         state.commit();
         let before = (state.keyspace.db(0).digest(), state.held_bytes());
-        let place = state.keyspace.find(0, b"queue").expect("it was set");
-        state.rename(place, 0, b"taken");
-        assert!(state.held_bytes() < before.1 + 2000, "it is not there twice");
+        let location = state.keyspace.find(0, b"queue").expect("the key was set");
+        state.rename(location, 0, b"taken");
+        assert!(state.held_bytes() < before.1 + 2000, "the value is not duplicated");
         assert!(state.keyspace.find(0, b"queue").is_none());
         for _ in 0..2900 {
-            let place = state.keyspace.find(0, b"taken").expect("it has the other's value");
-            state.change(place, |value| match value {
+            let location = state.keyspace.find(0, b"taken").expect("the destination exists");
+            state.change(location, |value| match value {
                 Value::List(list) => (drop(list.remove(0)), true),
-                _ => panic!("it is the queue"),
+                _ => panic!("expected a list"),
             });
             assert!(state.unfreed() < 100);
         }
         state.roll_back(0);
         assert_eq!((state.keyspace.db(0).digest(), state.held_bytes()), before);
-        let place = state.keyspace.find(0, b"queue").expect("it is back");
-        assert_eq!(state.keyspace.item(place).record.expires_at, 77);
+        let location = state.keyspace.find(0, b"queue").expect("the source is restored");
+        assert_eq!(state.keyspace.item(location).record.expires_at, 77);
     }
 }

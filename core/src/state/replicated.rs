@@ -12,30 +12,33 @@ use crate::base::key_hash::slot_of;
 use crate::base::stamp::{Stamp, UnixMillis};
 use crate::base::xxh3::xxh3_128;
 use crate::entry::FIRST_LEVEL;
-use crate::keyspace::tombstones::Deletions;
+use crate::keyspace::tombstones::Tombstones;
 use crate::keyspace::{Keyspace, is_charged};
-use crate::script::cache::Scripts;
+use crate::script::cache::ScriptCache;
 use crate::script::functions::Libraries;
 
-/// Everything that is equal on all replicas at the same log index. A method of this type cannot see anything that is local to a node.
+/// The state that is identical on all replicas at the same log index. Methods of this type have no
+/// access to node-local data.
 ///
-/// The snapshot decoder fills one in. Once a [`super::State`] owns it, other modules get only shared references to it. A new field needs
-/// a term in `digest`, a section in the snapshot, and an inverse in the undo list if commands change it.
+/// The snapshot decoder builds one directly. Once a [`super::State`] owns it, other modules get
+/// only shared references. A new field needs a term in `digest` and a section in the snapshot. If
+/// commands change the field, it also needs an inverse in the undo list.
 #[derive(Debug)]
 pub struct Replicated {
     /// The index of the last entry that was applied.
     pub(crate) applied: u64,
     /// The stamp of the entry that is being applied, or of the last one.
     pub(crate) stamp: Stamp,
-    /// 0 before the bootstrap.
+    /// The cluster id, or 0 before bootstrap.
     pub(crate) cluster_id: u128,
-    /// The semantics level, which says what entries mean.
+    /// The semantics level, which determines how entries are interpreted.
     pub(crate) level: u32,
 
     pub(crate) keyspace: Keyspace,
     pub(crate) revision: u64,
-    pub(crate) tombstones: Deletions,
-    /// The bytes of all keys when the leader found nothing to evict; `u64::MAX` if it has found something since.
+    pub(crate) tombstones: Tombstones,
+    /// The total size of all keys when the leader found nothing to evict, or `u64::MAX` if eviction
+    /// is not exhausted.
     pub(crate) exhausted_at: u64,
 
     pub(crate) gateways: Gateways,
@@ -44,7 +47,7 @@ pub struct Replicated {
 
     pub(crate) settings: Settings,
     pub(crate) users: Users,
-    pub(crate) scripts: Scripts,
+    pub(crate) scripts: ScriptCache,
     pub(crate) libraries: Libraries,
 }
 
@@ -57,14 +60,14 @@ impl Default for Replicated {
             level: FIRST_LEVEL,
             keyspace: Keyspace::default(),
             revision: 0,
-            tombstones: Deletions::default(),
+            tombstones: Tombstones::default(),
             exhausted_at: u64::MAX,
             gateways: Gateways::default(),
             waiters: Waiters::default(),
             subscriptions: Subscriptions::default(),
             settings: Settings::default(),
             users: Users::default(),
-            scripts: Scripts::default(),
+            scripts: ScriptCache::default(),
             libraries: Libraries::default(),
         }
     }
@@ -91,43 +94,46 @@ impl Replicated {
         &self.users
     }
 
-    /// The source code of all function libraries, in order of their names.
+    /// Returns the source code of all function libraries, sorted by name.
     pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
         self.libraries.iter().map(|library| library.text())
     }
 
     /// The LRU clock of a replica that starts from this state.
     pub(crate) fn initial_lru(&self) -> Lru {
-        Lru::new(self.settings.noted(), self.stamp.time.0)
+        Lru::new(self.settings.lru_mode(), self.stamp.time.0)
     }
 
-    /// The number of nodes besides the leader that it has reached within `min-replicas-max-lag`. `None` if writes need no replicas.
+    /// Returns the number of other nodes that the leader has reached within `min-replicas-max-lag`,
+    /// or `None` if writes need no replicas.
     #[inline]
     pub(crate) fn good_replicas(&self) -> Option<u64> {
         let (_, lag_seconds) = self.settings.min_replicas()?;
         let lag_ms = |since: UnixMillis| self.stamp.time.0.saturating_sub(since.0);
-        let away = self.gateways.iter().map(|(_, gateway)| gateway.away_since);
-        let good =
-            away.filter(|since| since.is_none_or(|since| lag_ms(since) <= lag_seconds * 1000));
+        let unreachable_since = self.gateways.iter().map(|(_, gateway)| gateway.unreachable_since);
+        let good = unreachable_since
+            .filter(|since| since.is_none_or(|since| lag_ms(since) <= lag_seconds * 1000));
         Some((good.count() as u64).saturating_sub(1))
     }
 
-    /// Whether there are fewer good replicas than `min-replicas-to-write` demands.
+    /// Returns whether there are fewer good replicas than `min-replicas-to-write` requires.
     #[inline]
     pub(crate) fn has_too_few_replicas(&self) -> bool {
         self.settings.min_replicas().is_some_and(|(count, _)| self.good_replicas() < Some(count))
     }
 
     /// Whether a missing key may have existed at some time after `revision`.
-    pub(crate) fn was_there_since(&self, db: usize, key: &[u8], revision: u64) -> bool {
+    pub(crate) fn may_have_existed_since(&self, db: usize, key: &[u8], revision: u64) -> bool {
         let database = self.keyspace.db(db);
         let in_slot = is_charged(db) || database.slots().at(slot_of(key)).deleted_at > revision;
         database.flushed_at() > revision
             || (in_slot
-                && self.tombstones.has(db, self.keyspace.hash(key), revision) != Some(false))
+                && self.tombstones.was_deleted_since(db, self.keyspace.hash(key), revision)
+                    != Some(false))
     }
 
-    /// One number for the whole state. Replicas that have applied the same entries have the same digest.
+    /// Returns a hash of the whole state. Replicas that have applied the same entries have the same
+    /// digest.
     pub(crate) fn digest(&self) -> u128 {
         let mut terms = Vec::new();
         let mut put = |number: u128| terms.extend_from_slice(&number.to_le_bytes());
@@ -148,12 +154,12 @@ impl Replicated {
         for (node, gateway) in self.gateways.iter() {
             put(u128::from(node));
             put(u128::from(gateway.state.incarnation));
-            put(u128::from(gateway.state.passed));
+            put(u128::from(gateway.state.last_applied));
             put(xxh3_128(gateway.announced.as_bytes()));
             put(xxh3_128(&gateway.joined));
             put(u128::from(gateway.flags()));
-            put(u128::from(gateway.room_bytes));
-            gateway.away_since.inspect(|since| put(u128::from(since.0)));
+            put(u128::from(gateway.capacity_bytes));
+            gateway.unreachable_since.inspect(|since| put(u128::from(since.0)));
             if !gateway.start_record.is_empty() {
                 put(xxh3_128(&gateway.start_record));
             }

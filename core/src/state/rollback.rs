@@ -1,11 +1,13 @@
-//! Rolls back a command, a script or a request, and decides whether that is possible after a panic.
+//! Rolls back a command, a script or a request, and decides whether a rollback is possible after a
+//! panic.
 //!
-//! The undo list matches the state between two changes, but not in the middle of one. So a panic in a command handler is rolled back and
-//! becomes an error reply, whereas a panic inside a change stops the node (`docs/decisions/2026-12-27-a-torn-change-stops-the-node.md`).
+//! The undo list is consistent with the state between changes, but not in the middle of one. After
+//! a panic in a command handler, the command is therefore rolled back and returns an error. A panic
+//! in the middle of a change stops the node.
 
 use super::State;
-use super::local::stats::Lookups;
-use super::undo::{Kept, Undo};
+use super::local::stats::LookupCounts;
+use super::undo::{OldValueKind, Undo};
 use crate::keyspace::slot::UNREADABLE;
 use crate::types::value_reader::is_intact;
 
@@ -16,10 +18,10 @@ pub(crate) struct Savepoint {
     mark: usize,
     copied: u64,
     denials: usize,
-    lookups: Lookups,
+    lookups: LookupCounts,
     ready: usize,
     committed_revision: u64,
-    /// The revision and the bytes of all keys, which the rollback must reproduce.
+    /// `(revision, total bytes of all keys)`. The rollback must restore both values.
     expected: (u64, u64),
 }
 
@@ -33,9 +35,10 @@ impl Drop for TearGuard<'_> {
 }
 
 impl State {
-    /// Runs `change`, during which the undo list does not match the state. It costs nothing unless `change` panics.
+    /// Runs `change`, and marks the state as torn if it panics. While `change` runs, the undo list
+    /// may not match the state. There is no overhead unless it panics.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // the guard must disappear from the path of SET
+    #[allow(clippy::inline_always)] // the guard must be optimized out of the hot path of SET
     pub(super) fn mutate<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         let guard = TearGuard(self);
         let outcome = change(guard.0);
@@ -43,25 +46,26 @@ impl State {
         outcome
     }
 
-    /// Must be called when a panic of a command was caught, before the rollback. Panics again, and so stops the node, unless the
-    /// rollback will restore the state.
+    /// Must be called after catching a command's panic and before the rollback. If the rollback
+    /// could not restore the state, this panics again, which stops the node.
     #[cold]
     pub(crate) fn assert_can_roll_back(&mut self) {
         self.assert_readable();
         assert!(
             !self.pending.is_torn,
-            "a change of the state failed half-way and cannot be undone"
+            "a state change failed partway through and cannot be undone"
         );
-        if let Some(place) = self.pending.edit_in_progress.take() {
-            // The journal has put the value back, but the panic may have come from inside one of its trees.
+        if let Some(location) = self.pending.edit_in_progress.take() {
+            // The journal has restored the value, but the panic may have occurred inside one of its
+            // trees.
             assert!(
-                is_intact(self.keyspace.item(place)),
-                "a change of a collection failed half-way and could not be undone"
+                is_intact(self.keyspace.item(location)),
+                "a collection edit failed partway through and could not be undone"
             );
         }
     }
 
-    /// Stops the node if a lookup has met an unreadable item, and its panic was caught.
+    /// Stops the node if a lookup found an unreadable item and its panic was caught.
     #[inline]
     pub(super) fn assert_readable(&self) {
         assert!(self.keyspace.unreadable().is_none(), "{UNREADABLE}");
@@ -78,7 +82,7 @@ impl State {
         self.pending.undo.len()
     }
 
-    /// Undoes all changes since `mark`, exactly.
+    /// Reverts all changes made since `mark`.
     pub(crate) fn roll_back(&mut self, mark: usize) {
         self.mutate(|state| {
             while state.mark() > mark {
@@ -97,44 +101,48 @@ impl State {
                 replicated.revision = revision;
                 (pending.has_revision, pending.first_revision) = (false, u64::MAX);
             }
-            Undo::Pushed(place) => {
-                let len = keyspace.db(place.db).slots().at(place.slot).len();
-                assert_eq!(place.position + 1, len, "later keys of the slot are undone first");
-                keyspace.remove(place).record.value.bury(local.lazy_free.queue());
+            Undo::Pushed(location) => {
+                let len = keyspace.db(location.db).slots().at(location.slot).len();
+                assert_eq!(
+                    location.position + 1,
+                    len,
+                    "keys added to a slot are removed in reverse order"
+                );
+                keyspace.remove(location).record.value.defer_free(local.lazy_free.queue());
             }
-            Undo::Replaced { place, mut old, kept } => {
-                if kept == Kept::Husk {
-                    self.restore_husk(place, &mut old.value);
+            Undo::Replaced { location, mut old, kept } => {
+                if kept == OldValueKind::Placeholder {
+                    self.restore_placeholder(location, &mut old.value);
                 }
-                self.replace(place, old).value.bury(self.local.lazy_free.queue());
+                self.replace(location, old).value.defer_free(self.local.lazy_free.queue());
             }
-            Undo::Retimed { place, expires_at, changed } => {
-                keyspace.set_deadline(place, expires_at, changed, &pending.work);
-                self.note_write(place);
+            Undo::DeadlineChanged { location, expires_at, modified_revision } => {
+                keyspace.set_deadline(location, expires_at, modified_revision, &pending.work);
+                self.record_write(location);
             }
             Undo::Removed(_) => {
-                let place = keyspace.put_back(pending.undo.pop_removal(), &pending.work);
-                self.note_write(place);
+                let location = keyspace.undo_remove(pending.undo.pop_removal(), &pending.work);
+                self.record_write(location);
             }
-            Undo::Overwritten { place, revisions, length, offset, bytes, is_first } => {
+            Undo::Overwritten { location, revisions, length, offset, bytes, is_first } => {
                 if is_first {
-                    pending.edited.remove(&keyspace.hash(keyspace.item(place).key));
+                    pending.edited.remove(&keyspace.hash(keyspace.item(location).key));
                 }
-                keyspace.edit_string(place, length, (offset, &bytes), revisions, &pending.work);
-                self.note_write(place);
+                keyspace.edit_string(location, length, (offset, &bytes), revisions, &pending.work);
+                self.record_write(location);
             }
-            Undo::Moved { from, to } => self.hand_over(to, from),
+            Undo::Moved { from, to } => self.move_value(to, from),
             Undo::Renamed { db, key, was_listed } => drop(pending.moved.set(db, &key, was_listed)),
-            Undo::Flushed { db, old, .. } => keyspace.unflush(db, *old),
+            Undo::Flushed { db, old, .. } => keyspace.undo_flush(db, *old),
             Undo::Swapped { one, other, swapped_at } => {
                 keyspace.swap(one, other, swapped_at);
                 pending.moved.swap(one, other);
             }
-            Undo::Blocked(number) => replicated.waiters.take_back(number),
+            Undo::Blocked(number) => replicated.waiters.undo_add(number),
             Undo::Script(change) => replicated.scripts.undo(change),
             Undo::ScriptsFlushed(scripts) => replicated.scripts = *scripts,
             Undo::Library(change) => replicated.libraries.undo(change),
-            Undo::Configured(old, exhausted_at) => drop(self.adopt(*old, exhausted_at)),
+            Undo::Configured(old, exhausted_at) => drop(self.replace_settings(*old, exhausted_at)),
             Undo::Subscription(change) => replicated.subscriptions.undo(change),
             Undo::Message(queued) => pending.messages.undo(queued),
             Undo::User(change) => {
@@ -144,7 +152,8 @@ impl State {
         }
     }
 
-    /// Starts a script, which can be rolled back without the rest of its request. Pass the result to [`Self::end_script`].
+    /// Starts a script, which can be rolled back independently of the rest of its request. Pass the
+    /// result to [`Self::end_script`].
     pub(crate) const fn begin_script(&mut self) -> u64 {
         core::mem::replace(&mut self.pending.first_revision, u64::MAX)
     }
@@ -172,11 +181,11 @@ impl State {
         self.mark() != savepoint.mark
     }
 
-    /// Undoes the changes since `savepoint`, and releases their charge.
-    pub(crate) fn take_back(&mut self, savepoint: Savepoint) {
+    /// Undoes the changes since `savepoint`, and releases the memory charged for them.
+    pub(crate) fn roll_back_to(&mut self, savepoint: Savepoint) {
         self.mutate(|state| {
             state.roll_back(savepoint.mark);
-            state.pending.undo.forget_copies(savepoint.copied);
+            state.pending.undo.reset_copied_bytes(savepoint.copied);
             // Eviction commits in the middle of its request.
             if state.pending.committed_revision == savepoint.committed_revision {
                 let found = (state.revision, state.keyspace.charged_bytes());
@@ -188,11 +197,12 @@ impl State {
         });
     }
 
-    /// Like [`Self::take_back`], and also forgets the denials, lookups and ready keys since `savepoint`, so that the request can run again.
+    /// Like [`Self::roll_back_to`], but also discards the denials, lookups and ready keys since
+    /// `savepoint`, so that the request can run again.
     pub(crate) fn rewind(&mut self, savepoint: Savepoint) {
-        self.take_back(savepoint);
+        self.roll_back_to(savepoint);
         self.pending.denials.truncate(savepoint.denials);
-        self.local.stats.forget_lookups(savepoint.lookups);
+        self.local.stats.reset_lookups(savepoint.lookups);
         self.pending.ready.truncate(savepoint.ready);
     }
 }

@@ -1,11 +1,12 @@
-//! Changes of the script cache and of the function libraries. They touch no key, so the revision stays.
+//! Changes the script cache and the function libraries. No key is modified, so the revision does
+//! not change.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::undo::Undo;
 use super::{Replicated, State};
-use crate::script::cache::{LocalScripts, ScriptSha, parse_sha};
+use crate::script::cache::{LocalScriptCache, ScriptSha, parse_sha};
 use crate::script::functions::Library;
 
 impl Replicated {
@@ -20,40 +21,41 @@ impl State {
     pub(crate) fn add_script(&mut self, sha: ScriptSha, body: &[u8], is_evaled: bool) -> bool {
         self.mutate(|Self { replicated, pending, .. }| {
             let scripts = &mut replicated.scripts;
-            let has_room = scripts.has_room(body);
-            if has_room {
-                while let Some(forgotten) = scripts.forget_for(body, is_evaled) {
-                    pending.undo.push(Undo::Script(forgotten));
+            let has_capacity = scripts.can_fit(body);
+            if has_capacity {
+                while let Some(evicted) = scripts.evict_for(body, is_evaled) {
+                    pending.undo.push(Undo::Script(evicted));
                 }
                 pending.undo.push(Undo::Script(scripts.add(sha, body, is_evaled)));
             }
-            has_room
+            has_capacity
         })
     }
 
     /// Marks a script of the replicated cache as used, and returns its body.
     pub(crate) fn use_script(&mut self, sha: &ScriptSha) -> Option<Arc<[u8]>> {
         self.mutate(|Self { replicated, pending, .. }| {
-            if let Some(change) = replicated.scripts.run(sha) {
+            if let Some(change) = replicated.scripts.touch(sha) {
                 pending.undo.push(Undo::Script(change));
             }
         });
         self.scripts.get(sha).map(Arc::clone)
     }
 
-    /// The body of a script in the replicated cache or in this node's own.
+    /// Returns the body of a script from the replicated cache or the node-local cache.
     pub(crate) fn any_script(&self, sha: &ScriptSha) -> Option<&Arc<[u8]>> {
         self.scripts.get(sha).or_else(|| self.local.scripts.get(sha))
     }
 
-    /// Empties the replicated cache and this node's own.
+    /// Empties the replicated cache and the node-local cache.
     pub(crate) fn flush_scripts(&mut self) {
-        self.local.scripts = LocalScripts::default(); // a rollback does not restore it: NOSCRIPT is always a safe reply
+        // a rollback does not restore it: NOSCRIPT is always a safe reply
+        self.local.scripts = LocalScriptCache::default();
         let scripts = core::mem::take(&mut self.replicated.scripts);
         self.pending.undo.push(Undo::ScriptsFlushed(Box::new(scripts)));
     }
 
-    /// Adds or replaces the library `name`, or deletes it.
+    /// Adds or replaces the library `name`, or deletes it if `library` is `None`.
     pub(crate) fn put_library(&mut self, name: &str, library: Option<Arc<Library>>) {
         self.local.stats.count_changes(1);
         self.mutate(|Self { replicated, pending, .. }| {

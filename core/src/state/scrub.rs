@@ -1,8 +1,10 @@
-//! Scrub: what memory holds is compared, piece by piece, with what was written to it.
+//! The scrub, which incrementally verifies the keyspace against its digests to detect memory
+//! corruption.
 //!
-//! Every change keeps the digest of its slot up to date, so a digest tells what a slot has to hold. A bit that flips in a value, a key that
-//! its table does not find any more, or a change that went past the digest, shows when the slot is read again. Replicas compare digests
-//! alone, which cost nothing; this makes sure that each digest stands for what clients would read.
+//! Every change updates the digest of its slot, so the digest describes what the slot should
+//! contain. Re-reading the slot detects a flipped bit in a value, a key that its index no longer
+//! finds, and a change that bypassed the digest. Replicas compare only digests, which is cheap. The
+//! scrub ensures that each digest matches the data that clients would read.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -10,62 +12,64 @@ use core::fmt;
 use crate::base::key_hash::SLOTS;
 use crate::keyspace::Keyspace;
 use crate::types::digest::deletion_term;
-use crate::types::value_reader::{Reached, read_piece};
+use crate::types::value_reader::{ReadPosition, read_chunk};
 
-/// Bytes that the facts of an item count for.
+/// The bytes charged to the budget for an item's metadata.
 const ITEM_BYTES: usize = 64;
-/// Bytes that a slot without items counts for.
+/// The bytes charged to the budget for an empty slot.
 const SLOT_BYTES: usize = 4;
-/// Times that a slot is begun again because it has changed meanwhile, before it is left to the next round.
+/// How many times the scrub restarts a slot that keeps changing before it skips the slot until the
+/// next round.
 const RESTARTS_MAX: u32 = 8;
-/// Bytes that are read of it at once then, however short steps are: it may change between any two.
+/// The minimum budget after a restart, because a busy slot may change between any two steps.
 const RESTART_BYTES: usize = 64 << 10;
 
-/// Memory does not hold what was written to it.
+/// The data in memory does not match its digest, or cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Decay {
-    /// The database.
+pub struct Corruption {
+    /// The number of the affected database.
     pub db: usize,
-    /// The slot; none if it was not looked at slot by slot.
+    /// The affected slot, if it is known.
     pub slot: Option<usize>,
 }
 
-impl fmt::Display for Decay {
+impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "memory does not hold what was written to database {}", self.db)?;
+        write!(f, "memory corruption detected in database {}", self.db)?;
         self.slot.map_or(Ok(()), |slot| write!(f, ", slot {slot}"))
     }
 }
 
-impl core::error::Error for Decay {}
+impl core::error::Error for Corruption {}
 
-/// How far a round has come.
+/// The position of the scrub in its current round.
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
     db: usize,
     slot: usize,
-    /// The slot under way.
-    begun: Option<Begun>,
+    /// The progress within the current slot.
+    progress: Option<SlotProgress>,
     restarts: u32,
     scratch: Vec<u8>,
 }
 
-/// A slot that has been read in part.
+/// A partially verified slot.
 #[derive(Debug)]
-struct Begun {
-    /// Its digest when it was begun: with another one it has changed.
+struct SlotProgress {
+    /// The slot's digest when its verification began, used to detect changes.
     digest: u128,
     sum: u128,
     item: usize,
-    /// How much of the item's value was read; nothing of the item was if that is nothing.
-    reached: Reached,
+    /// How much of the current item's value has been verified. The start position means that its
+    /// key has not been verified either.
+    value_offset: ReadPosition,
 }
 
 impl Scrub {
-    /// Reads some `budget` bytes; true at the end of a round.
-    pub(crate) fn step(&mut self, keyspace: &Keyspace, budget: usize) -> Result<bool, Decay> {
-        if let Some(place) = keyspace.unreadable() {
-            return Err(Decay { db: place.db, slot: Some(usize::from(place.slot)) });
+    /// Verifies about `budget` bytes. Returns true at the end of a round.
+    pub(crate) fn step(&mut self, keyspace: &Keyspace, budget: usize) -> Result<bool, Corruption> {
+        if let Some(location) = keyspace.unreadable() {
+            return Err(Corruption { db: location.db, slot: Some(usize::from(location.slot)) });
         }
         let mut spent = 0;
         while spent < budget.max(1) {
@@ -76,63 +80,63 @@ impl Scrub {
             };
             self.db = db;
             let database = keyspace.db(self.db);
-            let begins = self.slot == 0 && self.begun.is_none();
-            if begins && database.slots().digest() != database.digest() {
-                return Err(Decay { db: self.db, slot: None });
+            let is_start = self.slot == 0 && self.progress.is_none();
+            if is_start && database.slots().digest() != database.digest() {
+                return Err(Corruption { db: self.db, slot: None });
             }
             if self.slot == SLOTS || database.slots().is_empty() {
                 (self.db, self.slot) = (self.db + 1, 0);
                 spent += SLOT_BYTES;
                 continue;
             }
-            // What nobody has asked for lately stands in no cache.
-            database.slots().at(self.slot as u16 + 2).prefetch_places();
+            // Rarely accessed slots are not in the CPU cache, so prefetch the next ones.
+            database.slots().at(self.slot as u16 + 2).prefetch_addresses();
             database.slots().at(self.slot as u16 + 1).prefetch_first_items();
             spent += SLOT_BYTES + self.read_slot(keyspace, budget)?;
         }
         Ok(false)
     }
 
-    /// Reads on in the slot; answers how many bytes.
-    fn read_slot(&mut self, keyspace: &Keyspace, budget: usize) -> Result<usize, Decay> {
+    /// Continues verifying the current slot. Returns the number of bytes read.
+    fn read_slot(&mut self, keyspace: &Keyspace, budget: usize) -> Result<usize, Corruption> {
         let slot = keyspace.db(self.db).slots().at(self.slot as u16);
-        let changed = self.begun.take_if(|begun| begun.digest != slot.digest).is_some();
+        let changed = self.progress.take_if(|progress| progress.digest != slot.digest).is_some();
         self.restarts += u32::from(changed);
         if self.restarts > RESTARTS_MAX {
             (self.slot, self.restarts) = (self.slot + 1, 0);
             return Ok(0);
         }
         let budget = if changed { budget.max(RESTART_BYTES) } else { budget };
-        let mut begun = self.begun.take().unwrap_or_else(|| Begun {
+        let mut progress = self.progress.take().unwrap_or_else(|| SlotProgress {
             digest: slot.digest,
             sum: deletion_term(self.slot as u16, slot.deleted_at),
             item: 0,
-            reached: Reached::default(),
+            value_offset: ReadPosition::default(),
         });
-        let decay = Decay { db: self.db, slot: Some(self.slot) };
+        let corruption = Corruption { db: self.db, slot: Some(self.slot) };
         let mut spent = 0;
-        while begun.item < slot.len() {
-            let item = slot.try_item(begun.item).ok_or(decay)?;
+        while progress.item < slot.len() {
+            let item = slot.try_item(progress.item).ok_or(corruption)?;
             if spent >= budget {
-                self.begun = Some(begun);
+                self.progress = Some(progress);
                 return Ok(spent);
             }
-            if begun.reached.is_start() {
+            if progress.value_offset.is_start() {
                 let hash = keyspace.hash(item.key);
-                let is_found = slot.find(hash, item.key) == Some(begun.item);
+                let is_found = slot.find(hash, item.key) == Some(progress.item);
                 if !is_found {
-                    return Err(decay);
+                    return Err(corruption);
                 }
                 spent += ITEM_BYTES + item.key.len();
             }
-            let piece = read_piece(item, begun.reached, budget, &mut self.scratch, None);
-            begun.sum = begun.sum.wrapping_add(piece.terms);
-            spent += piece.bytes;
-            begun.item += usize::from(piece.next.is_none());
-            begun.reached = piece.next.unwrap_or_default();
+            let chunk = read_chunk(item, progress.value_offset, budget, &mut self.scratch, None);
+            progress.sum = progress.sum.wrapping_add(chunk.terms);
+            spent += chunk.bytes;
+            progress.item += usize::from(chunk.next.is_none());
+            progress.value_offset = chunk.next.unwrap_or_default();
         }
-        if begun.sum != slot.digest {
-            return Err(decay);
+        if progress.sum != slot.digest {
+            return Err(corruption);
         }
         (self.slot, self.restarts) = (self.slot + 1, 0);
         Ok(spent)

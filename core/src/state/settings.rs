@@ -1,5 +1,6 @@
-//! Settings that are part of the replicated state, for they change what is replied or published on every node: one row each in `TABLE`,
-//! which CONFIG GET and CONFIG SET, snapshots and the digest read. What concerns one node alone is none of them (`server/src/config/`).
+//! The replicated settings, which affect replies or published messages on every node. Each has a
+//! row in `TABLE`, which CONFIG GET, CONFIG SET, snapshots and the digest all use. Node-local
+//! settings are in `server/src/config/`.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -7,9 +8,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::State;
-use super::eviction::{KeyPatterns, Order, Policy};
-use super::local::lru::Noted;
-use super::notify::{Class, Classes};
+use super::eviction::{EvictionOrder, EvictionPolicy, KeyPatterns};
+use super::local::lru::LruMode;
+use super::notify::{EventClass, EventClasses};
 use super::undo::Undo;
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::{parse_int, parse_memory};
@@ -17,23 +18,26 @@ use crate::spec::args::keyword;
 use crate::types::NodeLimits;
 use crate::types::hyperloglog::SPARSE_BYTES_MAX;
 
-/// Instructions that a script may be allowed: some minutes, in which no node does anything else.
+/// The highest allowed instruction limit for scripts. A script that reached this limit would block
+/// every node for several minutes.
 const SCRIPT_INSTRUCTIONS_MAX: i64 = 50_000_000_000;
 
-/// The highest number of databases: the log and snapshots store a database's number in 16 bits. A higher setting means this number.
+/// The maximum number of databases, because the log and snapshots store a database number in 16
+/// bits. A higher setting is clamped to this.
 pub const DATABASES_MAX: usize = 1 << 16;
-/// The one setting whose value is text, and so has no row in [`TABLE`].
+/// The only setting with a string value. It therefore has no row in [`TABLE`].
 const PROTECTED_KEYS: &str = "evict-protect-keys";
-/// Its number in snapshots and in the bootstrap entry. The text is stored as consecutive values, the last one padded with zeros.
+/// The id of `evict-protect-keys` in snapshots and in the bootstrap entry. The string is split
+/// across consecutive values, and the last value is padded with zeros.
 const PROTECTED_KEYS_NUMBER: u8 = 132;
 
-/// Why a setting cannot have a value. Most texts are those of Redis.
+/// The reason why a setting's value is rejected. Most messages match Redis.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidValue {
+pub(crate) enum InvalidSettingValue {
     #[error("argument couldn't be parsed into an integer")]
     NotAnInteger,
-    #[error("argument must be between {least} and {most} inclusive")]
-    OutOfRange { least: i64, most: i64 },
+    #[error("argument must be between {min} and {max} inclusive")]
+    OutOfRange { min: i64, max: i64 },
     #[error("argument must be a memory value")]
     NotMemory,
     #[error("argument must be 'yes' or 'no'")]
@@ -50,21 +54,21 @@ pub(crate) enum InvalidValue {
     PatternTooComplex(String),
 }
 
-/// A setting. Its value is a number, whatever people write.
+/// A replicated setting. Its value is stored as a number, regardless of its text format.
 struct Setting {
     name: &'static str,
     default: u64,
-    parse: fn(&[u8]) -> Result<u64, InvalidValue>,
+    parse: fn(&[u8]) -> Result<u64, InvalidSettingValue>,
     show: fn(u64) -> String,
 }
 
-/// Snapshots know a setting by its place here: a new one goes to the end.
+/// Snapshots identify a setting by its index in this table, so new settings must be appended.
 const TABLE: [Setting; 13] = [
     Setting {
         name: "notify-keyspace-events",
         default: 0,
-        parse: |letters| Ok(Classes::parse(letters)?.bits()),
-        show: |bits| Classes::from_bits_retain(bits).show(),
+        parse: |letters| Ok(EventClasses::parse(letters)?.bits()),
+        show: |bits| EventClasses::from_bits_retain(bits).show(),
     },
     Setting {
         name: "script-instructions-max",
@@ -75,9 +79,9 @@ const TABLE: [Setting; 13] = [
     Setting { name: "maxmemory", default: 0, parse: memory, show: |bytes| bytes.to_string() },
     Setting {
         name: "maxmemory-policy",
-        default: Policy::DEFAULT,
-        parse: Policy::parse,
-        show: Policy::name,
+        default: EvictionPolicy::DEFAULT,
+        parse: EvictionPolicy::parse,
+        show: EvictionPolicy::name,
     },
     Setting { name: "evict-protect", default: 1, parse: yes_or_no, show: |is| yes_no(is == 1) },
     Setting {
@@ -132,7 +136,8 @@ const TABLE: [Setting; 13] = [
 
 const DATABASES: usize = position("databases");
 
-/// The index of a setting in the table. Call it in a `const` block, so that an unknown name does not compile.
+/// Returns the index of a setting in the table. Call it in a `const` block, so that an unknown name
+/// is a compile error.
 const fn position(name: &str) -> usize {
     let mut index = 0;
     while !TABLE[index].name.eq_ignore_ascii_case(name) {
@@ -141,7 +146,7 @@ const fn position(name: &str) -> usize {
     index
 }
 
-/// All of them, with their values.
+/// The values of all replicated settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
     values: [u64; TABLE.len()],
@@ -158,33 +163,33 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Which events of keys are published.
-    pub(crate) const fn events(&self) -> Classes {
-        Classes::from_bits_retain(self.values[0])
+    /// `notify-keyspace-events`.
+    pub(crate) const fn events(&self) -> EventClasses {
+        EventClasses::from_bits_retain(self.values[0])
     }
 
-    /// Whether it is told that a key was read which is not there: reads go through the log then.
-    pub(crate) const fn hears_misses(&self) -> bool {
-        self.events().has(Class::Missed)
+    /// Returns whether key-miss notifications are enabled, in which case reads go through the log.
+    pub(crate) const fn notifies_misses(&self) -> bool {
+        self.events().has(EventClass::Missed)
     }
 
-    /// Instructions that a script may take.
+    /// The maximum number of instructions that a script may execute.
     pub(crate) const fn script_instructions_max(&self) -> u64 {
         self.values[1]
     }
 
-    /// Bytes that all data may take; 0 for no limit.
+    /// The memory limit for data in bytes, or 0 for no limit.
     pub const fn maxmemory(&self) -> u64 {
         self.values[2]
     }
 
-    /// What is evicted when memory is full.
-    pub(crate) fn policy(&self) -> Policy {
-        Policy::numbered(self.values[3])
+    /// `maxmemory-policy`.
+    pub(crate) fn policy(&self) -> EvictionPolicy {
+        EvictionPolicy::from_index(self.values[3])
     }
 
-    /// Whether locks and queues are spared.
-    pub(crate) const fn protects(&self) -> bool {
+    /// `evict-protect`: whether locks and queues are protected from eviction.
+    pub(crate) const fn protects_locks_and_queues(&self) -> bool {
         self.values[4] == 1
     }
 
@@ -203,22 +208,25 @@ impl Settings {
         &self.protected_keys
     }
 
-    /// Bytes that the settings take beyond their fixed size.
+    /// Returns the bytes that the settings use on the heap.
     pub(crate) const fn used_bytes(&self) -> usize {
         self.protected_keys.text().len()
     }
 
-    /// What has to be noted of keys that are used.
-    pub(crate) fn noted(&self) -> Noted {
+    /// Returns the usage data that the eviction policy needs for each key.
+    pub(crate) fn lru_mode(&self) -> LruMode {
         match self.policy().order {
-            Order::LeastFrequentlyUsed => {
-                Noted::Frequency { log_factor: self.values[5], decay_minutes: self.values[6] }
+            EvictionOrder::LeastFrequentlyUsed => {
+                LruMode::Frequency { log_factor: self.values[5], decay_minutes: self.values[6] }
             }
-            Order::LeastRecentlyUsed | Order::Random | Order::SoonestDeadline => Noted::Time,
+            EvictionOrder::LeastRecentlyUsed
+            | EvictionOrder::Random
+            | EvictionOrder::SoonestDeadline => LruMode::Time,
         }
     }
 
-    /// `min-replicas-to-write` and `min-replicas-max-lag` in seconds, or `None` if either is 0, which turns the check off.
+    /// Returns `(min-replicas-to-write, min-replicas-max-lag in seconds)`, or `None` if either is
+    /// 0, which disables the check.
     #[inline]
     pub(crate) const fn min_replicas(&self) -> Option<(u64, u64)> {
         let count = self.values[const { position("min-replicas-to-write") }];
@@ -226,7 +234,7 @@ impl Settings {
         if count > 0 && lag_seconds > 0 { Some((count, lag_seconds)) } else { None }
     }
 
-    /// When a node of a stream is full.
+    /// The size limits of a stream node.
     pub(crate) const fn stream_node_limits(&self) -> NodeLimits {
         NodeLimits {
             entries: self.values[const { position("stream-node-max-entries") }],
@@ -239,29 +247,30 @@ impl Settings {
         self.values[const { position("hll-sparse-max-bytes") }] as usize
     }
 
-    /// Names and values, as CONFIG GET tells them.
+    /// Returns all names and values, formatted as in CONFIG GET.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, String)> {
         let rows = TABLE.iter().zip(self.values);
         let numbers = rows.map(|(setting, value)| (setting.name, (setting.show)(value)));
         numbers.chain([(PROTECTED_KEYS, self.protected_keys.text().into())])
     }
 
-    /// Sets one to what CONFIG SET says; none if its name is none of these.
+    /// Parses and sets a value, as in CONFIG SET. Returns `None` if `name` is not a replicated
+    /// setting.
     pub fn set(&mut self, name: &[u8], value: &[u8]) -> Option<Result<()>> {
         if name.eq_ignore_ascii_case(PROTECTED_KEYS.as_bytes()) {
-            let patterns =
-                KeyPatterns::parse(value).map_err(|why| refusal(PROTECTED_KEYS, &why.to_string()));
+            let patterns = KeyPatterns::parse(value)
+                .map_err(|reason| invalid_value_error(PROTECTED_KEYS, &reason.to_string()));
             return Some(patterns.map(|patterns| self.protected_keys = patterns));
         }
         let mut rows = TABLE.iter().zip(&mut self.values);
-        let (setting, own) =
+        let (setting, slot) =
             rows.find(|(setting, _)| setting.name.as_bytes().eq_ignore_ascii_case(name))?;
         Some(match (setting.parse)(value) {
             Ok(value) => {
-                *own = value;
+                *slot = value;
                 Ok(())
             }
-            Err(why) => Err(refusal(setting.name, &why.to_string())),
+            Err(reason) => Err(invalid_value_error(setting.name, &reason.to_string())),
         })
     }
 
@@ -270,21 +279,21 @@ impl Settings {
         &self.values
     }
 
-    /// Writes each value behind its number, a byte: as snapshots have them.
+    /// Appends all settings in the snapshot format: a one-byte index followed by the value.
     pub(crate) fn write(&self, into: &mut Vec<u8>) {
-        self.write_some(into, |_, _| true);
+        self.write_filtered(into, |_, _| true);
     }
 
     /// Encodes the settings that differ from their defaults, for the first entry of a log.
     pub fn encode_changed(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.write_some(&mut bytes, |number, value| TABLE[number].default != value);
+        self.write_filtered(&mut bytes, |number, value| TABLE[number].default != value);
         bytes
     }
 
-    fn write_some(&self, into: &mut Vec<u8>, is_wanted: impl Fn(usize, u64) -> bool) {
+    fn write_filtered(&self, into: &mut Vec<u8>, filter: impl Fn(usize, u64) -> bool) {
         for (number, value) in self.values.iter().enumerate() {
-            if is_wanted(number, *value) {
+            if filter(number, *value) {
                 into.push(number as u8);
                 into.extend_from_slice(&value.to_le_bytes());
             }
@@ -295,7 +304,8 @@ impl Settings {
         }
     }
 
-    /// Takes back what was written; whether all of it is known.
+    /// Decodes the output of [`Self::write`]. Returns false if it is malformed or contains an
+    /// unknown setting.
     pub(crate) fn read(&mut self, bytes: &[u8]) -> bool {
         let (values, rest) = bytes.as_chunks::<9>();
         let mut is_known = rest.is_empty();
@@ -305,8 +315,8 @@ impl Settings {
                 patterns.extend(value.iter().filter(|byte| **byte != 0));
                 continue;
             }
-            let own = self.values.get_mut(usize::from(*number));
-            is_known &= own.map(|own| *own = u64::from_le_bytes(*value)).is_some();
+            let slot = self.values.get_mut(usize::from(*number));
+            is_known &= slot.map(|slot| *slot = u64::from_le_bytes(*value)).is_some();
         }
         let patterns = KeyPatterns::parse(&patterns);
         patterns.map(|patterns| self.protected_keys = patterns).is_ok() && is_known
@@ -314,48 +324,54 @@ impl Settings {
 }
 
 impl State {
-    /// Changes the replicated settings. `databases` stays high enough to include every database that contains keys.
+    /// Changes the replicated settings. `databases` is raised if necessary to cover every database
+    /// that contains keys.
     pub(crate) fn configure(&mut self, mut settings: Settings) {
         settings.raise_databases(self.keyspace.databases().in_use().last().map_or(0, |db| db + 1));
         self.mutate(|state| {
             // The new settings may allow the eviction of keys that were protected.
-            let (old, exhausted_at) = state.adopt(settings, u64::MAX);
+            let (old, exhausted_at) = state.replace_settings(settings, u64::MAX);
             state.pending.undo.push(Undo::Configured(Box::new(old), exhausted_at));
         });
     }
 
-    /// Replaces the settings and `exhausted_at`, which depends on them. Returns the previous values.
-    pub(super) fn adopt(&mut self, settings: Settings, exhausted_at: u64) -> (Settings, u64) {
+    /// Replaces the settings and `exhausted_at`, which depends on them. Returns the previous
+    /// values.
+    pub(super) fn replace_settings(
+        &mut self,
+        settings: Settings,
+        exhausted_at: u64,
+    ) -> (Settings, u64) {
         let Self { replicated, local, .. } = self;
-        if local.lru.note(settings.noted()) {
-            replicated.keyspace.reset_lru_words(local.lru.first());
+        if local.lru.set_mode(settings.lru_mode()) {
+            replicated.keyspace.reset_lru_words(local.lru.initial_word());
         }
         let old = core::mem::replace(&mut replicated.settings, settings);
         (old, core::mem::replace(&mut replicated.exhausted_at, exhausted_at))
     }
 }
 
-/// What CONFIG SET answers if a setting can't have a value.
-pub fn refusal(name: &str, why: &str) -> ReplyError {
-    ReplyError::made(format!(
-        "ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"
+/// Returns the CONFIG SET error for an invalid value.
+pub fn invalid_value_error(name: &str, reason: &str) -> ReplyError {
+    ReplyError::new(format!(
+        "ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"
     ))
 }
 
-/// What CONFIG SET answers if there is no such setting.
-pub fn unknown(name: &str) -> ReplyError {
-    ReplyError::made(format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'"))
+/// Returns the CONFIG SET error for an unknown setting.
+pub fn unknown_setting_error(name: &str) -> ReplyError {
+    ReplyError::new(format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'"))
 }
 
-fn memory(text: &[u8]) -> Result<u64, InvalidValue> {
-    parse_memory(text).ok_or(InvalidValue::NotMemory)
+fn memory(text: &[u8]) -> Result<u64, InvalidSettingValue> {
+    parse_memory(text).ok_or(InvalidSettingValue::NotMemory)
 }
 
-fn yes_or_no(text: &[u8]) -> Result<u64, InvalidValue> {
+fn yes_or_no(text: &[u8]) -> Result<u64, InvalidSettingValue> {
     match keyword(text).as_slice() {
         b"YES" => Ok(1),
         b"NO" => Ok(0),
-        _ => Err(InvalidValue::NotYesOrNo),
+        _ => Err(InvalidSettingValue::NotYesOrNo),
     }
 }
 
@@ -363,40 +379,39 @@ fn yes_no(is: bool) -> String {
     if is { "yes" } else { "no" }.into()
 }
 
-fn number(text: &[u8], least: i64, most: i64) -> Result<u64, InvalidValue> {
-    let number = parse_int(text).ok_or(InvalidValue::NotAnInteger)?;
-    let is_within = (least..=most).contains(&number);
-    let number = u64::try_from(number).ok().filter(|_| is_within);
-    number.ok_or(InvalidValue::OutOfRange { least, most })
+fn number(text: &[u8], min: i64, max: i64) -> Result<u64, InvalidSettingValue> {
+    let number = parse_int(text).ok_or(InvalidSettingValue::NotAnInteger)?;
+    let in_range = (min..=max).contains(&number);
+    let number = u64::try_from(number).ok().filter(|_| in_range);
+    number.ok_or(InvalidSettingValue::OutOfRange { min, max })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Every setting takes what it shows, by a name in any case, and has a value that it would take from the start.
+    /// Also checks that names are case-insensitive.
     #[test]
-    fn settings_take_what_they_show() {
+    fn default_values_round_trip() {
         let mut settings = Settings::default();
         for (name, value) in Settings::default().all() {
-            let taken = settings.set(name.to_ascii_uppercase().as_bytes(), value.as_bytes());
-            assert_eq!(taken, Some(Ok(())), "{name}");
+            let result = settings.set(name.to_ascii_uppercase().as_bytes(), value.as_bytes());
+            assert_eq!(result, Some(Ok(())), "{name}");
         }
         assert_eq!(settings, Settings::default());
         assert_eq!(settings.set(b"maxclients", b"5"), None);
     }
 
-    /// A value that is refused changes nothing.
     #[test]
-    fn budgets_have_bounds() {
+    fn invalid_instruction_limit_is_rejected() {
         let mut settings = Settings::default();
-        for (text, why) in [
+        for (text, reason) in [
             ("0", "argument must be between 1 and 50000000000 inclusive"),
             ("50000000001", "argument must be between 1 and 50000000000 inclusive"),
             ("5s", "argument couldn't be parsed into an integer"),
         ] {
-            let refused = settings.set(b"script-instructions-max", text.as_bytes());
-            assert_eq!(refused, Some(Err(refusal("script-instructions-max", why))));
+            let result = settings.set(b"script-instructions-max", text.as_bytes());
+            assert_eq!(result, Some(Err(invalid_value_error("script-instructions-max", reason))));
         }
         assert_eq!(settings, Settings::default());
     }

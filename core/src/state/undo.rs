@@ -1,4 +1,5 @@
-//! Exact inverses of the changes of the running request, and an estimate of the memory that they keep.
+//! The undo list: the exact inverse of each change that the running request has made, and an
+//! estimate of the memory that the inverses retain.
 
 use alloc::boxed::Box;
 use alloc::vec::{Drain, Vec};
@@ -7,67 +8,68 @@ use super::pubsub;
 use super::settings::Settings;
 use crate::acl;
 use crate::keyspace::slot::{Removal, Removals};
-use crate::keyspace::{Database, Place, is_charged};
-use crate::script::cache::{self, Scripts};
+use crate::keyspace::{Database, Location, is_charged};
+use crate::script::cache::{self, ScriptCache};
 use crate::script::functions;
 use crate::types::value::{Content, Record};
 
-/// Room for this many inverses is kept from command to command.
-const KEPT_COUNT: usize = 1024;
-/// What an inverse takes by itself, for the memory estimate.
+/// The capacity of the undo list that is retained between commands.
+const RETAINED_CAPACITY: usize = 1024;
+/// The estimated overhead of one inverse.
 const UNDO_BYTES: u64 = 128;
-/// What a database takes beside its keys.
+/// The estimated size of a database, excluding its keys.
 const DATABASE_BYTES: u64 = 2 << 20;
-/// What changes at the ends of a tree copy of it, while the undo list shares the tree.
+/// The estimated bytes copied by edits at the ends of a tree that the undo list shares.
 const COPIED_BYTES: u64 = 2048;
 
-/// How a value is kept in whose place there is another.
+/// How a replaced value relates to the value that replaced it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kept {
-    /// The two have nothing in common.
-    Whole,
-    /// The new one was made of it: trees share what has not changed.
+pub(super) enum OldValueKind {
+    /// The two values share no data.
+    Independent,
+    /// The new value is an edited clone, and shares the unchanged tree nodes.
     Shared,
-    /// The new one has its trees, which the journal restores. It counts as much as a shared one: it may have come to be that.
-    Husk,
+    /// The new value has taken over the trees, and the journal can restore them. This is charged
+    /// like `Shared`, because another replica may make the same edit on a clone.
+    Placeholder,
 }
 
-/// Inverses, applied in reverse order.
+/// The inverse of one change. Inverses are applied in reverse order.
 #[derive(Debug)]
 pub(super) enum Undo {
     Revision(u64),
     /// A key was added at the end of its slot.
-    Pushed(Place),
+    Pushed(Location),
     Replaced {
-        place: Place,
+        location: Location,
         old: Record,
-        kept: Kept,
+        kept: OldValueKind,
     },
-    /// The key's deadline and last change were these.
-    Retimed {
-        place: Place,
+    /// The key's previous deadline and revision.
+    DeadlineChanged {
+        location: Location,
         expires_at: u64,
-        changed: u64,
+        modified_revision: u64,
     },
     /// This many keys were deleted in a row. [`UndoList::pop_removal`] returns them.
     Removed(usize),
-    /// The string was `length` bytes long and held `bytes` from `offset` on.
+    /// The string was `length` bytes long and contained `bytes` at `offset`.
     Overwritten {
-        place: Place,
-        /// `changed` and `granted`.
+        location: Location,
+        /// The previous revision and fencing token.
         revisions: (u64, u64),
         length: usize,
         offset: usize,
         bytes: Box<[u8]>,
-        /// Whether this was the request's first partial change of the string.
+        /// Set if this was the request's first partial overwrite of the string.
         is_first: bool,
     },
-    /// The value of one item is that of another now.
+    /// A value was moved from one item to another.
     Moved {
-        from: Place,
-        to: Place,
+        from: Location,
+        to: Location,
     },
-    /// A key was added to the renamed keys of the request, or removed from them.
+    /// A key was added to or removed from the request's renamed keys.
     Renamed {
         db: usize,
         key: Box<[u8]>,
@@ -76,7 +78,8 @@ pub(super) enum Undo {
     Flushed {
         db: usize,
         old: Box<Database>,
-        /// Whether the same request has flushed the database before, and so has allocated this one.
+        /// Set if the same request had already flushed this database, which means that the request
+        /// itself allocated `old`.
         is_repeated: bool,
     },
     Swapped {
@@ -84,33 +87,37 @@ pub(super) enum Undo {
         other: usize,
         swapped_at: (u64, u64),
     },
-    /// The request blocks, as the waiter with this number.
+    /// The request was blocked as the waiter with this number.
     Blocked(u64),
-    Script(cache::Change),
-    ScriptsFlushed(Box<Scripts>),
-    Library(functions::Change),
+    Script(cache::ScriptUndo),
+    ScriptsFlushed(Box<ScriptCache>),
+    Library(functions::LibraryUndo),
     /// The previous settings, and the previous `Replicated::exhausted_at`.
     Configured(Box<Settings>, u64),
-    Subscription(pubsub::Change),
-    Message(pubsub::Queued),
-    User(acl::Change),
+    Subscription(pubsub::SubscriptionChange),
+    Message(pubsub::MessageUndo),
+    User(acl::UserUndo),
 }
 
 impl Undo {
-    /// Bytes that it keeps for itself, and those of a tree that it may share with the state.
+    /// Returns the bytes that this inverse owns, and the bytes of a tree that it may share with the
+    /// state.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // as `UndoList::push`
+    #[allow(clippy::inline_always)] // see `UndoList::push`
     fn bytes(&self) -> (u64, u64) {
         let (kept, shared) = match self {
             Self::Replaced { old, kept, .. } => {
                 let bytes = old.value.used_bytes() as u64;
-                let shares =
-                    *kept != Kept::Whole && matches!(old.value.content(), Content::Entries { .. });
+                let shares = *kept != OldValueKind::Independent
+                    && matches!(old.value.content(), Content::Entries { .. });
                 if shares { (bytes.min(COPIED_BYTES), bytes) } else { (bytes, 0) }
             }
-            // A deletion keeps exactly what the state releases, and notifications have a limit of their own.
+            // A deletion retains exactly the memory that the state releases, and notifications have
+            // their own limit.
             Self::Removed(_)
-            | Self::Message(pubsub::Queued::Announced(_) | pubsub::Queued::Missed(_)) => {
+            | Self::Message(
+                pubsub::MessageUndo::Notification(_) | pubsub::MessageUndo::Missed(_),
+            ) => {
                 return (0, 0);
             }
             Self::Overwritten { bytes, .. } => (bytes.len() as u64, 0),
@@ -118,7 +125,7 @@ impl Undo {
             Self::Flushed { old, is_repeated, .. } => {
                 (u64::from(*is_repeated) * DATABASE_BYTES + old.charged_bytes(), 0)
             }
-            // Until the commit, the charged database may have groups without keys.
+            // Until the commit, the database beyond the first 16 may hold empty groups.
             Self::Swapped { one, other, .. } if is_charged(*one) != is_charged(*other) => {
                 (DATABASE_BYTES, 0)
             }
@@ -127,7 +134,7 @@ impl Undo {
             Self::Library(change) => (change.bytes() as u64, 0),
             Self::Configured(old, _) => ((size_of::<Settings>() + old.used_bytes()) as u64, 0),
             Self::Subscription(change) => (change.bytes() as u64, 0),
-            Self::Message(pubsub::Queued::Published(bytes)) => (*bytes as u64, 0),
+            Self::Message(pubsub::MessageUndo::Published(bytes)) => (*bytes as u64, 0),
             Self::User(change) => (change.bytes() as u64, 0),
             _ => (0, 0),
         };
@@ -140,11 +147,11 @@ impl Undo {
 pub(super) struct UndoList {
     list: Vec<Undo>,
     removals: Removals,
-    /// Inverses, with each deleted key counted as one.
+    /// The number of inverses, counting each deleted key as one.
     len: usize,
     kept: u64,
     shared: u64,
-    /// What changes of trees have copied at the most, or taken out of them.
+    /// An upper bound on the bytes that edits have copied or removed from trees.
     copied: u64,
 }
 
@@ -154,7 +161,8 @@ impl UndoList {
     }
 
     #[inline(always)]
-    #[allow(clippy::inline_always)] // its kind is known where it is made, and so it is written once
+    // the variant is known at the call site, so it can be constructed in place
+    #[allow(clippy::inline_always)]
     pub(super) fn push(&mut self, undo: Undo) {
         let (kept, shared) = undo.bytes();
         self.kept += kept;
@@ -181,7 +189,7 @@ impl UndoList {
         removal
     }
 
-    /// Takes all deleted keys, oldest first. [`Self::drain`] must follow.
+    /// Takes all deleted keys, oldest first. The caller must also call [`Self::drain`].
     pub(super) fn drain_removals(&mut self, visit: &mut dyn FnMut(Removal)) {
         self.removals.drain(visit);
     }
@@ -200,34 +208,34 @@ impl UndoList {
         undo
     }
 
-    /// Records that a change has copied `bytes` of a tree, or has taken them out of it.
-    pub(super) const fn note_copies(&mut self, bytes: usize) {
+    /// Records that a change copied or removed `bytes` of a tree.
+    pub(super) const fn record_copied_bytes(&mut self, bytes: usize) {
         self.copied += bytes as u64;
     }
 
-    /// Bytes that changes of trees have copied.
+    /// Returns the bytes that tree edits have copied.
     pub(super) const fn copied(&self) -> u64 {
         self.copied
     }
 
-    /// Those since then were taken back, and are made again.
-    pub(super) const fn forget_copies(&mut self, copied: u64) {
+    /// Resets the count of copied bytes to its value at a savepoint.
+    pub(super) const fn reset_copied_bytes(&mut self, copied: u64) {
         self.copied = copied;
     }
 
-    /// Deterministic estimate of the bytes that it takes, without those that the state has as well.
+    /// Returns a deterministic estimate of the list's memory, excluding data shared with the state.
     pub(super) fn bytes(&self) -> u64 {
         self.kept + self.shared.min(self.copied)
     }
 
-    /// Takes all of them out, the first one first.
+    /// Removes all inverses, oldest first.
     pub(super) fn drain(&mut self) -> Drain<'_, Undo> {
         (self.len, self.kept, self.shared, self.copied) = (0, 0, 0, 0);
         self.list.drain(..)
     }
 
-    /// Gives back the room of a command that did much.
+    /// Releases the excess capacity left by a large command.
     pub(super) fn shrink(&mut self) {
-        self.list.shrink_to(KEPT_COUNT);
+        self.list.shrink_to(RETAINED_CAPACITY);
     }
 }

@@ -1,96 +1,102 @@
-//! Changes ACL users, and checks permissions at apply, where they hold whatever the gateway knew when it accepted the request.
+//! Changes ACL users, and checks permissions when an entry is applied. The outcome therefore does
+//! not depend on which users the gateway knew about when it accepted the request.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::State;
 use super::undo::Undo;
-use crate::acl::{Asked, Attempt, Changed, Context, DEFAULT, Denial, Denied, User};
+use crate::acl::{
+    AclCaller, AclContext, AclRequest, DEFAULT, Denial, DenialReason, User, UserChange,
+};
 use crate::base::cost::EXCESS_MAX;
 use crate::base::error::Result;
-use crate::entry::{By, Request};
+use crate::entry::{Principal, Request};
 use crate::spec::{CommandSpec, Flags};
 
-/// Denials that are kept of one request: a script may be denied a million times.
+/// The maximum number of denials recorded per request. A script could otherwise cause millions.
 const DENIALS_MAX: usize = 16;
 
 impl State {
-    /// Adds or replaces the user `name`, or deletes it. No key is touched, so the revision stays.
+    /// Adds, replaces or deletes the user `name`. No key is modified, so the revision does not
+    /// change.
     pub(crate) fn put_user(&mut self, name: &[u8], user: Option<Arc<User>>) {
         self.mutate(|Self { replicated, pending, .. }| {
-            let (before, now) = (replicated.users.get(name).cloned(), user.clone());
+            let (before, after) = (replicated.users.get(name).cloned(), user.clone());
             pending.undo.push(Undo::User(replicated.users.put(name, user)));
-            pending.changed_users.push(Changed { name: name.to_vec(), before, now });
+            pending.changed_users.push(UserChange { name: name.to_vec(), before, after });
         });
     }
 
     /// Takes the users that have changed since the last call.
-    pub(crate) fn take_changed_users(&mut self) -> Vec<Changed> {
+    pub(crate) fn take_changed_users(&mut self) -> Vec<UserChange> {
         core::mem::take(&mut self.pending.changed_users)
     }
 
-    /// The number of denials that are not taken yet.
+    /// Returns the number of denials that have not been taken yet.
     pub(crate) const fn denial_count(&self) -> usize {
         self.pending.denials.len()
     }
 
-    /// Takes all denials except the `earlier` oldest.
+    /// Takes all denials except the first `earlier`.
     pub(crate) fn take_denials(&mut self, earlier: usize) -> Vec<Denial> {
         self.pending.denials.split_off(earlier)
     }
 
-    /// Whether a request carries a password that its user does not accept. Its gateway has checked the password, but may not have
-    /// applied the entry that revoked it.
+    /// Returns whether a request carries a password that is no longer valid for its user. The
+    /// gateway checked the password, but may not yet have applied the entry that revoked it.
     #[inline]
     pub(crate) fn has_revoked_password(&self, request: &Request<'_>) -> bool {
         request.password.is_some_and(|password| {
-            let user = self.users.get(request.by.map_or(DEFAULT, |by| by.user));
+            let user =
+                self.users.get(request.principal.map_or(DEFAULT, |principal| principal.user));
             !user.is_some_and(|user| user.accepts(password))
         })
     }
 
-    /// Whether a request has to be looked at: those of an unrestricted `default` do not, nor those of the node itself.
-    pub(crate) fn is_guarded(&self, by: Option<By<'_>>) -> bool {
-        match by.map(|by| by.user) {
-            None | Some(DEFAULT) => !self.users.is_default_free(),
-            Some(user) => user != By::NODE_ITSELF.user,
+    /// Returns whether a request needs a permission check. Requests by an unrestricted `default`
+    /// user or by the node itself do not.
+    pub(crate) fn needs_acl_check(&self, principal: Option<Principal<'_>>) -> bool {
+        match principal.map(|principal| principal.user) {
+            None | Some(DEFAULT) => !self.users.is_default_unrestricted(),
+            Some(user) => user != Principal::INTERNAL.user,
         }
     }
 
-    /// Whether a user may run a command, asked for nothing but the answer.
-    pub(crate) fn check(
+    /// Checks whether a user may run a command, without recording a denial.
+    pub(crate) fn check_permission(
         &self,
-        by: Option<By<'_>>,
-        asked: &Asked<'_>,
-    ) -> core::result::Result<(), Denied> {
-        let user = self.users.get(by.map_or(DEFAULT, |by| by.user));
-        let user = user.ok_or(Denied::Command)?;
-        self.work().touch(user.excess_work_to_check(asked).min(EXCESS_MAX as usize));
-        user.check(asked)
+        principal: Option<Principal<'_>>,
+        request: &AclRequest<'_>,
+    ) -> core::result::Result<(), DenialReason> {
+        let user = self.users.get(principal.map_or(DEFAULT, |principal| principal.user));
+        let user = user.ok_or(DenialReason::Command)?;
+        self.work().add_bytes(user.excess_work_to_check(request).min(EXCESS_MAX as usize));
+        user.check(request)
     }
 
-    /// Checks that a command may run, and records a denial for the ACL log.
-    pub(crate) fn permit<H>(
+    /// Checks whether a user may run a command, and records any denial for the ACL log.
+    pub(crate) fn authorize<H>(
         &mut self,
-        attempt: Attempt<'_>,
+        caller: AclCaller<'_>,
         spec: &CommandSpec<H>,
         argv: &[&[u8]],
     ) -> Result<()> {
         if spec.flags.contains(Flags::UNSUBSCRIBES) {
             return Ok(());
         }
-        let asked = &Asked::new(spec, argv);
-        let Err(denied) = self.check(attempt.by, asked) else { return Ok(()) };
-        let name = attempt.by.map_or(DEFAULT, |by| by.user);
-        let Attempt { node, client, context, .. } = attempt;
-        if denied.is_logged() && self.pending.denials.len() < DENIALS_MAX {
-            let (object, user) = (asked.object(denied), name.to_vec());
-            self.pending.denials.push(Denial { node, client, context, denied, object, user });
+        let request = &AclRequest::new(spec, argv);
+        let Err(reason) = self.check_permission(caller.principal, request) else { return Ok(()) };
+        let name = caller.principal.map_or(DEFAULT, |principal| principal.user);
+        let AclCaller { node, client, context, .. } = caller;
+        if reason.is_logged() && self.pending.denials.len() < DENIALS_MAX {
+            let (object, user) = (request.object(reason), name.to_vec());
+            self.pending.denials.push(Denial { node, client, context, reason, object, user });
         }
         Err(match context {
-            Context::Toplevel => asked.refusal(name, denied),
-            Context::Multi => Asked::refusal_in_exec(denied),
-            Context::Lua => asked.refusal_in_script(name, denied),
+            AclContext::Toplevel => request.error(name, reason),
+            AclContext::Multi => AclRequest::error_in_exec(reason),
+            AclContext::Lua => request.error_in_script(name, reason),
         })
     }
 }

@@ -1,5 +1,6 @@
-//! Blocked requests: BLPOP and its variants that found nothing. They are replicated, so a push serves the one that came first, whichever
-//! node leads and wherever the clients are. `machine/blocking.rs` decides when they are served.
+//! Blocked requests, such as a BLPOP on an empty list. Waiters are replicated, so a push serves the
+//! earliest one, regardless of which node is the leader or where the clients are connected.
+//! `machine/blocking.rs` decides when they are served.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -7,79 +8,81 @@ use alloc::vec::Vec;
 
 use crate::base::stamp::NEVER;
 use crate::base::xxh3::xxh3_128;
-use crate::spec::Awaits;
+use crate::spec::AwaitedKeys;
 
-/// Estimated bytes of a waiter, of each of its arguments, and of each of its keys in the indexes, beside their lengths.
+/// The estimated overhead of a waiter, of each argument, and of each key in the indexes.
 const WAITER_BYTES: usize = 512;
 const ARGUMENT_BYTES: usize = 48;
 const KEY_BYTES: usize = 352;
-/// Copies of a key that the indexes hold.
+/// The number of copies of each key in the indexes.
 const KEY_COPIES: usize = 3;
 
-/// Where a request came from: the position in the batch that ended with parcel `sequence` of a gateway's incarnation.
+/// The origin of a request. The request is at `position` in the batch that the given gateway
+/// incarnation completed with proposal `sequence`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Source {
+pub(crate) struct RequestSource {
     pub(crate) node: u64,
     pub(crate) incarnation: u64,
     pub(crate) sequence: u64,
     pub(crate) position: u32,
-    /// The client, as its gateway numbers it.
+    /// The client's id on its gateway.
     pub(crate) client: u64,
 }
 
-/// A request that waits.
+/// A blocked request.
 #[derive(Clone, Debug)]
 pub(crate) struct Waiter {
-    pub(crate) source: Source,
+    pub(crate) source: RequestSource,
     pub(crate) db: usize,
-    /// Its words: it is run again when one of its keys may have what it waits for.
+    /// The command, which is run again when one of its keys becomes ready.
     pub(crate) argv: Vec<Box<[u8]>>,
-    /// Log time at which it gives up, or [`NEVER`].
+    /// The log time at which the request times out, or [`NEVER`].
     pub(crate) deadline: u64,
-    /// Log time at which it looks at them again though nobody has changed them, or [`NEVER`].
-    pub(crate) again: u64,
-    /// The keys it waits for, each once.
+    /// The log time at which the request is retried even if no key has changed, or [`NEVER`].
+    pub(crate) retry_at: u64,
+    /// The keys that the request is blocked on, without duplicates.
     keys: Vec<Box<[u8]>>,
-    /// Follows from the command, so snapshots do not store it.
-    awaits: Awaits,
-    /// On whose behalf it waits, if that is not `default`.
+    /// Derived from the command, so snapshots do not store it.
+    awaits: AwaitedKeys,
+    /// The ACL user of the request, unless it is `default`.
     pub(crate) user: Option<Box<[u8]>>,
 }
 
-/// All of them, in order of arrival.
+/// All blocked requests, numbered in arrival order.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     all: BTreeMap<u64, Waiter>,
     by_key: BTreeMap<(usize, Box<[u8]>), BTreeSet<u64>>,
-    /// Those who wait only while their keys are there, by key.
-    ending: BTreeSet<(usize, Box<[u8]>, u64)>,
+    /// The waiters that must be woken when their key is deleted, by database and key.
+    wake_on_delete: BTreeSet<(usize, Box<[u8]>, u64)>,
     deadlines: BTreeSet<(u64, u64)>,
-    /// When somebody looks again.
-    looks: BTreeSet<(u64, u64)>,
-    /// By node and client.
+    /// `(retry time, number)` for each waiter that has a retry time.
+    retries: BTreeSet<(u64, u64)>,
+    /// `(node, client, number)` for each waiter.
     by_client: BTreeSet<(u64, u64, u64)>,
-    /// Number of the next one.
+    /// The number of the next waiter.
     next: u64,
     digest: u128,
-    /// Estimated bytes of all of them.
+    /// The estimated bytes of all waiters.
     bytes: usize,
 }
 
 impl Waiter {
     pub(crate) fn new(
-        source: Source,
+        source: RequestSource,
         db: usize,
         argv: Vec<Box<[u8]>>,
         deadline: u64,
         mut keys: Vec<Box<[u8]>>,
-        awaits: Awaits,
+        awaits: AwaitedKeys,
     ) -> Self {
         keys.sort_unstable();
         keys.dedup();
-        Self { source, db, argv, deadline, again: NEVER, keys, awaits, user: None }
+        Self { source, db, argv, deadline, retry_at: NEVER, keys, awaits, user: None }
     }
 
-    /// The most memory that it takes to block a command with these arguments, temporary copies included.
+    /// Returns an upper bound on the memory needed to block a command with these arguments,
+    /// including temporary copies.
     pub(crate) fn bytes_max(argv: &[&[u8]]) -> usize {
         let bytes =
             |argument: &&[u8]| 2 * (KEY_COPIES * argument.len() + ARGUMENT_BYTES) + KEY_BYTES;
@@ -92,21 +95,21 @@ impl Waiter {
         WAITER_BYTES + arguments.chain(keys).sum::<usize>()
     }
 
-    /// Its command's name, as it was written.
+    /// Returns the command name as the client sent it.
     pub(crate) fn name(&self) -> &[u8] {
         self.argv.first().map_or(&[], |name| name)
     }
 
-    /// The keys it waits for, each once.
+    /// Returns the keys that the request is blocked on, without duplicates.
     pub(crate) fn keys(&self) -> &[Box<[u8]>] {
         &self.keys
     }
 
-    /// Appends its bytes, as snapshots have them (`snapshot`).
+    /// Appends the waiter in the snapshot format.
     pub(crate) fn encode(&self, number: u64, out: &mut Vec<u8>) {
         let source = &self.source;
-        if self.again != NEVER {
-            out.extend_from_slice(&self.again.to_le_bytes());
+        if self.retry_at != NEVER {
+            out.extend_from_slice(&self.retry_at.to_le_bytes());
         }
         for value in [number, source.node, source.incarnation, source.sequence, source.client] {
             out.extend_from_slice(&value.to_le_bytes());
@@ -114,17 +117,17 @@ impl Waiter {
         out.extend_from_slice(&source.position.to_le_bytes());
         out.extend_from_slice(&self.deadline.to_le_bytes());
         out.extend_from_slice(&(self.db as u16).to_le_bytes());
-        for words in [&self.keys, &self.argv] {
-            out.extend_from_slice(&(words.len() as u32).to_le_bytes());
-            for word in words {
-                out.extend_from_slice(&(word.len() as u32).to_le_bytes());
-                out.extend_from_slice(word);
+        for args in [&self.keys, &self.argv] {
+            out.extend_from_slice(&(args.len() as u32).to_le_bytes());
+            for arg in args {
+                out.extend_from_slice(&(arg.len() as u32).to_le_bytes());
+                out.extend_from_slice(arg);
             }
         }
         out.extend_from_slice(self.user.as_deref().unwrap_or_default());
     }
 
-    fn term(&self, number: u64) -> u128 {
+    fn digest_term(&self, number: u64) -> u128 {
         let mut bytes = Vec::new();
         self.encode(number, &mut bytes);
         xxh3_128(&bytes)
@@ -136,14 +139,14 @@ impl Waiters {
         self.all.len()
     }
 
-    /// How many keys somebody waits for, and how many wait until a deadline.
+    /// Returns the number of keys with waiters, and the number of waiters with a timeout.
     pub(crate) fn size(&self) -> (usize, usize) {
         (self.by_key.len(), self.deadlines.len())
     }
 
-    /// How many of those keys somebody waits for only while they are there.
-    pub(crate) fn ending_keys(&self) -> usize {
-        let keys = || self.ending.iter().map(|(db, key, _)| Some((db, key)));
+    /// Returns the number of keys whose deletion wakes a waiter.
+    pub(crate) fn wake_on_delete_key_count(&self) -> usize {
+        let keys = || self.wake_on_delete.iter().map(|(db, key, _)| Some((db, key)));
         keys()
             .zip(core::iter::once(None).chain(keys()))
             .filter(|(key, before)| key != before)
@@ -154,7 +157,8 @@ impl Waiters {
         self.digest
     }
 
-    /// Number of the next one: part of the state, since it is a place in the line.
+    /// Returns the number of the next waiter. It is replicated, because it determines the queue
+    /// order.
     pub(crate) const fn next_number(&self) -> u64 {
         self.next
     }
@@ -167,15 +171,15 @@ impl Waiters {
         self.all.get(&number)
     }
 
-    /// Puts a waiter at the end of the line.
+    /// Appends a waiter to the queue.
     pub(crate) fn add(&mut self, waiter: Waiter) {
         let number = self.next;
         self.next += 1;
         self.put(number, waiter);
     }
 
-    /// Undoes the latest [`Self::add`], which gave out this number.
-    pub(crate) fn take_back(&mut self, number: u64) {
+    /// Undoes the latest [`Self::add`], which assigned this number.
+    pub(crate) fn undo_add(&mut self, number: u64) {
         assert_eq!(number + 1, self.next, "waiters are undone in reverse order");
         self.remove(number);
         self.next = number;
@@ -186,7 +190,8 @@ impl Waiters {
         self.bytes
     }
 
-    /// Puts a waiter back as a snapshot has it; whether its number was free and below the next one.
+    /// Adds a waiter from a snapshot. Returns false if `number` is in use or is not below the next
+    /// number.
     pub(crate) fn restore(&mut self, number: u64, waiter: Waiter) -> bool {
         let fits = number < self.next && !self.all.contains_key(&number);
         if fits {
@@ -201,19 +206,19 @@ impl Waiters {
 
     fn put(&mut self, number: u64, waiter: Waiter) {
         self.bytes += waiter.used_bytes();
-        self.digest = self.digest.wrapping_add(waiter.term(number));
-        let ends = waiter.awaits == Awaits::AllWhileThere;
+        self.digest = self.digest.wrapping_add(waiter.digest_term(number));
+        let wakes_on_delete = waiter.awaits == AwaitedKeys::AllWhileExisting;
         for key in &waiter.keys {
             self.by_key.entry((waiter.db, key.clone())).or_default().insert(number);
-            if ends {
-                self.ending.insert((waiter.db, key.clone(), number));
+            if wakes_on_delete {
+                self.wake_on_delete.insert((waiter.db, key.clone(), number));
             }
         }
         if waiter.deadline != NEVER {
             self.deadlines.insert((waiter.deadline, number));
         }
-        if waiter.again != NEVER {
-            self.looks.insert((waiter.again, number));
+        if waiter.retry_at != NEVER {
+            self.retries.insert((waiter.retry_at, number));
         }
         self.by_client.insert((waiter.source.node, waiter.source.client, number));
         self.all.insert(number, waiter);
@@ -222,28 +227,28 @@ impl Waiters {
     pub(crate) fn remove(&mut self, number: u64) -> Option<Waiter> {
         let waiter = self.all.remove(&number)?;
         self.bytes -= waiter.used_bytes();
-        self.digest = self.digest.wrapping_sub(waiter.term(number));
+        self.digest = self.digest.wrapping_sub(waiter.digest_term(number));
         for key in &waiter.keys {
-            let place = (waiter.db, key.clone());
-            if let Some(line) = self.by_key.get_mut(&place) {
-                line.remove(&number);
-                if line.is_empty() {
-                    self.by_key.remove(&place);
+            let db_key = (waiter.db, key.clone());
+            if let Some(queue) = self.by_key.get_mut(&db_key) {
+                queue.remove(&number);
+                if queue.is_empty() {
+                    self.by_key.remove(&db_key);
                 }
             }
-            if !self.ending.is_empty() {
-                self.ending.remove(&(waiter.db, key.clone(), number));
+            if !self.wake_on_delete.is_empty() {
+                self.wake_on_delete.remove(&(waiter.db, key.clone(), number));
             }
         }
         self.deadlines.remove(&(waiter.deadline, number));
-        self.looks.remove(&(waiter.again, number));
+        self.retries.remove(&(waiter.retry_at, number));
         self.by_client.remove(&(waiter.source.node, waiter.source.client, number));
         Some(waiter)
     }
 
-    /// Whether anybody waits for this key.
+    /// Returns whether any request is blocked on this key.
     #[inline]
-    pub(crate) fn await_key(&self, db: usize, key: &[u8]) -> bool {
+    pub(crate) fn is_blocked_on(&self, db: usize, key: &[u8]) -> bool {
         !self.all.is_empty() && self.has_key(db, key)
     }
 
@@ -252,7 +257,7 @@ impl Waiters {
         self.by_key.contains_key(&(db, key.into()))
     }
 
-    /// Who waits for a key, in order of arrival, from this number on.
+    /// Returns the waiters on a key in arrival order, starting at number `from`.
     pub(crate) fn of_key(
         &self,
         db: usize,
@@ -263,70 +268,77 @@ impl Waiters {
         all.into_iter().flat_map(move |all| all.range(from..).copied())
     }
 
-    /// The first one from this number on who waits only while a key is there.
-    pub(crate) fn ending_with(&self, db: usize, key: &[u8], from: u64) -> Option<u64> {
-        if self.ending.is_empty() {
+    /// Returns the first waiter, starting at number `from`, that must be woken when `key` is
+    /// deleted.
+    pub(crate) fn next_woken_by_delete(&self, db: usize, key: &[u8], from: u64) -> Option<u64> {
+        if self.wake_on_delete.is_empty() {
             return None;
         }
-        let next = self.ending.range((db, Box::from(key), from)..).next();
-        next.filter(|(own, name, _)| *own == db && **name == *key).map(|(.., number)| *number)
+        let next = self.wake_on_delete.range((db, Box::from(key), from)..).next();
+        next.filter(|(entry_db, name, _)| *entry_db == db && **name == *key)
+            .map(|(.., number)| *number)
     }
 
-    /// The keys of a database that somebody waits for only while they are there.
-    pub(crate) fn ending_in(&self, db: usize) -> Vec<Box<[u8]>> {
-        let own = self.ending.range((db, Box::default(), 0)..).take_while(|(own, ..)| *own == db);
-        own.map(|(_, key, _)| key.clone()).collect()
+    /// Returns the keys of a database whose deletion wakes a waiter.
+    pub(crate) fn wake_on_delete_keys(&self, db: usize) -> Vec<Box<[u8]>> {
+        let entries = self
+            .wake_on_delete
+            .range((db, Box::default(), 0)..)
+            .take_while(|(entry_db, ..)| *entry_db == db);
+        entries.map(|(_, key, _)| key.clone()).collect()
     }
 
-    /// The keys of a database that somebody waits for.
+    /// Returns the keys of a database that have waiters.
     pub(crate) fn keys_of_db(&self, db: usize) -> Vec<Box<[u8]>> {
-        let places = self.by_key.range((db, Box::default())..(db + 1, Box::default()));
-        places.map(|((_, key), _)| key.clone()).collect()
+        let entries = self.by_key.range((db, Box::default())..(db + 1, Box::default()));
+        entries.map(|((_, key), _)| key.clone()).collect()
     }
 
-    /// The keys that somebody of this node waits for, in order of arrival.
+    /// Returns the keys that a node's clients are blocked on, in arrival order.
     pub(crate) fn keys_of_node(&self, node: u64) -> Vec<(usize, Box<[u8]>)> {
-        let own = self.all.values().filter(|waiter| waiter.source.node == node);
-        own.flat_map(|waiter| waiter.keys.iter().map(|key| (waiter.db, key.clone()))).collect()
+        let local_waiters = self.all.values().filter(|waiter| waiter.source.node == node);
+        local_waiters
+            .flat_map(|waiter| waiter.keys.iter().map(|key| (waiter.db, key.clone())))
+            .collect()
     }
 
-    /// The earliest deadline, and whose it is.
+    /// Returns the earliest deadline and the number of its waiter.
     pub(crate) fn first_deadline(&self) -> Option<(u64, u64)> {
         self.deadlines.first().copied()
     }
 
-    /// The earliest time at which somebody looks again, and who.
-    pub(crate) fn first_look(&self) -> Option<(u64, u64)> {
-        self.looks.first().copied()
+    /// Returns the earliest retry time and the number of its waiter.
+    pub(crate) fn first_retry(&self) -> Option<(u64, u64)> {
+        self.retries.first().copied()
     }
 
-    /// The earliest time at which anything becomes of a waiter by itself.
+    /// Returns the earliest deadline or retry time.
     pub(crate) fn next_due(&self) -> Option<u64> {
-        let both = self.first_deadline().into_iter().chain(self.first_look());
+        let both = self.first_deadline().into_iter().chain(self.first_retry());
         both.map(|(at, _)| at).min()
     }
 
-    /// Somebody looks at his keys again at this time, or does not.
-    pub(crate) fn look_again(&mut self, number: u64, at: u64) {
-        let Some(waiter) = self.all.get_mut(&number).filter(|waiter| waiter.again != at) else {
+    /// Sets the retry time of a waiter. [`NEVER`] cancels the retry.
+    pub(crate) fn set_retry_at(&mut self, number: u64, at: u64) {
+        let Some(waiter) = self.all.get_mut(&number).filter(|waiter| waiter.retry_at != at) else {
             return;
         };
-        self.digest = self.digest.wrapping_sub(waiter.term(number));
-        self.looks.remove(&(waiter.again, number));
-        waiter.again = at;
-        self.digest = self.digest.wrapping_add(waiter.term(number));
+        self.digest = self.digest.wrapping_sub(waiter.digest_term(number));
+        self.retries.remove(&(waiter.retry_at, number));
+        waiter.retry_at = at;
+        self.digest = self.digest.wrapping_add(waiter.digest_term(number));
         if at != NEVER {
-            self.looks.insert((at, number));
+            self.retries.insert((at, number));
         }
     }
 
-    /// Those of a client of a node, in order of arrival.
+    /// Returns the numbers of a client's waiters, in arrival order.
     pub(crate) fn of_client(&self, node: u64, client: u64) -> Vec<u64> {
         let first = (node, client, 0);
         self.by_client.range(first..=(node, client, u64::MAX)).map(|(.., number)| *number).collect()
     }
 
-    /// Those of a node.
+    /// Returns the numbers of a node's waiters.
     pub(crate) fn of_node(&self, node: u64) -> Vec<u64> {
         let all = self.by_client.range((node, 0, 0)..=(node, u64::MAX, u64::MAX));
         all.map(|(.., number)| *number).collect()

@@ -1,35 +1,41 @@
-//! The memory that commands are charged for their arguments, and for the tree nodes that a change copies.
+//! Charges commands for the memory that their arguments need, and for the tree nodes that their
+//! changes copy.
 
 use alloc::rc::Rc;
 
 use super::{Handler, Txn, View};
 use crate::base::budget::{Budget, ELEMENT_BYTES};
 use crate::base::error::Result;
-use crate::keyspace::Place;
+use crate::keyspace::Location;
 use crate::spec::{Categories, CommandSpec, Flags};
 use crate::types::value::Content;
 
-/// Bytes that a command may use per argument: a parsed form, and an element of its reply.
+/// Bytes that a command may use per argument, for the parsed argument and one reply element.
 const ARGUMENT_BYTES: usize = 96;
-/// Temporary copies of one argument, as in a search key or an error text.
+/// How many temporary copies of an argument a command may make, for example as a search key or in
+/// an error message.
 const ARGUMENT_COPIES: usize = 2;
-/// Below this charge, the exceptions for particular commands are not looked up.
+/// Charges up to this size take the fast path and skip the lower command-specific estimates.
 const SMALL_BYTES_MAX: usize = 16 << 10;
-/// Bytes that one edit of a tree copies while the undo list shares the tree: a leaf, and a share of the nodes above it.
+/// Bytes copied by one edit of a tree that is shared with the undo list: one leaf, plus a fraction
+/// of its ancestors.
 const EDIT_BYTES: usize = 1280;
 
-/// What the arguments of the running command can make it store.
+/// The amount of data that the running command's arguments can add.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Arguments {
-    /// Arguments after the name and the key.
+pub(super) struct ArgumentCharges {
+    /// The number of arguments after the command name and the key.
     elements: usize,
-    /// Bytes of all arguments as elements of a collection; 0 if the command adds none.
+    /// The total size of the arguments when stored as collection elements, or 0 if the command adds
+    /// no elements.
     stored_bytes: usize,
-    /// Edits of the next change of a collection that do not follow from the number of arguments.
-    further_edits: usize,
+    /// Extra tree edits that the next collection change will make, beyond those implied by the
+    /// number of arguments.
+    extra_edits: usize,
 }
 
-/// Bytes of temporary memory that any command may need for these arguments.
+/// Returns an upper bound on the temporary memory that any command needs for these arguments, in
+/// bytes.
 #[inline]
 pub(crate) fn temporary_bytes(argv: &[&[u8]]) -> usize {
     let longest = argv.iter().map(|argument| argument.len()).max().unwrap_or(0);
@@ -38,7 +44,7 @@ pub(crate) fn temporary_bytes(argv: &[&[u8]]) -> usize {
 
 /// Like [`temporary_bytes`], but lower for commands that are known to need less.
 #[cold]
-fn temporary_bytes_of(spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> usize {
+fn temporary_bytes_for_command(spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> usize {
     let longest = |arguments: &mut dyn Iterator<Item = &[u8]>| {
         ARGUMENT_COPIES * arguments.map(<[u8]>::len).max().unwrap_or(0)
     };
@@ -48,33 +54,36 @@ fn temporary_bytes_of(spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> usize {
     if spec.categories.contains(Categories::STRING)
         && argv.len() * ARGUMENT_BYTES <= SMALL_BYTES_MAX
     {
-        // A value goes straight from the request into the state.
-        return argv.len() * ARGUMENT_BYTES + longest(&mut spec.keys.of(argv));
+        // Values are copied straight from the request into the state, so only keys need temporary
+        // copies.
+        return argv.len() * ARGUMENT_BYTES + longest(&mut spec.keys.extract(argv));
     }
     temporary_bytes(argv)
 }
 
 impl<'a> View<'a> {
-    /// The budget in which the command reserves memory before it allocates it.
+    /// Returns the memory budget. A command must reserve memory in it before allocating.
     pub(crate) fn budget(&self) -> &'a Budget {
         self.state.budget()
     }
 }
 
 impl Txn<'_> {
-    /// The budget in which the command reserves memory before it allocates it. The handle stays usable while a value is being changed.
+    /// Returns the memory budget. A command must reserve memory in it before allocating. The handle
+    /// remains usable while a value is being modified.
     pub(crate) fn budget(&self) -> Rc<Budget> {
         Rc::clone(self.state.budget())
     }
 
-    /// Announces that the next change of a collection edits `count` places of its trees, beside those that the arguments name.
+    /// Declares that the next collection change will make `count` tree edits beyond those implied
+    /// by its arguments.
     pub(crate) const fn expect_edits(&mut self, count: usize) {
-        self.arguments.further_edits = count;
+        self.arguments.extra_edits = count;
     }
 
     /// Runs a command and charges it for its arguments and for the memory that it keeps.
     #[inline]
-    pub(super) fn charged<T>(
+    pub(super) fn run_charged<T>(
         &mut self,
         spec: &CommandSpec<Handler>,
         argv: &[&[u8]],
@@ -85,14 +94,14 @@ impl Txn<'_> {
             (bytes, longest) = (bytes + argument.len(), longest.max(argument.len()));
         }
         let stores = spec.flags.contains(Flags::DENY_OOM);
-        self.arguments = Arguments {
+        self.arguments = ArgumentCharges {
             elements: argv.len().saturating_sub(2),
             stored_bytes: if stores { bytes + argv.len() * ELEMENT_BYTES } else { 0 },
-            further_edits: 0,
+            extra_edits: 0,
         };
         let mut temporary = argv.len() * ARGUMENT_BYTES + ARGUMENT_COPIES * longest;
         if temporary > SMALL_BYTES_MAX {
-            temporary = temporary_bytes_of(spec, argv);
+            temporary = temporary_bytes_for_command(spec, argv);
         }
         let enclosing = self.state.budget().enter();
         self.state.budget().reserve(temporary)?;
@@ -101,24 +110,25 @@ impl Txn<'_> {
         outcome
     }
 
-    /// Reserves the arguments as elements of a collection that stores each of them `copies` times.
+    /// Reserves memory to store the arguments as collection elements, with `copies` copies of each.
     pub(super) fn reserve_arguments(&self, copies: usize) -> Result<()> {
         self.state.budget().reserve_each(copies, self.arguments.stored_bytes)
     }
 
-    /// Reserves the nodes that are copied when the collection at `place` is changed with `edits_per_argument` edits for each argument.
-    /// Returns their bytes, which the undo list keeps if the change happens.
+    /// Reserves memory for the tree nodes that will be copied when the collection at `location` is
+    /// changed, assuming `edits_per_argument` edits per argument. Returns the number of bytes
+    /// reserved. If the change goes ahead, the undo list retains that much memory.
     pub(super) fn reserve_edits(
         &mut self,
-        place: Place,
+        location: Location,
         edits_per_argument: usize,
     ) -> Result<usize> {
-        let further = core::mem::take(&mut self.arguments.further_edits);
-        let edits = further.saturating_add(self.arguments.elements * edits_per_argument);
+        let extra = core::mem::take(&mut self.arguments.extra_edits);
+        let edits = extra.saturating_add(self.arguments.elements * edits_per_argument);
         if edits == 0 {
             return Ok(0);
         }
-        let value = self.state.keyspace.item(place).record.value;
+        let value = self.state.keyspace.item(location).record.value;
         let Content::Entries { .. } = value.content() else { return Ok(0) };
         let bytes = edits.saturating_mul(EDIT_BYTES).min(value.used_bytes());
         self.state.budget().reserve(bytes)?;

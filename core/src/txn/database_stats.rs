@@ -1,4 +1,4 @@
-//! The statistics of one database, as `INFO` shows them to clients and to scripts.
+//! Per-database statistics, reported by `INFO` to clients and scripts.
 
 use crate::base::stamp::UnixMillis;
 use crate::keyspace::Database;
@@ -6,13 +6,13 @@ use crate::keyspace::Database;
 /// Statistics of one database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DatabaseStats {
-    /// Keys, those included that are past their deadline and not yet deleted.
+    /// Keys, including expired keys that have not been deleted yet.
     pub keys: u64,
     /// Keys with a deadline.
     pub expires: u64,
-    /// Mean remaining time of those, by the last stamp.
+    /// The mean TTL of the keys with a deadline, as of the last stamp.
     pub avg_ttl_ms: u64,
-    /// Hashes some of whose fields have a deadline.
+    /// Hashes in which at least one field has a deadline.
     pub subexpiry: u64,
 }
 
@@ -21,7 +21,7 @@ impl DatabaseStats {
         Self {
             keys: database.key_count() as u64,
             expires: database.deadlines().count(),
-            avg_ttl_ms: database.deadlines().mean_after(now.0),
+            avg_ttl_ms: database.deadlines().mean_ttl(now.0),
             subexpiry: database.deadlines().field_count() as u64,
         }
     }

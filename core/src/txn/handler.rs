@@ -1,4 +1,5 @@
-//! The types of command handlers. The kind of handler decides whether a command goes through the log.
+//! The types of command handlers. The kind of handler decides whether a command goes through the
+//! log.
 
 use alloc::vec::Vec;
 
@@ -7,7 +8,7 @@ use crate::base::error::Result;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
 use crate::spec::args::Args;
-use crate::spec::{Awaits, CommandSpec, Table};
+use crate::spec::{AwaitedKeys, CommandSpec, Table};
 use crate::types::value::TypeName;
 
 /// Runs a command that only reads. A `View` has no way to write.
@@ -16,54 +17,57 @@ pub type ReadHandler = for<'a> fn(&View<'a>, Args<'_>) -> Result<Reply<'a>>;
 /// Runs a command that may change the state.
 pub type WriteHandler = fn(&mut Txn<'_>, Args<'_>) -> Result<Reply<'static>>;
 
-/// Returns the reply of a write if the write would neither change anything, nor send a notification, nor fail.
+/// Returns the reply to a write if it is a no-op: it would change nothing, send no notification,
+/// and not fail. Returns `None` otherwise.
 pub type NoOpHandler = fn(&View<'_>, Args<'_>) -> Option<Reply<'static>>;
 
 /// Runs a command that may block.
 pub type BlockHandler = fn(&mut Txn<'_>, Args<'_>) -> Result<Blocking>;
 
-/// The code that runs a command of the state machine.
+/// The implementation of a state machine command.
 #[derive(Clone, Copy, Debug)]
 pub enum Handler {
     /// Served from applied state.
     Read(ReadHandler),
     /// Goes through the log.
     Write(WriteHandler),
-    /// Goes through the log only if its arguments ask for a change.
-    Either {
-        /// Whether this argv asks for a change.
+    /// Goes through the log only if its arguments request a change.
+    ReadOrWrite {
+        /// Whether this argv requests a change.
         changes: fn(&[&[u8]]) -> bool,
-        /// Runs a call that asks for a change.
+        /// Runs a call that requests a change.
         write: WriteHandler,
         /// Serves any other call from applied state.
         read: ReadHandler,
     },
-    /// Goes through the log, unless applied state shows that it would change nothing (`machine/no_op.rs`).
-    Unless {
-        /// Answers a call that would change nothing.
+    /// Goes through the log, unless it is a no-op in the applied state (`machine/no_op.rs`).
+    WriteUnlessNoOp {
+        /// Returns the reply if the call is a no-op.
         no_op: NoOpHandler,
-        /// Runs the call in the log.
+        /// Runs the call when it is applied from the log.
         write: WriteHandler,
     },
-    /// Runs a script. A read-only script is served from applied state, and any other goes through the log (`machine/script_reads.rs`).
+    /// Runs a script. Read-only scripts are served from applied state, and all others go through
+    /// the log (`machine/script_reads.rs`).
     Script {
-        /// Whether the script that the first argument gives or names cannot write.
+        /// Returns whether the script is read-only. The first argument is the script's body, hash
+        /// or function name.
         is_read_only: fn(&View<'_>, &[u8]) -> bool,
-        /// Runs the script in either case.
+        /// Runs the script, whether or not it is read-only.
         write: WriteHandler,
     },
-    /// Goes through the log, and blocks there if its keys have nothing for it.
+    /// Goes through the log, and blocks if its keys have no data.
     Block {
-        /// Runs the call, at first and whenever one of its keys may be ready.
+        /// Runs the call. It is run again whenever one of its keys may have become ready.
         run: BlockHandler,
-        /// Serves a call without `BLOCK` from applied state, if the command changes nothing.
+        /// For a read-only command, serves calls without `BLOCK` from applied state.
         read: Option<ReadHandler>,
         /// The type of key that can unblock the command.
         kind: TypeName,
         /// Which of its keys it waits for.
-        awaits: Awaits,
-        /// The reply where the command cannot block.
-        nothing: NothingCame,
+        awaits: AwaitedKeys,
+        /// The reply if there is no data and the command cannot block.
+        empty_reply: EmptyReply,
     },
 }
 
@@ -73,75 +77,78 @@ impl Handler {
         !matches!(self, Self::Read(_) | Self::Block { read: Some(_), .. })
     }
 
-    /// Whether this call may block. Stream commands do so only with the option `BLOCK`.
+    /// Returns whether this call may block. Stream commands block only if the `BLOCK` option is
+    /// given.
     #[inline]
-    pub fn may_wait(&self, argv: &[&[u8]]) -> bool {
+    pub fn may_block(&self, argv: &[&[u8]]) -> bool {
         matches!(self, Self::Block { kind, .. } if *kind != TypeName::Stream || has_block(argv))
     }
 
-    /// The function that serves this call from applied state, or `None` if the call has to go through the log.
+    /// The function that serves this call from applied state, or `None` if the call has to go
+    /// through the log.
     #[inline]
     pub fn reader(&self, argv: &[&[u8]]) -> Option<ReadHandler> {
         match *self {
             Self::Read(read) => Some(read),
             Self::Block { read, .. } => read.filter(|_| !has_block(argv)),
-            Self::Either { changes, read, .. } => Some(read).filter(|_| !changes(argv)),
-            Self::Write(_) | Self::Unless { .. } | Self::Script { .. } => None,
+            Self::ReadOrWrite { changes, read, .. } => Some(read).filter(|_| !changes(argv)),
+            Self::Write(_) | Self::WriteUnlessNoOp { .. } | Self::Script { .. } => None,
         }
     }
 }
 
-/// Whether XREAD or XREADGROUP has the option `BLOCK`.
+/// Returns whether an XREAD or XREADGROUP call has the `BLOCK` option.
 fn has_block(argv: &[&[u8]]) -> bool {
-    let options = argv.iter().take_while(|word| !word.eq_ignore_ascii_case(b"STREAMS"));
-    options.skip(1).any(|word| word.eq_ignore_ascii_case(b"BLOCK"))
+    let options = argv.iter().take_while(|arg| !arg.eq_ignore_ascii_case(b"STREAMS"));
+    options.skip(1).any(|arg| arg.eq_ignore_ascii_case(b"BLOCK"))
 }
 
-/// The commands that a running script or `FENCED` can find by name.
+/// The commands that a running script or `FENCED` can call.
 #[derive(Debug)]
-pub(crate) struct Callable {
+pub(crate) struct CallableCommands {
     pub(crate) table: &'static Table<Handler>,
-    /// The versions of node-local commands that scripts get.
+    /// The script versions of node-local commands.
     pub(crate) script_only: &'static [CommandSpec<ReadHandler>],
 }
 
 /// The result of a command that may block.
 #[derive(Debug)]
 pub enum Blocking {
-    /// The command has ended with this reply.
+    /// The command finished with this reply.
     Done(Reply<'static>),
     /// The command blocks.
     Wait(Wait),
 }
 
-/// How a command waits.
+/// The timeout and retry parameters of a blocked command.
 #[derive(Debug, Default)]
 pub struct Wait {
-    /// The log time at which the command times out, if it does.
+    /// The log time at which the command times out, or `None` if it waits indefinitely.
     pub until: Option<UnixMillis>,
     /// The log time at which the command is retried even if its keys have not changed.
-    pub again: Option<UnixMillis>,
+    pub retry_at: Option<UnixMillis>,
     /// The argv for retries, if it differs from the original one.
-    pub words: Option<Vec<Vec<u8>>>,
+    pub retry_argv: Option<Vec<Vec<u8>>>,
 }
 
 impl Blocking {
-    /// Blocks until this log time, or for ever.
+    /// Blocks until the given log time, or indefinitely if it is `None`.
     pub const fn wait(until: Option<UnixMillis>) -> Self {
-        Self::Wait(Wait { until, again: None, words: None })
+        Self::Wait(Wait { until, retry_at: None, retry_argv: None })
     }
 }
 
-/// The reply of a blocking command that finds nothing in a transaction or a script, where it cannot block.
+/// The reply of a blocking command that finds nothing in a transaction or a script, where it cannot
+/// block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum NothingCame {
+pub enum EmptyReply {
     /// `$-1`
     Nil,
     /// `*-1`
     NilArray,
 }
 
-impl NothingCame {
+impl EmptyReply {
     pub(crate) const fn reply(self) -> Reply<'static> {
         match self {
             Self::Nil => Reply::Nil,

@@ -1,7 +1,8 @@
 //! The interface between command handlers and the state.
 //!
-//! A read gets a [`View`] and a write gets a [`Txn`]; handlers see nothing else. A `Txn` records every change in the undo list, charges
-//! memory before it is allocated, and sends keyspace notifications in Redis's order. It is also the host of a running script.
+//! A read gets a [`View`] and a write gets a [`Txn`]; handlers see nothing else. A `Txn` records
+//! every change in the undo list, charges memory before it is allocated, and sends keyspace
+//! notifications in Redis's order. It is also the host of a running script.
 
 mod charges;
 mod database_stats;
@@ -23,60 +24,62 @@ use alloc::sync::Arc;
 
 pub(crate) use charges::temporary_bytes;
 pub use database_stats::DatabaseStats;
-pub(crate) use handler::Callable;
+pub(crate) use handler::CallableCommands;
 pub use handler::{
-    BlockHandler, Blocking, Handler, NoOpHandler, NothingCame, ReadHandler, Wait, WriteHandler,
+    BlockHandler, Blocking, EmptyReply, Handler, NoOpHandler, ReadHandler, Wait, WriteHandler,
 };
-pub use monitor::{RunningScript, ScriptMonitor, Surroundings};
+pub use monitor::{RunningScript, Sandbox, ScriptMonitor};
 
-use charges::Arguments;
-use scripting::ScriptRun;
+use charges::ArgumentCharges;
+use scripting::ScriptContext;
 
 use crate::acl::{User, Users};
-use crate::base::canary::{Canary, is_planted};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::Work;
 use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::SLOTS;
 use crate::base::stamp::{NEVER, Now, UnixMillis, WallOffset};
-use crate::entry::By;
-use crate::keyspace::Place;
+use crate::entry::Principal;
+use crate::keyspace::Location;
 use crate::script::ScriptEngine;
 use crate::state::State;
-use crate::state::local::lru::PastUse;
-use crate::state::notify::Class;
-use crate::state::pubsub::{Kind, Subscriber};
+use crate::state::local::lru::RestoredUsage;
+use crate::state::notify::EventClass;
+use crate::state::pubsub::{Subscriber, SubscriptionKind};
 use crate::state::settings::Settings;
 use crate::types::collection::Collection;
 use crate::types::value::{CollectionRef, ItemRef, TypeName, Value, ValueRef};
 
-/// What it costs to look at a key in terms of entries: it stands elsewhere than its place.
+/// The cost of visiting a key, measured in collection elements. It is two because a key is stored
+/// separately from its slot entry.
 const KEY_VISITS: usize = 2;
 
 /// What a write does to the expiry of the key it sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expiry {
-    /// The old key's expiry stays (KEEPTTL).
+    /// Keeps the key's existing expiry (KEEPTTL).
     Keep,
     /// No expiry.
     Clear,
-    /// Expires at this log time; at or before `now()` means that the key is deleted at once.
+    /// Expires at this log time. A time at or before `now()` deletes the key immediately.
     At(UnixMillis),
 }
 
-/// Facts of a live key.
+/// The metadata of a live key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct KeyFacts {
+pub struct KeyInfo {
     /// Type of its value.
     pub type_name: TypeName,
     /// When it expires.
     pub expires_at: Option<UnixMillis>,
-    /// Revision of the last change, TTL changes included (WATCH).
-    pub changed: u64,
-    /// Revision of the last creation or overwrite of the value (the later fencing token).
-    pub granted: u64,
+    /// The revision of the last change, including TTL changes. WATCH uses it.
+    pub modified_revision: u64,
+    /// The revision at which the value was last created or overwritten.
+    pub fencing_token: u64,
 }
 
-/// Read-only access at one applied index. Expired keys are logically absent from their deadline on.
+/// Read-only access to the state at one applied index. A key is treated as absent once its deadline
+/// is reached.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
     state: &'a State,
@@ -85,7 +88,7 @@ pub struct View<'a> {
     wall_offset: WallOffset,
     clock: UnixMillis,
     seed: u64,
-    /// Whether an entry is being applied: what this replica alone knows must not be seen then.
+    /// Set while an entry is being applied, when replica-local information must not be visible.
     is_applying: bool,
 }
 
@@ -106,7 +109,7 @@ impl<'a> View<'a> {
     }
 
     /// [`Self::now`] with the offset that converts it to wall time.
-    pub const fn present(&self) -> Now {
+    pub const fn now_with_offset(&self) -> Now {
         Now { time: self.now, wall_offset: self.wall_offset }
     }
 
@@ -115,7 +118,8 @@ impl<'a> View<'a> {
         self.wall_offset
     }
 
-    /// Log time as the node that reads knows it, which may be ahead of the log; the entry's stamp in apply.
+    /// Returns the node's estimate of log time, which may be ahead of the last entry. During apply,
+    /// this is the entry's stamp time.
     pub const fn clock(&self) -> UnixMillis {
         self.clock
     }
@@ -125,43 +129,47 @@ impl<'a> View<'a> {
         self.db
     }
 
-    /// The numbers of the databases that contain keys, in order.
+    /// Returns the indexes of the non-empty databases, in ascending order.
     pub(crate) fn databases_in_use(&self) -> impl Iterator<Item = usize> {
         self.state.keyspace.databases().in_use()
     }
 
-    /// The same state seen from another database.
+    /// Returns a view of the same state with database `db` selected.
     #[must_use]
-    pub const fn at_db(&self, db: usize) -> Self {
+    pub const fn with_db(&self, db: usize) -> Self {
         Self { db, ..*self }
     }
 
-    /// Whether an item is live; a read outside apply notes one that is due by the clock and not yet by the log.
+    /// Returns whether an item is live. Outside apply, also records the item's deadline if it has
+    /// passed according to the node's clock but not yet in log time.
     #[inline]
     fn is_live(&self, item: &ItemRef<'_>) -> bool {
-        let never_ends = item.record.expires_at == NEVER && item.record.value.as_timed().is_none();
-        never_ends || self.has_not_ended(item)
+        let never_expires =
+            item.record.expires_at == NEVER && item.record.value.as_ttl_hash().is_none();
+        never_expires || self.has_not_expired(item)
     }
 
-    fn has_not_ended(&self, item: &ItemRef<'_>) -> bool {
+    fn has_not_expired(&self, item: &ItemRef<'_>) -> bool {
         let at = item.record.expires_at;
-        if is_planted(Canary::ReadEndsByClock) {
+        if is_injected(Canary::ReadExpiresByClock) {
             return at > self.clock.0;
         }
-        let awaits = !is_planted(Canary::ReadPastDeadline);
-        if awaits && at > self.now.0 && at <= self.clock.0 && at != NEVER {
-            self.state.local.note_overdue(at);
+        let checks_overdue = !is_injected(Canary::ReadPastDeadline);
+        if checks_overdue && at > self.now.0 && at <= self.clock.0 && at != NEVER {
+            self.state.local.record_overdue(at);
         }
-        let timed = item.record.value.as_timed().filter(|_| awaits);
-        if let Some(at) = timed.and_then(|timed| timed.last_due(self.now.0, self.clock.0)) {
-            self.state.local.note_overdue(at); // a tick comes for a deadline, and for no other time
+        let hash = item.record.value.as_ttl_hash().filter(|_| checks_overdue);
+        if let Some(at) = hash.and_then(|hash| hash.last_deadline_between(self.now.0, self.clock.0))
+        {
+            // must be an actual deadline, because ticks are proposed only for deadlines
+            self.state.local.record_overdue(at);
         }
         item.record.is_live(self.now.0)
     }
 
     #[inline(always)]
-    #[allow(clippy::inline_always)] // as `Keyspace::find_item`
-    fn find(&self, key: &[u8]) -> Option<(Place, ItemRef<'a>)> {
+    #[allow(clippy::inline_always)] // see `Keyspace::find_item`
+    fn find(&self, key: &[u8]) -> Option<(Location, ItemRef<'a>)> {
         self.work().search(1);
         let found =
             self.state.keyspace.find_item(self.db, key).filter(|(_, item)| self.is_live(item));
@@ -173,102 +181,109 @@ impl<'a> View<'a> {
         self.find(key).map(|(_, item)| item)
     }
 
-    /// The value at `key`, which counts as used by that; its facts don't.
+    /// Returns the value at `key`. Unlike [`Self::key_info`], this counts as an access for
+    /// eviction.
     pub(crate) fn value(&self, key: &[u8]) -> Option<ValueRef<'a>> {
-        self.placed_value(key).map(|(_, value)| value)
+        self.locate_value(key).map(|(_, value)| value)
     }
 
     #[inline]
-    fn placed_value(&self, key: &[u8]) -> Option<(Place, ValueRef<'a>)> {
-        let (place, item) = self.find(key)?;
+    fn locate_value(&self, key: &[u8]) -> Option<(Location, ValueRef<'a>)> {
+        let (location, item) = self.find(key)?;
         if self.state.local.lru.is_on() {
-            self.state.note_read(place, key);
+            self.state.record_read(location, key);
         }
         let value = item.record.value;
         if value.type_name() != TypeName::String {
-            self.work().touch(value.flat().len()); // it is found by walking
+            self.work().add_bytes(value.flat_bytes().len()); // flat encodings are searched linearly
         }
-        Some((place, value))
+        Some((location, value))
     }
 
-    /// Where a command counts what it walks over, if that does not show in its reply: a script pays for it.
+    /// Returns the counter for work that the size of the reply does not reflect. Scripts are
+    /// charged for this work.
     pub(crate) const fn work(&self) -> &'a Work {
         self.state.work()
     }
 
-    /// The collection at `key`, whatever its type.
+    /// Returns the collection at `key`, of any type.
     ///
     /// # Errors
-    /// WRONGTYPE if a string lives there.
+    /// WRONGTYPE if the key holds a string.
     pub(crate) fn collection(&self, key: &[u8]) -> Result<Option<CollectionRef<'a>>> {
         let Some(value) = self.value(key) else { return Ok(None) };
         let collection = value.as_collection().map(|found| found.at(self.now.0));
         collection.map(Some).ok_or(ReplyError::WRONG_TYPE)
     }
 
-    /// The string at `key`; WRONGTYPE if another type lives there.
+    /// Returns the string at `key`. Fails with WRONGTYPE if the key holds another type.
     pub fn string(&self, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>> {
         let Some(value) = self.value(key) else { return Ok(None) };
         value.as_string().map(|bytes| Some(Cow::Borrowed(bytes))).ok_or(ReplyError::WRONG_TYPE)
     }
 
-    /// The collection of type `T` at `key`.
+    /// Returns the collection of type `T` at `key`.
     ///
     /// # Errors
-    /// WRONGTYPE if another type lives there.
+    /// WRONGTYPE if the key holds another type.
     pub(crate) fn get<T: Collection>(&self, key: &[u8]) -> Result<Option<T::Ref<'a>>> {
         self.collection(key)?.map(|found| T::of(found).ok_or(ReplyError::WRONG_TYPE)).transpose()
     }
 
-    /// Facts of a live key.
-    pub fn facts(&self, key: &[u8]) -> Option<KeyFacts> {
-        self.item(key).map(|item| KeyFacts {
+    /// Returns the metadata of a live key.
+    pub fn key_info(&self, key: &[u8]) -> Option<KeyInfo> {
+        self.item(key).map(|item| KeyInfo {
             type_name: item.record.value.type_name(),
             expires_at: (item.record.expires_at != NEVER)
                 .then_some(UnixMillis(item.record.expires_at)),
-            changed: item.record.changed,
-            granted: item.record.granted,
+            modified_revision: item.record.modified_revision,
+            fencing_token: item.record.fencing_token,
         })
     }
 
-    /// Whether this runs in the log, where every node does the same.
+    /// Returns whether the command is being applied from the log, and so must behave identically on
+    /// every node.
     pub(crate) const fn is_applying(&self) -> bool {
         self.is_applying
     }
 
-    /// What the state counts for a live key, in bytes.
+    /// Returns the memory usage of a live key, in bytes.
     pub fn used_bytes(&self, key: &[u8]) -> Option<u64> {
         self.item(key).map(|item| item.used_bytes())
     }
 
-    /// What OBJECT calls the form of a live key's value.
+    /// Returns the encoding of a live key's value, as OBJECT ENCODING reports it.
     pub fn encoding(&self, key: &[u8]) -> Option<&'static str> {
         self.item(key).map(|item| item.record.value.encoding())
     }
 
-    /// Whether the reply may depend on how this replica has seen keys used. That of a script that all replicas run must not.
-    const fn shows_accesses(&self) -> bool {
+    /// Returns whether the reply may depend on replica-local data, such as access times. This is
+    /// not allowed in a script that runs on all replicas.
+    const fn may_expose_local_state(&self) -> bool {
         !self.is_applying || self.state.local.lru.is_read_private()
     }
 
-    /// For how many seconds a live key was not used, if that is noted and may be shown.
+    /// Returns the seconds since a live key was last accessed, if access times are tracked and may
+    /// be exposed.
     pub fn idle_seconds(&self, key: &[u8]) -> Option<u64> {
-        let (place, _) = self.find(key).filter(|_| self.shows_accesses())?;
-        self.state.local.lru.idle_seconds(self.state.lru_word(place))
+        let (location, _) = self.find(key).filter(|_| self.may_expose_local_state())?;
+        self.state.local.lru.idle_seconds(self.state.lru_word(location))
     }
 
-    /// How often a live key was used, on Redis's scale from 0 to 255; 0 where that must not be seen.
+    /// Returns a live key's access frequency on Redis's scale from 0 to 255, or 0 if replica-local
+    /// data must not be exposed.
     ///
     /// # Errors
-    /// Redis's text where it is not noted.
+    /// Access frequency is not tracked.
     pub fn frequency(&self, key: &[u8]) -> Result<Option<u32>> {
-        let Some((place, _)) = self.find(key) else { return Ok(None) };
-        let frequency = self.state.local.lru.frequency_of(self.state.lru_word(place));
-        let frequency = frequency.ok_or(ReplyError::FREQUENCY_NOT_NOTED)?;
-        Ok(Some(if self.shows_accesses() { frequency } else { 0 }))
+        let Some((location, _)) = self.find(key) else { return Ok(None) };
+        let frequency = self.state.local.lru.frequency_of(self.state.lru_word(location));
+        let frequency = frequency.ok_or(ReplyError::FREQUENCY_NOT_TRACKED)?;
+        Ok(Some(if self.may_expose_local_state() { frequency } else { 0 }))
     }
 
-    /// Keys in this database, those counted too that are past their deadline and not yet deleted (as DBSIZE does).
+    /// Returns the number of keys in this database. Like DBSIZE, this includes expired keys that
+    /// have not been deleted yet.
     pub fn key_count(&self) -> usize {
         self.state.keyspace.db(self.db).key_count()
     }
@@ -283,10 +298,10 @@ impl<'a> View<'a> {
         self.state.keyspace.db(self.db).used_bytes()
     }
 
-    /// Calls `visit` for every live key, slot by slot, in the state's own order.
+    /// Calls `visit` for every live key, slot by slot, in storage order.
     pub fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8], TypeName)) {
         let database = self.state.keyspace.db(self.db);
-        self.work().pass(SLOTS);
+        self.work().scan_slots(SLOTS);
         self.work().visit(KEY_VISITS * database.key_count());
         let slots = if database.key_count() == 0 { 0 } else { SLOTS as u16 };
         let items = (0..slots).flat_map(|slot| self.state.keyspace.items(self.db, slot));
@@ -295,31 +310,35 @@ impl<'a> View<'a> {
         }
     }
 
-    /// One step of SCAN: visits about `count` keys from `cursor` and answers the next cursor, 0 at the end.
-    /// Walks each slot from its end to its start; removal swaps with the last, so an element that stays
-    /// from start to end of a full iteration is seen at least once.
+    /// Runs one step of SCAN: visits about `count` keys from `cursor` and returns the next cursor,
+    /// or 0 at the end.
+    ///
+    /// Each slot is traversed backwards. A removal moves the slot's last item into the gap, so a
+    /// key that exists throughout a full iteration is visited at least once.
     pub fn scan(
         &self,
         cursor: u64,
         count: usize,
         visit: &mut dyn FnMut(&'a [u8], TypeName),
     ) -> u64 {
-        // A cursor is slot · 2^32 + the number of items of it that are still to be seen, plus one.
+        // A cursor is `slot * 2^32 + remaining + 1`, where `remaining` counts the slot's unvisited
+        // items.
         let mut slot = (cursor >> 32) as usize;
         let first = slot.min(SLOTS);
-        let mut left = (cursor & 0xFFFF_FFFF).checked_sub(1).map(|left| left as usize);
+        let mut remaining =
+            (cursor & 0xFFFF_FFFF).checked_sub(1).map(|unvisited| unvisited as usize);
         let (database, mut visited) = (self.state.keyspace.db(self.db), 0);
         while let Some(items) = database.slots().get(slot) {
-            let mut at = left.take().unwrap_or(items.len()).min(items.len());
+            let mut at = remaining.take().unwrap_or(items.len()).min(items.len());
             while at > 0 {
                 if visited >= count {
-                    self.work().pass(slot - first);
+                    self.work().scan_slots(slot - first);
                     return ((slot as u64) << 32) | (at as u64 + 1);
                 }
                 at -= 1;
                 visited += 1;
                 self.work().visit(KEY_VISITS);
-                let item = self.state.keyspace.item(Place {
+                let item = self.state.keyspace.item(Location {
                     db: self.db,
                     slot: slot as u16,
                     position: at,
@@ -330,11 +349,12 @@ impl<'a> View<'a> {
             }
             slot += 1;
         }
-        self.work().pass(SLOTS - first); // also where there are none yet
+        self.work().scan_slots(SLOTS - first); // charged even if the slots are not allocated yet
         0
     }
 
-    /// A live key, chosen uniformly by `seed`; the choice wanders on if it meets keys past their deadline.
+    /// Returns a live key, chosen uniformly by `seed`. If the chosen key has expired, the next live
+    /// key is returned.
     pub fn random_key(&self, seed: u64) -> Option<&'a [u8]> {
         let database = self.state.keyspace.db(self.db);
         let count = database.key_count();
@@ -345,70 +365,81 @@ impl<'a> View<'a> {
             .map(|rank| {
                 self.state.keyspace.nth(self.db, rank).expect("the rank is below the key count")
             })
-            .map(|place| self.state.keyspace.item(place))
+            .map(|location| self.state.keyspace.item(location))
             .inspect(|_| self.work().visit(1))
             .find(|item| self.is_live(item))
             .map(|item| item.key)
     }
 
-    /// Seed for a random choice: the entry's while applying; one from the caller of `StateMachine::read` otherwise.
+    /// Returns the seed for random choices. During apply, the seed comes from the entry. Otherwise
+    /// the caller of `StateMachine::read` supplies it.
     pub const fn seed(&self) -> u64 {
         self.seed
     }
 
-    /// Names of a kind that clients of the cluster are subscribed to, in order, with how many are.
-    pub fn subscribed(&self, kind: Kind) -> impl Iterator<Item = (&'a [u8], usize)> + use<'a> {
+    /// Returns the channels or patterns of one kind that have subscribers anywhere in the cluster.
+    /// They are sorted by name and paired with their subscriber counts.
+    pub fn subscribed(
+        &self,
+        kind: SubscriptionKind,
+    ) -> impl Iterator<Item = (&'a [u8], usize)> + use<'a> {
         self.state.subscriptions.subscribed(kind).map(|(name, count)| (&**name, count))
     }
 
-    /// How many clients of the cluster are subscribed to a name.
-    pub fn subscribers(&self, kind: Kind, name: &[u8]) -> usize {
+    /// Returns the number of subscribers to a channel or pattern across the cluster.
+    pub fn subscribers(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
         self.state.subscriptions.subscribers(kind, name)
     }
 }
 
-/// Writing access while one command is applied. Every change is kept in an undo list until the command has ended.
+/// Write access to the state while one command is applied. Every change is recorded in an undo
+/// list, so that it can be rolled back.
 pub struct Txn<'a> {
     state: &'a mut State,
-    commands: &'static Callable,
+    commands: &'static CallableCommands,
     db: usize,
     now: UnixMillis,
     wall_offset: WallOffset,
     seed: u64,
     caller: Subscriber,
-    /// On whose behalf scripts call commands.
-    by: Option<By<'a>>,
-    /// The interpreter; lent to a script while it runs.
+    /// The identity under which scripts call commands.
+    principal: Option<Principal<'a>>,
+    /// The script engine. It is `None` while a script is using it.
     engine: Option<&'a mut dyn ScriptEngine>,
     monitor: &'a mut dyn ScriptMonitor,
     /// The command as the client sent it, for the monitor.
     command: &'a [&'a [u8]],
-    script: ScriptRun,
-    arguments: Arguments,
-    /// Set for a read-only script that only this node runs: log time by the node's estimate.
+    script: ScriptContext,
+    arguments: ArgumentCharges,
+    /// The node's estimate of log time. Set only for a read-only script that runs on this node
+    /// alone.
     local_clock: Option<UnixMillis>,
 }
 
 impl<'a> Txn<'a> {
-    /// The script cache holds no more, and has nothing to forget: what was loaded stays, since an EVALSHA may need it.
+    /// The script cache is full and no script can be evicted. Scripts added by SCRIPT LOAD are
+    /// never evicted, because EVALSHA may need them.
     pub const SCRIPT_CACHE_FULL: ReplyError =
-        ReplyError::fixed("ERR the script cache is full: run SCRIPT FLUSH");
-    /// Subscriptions are kept on every node, in memory.
+        ReplyError::from_static("ERR the script cache is full: run SCRIPT FLUSH");
+    /// The subscription limit has been reached. The limit exists because every node keeps all
+    /// subscriptions in memory.
     pub const SUBSCRIPTIONS_FULL: ReplyError =
-        ReplyError::fixed("ERR there are too many subscriptions; nothing was subscribed to");
-    /// Messages are kept until the script has ended.
-    pub const PUBLISHED_TOO_MUCH: ReplyError =
-        ReplyError::fixed("ERR the script publishes too much at once; this message is not sent");
+        ReplyError::from_static("ERR the subscription limit is reached; no subscription was added");
+    /// A script has published too much data. The limit exists because a script's messages are
+    /// buffered until it ends.
+    pub const PUBLISH_LIMIT_EXCEEDED: ReplyError = ReplyError::from_static(
+        "ERR the script has published too much data; this message was not sent",
+    );
     pub(crate) fn new(
         state: &'a mut State,
-        commands: &'static Callable,
+        commands: &'static CallableCommands,
         db: usize,
         Now { time: now, wall_offset }: Now,
-        (seed, caller, by): (u64, Subscriber, Option<By<'a>>),
+        (seed, caller, principal): (u64, Subscriber, Option<Principal<'a>>),
         engine: &'a mut dyn ScriptEngine,
         (monitor, command): (&'a mut dyn ScriptMonitor, &'a [&'a [u8]]),
     ) -> Self {
-        let script = ScriptRun::default();
+        let script = ScriptContext::default();
         Self {
             state,
             commands,
@@ -417,20 +448,20 @@ impl<'a> Txn<'a> {
             wall_offset,
             seed,
             caller,
-            by,
+            principal,
             engine: Some(engine),
             monitor,
             command,
             script,
-            arguments: Arguments::default(),
+            arguments: ArgumentCharges::default(),
             local_clock: None,
         }
     }
 
-    /// The same state, read-only.
+    /// Returns a read-only view of the same state.
     pub const fn view(&self) -> View<'_> {
         let seed = self.seed.wrapping_add(self.script.calls);
-        let view = View::new(self.state, self.db, self.present(), self.now, seed);
+        let view = View::new(self.state, self.db, self.now_with_offset(), self.now, seed);
         match self.local_clock {
             None => View { is_applying: true, ..view },
             Some(clock) => View { clock, ..view },
@@ -438,7 +469,7 @@ impl<'a> Txn<'a> {
     }
 
     /// [`Self::now`] with the offset that converts it to wall time.
-    pub const fn present(&self) -> Now {
+    pub const fn now_with_offset(&self) -> Now {
         Now { time: self.now, wall_offset: self.wall_offset }
     }
 
@@ -452,74 +483,78 @@ impl<'a> Txn<'a> {
         self.db
     }
 
-    fn live(&self, key: &[u8]) -> Option<(Place, ItemRef<'_>)> {
+    fn live(&self, key: &[u8]) -> Option<(Location, ItemRef<'_>)> {
         self.state.keyspace.live(self.db, key, self.now.0)
     }
 
-    // ---- keyspace notifications ----------------------------------------------------------------------------
+    // ---- keyspace notifications ----
 
-    /// Tells whoever listens what has happened to a key.
-    pub(crate) fn notify(&mut self, class: Class, event: &str, key: &[u8]) {
+    /// Publishes a keyspace notification for a key in the selected database.
+    pub(crate) fn notify(&mut self, class: EventClass, event: &str, key: &[u8]) {
         self.state.notify(self.db, class, event, key);
     }
 
-    /// The same in another database.
-    pub(crate) fn notify_at(&mut self, db: usize, event: &str, key: &[u8]) {
-        self.state.notify(db, Class::Generic, event, key);
+    /// Publishes a generic keyspace notification for a key in database `db`.
+    pub(crate) fn notify_in_db(&mut self, db: usize, event: &str, key: &[u8]) {
+        self.state.notify(db, EventClass::Generic, event, key);
     }
 
-    /// A value is about to be put at a key of the selected database.
+    /// Publishes the notifications that are due before a value is stored at `key` in the selected
+    /// database.
     fn notify_new(&mut self, key: &[u8]) {
         self.state.notify_new(self.db, key, self.now.0, false);
     }
 
-    // ---- keys ----------------------------------------------------------------------------------------------
+    // ---- keys ----
 
-    /// The collection of type `T` at `key`, as [`View::get`].
+    /// Returns the collection of type `T` at `key`. See [`View::get`].
     pub(crate) fn get<T: Collection>(&self, key: &[u8]) -> Result<Option<T::Ref<'_>>> {
         self.view().get::<T>(key)
     }
 
-    /// Those who wait for a key look at it again: they wait for more than that it is there.
+    /// Retries the waiters on a key. Call this when a change to an existing key may unblock a
+    /// waiter.
     pub(crate) fn wake(&mut self, key: &[u8]) {
-        if self.state.waiters.await_key(self.db, key) {
+        if self.state.waiters.is_blocked_on(self.db, key) {
             self.state.signal(self.db, key);
         }
     }
 
-    /// Changes the collection of type `T` at `key`, or an empty one if there is none, by `work`, which answers whether it has changed
-    /// anything: then `event` is told of it. A collection that is empty afterwards is deleted, and one that was created has no expiry.
+    /// Modifies the collection of type `T` at `key`, starting from an empty collection if the key
+    /// does not exist. `apply` returns `(result, changed)`. If `modified_revision` is true, `event`
+    /// is published. A collection that ends up empty is deleted. A newly created key has no expiry.
     ///
     /// # Errors
-    /// WRONGTYPE if another type lives there, or the budget is exceeded; `work` has not run then.
+    /// The key holds another type (WRONGTYPE), or the budget is exceeded. In both cases `apply` is
+    /// not called.
     pub(crate) fn edit<T: Collection, R>(
         &mut self,
         key: &[u8],
         event: &str,
-        work: impl FnOnce(&mut T) -> (R, bool),
+        apply: impl FnOnce(&mut T) -> (R, bool),
     ) -> Result<R> {
-        self.edit_or_create(key, event, T::default, work)
+        self.edit_or_create(key, event, T::default, apply)
     }
 
-    /// The same where an empty one is made by `create`.
+    /// Like [`Self::edit`], but calls `create` to build the collection if the key does not exist.
     ///
     /// # Errors
-    /// As for [`Self::edit`].
+    /// See [`Self::edit`].
     pub(crate) fn edit_or_create<T: Collection, R>(
         &mut self,
         key: &[u8],
         event: &str,
         create: impl FnOnce() -> T,
-        work: impl FnOnce(&mut T) -> (R, bool),
+        apply: impl FnOnce(&mut T) -> (R, bool),
     ) -> Result<R> {
-        let Some((place, item)) = self.live(key) else {
+        let Some((location, item)) = self.live(key) else {
             self.reserve_arguments(T::TREES)?;
             let mut value = create();
-            let (outcome, _) = work(&mut value);
+            let (outcome, _) = apply(&mut value);
             if !value.is_empty() {
                 self.notify_new(key);
                 self.state.set(self.db, key, value.into(), NEVER);
-                self.notify(Class::of(T::TYPE), event, key);
+                self.notify(EventClass::of(T::TYPE), event, key);
             }
             return Ok(outcome);
         };
@@ -527,30 +562,30 @@ impl<'a> Txn<'a> {
             return Err(ReplyError::WRONG_TYPE);
         }
         self.reserve_arguments(T::TREES)?;
-        let copied = self.reserve_edits(place, T::EDITS)?;
+        let copied = self.reserve_edits(location, T::EDITS)?;
         let (mut has_changed, mut is_empty) = (false, false);
         let now = self.now.0;
-        let outcome = self.state.change(place, |value| {
-            value.look_at(now);
-            let value = T::of_mut(value).expect("its type was looked at above");
-            let outcome = work(value);
+        let outcome = self.state.change(location, |value| {
+            value.set_now(now);
+            let value = T::of_mut(value).expect("the type was checked above");
+            let outcome = apply(value);
             (has_changed, is_empty) = (outcome.1, value.is_empty());
             outcome
         });
         if has_changed {
-            self.state.note_copies(copied);
-            self.notify(Class::of(T::TYPE), event, key);
+            self.state.record_copied_bytes(copied);
+            self.notify(EventClass::of(T::TYPE), event, key);
         }
         if is_empty {
-            self.state.remove(place);
+            self.state.remove(location);
             self.count_two_changes_as_one();
-            self.notify(Class::Generic, "del", key);
+            self.notify(EventClass::Generic, "del", key);
         }
         Ok(outcome)
     }
 
-    /// Creates or overwrites with a whole collection, without an expiry, and tells `event`; an empty one deletes the key. Answers its
-    /// length.
+    /// Stores a collection at `key` without an expiry, replacing any existing value, and publishes
+    /// `event`. An empty collection deletes the key. Returns the collection's length.
     pub(crate) fn store<T: Collection>(&mut self, key: &[u8], event: &str, value: T) -> usize {
         let count = value.count();
         if count == 0 {
@@ -558,75 +593,76 @@ impl<'a> Txn<'a> {
         } else {
             self.notify_new(key);
             self.state.set(self.db, key, value.into(), NEVER);
-            self.notify(Class::of(T::TYPE), event, key);
+            self.notify(EventClass::of(T::TYPE), event, key);
         }
         count
     }
 
-    /// Puts a whole value at a key, whose own is deleted first.
+    /// Stores a value for RESTORE, replacing any existing value at `key`.
     pub(crate) fn restore(
         &mut self,
         key: &[u8],
         value: Value,
         expires_at: Option<UnixMillis>,
-        past: Option<PastUse>,
+        usage: Option<RestoredUsage>,
     ) {
         let expires_at = expires_at.map_or(NEVER, |at| at.0.min(NEVER - 1));
         self.state.notify_new(self.db, key, self.now.0, true);
         self.state.set(self.db, key, value, expires_at);
-        if let Some(past) = past {
-            self.state.note_past_use(self.db, key, past);
+        if let Some(restored_usage) = usage {
+            self.state.set_restored_usage(self.db, key, restored_usage);
         }
-        self.notify(Class::Generic, "restore", key);
+        self.notify(EventClass::Generic, "restore", key);
     }
 
-    /// Deletes, and tells of it; false if there was no live key.
+    /// Deletes a key and publishes a `del` notification. Returns false if there was no live key.
     pub fn delete(&mut self, key: &[u8]) -> bool {
-        let was_there = self.remove(key);
-        if was_there {
-            self.notify(Class::Generic, "del", key);
+        let existed = self.remove(key);
+        if existed {
+            self.notify(EventClass::Generic, "del", key);
         }
-        was_there
+        existed
     }
 
-    /// Deletes, and leaves it to the caller to tell what that is; false if there was no live key.
+    /// Deletes a key without publishing a notification. Returns false if there was no live key.
     pub fn remove(&mut self, key: &[u8]) -> bool {
-        let place = self.live(key).map(|(place, _)| place);
-        if let Some(place) = place {
-            self.state.remove(place);
+        let location = self.live(key).map(|(found, _)| found);
+        if let Some(found) = location {
+            self.state.remove(found);
         }
-        place.is_some()
+        location.is_some()
     }
 
-    /// Sets, moves or clears the expiry of a live key, and tells of it; false if there is none. A time at or before now deletes.
-    /// Moves `changed`, not `granted`.
+    /// Sets or clears the expiry of a live key and publishes a notification. A time at or before
+    /// now deletes the key. Updates the key's modified revision but not its fencing token. Returns
+    /// false if there is no live key.
     pub fn set_expiry(&mut self, key: &[u8], expires_at: Option<UnixMillis>) -> bool {
-        let Some((place, _)) = self.live(key) else { return false };
+        let Some((location, _)) = self.live(key) else { return false };
         let event = match expires_at {
             Some(at) if at <= self.now => "del",
             Some(_) => "expire",
             None => "persist",
         };
         match expires_at {
-            Some(at) if at <= self.now => self.state.remove(place),
+            Some(at) if at <= self.now => self.state.remove(location),
             Some(at) => {
-                let old = self.state.keyspace.item(place).record.expires_at;
-                let latest = if is_planted(Canary::DeadlineOnlySooner) { old } else { NEVER };
-                let late = is_planted(Canary::ScriptDeadlineLate) && self.script.calls > 0;
+                let old = self.state.keyspace.item(location).record.expires_at;
+                let latest = if is_injected(Canary::DeadlineOnlySooner) { old } else { NEVER };
+                let late = is_injected(Canary::ScriptDeadlineLate) && self.script.calls > 0;
                 let at = at.0 + u64::from(late);
-                self.state.set_deadline(place, at.min(latest).min(NEVER - 1));
+                self.state.set_deadline(location, at.min(latest).min(NEVER - 1));
             }
-            None => self.state.set_deadline(place, NEVER),
+            None => self.state.set_deadline(location, NEVER),
         }
-        self.notify(Class::Generic, event, key);
+        self.notify(EventClass::Generic, event, key);
         true
     }
 
-    /// Copies value and expiry of a live key, whatever its type, to another key or database, where what is there is deleted first.
-    /// False if the source does not exist.
+    /// Copies the value and expiry of a live key to key `to` in database `to_db`, replacing any
+    /// existing value. Returns false if the source does not exist or the copy exceeds the budget.
     pub fn copy(&mut self, from: &[u8], to_db: usize, to: &[u8]) -> bool {
         let Some((_, item)) = self.live(from) else { return false };
-        if !self.state.budget().admits(item.record.value.used_bytes() + to.len()) {
+        if !self.state.budget().try_reserve(item.record.value.used_bytes() + to.len()) {
             return false;
         }
         let (value, expires_at) = (item.record.value.to_value(), item.record.expires_at);
@@ -635,22 +671,23 @@ impl<'a> Txn<'a> {
         true
     }
 
-    /// Gives value and expiry of a live key, if it is one, to a key of database `to_db`, in place of what is there.
+    /// Moves the value and expiry of `from` to key `to` in database `to_db`, replacing any existing
+    /// value. Does nothing if `from` is not live.
     pub fn rename(&mut self, from: &[u8], to_db: usize, to: &[u8]) {
-        if let Some((place, _)) = self.live(from) {
+        if let Some((location, _)) = self.live(from) {
             self.state.notify_new(to_db, to, self.now.0, true);
-            self.state.rename(place, to_db, to);
+            self.state.rename(location, to_db, to);
         }
     }
 
-    /// The database with this index.
+    /// Validates a database index.
     ///
     /// # Errors
-    /// The index is negative, or not below the setting `databases`.
+    /// The index is negative, or is not less than the `databases` setting.
     pub(crate) fn database(&self, index: i32) -> Result<usize> {
         let index =
             usize::try_from(index).ok().filter(|index| *index < self.settings().databases());
-        index.ok_or(ReplyError::fixed("ERR DB index is out of range"))
+        index.ok_or(ReplyError::from_static("ERR DB index is out of range"))
     }
 
     /// Empties one database.
@@ -668,27 +705,28 @@ impl<'a> Txn<'a> {
         self.state.swap(one, other);
     }
 
-    /// What all nodes are set to.
+    /// Returns the replicated settings.
     pub const fn settings(&self) -> &Settings {
         self.state.replicated().settings()
     }
 
-    /// Sets all nodes to that.
+    /// Replaces the replicated settings.
     pub fn configure(&mut self, settings: Settings) {
         self.state.configure(settings);
     }
 
-    /// Counts the last two writes as one in `rdb_changes_since_last_save`, where Redis does both in one step.
+    /// Counts the last two writes as one in `rdb_changes_since_last_save`. Use this when Redis
+    /// performs both writes as a single change.
     pub(crate) const fn count_two_changes_as_one(&mut self) {
         self.state.local.stats.merge_last_changes();
     }
 
-    /// Who may do what, on all nodes.
+    /// Returns the replicated ACL users.
     pub(crate) const fn users(&self) -> &Users {
         &self.state.replicated().users
     }
 
-    /// Puts a user in the place of that name, or takes it out.
+    /// Creates or replaces a user, or deletes it if `user` is `None`.
     pub(crate) fn put_user(&mut self, name: &[u8], user: Option<Arc<User>>) {
         self.state.put_user(name, user);
     }

@@ -1,4 +1,5 @@
-//! Lets the node serve its clients while a script runs, and kill a script that runs outside the log. The node cannot change the state here.
+//! Lets the node keep serving clients while a script runs, and kill a script that runs outside the
+//! log. These hooks cannot change the state.
 
 use super::Handler;
 use crate::acl::Users;
@@ -9,33 +10,36 @@ use crate::spec::{CommandSpec, Flags, Keys, Table};
 use crate::state::State;
 use crate::state::pubsub::Subscriber;
 
-/// What the machine needs of its surroundings while it applies: an interpreter, and a net under panics.
-pub trait Surroundings {
-    /// Runs `work` with the interpreter and a monitor; answers false if it panicked. With it a panic of one command becomes that command's
-    /// error reply, after its writes were undone, instead of a crash loop of every replica (`std::panic::catch_unwind`).
+/// The environment in which the state machine runs commands. It provides a script engine and
+/// catches panics.
+pub trait Sandbox {
+    /// Runs `work` with the script engine and a monitor, and returns false if it panicked (see
+    /// `std::panic::catch_unwind`). The caller then rolls the command back and replies with an
+    /// error, so one faulty command cannot put every replica into a crash loop.
     fn contain(
         &mut self,
         work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
     ) -> bool;
 }
 
-/// Gets control at the metering points of a script.
+/// A hook that is called periodically while a script runs.
 pub trait ScriptMonitor {
-    /// Called about every half millisecond of a script's work.
+    /// Called after about every half millisecond of script execution.
     ///
     /// # Errors
-    /// The error with which the script is to end. The core ignores it for a script that every replica runs.
+    /// Returning an error aborts the script with that error. The error is ignored if the script
+    /// runs on every replica.
     fn poll(&mut self, script: &RunningScript<'_>) -> Result<()>;
 }
 
-/// The monitor of a program without clients.
+/// A no-op monitor, for programs that have no clients.
 impl ScriptMonitor for () {
     fn poll(&mut self, _: &RunningScript<'_>) -> Result<()> {
         Ok(())
     }
 }
 
-/// What a [`ScriptMonitor`] may know about the script that is running.
+/// The information about a running script that is available to a [`ScriptMonitor`].
 #[derive(Clone, Copy)]
 pub struct RunningScript<'a> {
     pub(super) state: &'a State,
@@ -49,12 +53,13 @@ impl<'a> RunningScript<'a> {
         &self.state.replicated().users
     }
 
-    /// Whether a client has subscribed to any channel or pattern in the log.
+    /// Returns whether a client has any channel or pattern subscriptions in the replicated state.
     pub fn has_subscriptions(&self, client: Subscriber) -> bool {
         !self.state.subscriptions.counts_of(client).is_empty()
     }
 
-    /// Whether the code belongs to a library of functions rather than to an `EVAL` or a `SCRIPT LOAD`.
+    /// Returns whether the running code belongs to a function library, rather than to a script from
+    /// `EVAL` or `SCRIPT LOAD`.
     pub fn is_function(&self) -> bool {
         self.unfenced().is_some_and(|(spec, _)| spec.flags.contains(Flags::RUNS_LIBRARY))
     }
@@ -63,7 +68,7 @@ impl<'a> RunningScript<'a> {
     pub fn function_stats(&self, duration_ms: u64) -> Reply<'a> {
         let text = |text: &'static str| Reply::bulk(text.as_bytes());
         let running = match self.unfenced() {
-            // FUNCTION LOAD and RESTORE run the code of a library, but no function.
+            // FUNCTION LOAD and RESTORE run a library's top-level code, but do not call a function.
             Some((CommandSpec { handler: Handler::Script { .. }, .. }, [_, name, ..])) => {
                 let arguments = self.command.iter().map(|argument| Reply::bulk(argument));
                 Reply::Map(alloc::vec![
@@ -77,7 +82,7 @@ impl<'a> RunningScript<'a> {
         self.state.libraries.stats_reply(running)
     }
 
-    /// The entry and the argv of the command, without a leading `FENCED key token`.
+    /// Returns the command's spec and argv, with any leading `FENCED key token` stripped.
     fn unfenced(&self) -> Option<(&'static CommandSpec<Handler>, &'a [&'a [u8]])> {
         let is_fenced = matches!(self.table.identify(self.command)?.keys, Keys::Fenced { .. });
         let argv = &self.command[if is_fenced { Keys::FENCED_AT } else { 0 }..];

@@ -1,47 +1,48 @@
-//! Channels, as commands use them: who is subscribed in the whole cluster, and what is published.
+//! Pub/sub operations for command handlers. Subscriptions are cluster-wide.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::Txn;
 use crate::base::error::Result;
-use crate::state::pubsub::{Counts, Kind};
+use crate::state::pubsub::{SubscriptionCounts, SubscriptionKind};
 
 impl Txn<'_> {
-    /// Subscribes the calling client; false if it was.
-    pub fn subscribe(&mut self, kind: Kind, name: &[u8]) -> bool {
+    /// Subscribes the calling client. Returns false if it was already subscribed.
+    pub fn subscribe(&mut self, kind: SubscriptionKind, name: &[u8]) -> bool {
         self.state.subscribe(kind, name, self.caller)
     }
 
-    /// Ends a subscription of the calling client; false if it had none.
-    pub fn unsubscribe(&mut self, kind: Kind, name: &[u8]) -> bool {
+    /// Unsubscribes the calling client. Returns false if it was not subscribed.
+    pub fn unsubscribe(&mut self, kind: SubscriptionKind, name: &[u8]) -> bool {
         self.state.unsubscribe(kind, name, self.caller)
     }
 
-    /// What the calling client is subscribed to, in order.
-    pub fn subscriptions(&self, kind: Kind) -> Vec<Arc<[u8]>> {
+    /// Returns the calling client's subscriptions of one kind, sorted by name.
+    pub fn subscriptions(&self, kind: SubscriptionKind) -> Vec<Arc<[u8]>> {
         self.state.subscriptions.names_of(kind, self.caller)
     }
 
-    /// How much the calling client is subscribed to.
-    pub fn subscription_counts(&self) -> Counts {
+    /// Returns the calling client's subscription counts.
+    pub fn subscription_counts(&self) -> SubscriptionCounts {
         self.state.subscriptions.counts_of(self.caller)
     }
 
-    /// Whether there is room for subscriptions to these names.
-    pub fn has_room_for(&self, names: &[&[u8]]) -> bool {
-        self.state.subscriptions.has_room(names)
+    /// Returns whether subscriptions to all of `names` fit within the subscription limit.
+    pub fn can_subscribe(&self, names: &[&[u8]]) -> bool {
+        self.state.subscriptions.has_capacity(names)
     }
 
-    /// Sends a message, once the command has ended; answers how many receive it.
+    /// Queues a message for delivery after the command ends, and returns the number of receivers.
     ///
     /// # Errors
-    /// [`Self::PUBLISHED_TOO_MUCH`], or matching the channel against all pattern subscriptions would take too long.
+    /// Fails with [`Self::PUBLISH_LIMIT_EXCEEDED`] if too much data is already queued. Also fails
+    /// if matching the channel against all pattern subscriptions would take too long.
     pub fn publish(&mut self, is_shard: bool, channel: &[u8], payload: &[u8]) -> Result<usize> {
         if !is_shard {
             self.state.check_matching_work(1, channel.len())?;
         }
         self.state.budget().reserve(channel.len() + payload.len())?;
-        self.state.publish(is_shard, channel, payload).ok_or(Self::PUBLISHED_TOO_MUCH)
+        self.state.publish(is_shard, channel, payload).ok_or(Self::PUBLISH_LIMIT_EXCEEDED)
     }
 }

@@ -1,21 +1,24 @@
-//! Runs the handler of one command, with the charges, key tracking and notifications that all commands share.
+//! Runs a command's handler, along with the memory accounting, key tracking and notifications that
+//! all commands share.
 
 use super::{BlockHandler, Blocking, Handler, Txn};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::spec::{CommandSpec, Flags, KeyFlags};
-use crate::state::notify::Class;
+use crate::state::notify::EventClass;
 
-/// The largest reply of a read in the log, where each node copies it.
+/// The maximum reply size of a read that goes through the log. Such a reply has to be copied.
 const REPLY_BYTES_MAX: usize = 1 << 30;
-/// A reply is copied in a script, in a transaction, and where a read is logged with a later write.
-const REPLY_TOO_LONG: ReplyError = ReplyError::fixed(
-    "ERR the reply would be too long for the log: ask for less at once, or not together with writes",
+/// The error for a reply that is too large to copy. Replies are copied in scripts, in transactions,
+/// and for reads that are logged together with a later write.
+const REPLY_TOO_LONG: ReplyError = ReplyError::from_static(
+    "ERR the reply is too large for a read that goes through the log. Read less at a time, or \
+     send the read separately from writes",
 );
 
 impl Txn<'_> {
-    /// Runs one command that may wait if it finds nothing.
+    /// Runs one command, allowing it to block.
     #[inline]
     pub(crate) fn run_blocking(
         &mut self,
@@ -28,30 +31,31 @@ impl Txn<'_> {
                 if self.settings().events().is_on() {
                     self.check_notification_work(spec, argv)?;
                 }
-                self.charged(spec, argv, |txn| txn.block(run, argv))
+                self.run_charged(spec, argv, |txn| txn.block(run, argv))
             }
             _ => self.run(spec, argv).map(Blocking::Done),
         }
     }
 
     fn block(&mut self, run: BlockHandler, argv: &[&[u8]]) -> Result<Blocking> {
-        self.unheard(|txn| run(txn, Args::new(argv)))
+        self.without_lookup_stats(|txn| run(txn, Args::new(argv)))
     }
 
-    /// What a write looks up is not told of, but for what a script calls.
-    fn unheard<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
+    /// Runs a write without counting its lookups as keyspace hits or misses. Lookups by a script's
+    /// calls still count.
+    fn without_lookup_stats<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
         let lookups = self.state.local.stats.lookups();
         let outcome = write(self);
         let was_script = self.engine.is_some() && self.script.calls > 0;
         if !was_script {
-            self.state.local.stats.forget_lookups(lookups);
+            self.state.local.stats.reset_lookups(lookups);
         }
         outcome
     }
 
-    /// Runs one command with this access.
+    /// Runs one command without allowing it to block.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // every write runs it, and its arguments and result are large
+    #[allow(clippy::inline_always)] // runs on every write, and its arguments and result are large
     pub(super) fn run(
         &mut self,
         spec: &CommandSpec<Handler>,
@@ -62,15 +66,17 @@ impl Txn<'_> {
             self.check_notification_work(spec, argv)?;
         }
         let mark = self.state.mark();
-        if self.settings().hears_misses() && !self.is_local() {
+        if self.settings().notifies_misses() && !self.is_local() {
             self.notify_misses(spec, argv);
         }
-        let told = self.state.mark();
-        let outcome = self.charged(spec, argv, |txn| txn.handle(handler, argv));
-        // Replicas have different budgets for reads, and must publish the same notifications.
-        let is_refused = || outcome.is_err() && !self.state.budget().is_exceeded();
-        if told != mark && is_refused() && self.state.mark() == told {
-            self.state.roll_back(mark); // it was refused before it looked
+        let after_misses = self.state.mark();
+        let outcome = self.run_charged(spec, argv, |txn| txn.handle(handler, argv));
+        // Exceeding the budget does not count as a rejection. Read budgets differ between replicas,
+        // but all replicas must publish the same notifications.
+        let is_rejected = || outcome.is_err() && !self.state.budget().is_exceeded();
+        if after_misses != mark && is_rejected() && self.state.mark() == after_misses {
+            // the command failed before it looked up its keys, so undo the `keymiss` events
+            self.state.roll_back(mark);
         }
         outcome
     }
@@ -82,16 +88,18 @@ impl Txn<'_> {
                 if reply.bytes() > REPLY_BYTES_MAX {
                     return Err(REPLY_TOO_LONG);
                 }
-                Ok(self.state.budget().own(reply))
+                Ok(self.state.budget().to_owned_reply(reply))
             }
             Handler::Write(write)
-            | Handler::Either { write, .. }
+            | Handler::ReadOrWrite { write, .. }
             | Handler::Script { write, .. }
-            | Handler::Unless { write, .. } => self.unheard(|txn| write(txn, Args::new(argv))),
-            // In a script or a transaction it can't wait.
-            Handler::Block { run, nothing, .. } => Ok(match self.block(run, argv)? {
+            | Handler::WriteUnlessNoOp { write, .. } => {
+                self.without_lookup_stats(|txn| write(txn, Args::new(argv)))
+            }
+            // A command cannot block inside a script or a transaction.
+            Handler::Block { run, empty_reply, .. } => Ok(match self.block(run, argv)? {
                 Blocking::Done(reply) => reply,
-                Blocking::Wait(_) => nothing.reply(),
+                Blocking::Wait(_) => empty_reply.reply(),
             }),
         }
     }
@@ -100,20 +108,22 @@ impl Txn<'_> {
     #[inline]
     pub(super) fn track_reads(&mut self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) {
         if self.state.tracks_keys() && !spec.handler.is_write() {
-            self.state.track_reads(spec.keys.of(argv));
+            self.state.track_reads(spec.keys.extract(argv));
         }
     }
 
-    /// Checks, before a command runs, that the notifications for its keys stay within the limit on work.
+    /// Checks that the notifications for a command's keys would stay within the work limit. Called
+    /// before the command runs.
     #[cold]
     fn check_notification_work(&self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> Result<()> {
-        if !spec.handler.is_write() && !self.settings().hears_misses() {
+        if !spec.handler.is_write() && !self.settings().notifies_misses() {
             return Ok(());
         }
         self.state.check_notification_work(spec.keys, argv)
     }
 
-    /// Sends a `keymiss` event for each missing key that a command is about to read. Keys that SORT finds by its patterns get none.
+    /// Sends a `keymiss` event for each missing key that a command is about to read. No events are
+    /// sent for keys that SORT looks up through its patterns.
     #[cold]
     fn notify_misses(&mut self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) {
         let is_write = spec.handler.is_write();
@@ -124,7 +134,7 @@ impl Txn<'_> {
         }
         for (at, flags) in spec.keys.with_flags(argv).into_iter().flatten() {
             if (!is_write || flags.contains(KeyFlags::ACCESS)) && self.live(argv[at]).is_none() {
-                self.notify(Class::Missed, "keymiss", argv[at]);
+                self.notify(EventClass::Missed, "keymiss", argv[at]);
             }
         }
     }

@@ -8,17 +8,19 @@ use crate::spec::local_commands::{self, SELECT};
 use crate::spec::{CommandSpec, Flags};
 
 pub(super) const UNKNOWN_IN_SCRIPT: ReplyError =
-    ReplyError::fixed("ERR Unknown Redis command called from script");
-const WRONG_NUMBER_IN_SCRIPT: ReplyError =
-    ReplyError::fixed("ERR Wrong number of args calling Redis command from script");
+    ReplyError::from_static("ERR Unknown Redis command called from script");
+const WRONG_ARITY_IN_SCRIPT: ReplyError =
+    ReplyError::from_static("ERR Wrong number of args calling Redis command from script");
 const NOT_ALLOWED_IN_SCRIPT: ReplyError =
-    ReplyError::fixed("ERR This Redis command is not allowed from script");
+    ReplyError::from_static("ERR This Redis command is not allowed from script");
 
-/// The work of finding a script's version of a node-local command and formatting its reply, in script instructions.
+/// The cost of looking up the script version of a node-local command and formatting its reply, in
+/// script instructions.
 const SERVER_COMMAND_INSTRUCTIONS: u64 = 1000;
 
 impl Txn<'_> {
-    /// Runs a command of the running script. `argv` has the command's real name.
+    /// Runs a command called by the current script. `argv` must start with the command's real name,
+    /// not a renamed one.
     #[inline]
     pub(super) fn call_command(&mut self, argv: &[&[u8]]) -> Result<Reply<'static>> {
         let spec = match self.commands.table.resolve(argv) {
@@ -34,7 +36,8 @@ impl Txn<'_> {
         outcome
     }
 
-    /// Handles a call for which the table has no entry that scripts may call. `forbidden` is the entry if there is one.
+    /// Handles a call that does not resolve to a table entry that scripts may call. `forbidden` is
+    /// set if the entry exists but is not allowed in scripts.
     #[cold]
     fn call_unresolved(
         &mut self,
@@ -48,7 +51,7 @@ impl Txn<'_> {
         let error = if forbidden.is_some() || local_commands::is_local(name) {
             NOT_ALLOWED_IN_SCRIPT
         } else if table.identify(argv).is_some() || argv.len() == 1 && table.is_container(name) {
-            WRONG_NUMBER_IN_SCRIPT
+            WRONG_ARITY_IN_SCRIPT
         } else {
             UNKNOWN_IN_SCRIPT
         };
@@ -58,7 +61,7 @@ impl Txn<'_> {
         }
     }
 
-    /// The version that scripts get of the node-local command in `argv`, if there is one.
+    /// Returns the script version of the node-local command in `argv`, if there is one.
     pub(super) fn script_only_command(
         &self,
         argv: &[&[u8]],
@@ -70,13 +73,14 @@ impl Txn<'_> {
             .find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
-    /// The database that a call selects for the rest of its script, or `None` if the command is not `SELECT`.
+    /// If the call is `SELECT`, returns the database to use for the rest of the script. Returns
+    /// `None` for other commands.
     pub(super) fn selected_database(&self, argv: &[&[u8]]) -> Option<Result<usize>> {
         if !argv.first()?.eq_ignore_ascii_case(SELECT.name.as_bytes()) {
             return None;
         }
         if argv.len() != 2 {
-            return Some(Err(WRONG_NUMBER_IN_SCRIPT));
+            return Some(Err(WRONG_ARITY_IN_SCRIPT));
         }
         Some(Args::new(argv).database_index().and_then(|index| self.database(index)))
     }
@@ -86,13 +90,13 @@ impl Txn<'_> {
         spec: &CommandSpec<ReadHandler>,
         argv: &[&[u8]],
     ) -> Result<Reply<'static>> {
-        self.state.work().run(SERVER_COMMAND_INSTRUCTIONS);
+        self.state.work().add_instructions(SERVER_COMMAND_INSTRUCTIONS);
         if spec.check_arity(argv.len()).is_err() {
-            return self.reject_call(spec.name, WRONG_NUMBER_IN_SCRIPT);
+            return self.reject_call(spec.name, WRONG_ARITY_IN_SCRIPT);
         }
 
-        if self.state.is_guarded(self.by)
-            && let Err(error) = self.state.permit(self.attempt(), spec, argv)
+        if self.state.needs_acl_check(self.principal)
+            && let Err(error) = self.state.authorize(self.acl_caller(), spec, argv)
         {
             return self.reject_call(spec.name, error);
         }

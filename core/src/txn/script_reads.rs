@@ -1,4 +1,4 @@
-//! Finds out whether a cached script is read-only, and runs scripts that only this node runs.
+//! Determines whether a cached script is read-only, and runs scripts on this node only.
 
 use alloc::sync::Arc;
 
@@ -11,17 +11,19 @@ use crate::script::cache::{ScriptSha, parse_sha};
 use crate::spec::CommandSpec;
 
 impl<'a> View<'a> {
-    /// The body of the script that `EVALSHA` on this node would find for this hex SHA-1, inside a transaction too. A command that every
-    /// replica runs sees only the replicated cache.
+    /// Returns the body of the script with this hex SHA-1, if `EVALSHA` on this node would find it
+    /// both inside and outside a transaction. A command that runs on every replica sees only the
+    /// replicated cache.
     pub fn script(&self, sha: &[u8]) -> Option<&'a [u8]> {
         let (state, sha) = (self.state, parse_sha(sha)?);
-        let sees_local = self.shows_accesses() && !state.settings().hears_misses();
+        let sees_local = self.may_expose_local_state() && !state.settings().notifies_misses();
         let body = state.any_script(&sha)?;
         (state.has_replicated_script(&sha) || sees_local && Script::declares_no_writes(body))
             .then_some(&**body)
     }
 
-    /// Whether the script with this hex SHA-1 is cached on this node and has the flag `no-writes`.
+    /// Returns whether the script with this hex SHA-1 is cached on this node and declares the
+    /// `no-writes` flag.
     pub(crate) fn is_no_writes_script(&self, sha: &[u8]) -> bool {
         let body = parse_sha(sha).and_then(|sha| self.state.any_script(&sha));
         body.is_some_and(|body| Script::declares_no_writes(body))
@@ -29,7 +31,8 @@ impl<'a> View<'a> {
 }
 
 impl Txn<'_> {
-    /// Runs a script command that other replicas do not run. The script cannot write, and sees the time `clock` as any read does.
+    /// Runs a script command on this replica only. The script cannot write. Like any other read, it
+    /// uses `clock` as the node's estimate of log time.
     pub(crate) fn run_locally(
         mut self,
         clock: UnixMillis,
@@ -40,12 +43,14 @@ impl Txn<'_> {
         self.run(spec, argv)
     }
 
-    /// Whether only this node runs the command, which therefore must not change the replicated state.
+    /// Returns whether the command runs on this node only. If so, it must not change the replicated
+    /// state.
     pub(super) const fn is_local(&self) -> bool {
         self.local_clock.is_some()
     }
 
-    /// The body of a cached script that is about to run. `read_only` says that the command itself forbids writes.
+    /// Returns the body of a cached script that is about to run. `read_only` is set if the command
+    /// itself forbids writes.
     pub(super) fn use_script(&mut self, sha: &ScriptSha, read_only: bool) -> Option<Arc<[u8]>> {
         if !self.is_local() {
             return self.state.use_script(sha);

@@ -1,51 +1,52 @@
-//! What commands on streams need beside what all collections do.
+//! Stream operations for command handlers, beyond those that all collections share.
 
 use super::Txn;
 use crate::base::error::{ReplyError, Result};
 use crate::types::Stream;
-use crate::types::value::{Value, Variant};
+use crate::types::value::{CollectionVariant, Value};
 
-/// Places in a stream's trees that a command may edit for each id that it names.
-const LEDGER_EDITS: usize = 2;
+/// The number of tree edits that a command may make for each stream id in its arguments.
+const EDITS_PER_ID: usize = 2;
 
 impl Txn<'_> {
-    /// Changes the stream at `key` by `work`, which answers whether it has changed anything, and leaves it to the caller to tell what that
-    /// is.
+    /// Modifies the stream at `key`. `apply` returns a result and whether it changed anything. The
+    /// caller publishes any notification.
     ///
     /// # Errors
-    /// No stream lives there.
+    /// The key is missing or holds another type, or the budget is exceeded.
     pub(crate) fn change_stream<T>(
         &mut self,
         key: &[u8],
-        work: impl FnOnce(&mut Stream) -> (T, bool),
+        apply: impl FnOnce(&mut Stream) -> (T, bool),
     ) -> Result<T> {
-        self.change_stream_as(key, true, work)
+        self.change_stream_as(key, true, apply)
     }
 
-    /// The same of what its groups know alone: who watches the key sees no change.
+    /// Like [`Self::change_stream`], for changes that affect only consumer groups. WATCH ignores
+    /// these changes.
     ///
     /// # Errors
-    /// No stream lives there.
+    /// See [`Self::change_stream`].
     pub(crate) fn change_groups<T>(
         &mut self,
         key: &[u8],
-        work: impl FnOnce(&mut Stream) -> (T, bool),
+        apply: impl FnOnce(&mut Stream) -> (T, bool),
     ) -> Result<T> {
-        self.change_stream_as(key, false, work)
+        self.change_stream_as(key, false, apply)
     }
 
     fn change_stream_as<T>(
         &mut self,
         key: &[u8],
-        is_seen: bool,
-        work: impl FnOnce(&mut Stream) -> (T, bool),
+        is_visible_to_watch: bool,
+        apply: impl FnOnce(&mut Stream) -> (T, bool),
     ) -> Result<T> {
         let found = self.get::<Stream>(key)?.and_then(|_| self.live(key));
-        let (place, _) = found.ok_or(ReplyError::NO_SUCH_KEY)?;
-        let copied = self.reserve_edits(place, LEDGER_EDITS)?;
-        self.state.note_copies(copied);
-        Ok(self.state.change_as(place, is_seen, |value: &mut Value| {
-            work(Stream::of_mut(value).expect("its type was looked at above"))
+        let (location, _) = found.ok_or(ReplyError::NO_SUCH_KEY)?;
+        let copied = self.reserve_edits(location, EDITS_PER_ID)?;
+        self.state.record_copied_bytes(copied);
+        Ok(self.state.change_with_visibility(location, is_visible_to_watch, |value: &mut Value| {
+            apply(Stream::of_mut(value).expect("the type was checked above"))
         }))
     }
 }

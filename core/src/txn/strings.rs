@@ -1,25 +1,26 @@
-//! How commands set strings, and change parts of them.
+//! String operations for command handlers.
 
 use super::{Expiry, Txn};
-use crate::base::canary::{Canary, is_planted};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::stamp::{NEVER, UnixMillis};
 use crate::types::value::{TtlClass, Value};
 
-/// Bytes that setting a key takes beside its name and value: its place, and its undo record.
+/// The per-key overhead of a write, in bytes: the slot entry and the undo record.
 const KEY_BYTES: usize = 192;
 
 impl Txn<'_> {
-    /// Creates or overwrites. An overwrite of another type is fine here.
+    /// Stores a string at `key`, replacing any existing value of any type.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
+    // runs on every SET, and the call overhead would be about as large as the body
+    #[allow(clippy::inline_always)]
     pub fn set_string(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
-        if !self.state.budget().admits(KEY_BYTES + key.len() + value.len()) {
+        if !self.state.budget().try_reserve(KEY_BYTES + key.len() + value.len()) {
             return;
         }
         self.notify_new(key);
         let expires_at = match expiry {
-            Expiry::Keep if is_planted(Canary::KeepClears) => NEVER,
+            Expiry::Keep if is_injected(Canary::KeepTtlClears) => NEVER,
             Expiry::Keep => self.live(key).map_or(NEVER, |(_, item)| item.record.expires_at),
             Expiry::Clear => NEVER,
             Expiry::At(at) if at <= self.now => {
@@ -31,9 +32,10 @@ impl Txn<'_> {
         self.state.set_string(self.db, key, value, (expires_at, None));
     }
 
-    /// Creates a string that somebody relies on until its deadline: a lock. A time at or before now deletes.
+    /// Stores a string as a lock that is held until `until`. A time at or before now deletes the
+    /// key.
     pub fn set_lock(&mut self, key: &[u8], value: &[u8], until: UnixMillis) {
-        if !self.state.budget().admits(KEY_BYTES + key.len() + value.len()) {
+        if !self.state.budget().try_reserve(KEY_BYTES + key.len() + value.len()) {
             return;
         }
         self.notify_new(key);
@@ -45,25 +47,28 @@ impl Txn<'_> {
         }
     }
 
-    /// Appends to the string at `key` (or creates it); answers the new length. WRONGTYPE as for `View::string`.
+    /// Appends to the string at `key`, creating it if needed, and returns the new length. Fails
+    /// with WRONGTYPE if the key holds another type.
     pub fn append(&mut self, key: &[u8], tail: &[u8]) -> Result<usize> {
         let length = self.view().string(key)?.map_or(0, |value| value.len());
         self.overwrite(key, length, tail)
     }
 
-    /// Overwrites bytes from `offset` on, padding with zero bytes; answers the new length. WRONGTYPE as for `View::string`.
+    /// Overwrites bytes starting at `offset`, padding with zero bytes if needed, and returns the
+    /// new length. Fails with WRONGTYPE if the key holds another type.
     pub fn overwrite(&mut self, key: &[u8], offset: usize, bytes: &[u8]) -> Result<usize> {
-        let found = self.view().placed_value(key);
+        let found = self.view().locate_value(key);
         let old = found.map(|(_, value)| value.as_string().ok_or(ReplyError::WRONG_TYPE));
-        let (place, length) =
-            (found.map(|(place, _)| place), old.transpose()?.map_or(0, <[u8]>::len));
+        let (location, length) =
+            (found.map(|(existing, _)| existing), old.transpose()?.map_or(0, <[u8]>::len));
         let end = offset + bytes.len();
-        // The string grows by the bytes after its old end, and the undo list keeps the overwritten ones.
-        if !is_planted(Canary::GrowthUncharged) {
+        // Reserve the bytes added past the string's old end, plus the overwritten bytes, which the
+        // undo list keeps.
+        if !is_injected(Canary::GrowthUncharged) {
             self.state.budget().reserve(KEY_BYTES + end - offset.min(length))?;
         }
-        if let Some(place) = place {
-            return Ok(self.state.overwrite(place, offset, bytes));
+        if let Some(existing) = location {
+            return Ok(self.state.overwrite(existing, offset, bytes));
         }
         let mut value = alloc::vec![0; end];
         value[offset..].copy_from_slice(bytes);

@@ -1,45 +1,57 @@
-//! The state digest: a sum, modulo 2^128, of one XXH3 hash per fact of the state. A sum has no order and can be
-//! kept up to date by subtracting what was and adding what is. Equal applied index means equal digest on every
-//! replica. It guards against bugs and decay, not against forgery.
+//! The state digest: the sum, modulo 2^128, of one XXH3 hash (a *term*) per item of the state. A
+//! sum is independent of order, and is updated incrementally by subtracting the old term and adding
+//! the new one. Replicas at the same applied index have the same digest. The digest detects bugs
+//! and memory corruption, but not deliberate tampering.
 
 use alloc::vec::Vec;
 
 use super::value::{Content, ItemRef, TtlClass};
 use crate::base::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
-/// Values up to this length are hashed together with their facts.
-const WHOLE_BYTES_MAX: usize = 1024;
-/// Longer ones are hashed by chunks of this length, so that a change in place costs what it touches.
+/// Values up to this length are hashed together with their key and metadata.
+const INLINE_BYTES_MAX: usize = 1024;
+/// Longer values are hashed in chunks of this length, so that an in-place edit rehashes only the
+/// chunks that it touches.
 const CHUNK_BYTES: usize = 4096;
 
-/// The term of a key's facts, with its value if that is short, or with the sum of its entries' terms. The database is not in it: whole
-/// databases are swapped at no cost; `machine` hashes each database's sum together with its number.
+/// Returns the term for a key and its metadata. The term also covers the value itself if the value
+/// is short, or the sum of its entry terms if the value is a tree.
+///
+/// The database number is excluded, so that swapping databases needs no rehashing. `machine` hashes
+/// each database's sum together with its number.
 #[inline(always)]
-#[allow(clippy::inline_always)] // its callers look at the same value for other ends
-pub(crate) fn facts_term(scratch: &mut Vec<u8>, item: ItemRef<'_>) -> u128 {
+// lets the compiler merge this match with the caller's match on the same value
+#[allow(clippy::inline_always)]
+pub(crate) fn key_term(scratch: &mut Vec<u8>, item: ItemRef<'_>) -> u128 {
     let (record, content) = (item.record, item.record.value.content());
-    let mut of_tree = [0; 24];
+    let mut tree_summary = [0; 24];
     let (length, tail) = match content {
-        Content::Bytes(bytes) if bytes.len() <= WHOLE_BYTES_MAX => (bytes.len(), bytes),
+        Content::Bytes(bytes) if bytes.len() <= INLINE_BYTES_MAX => (bytes.len(), bytes),
         Content::Bytes(bytes) => (bytes.len(), &[][..]),
         Content::Entries { first, sum, .. } => {
-            of_tree[..8].copy_from_slice(&first.unwrap_or_default().to_le_bytes());
-            of_tree[8..].copy_from_slice(&sum.to_le_bytes());
-            (content.tree_size().0, &of_tree[..])
+            tree_summary[..8].copy_from_slice(&first.unwrap_or_default().to_le_bytes());
+            tree_summary[8..].copy_from_slice(&sum.to_le_bytes());
+            (content.tree_size().0, &tree_summary[..])
         }
     };
-    // No key is so long that its length reaches the highest byte.
+    // The top byte is free for the TTL class, because no key is long enough to use it.
     let key_and_class =
         item.key.len() as u64 | u64::from(record.lock_ttl.map_or(0, TtlClass::byte)) << 56;
-    let numbers = [key_and_class, length as u64, record.expires_at, record.changed, record.granted];
+    let numbers = [
+        key_and_class,
+        length as u64,
+        record.expires_at,
+        record.modified_revision,
+        record.fencing_token,
+    ];
     let size = 1 + size_of_val(&numbers) + item.key.len() + tail.len();
     if scratch.len() < size {
         scratch.resize(size, 0);
     }
     let (head, rest) = scratch[..size].split_at_mut(1 + size_of_val(&numbers));
     head[0] = record.tag();
-    for (place, number) in head[1..].as_chunks_mut().0.iter_mut().zip(numbers) {
-        *place = number.to_le_bytes();
+    for (field, number) in head[1..].as_chunks_mut().0.iter_mut().zip(numbers) {
+        *field = number.to_le_bytes();
     }
     let (key, rest) = rest.split_at_mut(item.key.len());
     key.copy_from_slice(item.key);
@@ -47,14 +59,15 @@ pub(crate) fn facts_term(scratch: &mut Vec<u8>, item: ItemRef<'_>) -> u128 {
     xxh3_128(&scratch[..size])
 }
 
-/// The terms of the chunks of a long value that hold the bytes `from..to`; none for a short one.
+/// Returns the sum of the terms of the chunks that overlap the bytes `from..to`, or 0 for a short
+/// value.
 #[inline]
 pub(crate) fn chunk_terms(key: &[u8], value: &[u8], from: usize, to: usize) -> u128 {
-    if value.len() <= WHOLE_BYTES_MAX { 0 } else { long_terms(key, value, from, to) }
+    if value.len() <= INLINE_BYTES_MAX { 0 } else { sum_chunk_terms(key, value, from, to) }
 }
 
 #[inline(never)]
-fn long_terms(key: &[u8], value: &[u8], from: usize, to: usize) -> u128 {
+fn sum_chunk_terms(key: &[u8], value: &[u8], from: usize, to: usize) -> u128 {
     let to = to.min(value.len());
     if from >= to {
         return 0;
@@ -68,18 +81,19 @@ fn long_terms(key: &[u8], value: &[u8], from: usize, to: usize) -> u128 {
     (from / CHUNK_BYTES..to.div_ceil(CHUNK_BYTES)).map(term).fold(0, u128::wrapping_add)
 }
 
-/// The terms of those chunks of a long value that begin in `from..to`: read in pieces, a value adds each of its chunks once.
-pub(crate) fn chunk_terms_begun(key: &[u8], value: &[u8], from: usize, to: usize) -> u128 {
+/// Returns the sum of the terms of the chunks that begin in `from..to`. Calling this on consecutive
+/// ranges counts each chunk exactly once.
+pub(crate) fn chunk_terms_starting_in(key: &[u8], value: &[u8], from: usize, to: usize) -> u128 {
     chunk_terms(key, value, from.next_multiple_of(CHUNK_BYTES), to)
 }
 
-/// The bytes whose chunk terms change when `edited` is overwritten in a string, which grows from the first of `lengths` to the second.
-/// The same bytes change when that edit is undone.
+/// Returns the byte range whose chunk terms change when `edited` is overwritten in a string that
+/// grows from `shorter` to `longer` bytes. Undoing the edit changes the same range.
 pub(crate) fn rehashed_range(
     (shorter, longer): (usize, usize),
     edited: core::ops::Range<usize>,
 ) -> (usize, usize) {
-    if (shorter <= WHOLE_BYTES_MAX) != (longer <= WHOLE_BYTES_MAX) {
+    if (shorter <= INLINE_BYTES_MAX) != (longer <= INLINE_BYTES_MAX) {
         (0, usize::MAX)
     } else if shorter == longer {
         (edited.start, edited.end)
@@ -88,7 +102,7 @@ pub(crate) fn rehashed_range(
     }
 }
 
-/// The term of a slot's last deletion; none if it never saw one.
+/// Returns the term of a slot's last deletion, or 0 if there was none.
 pub(crate) fn deletion_term(slot: u16, revision: u64) -> u128 {
     if revision == 0 {
         return 0;

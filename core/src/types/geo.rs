@@ -1,54 +1,56 @@
-//! Places on the earth as scores of a sorted set, bit for bit as Redis has them: 26 bits of the latitude and 26 of the longitude, one after
-//! the other, the longitude's first. Places whose scores begin alike lie in one cell, so an area is a few ranges of scores.
+//! Encodes geographic points as sorted set scores, bit for bit as Redis does. A score interleaves
+//! 26 bits of longitude with 26 bits of latitude, longitude first. Points whose scores share a
+//! prefix lie in the same cell, so a search area maps to a few score ranges.
 //!
-//! What depends on a sine is computed by `libm` on every platform: replicas store what they have found, and must find the same.
+//! Trigonometry uses `libm` on every platform, because search results can be stored and must be
+//! identical on every replica.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::f64::consts::PI;
 
-/// The earth as a sphere, in metres.
-const RADIUS: f64 = 6_372_797.560_856;
-/// Half of the map's width, in metres: no larger area needs smaller cells.
-const MAP_MAX: f64 = 20_037_726.37;
-/// Beyond this latitude a square map has nothing.
+/// The radius of the earth, modeled as a sphere, in meters.
+const EARTH_RADIUS: f64 = 6_372_797.560_856;
+/// Half the width of the Mercator projection, in meters.
+const MERCATOR_MAX: f64 = 20_037_726.37;
+/// The latitude at which the square Mercator projection ends.
 const LATITUDE_MAX: f64 = 85.051_128_78;
 const LONGITUDE_MAX: f64 = 180.0;
-/// Halvings of a place that is written down.
+/// The number of bits per coordinate in a score.
 const STEPS_MAX: u32 = 26;
-const EVEN: u64 = 0x5555_5555_5555_5555;
-const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
+const EVEN_BITS: u64 = 0x5555_5555_5555_5555;
+const GEOHASH_ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 
-/// A place, in degrees.
+/// A geographic point, in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Point {
     pub(crate) longitude: f64,
     pub(crate) latitude: f64,
 }
 
-/// What is looked through, in metres.
+/// A search area, with dimensions in meters.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Shape {
     Circle { radius: f64 },
     Box { width: f64, height: f64 },
 }
 
-/// All places whose numbers begin with these bits.
+/// The set of points whose scores begin with `bits`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Cell {
+struct GeoCell {
     bits: u64,
     steps: u32,
 }
 
-/// The sides of a cell, or of an area.
-struct Sides {
+/// The edges of a cell or a search area, in degrees.
+struct BoundingBox {
     west: f64,
     east: f64,
     south: f64,
     north: f64,
 }
 
-/// One number's bits in the even places of the result, the other's in the odd ones.
+/// Interleaves the bits of `even` and `odd` into the even and odd positions of the result.
 fn interleave(even: u32, odd: u32) -> u64 {
     let spread = |number: u32| {
         [
@@ -56,7 +58,7 @@ fn interleave(even: u32, odd: u32) -> u64 {
             (8, 0x00FF_00FF_00FF_00FF),
             (4, 0x0F0F_0F0F_0F0F_0F0F),
             (2, 0x3333_3333_3333_3333),
-            (1, EVEN),
+            (1, EVEN_BITS),
         ]
         .iter()
         .fold(u64::from(number), |bits, (by, mask)| (bits | bits << by) & mask)
@@ -64,8 +66,8 @@ fn interleave(even: u32, odd: u32) -> u64 {
     spread(even) | spread(odd) << 1
 }
 
-/// The bits in the even places.
-fn gather(bits: u64) -> u32 {
+/// Extracts the bits at even positions.
+fn deinterleave(bits: u64) -> u32 {
     [
         (1, 0x3333_3333_3333_3333),
         (2, 0x0F0F_0F0F_0F0F_0F0F),
@@ -74,23 +76,23 @@ fn gather(bits: u64) -> u32 {
         (16, 0x0000_0000_FFFF_FFFF),
     ]
     .iter()
-    .fold(bits & EVEN, |bits: u64, (by, mask)| (bits | bits >> by) & mask) as u32
+    .fold(bits & EVEN_BITS, |bits: u64, (by, mask)| (bits | bits >> by) & mask) as u32
 }
 
-impl Cell {
-    fn of(point: Point, steps: u32, latitude_max: f64) -> Self {
+impl GeoCell {
+    fn containing(point: Point, steps: u32, latitude_max: f64) -> Self {
         let part =
             |value: f64, max: f64| ((value + max) / (max + max) * (1_u64 << steps) as f64) as u32;
         let latitude = part(point.latitude, latitude_max);
         Self { bits: interleave(latitude, part(point.longitude, LONGITUDE_MAX)), steps }
     }
 
-    fn sides(self) -> Sides {
+    fn bounds(self) -> BoundingBox {
         let parts = (1_u64 << self.steps) as f64;
         let side = |number: f64, max: f64| -max + number / parts * (max + max);
         let (latitude, longitude) =
-            (f64::from(gather(self.bits)), f64::from(gather(self.bits >> 1)));
-        Sides {
+            (f64::from(deinterleave(self.bits)), f64::from(deinterleave(self.bits >> 1)));
+        BoundingBox {
             west: side(longitude, LONGITUDE_MAX),
             east: side(longitude + 1.0, LONGITUDE_MAX),
             south: side(latitude, LATITUDE_MAX),
@@ -98,64 +100,66 @@ impl Cell {
         }
     }
 
-    /// The cell so many further to the east and to the north. At the edge of the map it goes on at the other one.
-    fn beside(self, east: i32, north: i32) -> Self {
-        let number =
-            |bits: u64, by: i32| gather(bits).wrapping_add_signed(by) & ((1 << self.steps) - 1);
+    /// Returns the cell at the given offset to the east and north, wrapping around at the edges of
+    /// the map.
+    fn neighbor(self, east: i32, north: i32) -> Self {
+        let number = |bits: u64, by: i32| {
+            deinterleave(bits).wrapping_add_signed(by) & ((1 << self.steps) - 1)
+        };
         let bits = interleave(number(self.bits, north), number(self.bits >> 1, east));
         Self { bits, steps: self.steps }
     }
 
-    /// The first score in it, and the first behind it.
-    fn scores(self) -> (u64, u64) {
+    /// Returns the half-open range of scores in this cell.
+    fn score_range(self) -> (u64, u64) {
         let shift = 2 * (STEPS_MAX - self.steps);
         (self.bits << shift, (self.bits + 1) << shift)
     }
 }
 
 impl Point {
-    /// None if there is no such place on the map.
+    /// Returns `None` if a coordinate is out of range.
     pub(crate) fn new(longitude: f64, latitude: f64) -> Option<Self> {
-        let is_there = (-LONGITUDE_MAX..=LONGITUDE_MAX).contains(&longitude)
+        let is_valid = (-LONGITUDE_MAX..=LONGITUDE_MAX).contains(&longitude)
             && (-LATITUDE_MAX..=LATITUDE_MAX).contains(&latitude);
-        is_there.then_some(Self { longitude, latitude })
+        is_valid.then_some(Self { longitude, latitude })
     }
 
-    /// What stands for it in a sorted set.
+    /// Returns the sorted set score of this point.
     pub(crate) fn score(self) -> u64 {
-        Cell::of(self, STEPS_MAX, LATITUDE_MAX).bits
+        GeoCell::containing(self, STEPS_MAX, LATITUDE_MAX).bits
     }
 
-    /// The middle of the cell that a score stands for.
-    pub(crate) fn of_score(score: f64) -> Self {
-        let Sides { west, east, south, north } =
-            Cell { bits: score as u64, steps: STEPS_MAX }.sides();
-        let middle = |from: f64, to: f64, max: f64| f64::midpoint(from, to).clamp(-max, max);
-        let longitude = middle(west, east, LONGITUDE_MAX);
-        Self { longitude, latitude: middle(south, north, LATITUDE_MAX) }
+    /// Returns the center of the cell that `score` identifies.
+    pub(crate) fn from_score(score: f64) -> Self {
+        let BoundingBox { west, east, south, north } =
+            GeoCell { bits: score as u64, steps: STEPS_MAX }.bounds();
+        let midpoint = |from: f64, to: f64, max: f64| f64::midpoint(from, to).clamp(-max, max);
+        let longitude = midpoint(west, east, LONGITUDE_MAX);
+        Self { longitude, latitude: midpoint(south, north, LATITUDE_MAX) }
     }
 
-    /// Its geohash (geohash.org), of which the last letter says nothing.
-    pub(crate) fn text(self) -> String {
-        let bits = Cell::of(self, STEPS_MAX, 90.0).bits;
-        let letter = |at: u32| if at == 10 { 0 } else { bits >> (52 - (at + 1) * 5) & 31 };
+    /// Returns the standard 11-character geohash (geohash.org). The last character is always `0`.
+    pub(crate) fn geohash(self) -> String {
+        let bits = GeoCell::containing(self, STEPS_MAX, 90.0).bits;
+        let digit = |at: u32| if at == 10 { 0 } else { bits >> (52 - (at + 1) * 5) & 31 };
         (0..11)
-            .filter_map(|at| LETTERS.get(letter(at) as usize))
+            .filter_map(|at| GEOHASH_ALPHABET.get(digit(at) as usize))
             .map(|byte| char::from(*byte))
             .collect()
     }
 
-    /// Metres to another one, by the haversine formula.
+    /// Returns the distance to `other` in meters, using the haversine formula.
     pub(crate) fn distance(self, other: Self) -> f64 {
         let half_sine = |from: f64, to: f64| libm::sin((radians(to) - radians(from)) / 2.0);
         let v = half_sine(self.longitude, other.longitude);
         if v == 0.0 {
-            return along_meridian(self.latitude, other.latitude);
+            return latitude_distance(self.latitude, other.latitude);
         }
         let u = half_sine(self.latitude, other.latitude);
         let cosines = libm::cos(radians(self.latitude)) * libm::cos(radians(other.latitude));
-        // Between antipodes, rounding can take the sine above 1, which has no arcsine.
-        2.0 * RADIUS * libm::asin(libm::sqrt(u * u + cosines * v * v).min(1.0))
+        // For antipodal points, rounding can push the sine above 1, where `asin` is undefined.
+        2.0 * EARTH_RADIUS * libm::asin(libm::sqrt(u * u + cosines * v * v).min(1.0))
     }
 }
 
@@ -163,86 +167,93 @@ fn radians(degrees: f64) -> f64 {
     degrees * (PI / 180.0)
 }
 
-fn along_meridian(one: f64, other: f64) -> f64 {
-    RADIUS * (radians(other) - radians(one)).abs()
+fn latitude_distance(one: f64, other: f64) -> f64 {
+    EARTH_RADIUS * (radians(other) - radians(one)).abs()
 }
 
 impl Shape {
-    /// How far a place is from the middle; none if it lies outside.
-    pub(crate) fn distance(self, middle: Point, place: Point) -> Option<f64> {
+    /// Returns the distance in meters from the shape's center to a point, or `None` if the point is
+    /// outside the shape.
+    pub(crate) fn distance(self, center: Point, point: Point) -> Option<f64> {
         match self {
             Self::Circle { radius } => {
-                // Most places of the cells that are looked through lie too far north or south already, by more than what is rounded off.
-                let is_near =
-                    along_meridian(place.latitude, middle.latitude) <= radius * (1.0 + 1e-6) + 1e-3;
-                let distance = is_near.then(|| middle.distance(place));
+                // Most candidates can be rejected by latitude alone. The margin covers rounding
+                // errors.
+                let is_near = latitude_distance(point.latitude, center.latitude)
+                    <= radius * (1.0 + 1e-6) + 1e-3;
+                let distance = is_near.then(|| center.distance(point));
                 distance.filter(|distance| *distance <= radius)
             }
             Self::Box { width, height } => {
-                let beside = Point { longitude: middle.longitude, latitude: place.latitude };
-                let is_inside = along_meridian(place.latitude, middle.latitude) <= height / 2.0
-                    && place.distance(beside) <= width / 2.0;
-                is_inside.then(|| middle.distance(place))
+                let same_latitude = Point { longitude: center.longitude, latitude: point.latitude };
+                let is_inside = latitude_distance(point.latitude, center.latitude) <= height / 2.0
+                    && point.distance(same_latitude) <= width / 2.0;
+                is_inside.then(|| center.distance(point))
             }
         }
     }
 
-    /// Ranges of scores that hold all places in it, in the order in which Redis looks through them: each from a score up to, and without,
-    /// another.
-    pub(crate) fn ranges(self, middle: Point) -> Vec<(u64, u64)> {
-        let sides = self.sides(middle);
-        let mut steps = self.steps(middle.latitude);
-        // The very edge of the map is in the last cell, not behind it.
+    /// Returns half-open score ranges that cover the shape, in the order in which Redis searches
+    /// them.
+    pub(crate) fn score_ranges(self, center: Point) -> Vec<(u64, u64)> {
+        let bounds = self.bounds(center);
+        let mut steps = self.steps(center.latitude);
+        // A point on the edge of the map belongs to the last cell.
         let inside = |value: f64, max: f64| value.min(max - 1e-9);
         let (longitude, latitude) =
-            (inside(middle.longitude, LONGITUDE_MAX), inside(middle.latitude, LATITUDE_MAX));
-        let cell = |steps| Cell::of(Point { longitude, latitude }, steps, LATITUDE_MAX);
-        let is_too_small = |cell: Cell| {
-            cell.beside(0, 1).sides().north < sides.north
-                || cell.beside(0, -1).sides().south > sides.south
-                || cell.beside(1, 0).sides().east < sides.east
-                || cell.beside(-1, 0).sides().west > sides.west
+            (inside(center.longitude, LONGITUDE_MAX), inside(center.latitude, LATITUDE_MAX));
+        let cell = |steps| GeoCell::containing(Point { longitude, latitude }, steps, LATITUDE_MAX);
+        let is_too_small = |cell: GeoCell| {
+            cell.neighbor(0, 1).bounds().north < bounds.north
+                || cell.neighbor(0, -1).bounds().south > bounds.south
+                || cell.neighbor(1, 0).bounds().east < bounds.east
+                || cell.neighbor(-1, 0).bounds().west > bounds.west
         };
         if steps > 1 && is_too_small(cell(steps)) {
             steps -= 1;
         }
         let cell = cell(steps);
-        let own = cell.sides();
-        // A neighbour behind a side that the area does not reach holds nothing of it.
+        let cell_bounds = cell.bounds();
+        // Skip the neighbors on sides that the shape does not cross.
         let reaches = |east: i32, north: i32| {
             steps < 2
-                || !(north < 0 && own.south < sides.south
-                    || north > 0 && own.north > sides.north
-                    || east < 0 && own.west < sides.west
-                    || east > 0 && own.east > sides.east)
+                || !(north < 0 && cell_bounds.south < bounds.south
+                    || north > 0 && cell_bounds.north > bounds.north
+                    || east < 0 && cell_bounds.west < bounds.west
+                    || east > 0 && cell_bounds.east > bounds.east)
         };
-        let around = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
-        let around = around.into_iter().filter(|(east, north)| reaches(*east, *north));
-        let mut cells: Vec<Cell> = around.map(|(east, north)| cell.beside(east, north)).collect();
-        cells.dedup(); // where cells are as large as half of the map, a neighbour is on both sides
-        cells.into_iter().map(Cell::scores).collect()
+        let offsets =
+            [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
+        let reachable = offsets.into_iter().filter(|(east, north)| reaches(*east, *north));
+        let mut cells: Vec<GeoCell> =
+            reachable.map(|(east, north)| cell.neighbor(east, north)).collect();
+        cells.dedup(); // with very large cells, opposite neighbors are the same cell
+        cells.into_iter().map(GeoCell::score_range).collect()
     }
 
-    /// What it reaches, with the longitudes of whichever end lies nearer to a pole.
-    fn sides(self, middle: Point) -> Sides {
+    /// Returns the shape's bounding box. The longitude range is computed at the edge closest to a
+    /// pole, where it is widest.
+    fn bounds(self, center: Point) -> BoundingBox {
         let (width, height) = match self {
             Self::Circle { radius } => (radius, radius),
             Self::Box { width, height } => (width / 2.0, height / 2.0),
         };
         let degrees = |radians: f64| radians / (PI / 180.0);
-        let Point { longitude, latitude } = middle;
-        let up = degrees(height / RADIUS);
-        let widest = if latitude < 0.0 { latitude - up } else { latitude + up };
-        let aside = degrees(width / RADIUS / libm::cos(radians(widest)));
-        Sides {
-            west: longitude - aside,
-            east: longitude + aside,
-            south: latitude - up,
-            north: latitude + up,
+        let Point { longitude, latitude } = center;
+        let latitude_delta = degrees(height / EARTH_RADIUS);
+        let widest =
+            if latitude < 0.0 { latitude - latitude_delta } else { latitude + latitude_delta };
+        let longitude_delta = degrees(width / EARTH_RADIUS / libm::cos(radians(widest)));
+        BoundingBox {
+            west: longitude - longitude_delta,
+            east: longitude + longitude_delta,
+            south: latitude - latitude_delta,
+            north: latitude + latitude_delta,
         }
     }
 
-    /// Halvings after which a cell is about as large. Towards the poles cells are narrower.
+    /// Returns the precision at which a cell is about as large as the shape. Cells are narrower
+    /// toward the poles.
     fn steps(self, latitude: f64) -> u32 {
         let mut radius = match self {
             Self::Circle { radius } => radius,
@@ -254,7 +265,7 @@ impl Shape {
             return STEPS_MAX;
         }
         let mut steps = 1;
-        while radius < MAP_MAX {
+        while radius < MERCATOR_MAX {
             radius *= 2.0;
             steps += 1;
         }
@@ -270,73 +281,76 @@ mod tests {
     const PALERMO: Point = Point { longitude: 13.361_389, latitude: 38.115_556 };
     const CATANIA: Point = Point { longitude: 15.087_269, latitude: 37.502_669 };
 
-    /// The figures of Redis's documentation.
+    /// The expected values come from Redis's documentation.
     #[test]
-    fn places_are_those_of_redis() {
+    fn scores_and_distances_match_redis() {
         assert_eq!(
             (PALERMO.score(), CATANIA.score()),
             (3_479_099_956_230_698, 3_479_447_370_796_909)
         );
-        assert_eq!((PALERMO.text(), CATANIA.text()), ("sqc8b49rny0".into(), "sqdtr74hyu0".into()));
+        assert_eq!(
+            (PALERMO.geohash(), CATANIA.geohash()),
+            ("sqc8b49rny0".into(), "sqdtr74hyu0".into())
+        );
         let (one, other) =
-            (Point::of_score(PALERMO.score() as f64), Point::of_score(CATANIA.score() as f64));
+            (Point::from_score(PALERMO.score() as f64), Point::from_score(CATANIA.score() as f64));
         assert!((one.distance(other) - 166_274.151_6).abs() < 0.001);
     }
 
     /// GEOSEARCHSTORE can store a distance as a score, which must not be NaN.
     #[test]
-    fn antipodes_have_a_distance() {
+    fn antipodal_distance_is_not_nan() {
         let one = Point { longitude: -90.0, latitude: 58.562 };
         let other = Point { longitude: 90.0, latitude: -58.561_999_999 };
-        assert!((one.distance(other) - PI * RADIUS).abs() < 1.0);
+        assert!((one.distance(other) - PI * EARTH_RADIUS).abs() < 1.0);
     }
 
-    /// Bits go in and come out, and a cell has neighbours on all sides.
     #[test]
-    fn cells_have_neighbours() {
+    fn interleave_and_neighbors_are_consistent() {
         assert_eq!(
-            (gather(interleave(0x3A5_1234, 7)), gather(interleave(7, 0x3A5_1234) >> 1)),
+            (deinterleave(interleave(0x3A5_1234, 7)), deinterleave(interleave(7, 0x3A5_1234) >> 1)),
             (0x3A5_1234, 0x3A5_1234)
         );
-        let cell = Cell::of(PALERMO, 10, LATITUDE_MAX);
-        assert_eq!(cell.beside(1, -1).beside(-1, 1), cell);
-        assert!((cell.beside(1, 0).sides().west - cell.sides().east).abs() < 1e-9);
-        let corner = Cell { bits: 0, steps: 3 };
-        assert_eq!(corner.beside(-1, -1).bits, 63);
+        let cell = GeoCell::containing(PALERMO, 10, LATITUDE_MAX);
+        assert_eq!(cell.neighbor(1, -1).neighbor(-1, 1), cell);
+        assert!((cell.neighbor(1, 0).bounds().west - cell.bounds().east).abs() < 1e-9);
+        let corner = GeoCell { bits: 0, steps: 3 };
+        assert_eq!(corner.neighbor(-1, -1).bits, 63);
     }
 
-    /// Whatever lies in an area has a score in one of its ranges, also across the line at which longitudes begin again.
+    /// Includes shapes that cross the antimeridian.
     #[test]
-    fn ranges_miss_nothing() {
-        let middles = [
+    fn score_ranges_cover_the_whole_shape() {
+        let centers = [
             PALERMO,
             Point { longitude: 180.0, latitude: -70.0 },
             Point { longitude: 0.0, latitude: 84.0 },
         ];
-        for middle in middles {
+        for center in centers {
             for size in [10.0, 5_000.0, 300_000.0, 4_000_000.0] {
                 for shape in
                     [Shape::Circle { radius: size }, Shape::Box { width: size, height: 2.0 * size }]
                 {
-                    let ranges = shape.ranges(middle);
+                    let score_ranges = shape.score_ranges(center);
                     for (east, north) in
                         (-20..=20).flat_map(|east| (-20..=20).map(move |north| (east, north)))
                     {
                         let by = size / 1_500_000.0;
-                        let longitude = middle.longitude + f64::from(east) * by;
-                        // What stands at 180 itself has a score behind all others, and is found by nobody: so it is in Redis.
+                        let longitude = center.longitude + f64::from(east) * by;
+                        // As in Redis, a point at exactly 180 degrees has a score beyond all ranges
+                        // and is never found.
                         let longitude =
                             if longitude >= 180.0 { longitude - 360.0 } else { longitude };
-                        let Some(place) =
-                            Point::new(longitude, middle.latitude + f64::from(north) * by)
+                        let Some(point) =
+                            Point::new(longitude, center.latitude + f64::from(north) * by)
                         else {
                             continue;
                         };
-                        let score = place.score();
-                        if shape.distance(middle, Point::of_score(score as f64)).is_some() {
+                        let score = point.score();
+                        if shape.distance(center, Point::from_score(score as f64)).is_some() {
                             assert!(
-                                ranges.iter().any(|(from, to)| (*from..*to).contains(&score)),
-                                "{middle:?} {shape:?} {place:?}"
+                                score_ranges.iter().any(|(from, to)| (*from..*to).contains(&score)),
+                                "{center:?} {shape:?} {point:?}"
                             );
                         }
                     }

@@ -1,68 +1,70 @@
-//! Hashes. Small: field, value, field, value, in the order in which the fields came. Large: in the order of the fields' hashes. Timed: the
-//! same, with deadlines of fields.
+//! The hash type, which has three representations. A small hash packs alternating fields and values
+//! in insertion order. A large hash is a tree ordered by the hashes of its fields. A hash with
+//! field TTLs adds deadlines to the large representation (`hash_ttl.rs`).
 
 use alloc::boxed::Box;
 
-use super::btree::free_queue::Grave;
+use super::btree::free_queue::FreeQueue;
 use super::collection::{Collection, Encoding, Layout};
 
 use super::btree::{Iter, Tree};
-use super::hash_ttl::{Lasting, Timed};
-use super::packed::{Entries, Packed};
-use super::sorted::{Sorted, beginning_of, word_and_rest};
+use super::hash_ttl::{TtlHash, UnexpiredFields};
+use super::packed::{Packed, PackedIter};
+use super::sorted::{SortedTree, key_prefix, split_entry};
 use super::value::{Content, tag};
-use super::{FIELDS_MAX, is_small_word};
-use crate::base::canary::{Canary, is_planted};
+use super::{SMALL_HASH_FIELDS_MAX, is_small_element};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::stamp::NEVER;
 
-/// See the file's head.
+/// A Redis hash.
 #[derive(Clone, Debug)]
 pub(crate) enum Hash {
     Small(Packed),
-    Boxed(Box<Boxed>),
+    Boxed(Box<BoxedHash>),
 }
 
-/// One that is not small.
+/// The representations that are stored behind a `Box`.
 #[derive(Clone, Debug)]
-#[allow(clippy::large_enum_variant)] // little beside a tree, and a second box would be copied for each change
-pub(crate) enum Boxed {
-    Large(Sorted),
-    Timed(Timed),
+// the wasted space is small compared to a tree, and a second box would be cloned on each change
+#[allow(clippy::large_enum_variant)]
+pub(crate) enum BoxedHash {
+    Large(SortedTree),
+    WithTtl(TtlHash),
 }
 
-/// What it is made of: to be read, or to be changed.
-pub(crate) enum Form<P, S, T> {
+/// A shared or mutable reference to a hash's representation.
+pub(crate) enum HashRepr<P, S, T> {
     Small(P),
     Large(S),
-    Timed(T),
+    WithTtl(T),
 }
 
-/// One to be read, wherever it is: a small one may stand among its slot's items.
+/// A read-only view of a hash. A small hash may be stored inline in its slot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum HashRef<'a> {
-    /// The bytes of its entries.
+    /// The packed entries.
     Small(&'a [u8]),
-    Large(&'a Sorted),
-    /// As it is at this time: fields whose deadlines have come are not there.
-    Timed(&'a Timed, u64),
+    Large(&'a SortedTree),
+    /// A hash with field deadlines, paired with the current time. Expired fields are hidden.
+    WithTtl(&'a TtlHash, u64),
 }
 
-/// Fields with their values, in order.
+/// An iterator over fields and their values.
 #[derive(Clone, Debug)]
-pub(crate) enum Fields<'a> {
-    Small(Entries<'a>),
+pub(crate) enum HashIter<'a> {
+    Small(PackedIter<'a>),
     Large(Iter<'a>),
-    Timed(Lasting<'a>),
+    WithTtl(UnexpiredFields<'a>),
 }
 
-impl<'a> Iterator for Fields<'a> {
+impl<'a> Iterator for HashIter<'a> {
     type Item = (&'a [u8], &'a [u8]);
 
     fn next(&mut self) -> Option<Self::Item> {
         match self {
             Self::Small(entries) => Some((entries.next()?, entries.next()?)),
-            Self::Large(entries) => word_and_rest(entries.next()?),
-            Self::Timed(entries) => entries.next(),
+            Self::Large(entries) => split_entry(entries.next()?),
+            Self::WithTtl(entries) => entries.next(),
         }
     }
 }
@@ -76,25 +78,26 @@ impl Default for Hash {
 impl<'a> HashRef<'a> {
     pub(crate) fn len(self) -> usize {
         match self {
-            Self::Small(bytes) => Entries::from_rank(bytes, 0).count() / 2,
+            Self::Small(bytes) => PackedIter::from_rank(bytes, 0).count() / 2,
             Self::Large(sorted) => sorted.len(),
-            Self::Timed(timed, now) => timed.fields().len() - timed.ended(now),
+            Self::WithTtl(ttl_hash, now) => ttl_hash.fields().len() - ttl_hash.expired_count(now),
         }
     }
 
-    pub(crate) fn iter(self) -> Fields<'a> {
+    pub(crate) fn iter(self) -> HashIter<'a> {
         match self {
-            Self::Small(bytes) => Fields::Small(Entries::from_rank(bytes, 0)),
-            Self::Large(sorted) => Fields::Large(sorted.iter()),
-            Self::Timed(timed, now) => Fields::Timed(timed.iter(now)),
+            Self::Small(bytes) => HashIter::Small(PackedIter::from_rank(bytes, 0)),
+            Self::Large(sorted) => HashIter::Large(sorted.iter()),
+            Self::WithTtl(ttl_hash, now) => HashIter::WithTtl(ttl_hash.iter(now)),
         }
     }
 
-    /// A field's deadline, or [`NEVER`]; none if there is no such field.
+    /// Returns a field's deadline, [`NEVER`] if it has no deadline, or `None` if the field does not
+    /// exist.
     pub(crate) fn deadline(self, field: &[u8]) -> Option<u64> {
         match self {
-            Self::Timed(timed, now) => {
-                Some(timed.deadline(field)).filter(|at| timed.lasts(field, *at, now))
+            Self::WithTtl(ttl_hash, now) => {
+                Some(ttl_hash.deadline(field)).filter(|at| ttl_hash.is_live(field, *at, now))
             }
             _ => self.get(field).map(|_| NEVER),
         }
@@ -102,31 +105,38 @@ impl<'a> HashRef<'a> {
 
     pub(crate) fn get(self, field: &[u8]) -> Option<&'a [u8]> {
         match self {
-            Self::Small(_) => self.iter().find(|(own, _)| *own == field).map(|(_, value)| value),
-            Self::Large(sorted) => sorted.place(&beginning_of(field)).1,
-            Self::Timed(timed, now) => {
-                let value = HashRef::Large(timed.fields()).get(field);
-                value.filter(|_| !timed.has_ended(now) || timed.deadline(field) > now)
+            Self::Small(_) => {
+                self.iter().find(|(existing, _)| *existing == field).map(|(_, value)| value)
+            }
+            Self::Large(sorted) => sorted.search(&key_prefix(field)).1,
+            Self::WithTtl(ttl_hash, now) => {
+                let value = HashRef::Large(ttl_hash.fields()).get(field);
+                value
+                    .filter(|_| !ttl_hash.has_expired_fields(now) || ttl_hash.deadline(field) > now)
             }
         }
     }
 
-    /// Fields that have ended and are not taken out yet: who walks over the others meets them, and so does `nth`.
-    pub(crate) fn ended(self) -> usize {
-        if let Self::Timed(timed, now) = self { timed.ended(now) } else { 0 }
+    /// Returns the number of fields that have expired but have not been removed yet. Iteration and
+    /// `nth` must skip over them.
+    pub(crate) fn expired_count(self) -> usize {
+        if let Self::WithTtl(ttl_hash, now) = self { ttl_hash.expired_count(now) } else { 0 }
     }
 
-    /// The field at a rank, which is below the length.
+    /// Returns the field and value at `rank`, which must be in bounds.
     pub(crate) fn nth(self, rank: usize) -> Option<(&'a [u8], &'a [u8])> {
         match self {
-            Self::Small(bytes) => Fields::Small(Entries::from_rank(bytes, 2 * rank)).next(),
-            Self::Large(sorted) => word_and_rest(sorted.entries().get(rank)?),
-            Self::Timed(timed, now) if timed.has_ended(now) => timed.iter(now).nth(rank),
-            Self::Timed(timed, _) => HashRef::Large(timed.fields()).nth(rank),
+            Self::Small(bytes) => HashIter::Small(PackedIter::from_rank(bytes, 2 * rank)).next(),
+            Self::Large(sorted) => split_entry(sorted.entries().get(rank)?),
+            Self::WithTtl(ttl_hash, now) if ttl_hash.has_expired_fields(now) => {
+                ttl_hash.iter(now).nth(rank)
+            }
+            Self::WithTtl(with_ttl, _) => HashRef::Large(with_ttl.fields()).nth(rank),
         }
     }
 
-    /// HSCAN. A small hash is visited whole.
+    /// Performs one step of HSCAN and returns the next cursor. A small hash is visited in a single
+    /// step.
     pub(crate) fn scan(
         self,
         cursor: u64,
@@ -139,58 +149,58 @@ impl<'a> HashRef<'a> {
                 0
             }
             Self::Large(sorted) => sorted.scan(cursor, count, visit),
-            Self::Timed(timed, now) => timed.fields().scan(cursor, count, &mut |field, value| {
-                if !timed.has_ended(now) || timed.deadline(field) > now {
-                    visit(field, value);
-                }
-            }),
+            Self::WithTtl(ttl_hash, now) => {
+                ttl_hash.fields().scan(cursor, count, &mut |field, value| {
+                    if !ttl_hash.has_expired_fields(now) || ttl_hash.deadline(field) > now {
+                        visit(field, value);
+                    }
+                })
+            }
         }
     }
 }
 
 impl Hash {
-    /// One whose fields may have deadlines.
-    pub(crate) fn of_timed(timed: Timed) -> Self {
-        Self::Boxed(Box::new(Boxed::Timed(timed)))
+    pub(crate) fn from_ttl_hash(ttl_hash: TtlHash) -> Self {
+        Self::Boxed(Box::new(BoxedHash::WithTtl(ttl_hash)))
     }
 
-    /// It is about to be changed as of this time.
-    pub(crate) fn look_at(&mut self, now: u64) {
-        if let Form::Timed(timed) = self.form_mut() {
-            timed.look_at(now);
+    /// Sets the current time, which later changes use to decide whether a field has expired.
+    pub(crate) fn set_now(&mut self, now: u64) {
+        if let HashRepr::WithTtl(ttl_hash) = self.repr_mut() {
+            ttl_hash.set_now(now);
         }
     }
 
-    /// One that is large.
-    pub(crate) fn of_sorted(sorted: Sorted) -> Self {
-        Self::Boxed(Box::new(Boxed::Large(sorted)))
+    pub(crate) fn from_sorted(sorted: SortedTree) -> Self {
+        Self::Boxed(Box::new(BoxedHash::Large(sorted)))
     }
 
-    pub(crate) fn form(&self) -> Form<&Packed, &Sorted, &Timed> {
+    pub(crate) fn repr(&self) -> HashRepr<&Packed, &SortedTree, &TtlHash> {
         match self {
-            Self::Small(packed) => Form::Small(packed),
+            Self::Small(packed) => HashRepr::Small(packed),
             Self::Boxed(boxed) => match &**boxed {
-                Boxed::Large(sorted) => Form::Large(sorted),
-                Boxed::Timed(timed) => Form::Timed(timed),
+                BoxedHash::Large(sorted) => HashRepr::Large(sorted),
+                BoxedHash::WithTtl(ttl_hash) => HashRepr::WithTtl(ttl_hash),
             },
         }
     }
 
-    pub(crate) fn form_mut(&mut self) -> Form<&mut Packed, &mut Sorted, &mut Timed> {
+    pub(crate) fn repr_mut(&mut self) -> HashRepr<&mut Packed, &mut SortedTree, &mut TtlHash> {
         match self {
-            Self::Small(packed) => Form::Small(packed),
+            Self::Small(packed) => HashRepr::Small(packed),
             Self::Boxed(boxed) => match &mut **boxed {
-                Boxed::Large(sorted) => Form::Large(sorted),
-                Boxed::Timed(timed) => Form::Timed(timed),
+                BoxedHash::Large(sorted) => HashRepr::Large(sorted),
+                BoxedHash::WithTtl(ttl_hash) => HashRepr::WithTtl(ttl_hash),
             },
         }
     }
 
     pub(crate) fn as_ref(&self) -> HashRef<'_> {
-        match self.form() {
-            Form::Small(packed) => HashRef::Small(packed.bytes()),
-            Form::Large(sorted) => HashRef::Large(sorted),
-            Form::Timed(timed) => HashRef::Timed(timed, timed.now()),
+        match self.repr() {
+            HashRepr::Small(packed) => HashRef::Small(packed.bytes()),
+            HashRepr::Large(sorted) => HashRef::Large(sorted),
+            HashRepr::WithTtl(ttl_hash) => HashRef::WithTtl(ttl_hash, ttl_hash.now()),
         }
     }
 
@@ -202,101 +212,103 @@ impl Hash {
         matches!(self, Self::Small(_))
     }
 
-    pub(crate) fn iter(&self) -> Fields<'_> {
+    pub(crate) fn iter(&self) -> HashIter<'_> {
         self.as_ref().iter()
     }
 
-    /// Gives a field another value, and leaves its deadline; whether it is new.
-    pub(crate) fn revalue(&mut self, field: &[u8], value: &[u8]) -> bool {
+    /// Sets a field's value and keeps its deadline. Returns true if the field is new.
+    pub(crate) fn set_keep_ttl(&mut self, field: &[u8], value: &[u8]) -> bool {
         let at = self.as_ref().deadline(field).unwrap_or(NEVER);
-        match self.form_mut() {
-            Form::Timed(timed) => timed.set(field, value, at),
+        match self.repr_mut() {
+            HashRepr::WithTtl(ttl_hash) => ttl_hash.set(field, value, at),
             _ => self.set(field, value),
         }
     }
 
-    /// Moves the deadline of a field that is there, or takes it away ([`NEVER`]).
+    /// Sets the deadline of an existing field. [`NEVER`] removes the deadline.
     pub(crate) fn set_deadline(&mut self, field: &[u8], at: u64) {
         self.set_deadline_if(field, at, |_| true);
     }
 
-    /// The same if the one that it has `allows` that. Answers whether it does; none if the field is not there.
+    /// Sets a field's deadline if `condition` returns true for the current deadline. Returns the
+    /// result of `condition`, or `None` if the field does not exist.
     pub(crate) fn set_deadline_if(
         &mut self,
         field: &[u8],
         at: u64,
-        allows: impl FnOnce(u64) -> bool,
+        condition: impl FnOnce(u64) -> bool,
     ) -> Option<bool> {
-        if let Form::Timed(timed) = self.form_mut() {
-            return timed.set_deadline_if(field, at, allows);
+        if let HashRepr::WithTtl(ttl_hash) = self.repr_mut() {
+            return ttl_hash.set_deadline_if(field, at, condition);
         }
         self.as_ref().get(field)?;
-        if !allows(NEVER) {
+        if !condition(NEVER) {
             return Some(false);
         }
         let is_small = self.is_small();
         if is_small {
-            self.enlarge();
+            self.convert_to_large();
         }
-        let Form::Large(sorted) = self.form_mut() else { return None };
-        let mut timed = Timed::of(core::mem::take(sorted), is_small);
-        timed.set_deadline_if(field, at, |_| true);
-        *self = Self::of_timed(timed);
+        let HashRepr::Large(sorted) = self.repr_mut() else { return None };
+        let mut ttl_hash = TtlHash::new(core::mem::take(sorted), is_small);
+        ttl_hash.set_deadline_if(field, at, |_| true);
+        *self = Self::from_ttl_hash(ttl_hash);
         Some(true)
     }
 
-    /// Sets a field, which has no deadline then; whether it is new.
+    /// Sets a field's value and clears its deadline. Returns true if the field is new.
     pub(crate) fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
-        if self.is_small() && !(is_small_word(field) && is_small_word(value)) {
-            self.enlarge();
+        if self.is_small() && !(is_small_element(field) && is_small_element(value)) {
+            self.convert_to_large();
         }
-        match self.form_mut() {
-            Form::Small(packed) => {
-                let at = Fields::Small(packed.iter()).position(|(own, _)| own == field);
+        match self.repr_mut() {
+            HashRepr::Small(packed) => {
+                let at = HashIter::Small(packed.iter()).position(|(existing, _)| existing == field);
                 match at {
                     Some(at) => packed.splice(2 * at + 1, 1, [value]),
                     None => packed.splice(usize::MAX, 0, [field, value]),
                 }
                 let entries = packed.len();
                 assert!(entries.is_multiple_of(2), "every field has a value");
-                if entries > 2 * FIELDS_MAX {
-                    self.enlarge();
+                if entries > 2 * SMALL_HASH_FIELDS_MAX {
+                    self.convert_to_large();
                 }
                 at.is_none()
             }
-            Form::Large(sorted) => sorted.put(field, value),
-            Form::Timed(timed) => {
-                let keeps_end = is_planted(Canary::FieldKeepsEnd);
-                let at = if keeps_end { timed.deadline(field) } else { NEVER };
-                timed.set(field, value, at)
+            HashRepr::Large(sorted) => sorted.put(field, value),
+            HashRepr::WithTtl(ttl_hash) => {
+                let keeps_ttl = is_injected(Canary::FieldKeepsDeadline);
+                let at = if keeps_ttl { ttl_hash.deadline(field) } else { NEVER };
+                ttl_hash.set(field, value, at)
             }
         }
     }
 
-    /// So many fields are about to be set: more than a small hash has room for make a large one at once, as in Redis.
-    pub(crate) fn expect(&mut self, fields: usize) {
-        match self.form_mut() {
-            Form::Small(_) if fields > FIELDS_MAX => self.enlarge(),
-            Form::Timed(timed) if fields > FIELDS_MAX => timed.outgrow(),
+    /// Prepares for setting `fields` fields. As in Redis, converts to the large encoding up front
+    /// if that number exceeds the limit of the small encoding.
+    pub(crate) fn reserve(&mut self, fields: usize) {
+        match self.repr_mut() {
+            HashRepr::Small(_) if fields > SMALL_HASH_FIELDS_MAX => self.convert_to_large(),
+            HashRepr::WithTtl(ttl_hash) if fields > SMALL_HASH_FIELDS_MAX => ttl_hash.mark_large(),
             _ => {}
         }
     }
 
-    /// Removes a field; whether it was there.
+    /// Removes a field. Returns true if it existed.
     pub(crate) fn remove(&mut self, field: &[u8]) -> bool {
-        match self.form_mut() {
-            Form::Small(packed) => {
-                let at = Fields::Small(packed.iter()).position(|(own, _)| own == field);
+        match self.repr_mut() {
+            HashRepr::Small(packed) => {
+                let at = HashIter::Small(packed.iter()).position(|(existing, _)| existing == field);
                 at.inspect(|at| packed.splice(2 * at, 2, [])).is_some()
             }
-            Form::Large(sorted) => sorted.take(field),
-            Form::Timed(timed) => timed.remove(field),
+            HashRepr::Large(sorted) => sorted.remove_member(field),
+            HashRepr::WithTtl(ttl_hash) => ttl_hash.remove(field),
         }
     }
 
-    fn enlarge(&mut self) {
-        let entries = self.iter().map(|(field, value)| [&*beginning_of(field), value].concat());
-        *self = Self::of_sorted(Sorted::of(entries.collect()));
+    fn convert_to_large(&mut self) {
+        let entries = self.iter().map(|(field, value)| [&*key_prefix(field), value].concat());
+        *self = Self::from_sorted(SortedTree::from_entries(entries.collect()));
     }
 }
 
@@ -305,8 +317,8 @@ impl Collection for Hash {
     const ENCODINGS: &'static [Encoding] = &[
         Encoding::new(tag::HASH_SMALL, "listpack", Layout::Bytes),
         Encoding::new(tag::HASH_LARGE, "hashtable", Layout::Tree),
-        Encoding::new(tag::HASH_TIMED_SMALL, "listpackex", Layout::TwoTrees),
-        Encoding::new(tag::HASH_TIMED_LARGE, "hashtable", Layout::TwoTrees),
+        Encoding::new(tag::HASH_TTL_SMALL, "listpackex", Layout::TwoTrees),
+        Encoding::new(tag::HASH_TTL_LARGE, "hashtable", Layout::TwoTrees),
     ];
     const IS_QUEUE: bool = false;
     const SECOND_TREES: usize = 2; // deadlines are ordered by field and by time
@@ -322,91 +334,97 @@ impl Collection for Hash {
 
     #[inline]
     fn tag(&self) -> u8 {
-        match self.form() {
-            Form::Small(_) => tag::HASH_SMALL,
-            Form::Large(_) => tag::HASH_LARGE,
-            Form::Timed(timed) if timed.is_small() => tag::HASH_TIMED_SMALL,
-            Form::Timed(_) => tag::HASH_TIMED_LARGE,
+        match self.repr() {
+            HashRepr::Small(_) => tag::HASH_SMALL,
+            HashRepr::Large(_) => tag::HASH_LARGE,
+            HashRepr::WithTtl(ttl_hash) if ttl_hash.is_small() => tag::HASH_TTL_SMALL,
+            HashRepr::WithTtl(_) => tag::HASH_TTL_LARGE,
         }
     }
 
     #[inline]
     fn content(&self) -> Content<'_> {
-        match self.form() {
-            Form::Small(packed) => Content::Bytes(packed.bytes()),
-            Form::Large(sorted) => Content::of_sorted(sorted),
-            Form::Timed(timed) => {
-                let (fields, ends) = (timed.fields(), timed.ends());
-                let sum = fields.sum().wrapping_add(ends.sum());
-                Content::of_two_trees(fields.entries(), ends.entries(), sum)
+        match self.repr() {
+            HashRepr::Small(packed) => Content::Bytes(packed.bytes()),
+            HashRepr::Large(sorted) => Content::from_sorted(sorted),
+            HashRepr::WithTtl(ttl_hash) => {
+                let (fields, deadlines) = (ttl_hash.fields(), ttl_hash.deadlines());
+                let sum = fields.sum().wrapping_add(deadlines.sum());
+                Content::from_two_trees(fields.entries(), deadlines.entries(), sum)
             }
         }
     }
 
     #[inline]
     fn all_trees(&self) -> [Option<&Tree>; 3] {
-        match self.form() {
-            Form::Small(_) => [None; 3],
-            Form::Large(sorted) => [Some(sorted.entries()), None, None],
-            Form::Timed(timed) => timed.trees().map(Some),
+        match self.repr() {
+            HashRepr::Small(_) => [None; 3],
+            HashRepr::Large(sorted) => [Some(sorted.entries()), None, None],
+            HashRepr::WithTtl(ttl_hash) => ttl_hash.trees().map(Some),
         }
     }
 
     #[inline]
     fn all_trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
-        match self.form_mut() {
-            Form::Small(_) => [None, None, None],
-            Form::Large(sorted) => [Some(sorted.entries_mut()), None, None],
-            Form::Timed(timed) => timed.trees_mut().map(Some),
+        match self.repr_mut() {
+            HashRepr::Small(_) => [None, None, None],
+            HashRepr::Large(sorted) => [Some(sorted.entries_mut()), None, None],
+            HashRepr::WithTtl(ttl_hash) => ttl_hash.trees_mut().map(Some),
         }
     }
 
-    fn free_later(self, queue: &mut Grave) {
+    fn free_later(self, queue: &mut FreeQueue) {
         let Self::Boxed(boxed) = self else { return };
         match *boxed {
-            Boxed::Large(sorted) => queue.bury(sorted.into_entries()),
-            Boxed::Timed(timed) => timed.into_trees().into_iter().for_each(|tree| queue.bury(tree)),
+            BoxedHash::Large(sorted) => queue.defer_free(sorted.into_entries()),
+            BoxedHash::WithTtl(ttl_hash) => {
+                ttl_hash.into_trees().into_iter().for_each(|tree| queue.defer_free(tree))
+            }
         }
     }
 
     fn decode_bytes(_: u8, bytes: &[u8]) -> Option<Self> {
-        let (packed, count) = Packed::checked(bytes)?;
+        let (packed, count) = Packed::parse(bytes)?;
         count.is_multiple_of(2).then_some(Self::Small(packed))
     }
 
     fn begin_decoding(tag: u8, _: i64) -> Self {
         if tag == tag::HASH_LARGE {
-            Self::of_sorted(Sorted::default())
+            Self::from_sorted(SortedTree::default())
         } else {
-            Self::of_timed(Timed::of(Sorted::default(), tag == tag::HASH_TIMED_SMALL))
+            Self::from_ttl_hash(TtlHash::new(SortedTree::default(), tag == tag::HASH_TTL_SMALL))
         }
     }
 
     fn decode_entry(&mut self, entry: &[u8], is_deadline: bool) -> bool {
-        match self.form_mut() {
-            Form::Small(_) => false,
-            Form::Large(sorted) => Sorted::is_entry(entry, true) && sorted.push(entry),
-            Form::Timed(_) if is_deadline && is_planted(Canary::SnapshotLacksFieldEnds) => true,
-            Form::Timed(timed) => timed.push(entry, is_deadline),
+        match self.repr_mut() {
+            HashRepr::Small(_) => false,
+            HashRepr::Large(sorted) => SortedTree::is_entry(entry, true) && sorted.push(entry),
+            HashRepr::WithTtl(_)
+                if is_deadline && is_injected(Canary::SnapshotLacksFieldDeadlines) =>
+            {
+                true
+            }
+            HashRepr::WithTtl(ttl_hash) => ttl_hash.push(entry, is_deadline),
         }
     }
 
     fn index_agrees(&self, entry: &[u8], is_deadline: bool) -> Option<bool> {
-        let Form::Timed(timed) = self.form() else { return None };
-        is_deadline.then(|| timed.agrees(entry))
+        let HashRepr::WithTtl(ttl_hash) = self.repr() else { return None };
+        is_deadline.then(|| ttl_hash.index_agrees(entry))
     }
 
     fn drop_indexes(&mut self) {
-        if let Form::Timed(timed) = self.form_mut() {
-            timed.forget_due();
+        if let HashRepr::WithTtl(ttl_hash) = self.repr_mut() {
+            ttl_hash.drop_index();
         }
     }
 
-    fn drop_written(&mut self, count: usize, queue: &mut Grave) {
-        match self.form_mut() {
-            Form::Small(_) => {}
-            Form::Large(sorted) => sorted.forget_front(count, queue),
-            Form::Timed(timed) => timed.forget_front(count, queue),
+    fn drop_written(&mut self, count: usize, queue: &mut FreeQueue) {
+        match self.repr_mut() {
+            HashRepr::Small(_) => {}
+            HashRepr::Large(sorted) => sorted.release_front(count, queue),
+            HashRepr::WithTtl(ttl_hash) => ttl_hash.release_front(count, queue),
         }
     }
 }
@@ -420,7 +438,7 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
-    fn changes_are_those_of_a_map() {
+    fn changes_match_map_model() {
         let mut rng = Rng::seeded(8);
         for fields in [20, 512, 4000] {
             let (mut hash, mut model) = (Hash::default(), BTreeMap::new());
@@ -446,15 +464,15 @@ mod tests {
                 hash.iter().enumerate().all(|(rank, pair)| hash.as_ref().nth(rank) == Some(pair))
             );
             assert_eq!(hash.is_small(), fields <= 512);
-            if let Form::Large(sorted) = hash.form() {
+            if let HashRepr::Large(sorted) = hash.repr() {
                 sorted.check();
             }
         }
     }
 
-    /// Long words, and a 513th field, make a hash large; it stays so.
+    /// A long field or value, or a 513th field, converts a hash to the large encoding permanently.
     #[test]
-    fn thresholds_are_those_of_redis() {
+    fn encoding_thresholds_match_redis() {
         for (field, value, small) in [(64, 64, true), (65, 1, false), (1, 65, false)] {
             let mut hash = Hash::default();
             hash.set(&alloc::vec![b'f'; field], &alloc::vec![b'v'; value]);
@@ -468,9 +486,9 @@ mod tests {
         assert!(!hash.is_small() && hash.len() == 1);
     }
 
-    /// What is there from the first step to the last comes exactly once, whatever else comes and goes.
+    /// Other fields are added and removed during the scan.
     #[test]
-    fn scans_miss_nothing() {
+    fn scan_returns_each_stable_field_once() {
         let mut rng = Rng::seeded(9);
         let mut hash = Hash::default();
         (0..3000_u16).for_each(|field| assert!(hash.set(&field.to_le_bytes(), b"stays")));
@@ -483,7 +501,7 @@ mod tests {
                     *seen.entry(field.to_vec()).or_default() += 1;
                 }
             });
-            assert!(visited <= 12, "few hashes begin alike");
+            assert!(visited <= 12, "few hashes share a prefix");
             if cursor == 0 {
                 break;
             }

@@ -1,85 +1,90 @@
-//! Hashes some of whose fields have deadlines: the tree of a large hash as it is, and beside it the deadlines, by field and by time.
-//! Decides nothing: `keyspace` takes out what has ended, by the entry's stamp and not all at once. Whoever reads or writes says as of when,
-//! and passes over what has ended by then.
+//! Hashes with field deadlines. The fields are stored as in a large hash, and two more trees index
+//! the deadlines by field and by time.
+//!
+//! This type does not remove expired fields on its own. `keyspace` removes them incrementally,
+//! based on the stamp of the log entry being applied. Until then, reads and writes supply the
+//! current time and skip expired fields.
 
 use alloc::vec::Vec;
 
-use super::btree::free_queue::Grave;
-use super::btree::{Iter, Tree, Visit};
-use super::sorted::{Sorted, beginning_of, beginning_with_room, word_and_rest};
-use super::{FIELDS_MAX, is_small_word};
+use super::btree::free_queue::FreeQueue;
+use super::btree::{EntryVisitor, Iter, Tree};
+use super::sorted::{SortedTree, key_prefix, key_prefix_with_capacity, split_entry};
+use super::{SMALL_HASH_FIELDS_MAX, is_small_element};
 use crate::base::stamp::NEVER;
 
-/// See the file's head.
+/// A hash whose fields can have deadlines.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Timed {
-    fields: Sorted,
-    /// Of each field that has one, its deadline: 8 bytes, the highest first.
-    ends: Sorted,
-    /// The same deadlines in order of time, each with its field. Not written down.
-    due: Tree,
-    /// The first of them: every lookup of the key asks for it, and a husk knows it as well.
-    next_due: Option<u64>,
-    /// No field or value was ever too long, nor were there too many, for what Redis calls a listpack.
+pub(crate) struct TtlHash {
+    fields: SortedTree,
+    /// Maps each field that has a deadline to that deadline, as 8 big-endian bytes.
+    deadlines: SortedTree,
+    /// The deadlines and their fields in time order. This index is not stored in snapshots.
+    by_deadline: Tree,
+    /// The earliest deadline. It is cached because every key lookup reads it, and because an undo
+    /// placeholder has no tree nodes to read it from.
+    earliest_deadline: Option<u64>,
+    /// Whether the hash has always stayed within Redis's listpack limits.
     is_small: bool,
-    /// The time for which it is changed. Not part of the state: every command says it anew.
+    /// The current time, which changes use to decide whether a field has expired. Every command
+    /// resets it, so it is not part of the replicated state.
     now: u64,
 }
 
-fn time_and_rest(bytes: &[u8]) -> Option<(u64, &[u8])> {
+fn split_deadline(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (time, rest) = bytes.split_first_chunk()?;
     Some((u64::from_be_bytes(*time), rest))
 }
 
-/// What stands behind a field in `ends`, as a time.
-fn deadline_of(end: Option<&[u8]>) -> u64 {
-    end.map_or(NEVER, |end| time_and_rest(end).expect("a deadline has 8 bytes").0)
+/// Decodes a stored deadline, or returns `NEVER` if there is none.
+fn deadline_of(encoded: Option<&[u8]>) -> u64 {
+    encoded.map_or(NEVER, |encoded| split_deadline(encoded).expect("a deadline has 8 bytes").0)
 }
 
-fn due_entry(at: u64, field: &[u8]) -> Vec<u8> {
+fn index_entry(at: u64, field: &[u8]) -> Vec<u8> {
     let mut entry = Vec::with_capacity(size_of::<u64>() + field.len());
     entry.extend_from_slice(&at.to_be_bytes());
     entry.extend_from_slice(field);
     entry
 }
 
-impl Timed {
-    /// One with these fields, none of which has a deadline yet.
-    pub(crate) fn of(fields: Sorted, is_small: bool) -> Self {
+impl TtlHash {
+    /// Creates a hash from fields that have no deadlines yet.
+    pub(crate) fn new(fields: SortedTree, is_small: bool) -> Self {
         Self { fields, is_small, ..Self::default() }
     }
 
-    pub(crate) const fn fields(&self) -> &Sorted {
+    pub(crate) const fn fields(&self) -> &SortedTree {
         &self.fields
     }
 
-    pub(crate) const fn ends(&self) -> &Sorted {
-        &self.ends
+    pub(crate) const fn deadlines(&self) -> &SortedTree {
+        &self.deadlines
     }
 
     pub(super) const fn trees(&self) -> [&Tree; 3] {
-        [self.fields.entries(), self.ends.entries(), &self.due]
+        [self.fields.entries(), self.deadlines.entries(), &self.by_deadline]
     }
 
     pub(crate) const fn trees_mut(&mut self) -> [&mut Tree; 3] {
-        [self.fields.entries_mut(), self.ends.entries_mut(), &mut self.due]
+        [self.fields.entries_mut(), self.deadlines.entries_mut(), &mut self.by_deadline]
     }
 
     pub(crate) fn into_trees(self) -> [Tree; 3] {
-        [self.fields.into_entries(), self.ends.into_entries(), self.due]
+        [self.fields.into_entries(), self.deadlines.into_entries(), self.by_deadline]
     }
 
     pub(crate) const fn is_small(&self) -> bool {
         self.is_small
     }
 
-    /// More fields are about to come than a small one may have.
-    pub(super) const fn outgrow(&mut self) {
+    /// Records that the hash is about to exceed the listpack limits.
+    pub(super) const fn mark_large(&mut self) {
         self.is_small = false;
     }
 
-    /// It is about to be changed as of this time.
-    pub(super) const fn look_at(&mut self, now: u64) {
+    /// Sets the current time, which later changes use to decide whether a field has expired.
+    pub(super) const fn set_now(&mut self, now: u64) {
         self.now = now;
     }
 
@@ -87,209 +92,228 @@ impl Timed {
         self.now
     }
 
-    /// See [`Tree::forget_front`].
-    pub(crate) fn forget_front(&mut self, rank: usize, grave: &mut Grave) {
-        self.fields.forget_front(rank, grave);
+    /// See [`Tree::release_front`].
+    pub(crate) fn release_front(&mut self, rank: usize, free_queue: &mut FreeQueue) {
+        self.fields.release_front(rank, free_queue);
     }
 
-    /// Keeps only what is written down.
-    pub(crate) fn forget_due(&mut self) {
-        (self.due, self.next_due) = (Tree::default(), None);
+    /// Frees the time index, which snapshots do not store.
+    pub(crate) fn drop_index(&mut self) {
+        (self.by_deadline, self.earliest_deadline) = (Tree::default(), None);
     }
 
-    /// Whether an entry of `ends` is among the deadlines in order of time, of which there are as many.
-    pub(crate) fn agrees(&self, entry: &[u8]) -> bool {
-        let wanted = word_and_rest(entry)
-            .and_then(|(field, rest)| time_and_rest(rest).map(|(at, _)| due_entry(at, field)));
-        wanted.is_some_and(|wanted| self.due.seek(&wanted).1 == Some(&wanted[..]))
-            && self.due.len() == self.ends.len()
-            && self.next_due == self.due_at(0)
+    /// Checks the time index against `entry`, an entry of `deadlines`. Returns true if the index
+    /// contains the entry, both trees have the same length, and the cached earliest deadline is
+    /// correct.
+    pub(crate) fn index_agrees(&self, entry: &[u8]) -> bool {
+        let expected = split_entry(entry)
+            .and_then(|(field, rest)| split_deadline(rest).map(|(at, _)| index_entry(at, field)));
+        expected.is_some_and(|expected| self.by_deadline.seek(&expected).1 == Some(&expected[..]))
+            && self.by_deadline.len() == self.deadlines.len()
+            && self.earliest_deadline == self.deadline_at(0)
     }
 
-    /// How many fields have ended by then.
-    pub(super) fn ended(&self, now: u64) -> usize {
-        if self.has_ended(now) { self.due.seek(&now.saturating_add(1).to_be_bytes()).0 } else { 0 }
+    /// Returns the number of stored fields that have expired by `now`.
+    pub(super) fn expired_count(&self, now: u64) -> usize {
+        if self.has_expired_fields(now) {
+            self.by_deadline.seek(&now.saturating_add(1).to_be_bytes()).0
+        } else {
+            0
+        }
     }
 
-    fn due_at(&self, rank: usize) -> Option<u64> {
-        time_and_rest(self.due.get(rank)?).map(|(at, _)| at)
+    fn deadline_at(&self, rank: usize) -> Option<u64> {
+        split_deadline(self.by_deadline.get(rank)?).map(|(at, _)| at)
     }
 
-    /// The first deadline that there is.
-    pub(crate) const fn next_due(&self) -> Option<u64> {
-        self.next_due
+    pub(crate) const fn earliest_deadline(&self) -> Option<u64> {
+        self.earliest_deadline
     }
 
-    /// The last deadline after the first time and by the second, if there is one.
-    pub(crate) fn last_due(&self, after: u64, by: u64) -> Option<u64> {
-        let last = self.due_at(self.ended(by).checked_sub(1)?)?;
+    /// Returns the latest deadline in the range `(after, by]`.
+    pub(crate) fn last_deadline_between(&self, after: u64, by: u64) -> Option<u64> {
+        let last = self.deadline_at(self.expired_count(by).checked_sub(1)?)?;
         (last > after).then_some(last)
     }
 
-    /// Whether fields have ended by then that are still here.
-    pub(crate) fn has_ended(&self, now: u64) -> bool {
-        self.next_due().is_some_and(|at| at <= now)
+    /// Returns whether any stored field has expired by `now`.
+    pub(crate) fn has_expired_fields(&self, now: u64) -> bool {
+        self.earliest_deadline().is_some_and(|at| at <= now)
     }
 
-    /// Whether nothing is left of it by then.
-    pub(crate) fn is_over(&self, now: u64) -> bool {
-        self.has_ended(now) && self.ended(now) == self.fields.len()
+    /// Returns whether all fields have expired by `now`.
+    pub(crate) fn is_fully_expired(&self, now: u64) -> bool {
+        self.has_expired_fields(now) && self.expired_count(now) == self.fields.len()
     }
 
-    /// A field's deadline, or [`NEVER`].
+    /// Returns a field's deadline, or [`NEVER`].
     pub(super) fn deadline(&self, field: &[u8]) -> u64 {
-        deadline_of(self.ends.place(&beginning_of(field)).1)
+        deadline_of(self.deadlines.search(&key_prefix(field)).1)
     }
 
-    /// The fields that have not ended by then, with their values.
-    pub(super) fn iter(&self, now: u64) -> Lasting<'_> {
-        let ends = self.has_ended(now).then_some((self, now));
-        Lasting { fields: self.fields.iter(), ends }
+    /// Returns the fields that have not expired by `now`, with their values.
+    pub(super) fn iter(&self, now: u64) -> UnexpiredFields<'_> {
+        let expiry_filter = self.has_expired_fields(now).then_some((self, now));
+        UnexpiredFields { fields: self.fields.iter(), expiry_filter }
     }
 
-    /// Sets a field and its deadline; whether it is new.
+    /// Sets a field's value and deadline. Returns true if the field is new or had expired.
     pub(super) fn set(&mut self, field: &[u8], value: &[u8], at: u64) -> bool {
-        let old = self.move_deadline(field, at, |_, _| true);
+        let old = self.update_deadline(field, at, |_, _| true);
         let is_new = self.fields.put(field, value) || old <= self.now;
-        self.is_small &= is_small_word(field) && is_small_word(value);
-        self.is_small &= self.fields.len() <= FIELDS_MAX;
+        self.is_small &= is_small_element(field) && is_small_element(value);
+        self.is_small &= self.fields.len() <= SMALL_HASH_FIELDS_MAX;
         is_new
     }
 
-    /// Whether a field with this deadline is there at that time. One that has a deadline need not be looked for.
-    pub(super) fn lasts(&self, field: &[u8], deadline: u64, now: u64) -> bool {
+    /// Returns whether `field`, whose deadline is `deadline`, exists and has not expired by `now`.
+    /// Only stored fields have deadlines, so the lookup is skipped if there is a deadline.
+    pub(super) fn is_live(&self, field: &[u8], deadline: u64, now: u64) -> bool {
         if deadline == NEVER {
-            self.fields.find(&beginning_of(field)).is_some()
+            self.fields.find(&key_prefix(field)).is_some()
         } else {
             deadline > now
         }
     }
 
-    /// Moves the deadline of a field, or takes it away, if the one that it has `allows` that. Answers whether it does; none if the field is
-    /// not there.
+    /// Sets or clears a field's deadline if `condition` returns true for the current deadline.
+    /// Returns the result of `condition`, or `None` if the field does not exist.
     pub(super) fn set_deadline_if(
         &mut self,
         field: &[u8],
         at: u64,
-        allows: impl FnOnce(u64) -> bool,
+        condition: impl FnOnce(u64) -> bool,
     ) -> Option<bool> {
         let mut is_allowed = None;
-        self.move_deadline(field, at, |timed, old| {
-            is_allowed = timed.lasts(field, old, timed.now).then(|| allows(old));
+        self.update_deadline(field, at, |hash, old| {
+            is_allowed = hash.is_live(field, old, hash.now).then(|| condition(old));
             is_allowed == Some(true)
         });
         is_allowed
     }
 
-    /// The same whether it is there or not; answers the one that it had.
-    fn move_deadline(
+    /// Sets or clears a deadline if `condition` returns true for the current deadline. Does not
+    /// check that the field exists. Returns the old deadline.
+    fn update_deadline(
         &mut self,
         field: &[u8],
         at: u64,
-        allows: impl FnOnce(&Self, u64) -> bool,
+        condition: impl FnOnce(&Self, u64) -> bool,
     ) -> u64 {
-        let mut entry = beginning_with_room(field, size_of::<u64>());
-        let (rank, end) = self.ends.place(&entry);
-        let old = deadline_of(end);
-        if !allows(self, old) || old == at {
+        let mut entry = key_prefix_with_capacity(field, size_of::<u64>());
+        let (rank, encoded) = self.deadlines.search(&entry);
+        let old = deadline_of(encoded);
+        if !condition(self, old) || old == at {
             return old;
         }
         entry.extend_from_slice(&at.to_be_bytes());
         match (old, at) {
-            (NEVER, _) => self.ends.insert_at(rank, &entry),
-            (_, NEVER) => self.ends.remove(rank),
-            _ => self.ends.replace(rank, &entry),
+            (NEVER, _) => self.deadlines.insert_at(rank, &entry),
+            (_, NEVER) => self.deadlines.remove(rank),
+            _ => self.deadlines.replace(rank, &entry),
         }
         if old != NEVER {
-            let due = due_entry(old, field);
-            let (rank, found) = self.due.seek(&due);
-            assert!(found == Some(&due[..]), "every deadline is indexed by time");
-            self.remove_due(rank, rank + 1, &mut |_| {});
+            let by_deadline = index_entry(old, field);
+            let (rank, found) = self.by_deadline.seek(&by_deadline);
+            assert!(found == Some(&by_deadline[..]), "every deadline is indexed by time");
+            self.remove_from_index(rank, rank + 1, &mut |_| {});
         }
         if at != NEVER {
-            self.add_due(at, field);
+            self.add_to_index(at, field);
         }
-        assert_eq!(self.due.len(), self.ends.len(), "both indexes hold the same deadlines");
-        debug_assert_eq!(self.next_due, self.due_at(0), "the cached deadline is the earliest");
+        assert_eq!(
+            self.by_deadline.len(),
+            self.deadlines.len(),
+            "both indexes hold the same deadlines"
+        );
+        debug_assert_eq!(
+            self.earliest_deadline,
+            self.deadline_at(0),
+            "the cached deadline is the earliest"
+        );
         old
     }
 
-    fn add_due(&mut self, at: u64, field: &[u8]) {
-        let entry = due_entry(at, field);
-        let (rank, _) = self.due.seek(&entry);
-        self.due.insert(rank, &entry);
+    fn add_to_index(&mut self, at: u64, field: &[u8]) {
+        let entry = index_entry(at, field);
+        let (rank, _) = self.by_deadline.seek(&entry);
+        self.by_deadline.insert(rank, &entry);
         if rank == 0 {
-            self.next_due = Some(at);
+            self.earliest_deadline = Some(at);
         }
     }
 
-    fn remove_due(&mut self, from: usize, to: usize, visit: Visit<'_>) {
-        self.due.remove_range(from, to, visit);
+    fn remove_from_index(&mut self, from: usize, to: usize, visit: EntryVisitor<'_>) {
+        self.by_deadline.remove_range(from, to, visit);
         if from == 0 {
-            self.next_due = self.due_at(0);
+            self.earliest_deadline = self.deadline_at(0);
         }
     }
 
-    /// Removes a field; whether it was there.
+    /// Removes a field. Returns true if it existed and had not expired.
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
-        self.move_deadline(field, NEVER, |timed, old| old > timed.now) > self.now
-            && self.fields.take(field)
+        self.update_deadline(field, NEVER, |hash, old| old > hash.now) > self.now
+            && self.fields.remove_member(field)
     }
 
-    /// Takes out fields that have ended by then, the oldest deadlines first, `max` at the most; answers how many.
-    pub(crate) fn end(&mut self, now: u64, max: usize) -> usize {
-        let count = self.ended(now).min(max);
+    /// Removes up to `max` fields that have expired by `now`, earliest first. Returns the number
+    /// removed.
+    pub(crate) fn remove_expired(&mut self, now: u64, max: usize) -> usize {
+        let count = self.expired_count(now).min(max);
         let mut names: Vec<Vec<u8>> = Vec::with_capacity(count);
-        self.remove_due(0, count, &mut |entry| {
+        self.remove_from_index(0, count, &mut |entry| {
             names.push(entry[size_of::<u64>()..].to_vec());
         });
         for field in names {
-            let were_there = self.ends.take(&field) && self.fields.take(&field);
-            assert!(were_there, "every deadline belongs to a field");
+            let existed = self.deadlines.remove_member(&field) && self.fields.remove_member(&field);
+            assert!(existed, "every deadline belongs to a field");
         }
         count
     }
 
-    /// Puts an entry behind all others, as a snapshot has it: of `fields`, or of `ends`, which come later. Whether it belongs there.
-    pub(crate) fn push(&mut self, entry: &[u8], is_end: bool) -> bool {
-        if !is_end {
-            return Sorted::is_entry(entry, true) && self.fields.push(entry);
+    /// Appends a snapshot entry, which is either a field or a deadline. All fields must come before
+    /// the first deadline. Returns false if the entry is invalid or out of order.
+    pub(crate) fn push(&mut self, entry: &[u8], is_deadline: bool) -> bool {
+        if !is_deadline {
+            return SortedTree::is_entry(entry, true) && self.fields.push(entry);
         }
-        let Some((field, rest)) = word_and_rest(entry) else { return false };
-        let Some((at, [])) = time_and_rest(rest) else { return false };
-        let is_there = self.fields.find(&beginning_of(field)).is_some();
-        let fits =
-            at != NEVER && is_there && Sorted::is_entry(entry, true) && self.ends.push(entry);
+        let Some((field, rest)) = split_entry(entry) else { return false };
+        let Some((at, [])) = split_deadline(rest) else { return false };
+        let field_exists = self.fields.find(&key_prefix(field)).is_some();
+        let fits = at != NEVER
+            && field_exists
+            && SortedTree::is_entry(entry, true)
+            && self.deadlines.push(entry);
         if fits {
-            self.add_due(at, field);
+            self.add_to_index(at, field);
         }
         fits
     }
 
-    /// Of tests: a field changes by itself.
+    /// Corrupts a field without updating the digest, for tests.
     #[cfg(test)]
-    pub(crate) fn damage(&mut self) {
-        self.fields.damage();
+    pub(crate) fn corrupt(&mut self) {
+        self.fields.corrupt();
     }
 }
 
-/// Fields that have not ended at a time, with their values.
+/// An iterator over unexpired fields and their values.
 #[derive(Clone, Debug)]
-pub(crate) struct Lasting<'a> {
+pub(crate) struct UnexpiredFields<'a> {
     fields: Iter<'a>,
-    /// Where there are some that have ended: whose, and by when.
-    ends: Option<(&'a Timed, u64)>,
+    /// The hash and the current time, if there are expired fields to skip.
+    expiry_filter: Option<(&'a TtlHash, u64)>,
 }
 
-impl<'a> Iterator for Lasting<'a> {
+impl<'a> Iterator for UnexpiredFields<'a> {
     type Item = (&'a [u8], &'a [u8]);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let ends = self.ends;
-        let lasts = |(field, _): &(&[u8], &[u8])| {
-            ends.is_none_or(|(timed, now)| timed.deadline(field) > now)
+        let expiry_filter = self.expiry_filter;
+        let is_live = |(field, _): &(&[u8], &[u8])| {
+            expiry_filter.is_none_or(|(hash, now)| hash.deadline(field) > now)
         };
-        self.fields.by_ref().filter_map(word_and_rest).find(lasts)
+        self.fields.by_ref().filter_map(split_entry).find(is_live)
     }
 }
 
@@ -298,13 +322,12 @@ mod tests {
     use alloc::collections::BTreeMap;
     use alloc::vec::Vec;
 
-    use super::super::{Hash, HashForm};
+    use super::super::{Hash, HashRepr};
     use super::*;
     use crate::base::rng::Rng;
 
-    /// Whatever happens to fields, their deadlines go with them, and nobody meets what has ended.
     #[test]
-    fn changes_are_those_of_a_map() {
+    fn changes_and_expiry_match_map_model() {
         let mut rng = Rng::seeded(12);
         for fields in [9, 3000] {
             let (mut hash, mut model) = (Hash::default(), BTreeMap::new());
@@ -316,7 +339,7 @@ mod tests {
                 let value = alloc::vec![rng.next() as u8; rng.below(9) as usize];
                 let at = if rng.below(4) == 0 { NEVER } else { now + 1 + rng.below(900) };
                 let old = model.get(&field).map(|(at, _)| *at).filter(|at| *at > now);
-                hash.look_at(now);
+                hash.set_now(now);
                 match rng.below(5) {
                     0 => {
                         assert_eq!(hash.remove(&field), old.is_some());
@@ -325,11 +348,11 @@ mod tests {
                     1 => {
                         hash.set_deadline(&field, at);
                         if old.is_some() {
-                            model.entry(field).and_modify(|own| own.0 = at);
+                            model.entry(field).and_modify(|existing| existing.0 = at);
                         }
                     }
                     2 => {
-                        assert_eq!(hash.revalue(&field, &value), old.is_none());
+                        assert_eq!(hash.set_keep_ttl(&field, &value), old.is_none());
                         model.insert(field, (old.unwrap_or(NEVER), value));
                     }
                     _ => {
@@ -337,19 +360,27 @@ mod tests {
                         model.insert(field, (NEVER, value));
                     }
                 }
-                let gone = model.values().filter(|(at, _)| *at <= now).count();
-                assert_eq!(hash.len(), model.len() - gone);
-                let HashForm::Timed(timed) = hash.form_mut() else { panic!("it stays one") };
-                assert_eq!(timed.ended(now), gone);
+                let expired = model.values().filter(|(at, _)| *at <= now).count();
+                assert_eq!(hash.len(), model.len() - expired);
+                let HashRepr::WithTtl(ttl_hash) = hash.repr_mut() else {
+                    panic!("expected a hash with field deadlines")
+                };
+                assert_eq!(ttl_hash.expired_count(now), expired);
                 if rng.below(20) == 0 {
-                    let mut lasting: Vec<_> = timed.iter(now).collect();
-                    lasting.sort_unstable();
+                    let mut unexpired: Vec<_> = ttl_hash.iter(now).collect();
+                    unexpired.sort_unstable();
                     let expected = model.iter().filter(|(_, (at, _))| *at > now);
                     let expected = expected.map(|(field, (_, value))| (&**field, &**value));
-                    assert!(lasting.into_iter().eq(expected));
-                    assert_eq!(timed.end(now, usize::MAX), gone);
+                    assert!(unexpired.into_iter().eq(expected));
+                    assert_eq!(ttl_hash.remove_expired(now, usize::MAX), expired);
                     model.retain(|_, (at, _)| *at > now);
-                    assert!(timed.ends().entries().iter().all(|entry| timed.agrees(entry)));
+                    assert!(
+                        ttl_hash
+                            .deadlines()
+                            .entries()
+                            .iter()
+                            .all(|entry| ttl_hash.index_agrees(entry))
+                    );
                 }
             }
         }

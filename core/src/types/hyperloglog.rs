@@ -1,13 +1,18 @@
-//! How many different elements a set has, estimated from 16,384 registers of 6 bits, in the strings that Redis makes for it: a dumped one
-//! works there, and the other way round.
+//! HyperLogLog cardinality estimation with 16,384 registers of 6 bits. The string format is the
+//! same as Redis's, so values can be migrated to and from Redis.
 //!
 //! ```text
-//! string  = "HYLL" · form u8 (0 dense, 1 sparse) · 3 bytes · estimate u64, whose highest bit says that it is out of date · registers
-//! dense   = each register in 6 bits, the lowest bits of a byte first
-//! sparse  = runs: 00llllll  l+1 registers of 0 · 01llllll llllllll  the same, up to 16,384 · 1vvvvvll  l+1 registers of v+1
+//! string = "HYLL" · encoding u8 (0 dense, 1 sparse) · 3 unused bytes
+//!          · cached estimate u64 (the top bit marks it stale) · registers
+//! dense  = 6 bits per register, starting at the low bits of each byte
+//! sparse = a sequence of runs:
+//!          00llllll           l+1 registers with value 0
+//!          01llllll llllllll  l+1 registers with value 0, up to 16,384
+//!          1vvvvvll           l+1 registers with value v+1
 //! ```
 //!
-//! The estimate is that of Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017), as in Redis since 4.0.
+//! Like Redis since 4.0, this uses the estimator from Ertl, "New cardinality estimation algorithms
+//! for HyperLogLog sketches" (2017).
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -21,67 +26,70 @@ use libm::{round, sqrt};
 use crate::base::xxh3::xxh3_128;
 
 const MAGIC: &[u8; 4] = b"HYLL";
-const HEAD_BYTES: usize = 16;
-const FORM_AT: usize = 4;
+const HEADER_BYTES: usize = 16;
+const ENCODING_OFFSET: usize = 4;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
-/// The byte with the bit that says that the estimate is out of date.
-const STALE_AT: usize = 15;
-const STALE: u8 = 0x80;
-/// Bits of a hash that choose a register, and those whose zeroes are counted.
+/// The byte whose top bit marks the cached estimate as stale.
+const STALE_OFFSET: usize = 15;
+const STALE_BIT: u8 = 0x80;
+/// The number of hash bits that select a register. Trailing zeros are counted in the remaining
+/// bits.
 const INDEX_BITS: u32 = 14;
 const COUNTED_BITS: u32 = 64 - INDEX_BITS;
 const REGISTERS: usize = 1 << INDEX_BITS;
-const DENSE_BYTES: usize = HEAD_BYTES + REGISTERS * 6 / 8;
-/// The default of `hll-sparse-max-bytes`: a sparse one that would grow longer becomes dense.
+const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
+/// The default of `hll-sparse-max-bytes`. A sparse HyperLogLog that would exceed it is converted to
+/// dense.
 pub(crate) const SPARSE_BYTES_MAX: usize = 3000;
-/// What runs can hold.
-const ZEROES_MAX: usize = 64;
-const VALUE_MAX: u8 = 32;
-const VALUES_MAX: usize = 4;
+/// The limits of the sparse run encodings.
+const SHORT_ZERO_RUN_MAX: usize = 64;
+const SPARSE_VALUE_MAX: u8 = 32;
+const VALUE_RUN_MAX: usize = 4;
 const SEED: u64 = 0xadc8_3b19;
-/// Runs from the one before a change on that are looked at for equal neighbours.
-const MERGED_RUNS: usize = 5;
+/// The number of runs that are checked for merging after a change, starting at the preceding run.
+const MERGE_SCAN_RUNS: usize = 5;
 
-/// The registers are not what they should be.
+/// The error for malformed registers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Damaged;
+pub(crate) struct CorruptHll;
 
-/// The registers one by one.
+/// The unpacked registers, one per byte.
 pub(crate) type Registers = [u8; REGISTERS];
 
-/// Estimates that were made lately, each with the digest of the string: who counts again gets the same. Redis writes them into the string,
-/// which a read may not do here. Not part of the state.
+/// A cache of recent estimates. Redis caches the estimate in the string itself, but in Steadfast a
+/// read must not modify the replicated state. This cache is local to each node.
 #[derive(Debug, Default)]
-pub(crate) struct Estimates {
-    by_digest: Remembered,
-    /// Who finds one here need not even read the string.
-    by_version: Remembered,
+pub(crate) struct EstimateCache {
+    by_digest: DirectMappedCache,
+    /// A hit here avoids even hashing the string.
+    by_version: DirectMappedCache,
 }
 
 #[derive(Debug, Default)]
-struct Remembered([Cell<Option<(u128, u64)>>; 16]);
+struct DirectMappedCache([Cell<Option<(u128, u64)>>; 16]);
 
-impl Remembered {
-    fn get_or(
+impl DirectMappedCache {
+    fn get_or_compute(
         &self,
-        name: u128,
-        make: impl FnOnce() -> Result<u64, Damaged>,
-    ) -> Result<u64, Damaged> {
-        let place = &self.0[name as usize % self.0.len()];
-        match place.get() {
-            Some((own, known)) if own == name => Ok(known),
-            _ => make().inspect(|made| place.set(Some((name, *made)))),
+        key: u128,
+        compute: impl FnOnce() -> Result<u64, CorruptHll>,
+    ) -> Result<u64, CorruptHll> {
+        let slot = &self.0[key as usize % self.0.len()];
+        match slot.get() {
+            Some((cached_key, cached)) if cached_key == key => Ok(cached),
+            _ => compute().inspect(|value| slot.set(Some((key, *value)))),
         }
     }
 }
 
-impl Estimates {
-    /// How many different elements were added to this one, about. Other bytes have another `version`.
-    pub(crate) fn of(&self, bytes: &[u8], version: u128) -> Result<u64, Damaged> {
-        self.by_version.get_or(version, || {
-            self.by_digest.get_or(xxh3_128(bytes), || {
-                let mut registers = NO_REGISTERS;
+impl EstimateCache {
+    /// Returns the estimated cardinality of `bytes`. `version` is used as a cache key, so it must
+    /// change whenever the contents do.
+    pub(crate) fn estimate(&self, bytes: &[u8], version: u128) -> Result<u64, CorruptHll> {
+        self.by_version.get_or_compute(version, || {
+            self.by_digest.get_or_compute(xxh3_128(bytes), || {
+                let mut registers = EMPTY_REGISTERS;
                 merge(&mut registers, bytes)?;
                 Ok(estimate(&registers))
             })
@@ -89,33 +97,33 @@ impl Estimates {
     }
 }
 
-/// Those of one without elements.
-pub(crate) const NO_REGISTERS: Registers = [0; REGISTERS];
+/// The registers of an empty HyperLogLog.
+pub(crate) const EMPTY_REGISTERS: Registers = [0; REGISTERS];
 
-/// Whether it is in the dense form.
+/// Returns whether the HyperLogLog uses the dense encoding.
 pub(crate) fn is_dense(bytes: &[u8]) -> bool {
-    bytes.get(FORM_AT) == Some(&DENSE)
+    bytes.get(ENCODING_OFFSET) == Some(&DENSE)
 }
 
-/// Whether a string can be one.
-pub(crate) fn is_one(bytes: &[u8]) -> bool {
+/// Returns whether a string has the header and length of a HyperLogLog.
+pub(crate) fn is_valid(bytes: &[u8]) -> bool {
     let is_dense = is_dense(bytes);
-    let is_known = is_dense || bytes.get(FORM_AT) == Some(&SPARSE);
-    let fits = if is_dense { bytes.len() == DENSE_BYTES } else { bytes.len() >= HEAD_BYTES };
+    let is_known = is_dense || bytes.get(ENCODING_OFFSET) == Some(&SPARSE);
+    let fits = if is_dense { bytes.len() == DENSE_BYTES } else { bytes.len() >= HEADER_BYTES };
     bytes.starts_with(MAGIC) && is_known && fits
 }
 
-/// One without elements.
+/// Returns an empty HyperLogLog.
 pub(crate) fn empty() -> Vec<u8> {
-    let mut bytes = vec![0; HEAD_BYTES];
+    let mut bytes = vec![0; HEADER_BYTES];
     bytes[..MAGIC.len()].copy_from_slice(MAGIC);
-    bytes[FORM_AT] = SPARSE;
+    bytes[ENCODING_OFFSET] = SPARSE;
     put_zeroes(&mut bytes, REGISTERS);
     bytes
 }
 
 fn put_zeroes(out: &mut Vec<u8>, count: usize) {
-    if count > ZEROES_MAX {
+    if count > SHORT_ZERO_RUN_MAX {
         out.extend([0x40 | ((count - 1) >> 8) as u8, (count - 1) as u8]);
     } else if count > 0 {
         out.push((count - 1) as u8);
@@ -130,16 +138,16 @@ fn put_values(out: &mut Vec<u8>, value: u8, count: usize) {
 
 /// A run of equal registers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Run {
+struct SparseRun {
     value: u8,
     count: usize,
-    /// How many bytes say so.
+    /// The size of the run's encoding.
     bytes: usize,
 }
 
-impl Run {
-    /// What one byte says by itself; none if it has a second one.
-    const fn short(byte: u8) -> Option<Self> {
+impl SparseRun {
+    /// Decodes a one-byte run. Returns `None` if the run has a second byte.
+    const fn from_byte(byte: u8) -> Option<Self> {
         let (value, count) = match byte {
             0x80.. => ((byte >> 2 & 31) + 1, (byte & 3) + 1),
             0x40.. => return None,
@@ -149,19 +157,20 @@ impl Run {
     }
 }
 
-fn run_at(bytes: &[u8], at: usize) -> Option<Run> {
+fn run_at(bytes: &[u8], at: usize) -> Option<SparseRun> {
     let first = *bytes.get(at)?;
-    Run::short(first).or_else(|| {
+    SparseRun::from_byte(first).or_else(|| {
         let low = usize::from(*bytes.get(at + 1)?);
-        Some(Run { value: 0, count: (usize::from(first & 63) << 8 | low) + 1, bytes: 2 })
+        Some(SparseRun { value: 0, count: (usize::from(first & 63) << 8 | low) + 1, bytes: 2 })
     })
 }
 
-/// The registers of a run of one byte, by that byte; 0 where it has a second one.
-static SHORT_RUNS: [u8; 256] = {
+/// The length of each one-byte run, indexed by that byte. The first byte of a two-byte run maps
+/// to 0.
+static SHORT_RUN_LENGTHS: [u8; 256] = {
     let (mut counts, mut byte) = ([0; 256], 0);
     while byte < counts.len() {
-        if let Some(run) = Run::short(byte as u8) {
+        if let Some(run) = SparseRun::from_byte(byte as u8) {
             counts[byte] = run.count as u8;
         }
         byte += 1;
@@ -169,27 +178,28 @@ static SHORT_RUNS: [u8; 256] = {
     counts
 };
 
-/// The runs of a sparse one, as PFDEBUG shows them: `z` and `Z` are registers without a value, in one byte and in two.
-pub(crate) fn runs_of(bytes: &[u8]) -> String {
-    let (mut runs, mut at) = (Vec::new(), HEAD_BYTES);
+/// Formats the runs of a sparse HyperLogLog for PFDEBUG DECODE. `z` and `Z` are zero runs of one
+/// and two bytes.
+pub(crate) fn format_runs(bytes: &[u8]) -> String {
+    let (mut runs, mut at) = (Vec::new(), HEADER_BYTES);
     while let Some(run) = run_at(bytes, at) {
         runs.push(match run {
-            Run { value: 0, count, bytes: 1 } => format!("z:{count}"),
-            Run { value: 0, count, .. } => format!("Z:{count}"),
-            Run { value, count, .. } => format!("v:{value},{count}"),
+            SparseRun { value: 0, count, bytes: 1 } => format!("z:{count}"),
+            SparseRun { value: 0, count, .. } => format!("Z:{count}"),
+            SparseRun { value, count, .. } => format!("v:{value},{count}"),
         });
         at += run.bytes;
     }
     runs.join(" ")
 }
 
-/// Where a register of a dense one begins: its byte, and how far from the lowest bit.
-const fn dense_place(index: usize) -> (usize, usize) {
-    (HEAD_BYTES + index * 6 / 8, index * 6 % 8)
+/// Returns the byte offset and bit shift of a dense register.
+const fn dense_position(index: usize) -> (usize, usize) {
+    (HEADER_BYTES + index * 6 / 8, index * 6 % 8)
 }
 
 fn dense_register(bytes: &[u8], index: usize) -> u8 {
-    register_at(bytes, dense_place(index))
+    register_at(bytes, dense_position(index))
 }
 
 fn register_at(bytes: &[u8], (at, shift): (usize, usize)) -> u8 {
@@ -197,9 +207,9 @@ fn register_at(bytes: &[u8], (at, shift): (usize, usize)) -> u8 {
     ((byte(at) | byte(at + 1) << 8) >> shift & 63) as u8
 }
 
-/// Raises a register of a dense one; whether it was lower.
+/// Raises a dense register to `value`. Returns true if it was lower.
 fn raise_dense(bytes: &mut [u8], index: usize, value: u8) -> bool {
-    raise_at(bytes, dense_place(index), value)
+    raise_at(bytes, dense_position(index), value)
 }
 
 fn raise_at(bytes: &mut [u8], (at, shift): (usize, usize), value: u8) -> bool {
@@ -215,95 +225,98 @@ fn raise_at(bytes: &mut [u8], (at, shift): (usize, usize), value: u8) -> bool {
     true
 }
 
-/// Raises each of the registers to what this one has.
-pub(crate) fn merge(into: &mut Registers, bytes: &[u8]) -> Result<(), Damaged> {
+/// Merges `bytes` into `into` by taking the maximum of each pair of registers.
+pub(crate) fn merge(into: &mut Registers, bytes: &[u8]) -> Result<(), CorruptHll> {
     if is_dense(bytes) {
-        let packed = bytes.get(HEAD_BYTES..DENSE_BYTES).ok_or(Damaged)?.chunks_exact(3);
-        for (own, packed) in into.chunks_exact_mut(4).zip(packed) {
+        let packed = bytes.get(HEADER_BYTES..DENSE_BYTES).ok_or(CorruptHll)?.chunks_exact(3);
+        for (register, packed) in into.chunks_exact_mut(4).zip(packed) {
             let four = u32::from_le_bytes([packed[0], packed[1], packed[2], 0]);
-            for (at, own) in own.iter_mut().enumerate() {
-                *own = (*own).max((four >> (6 * at) & 63) as u8);
+            for (at, current) in register.iter_mut().enumerate() {
+                *current = (*current).max((four >> (6 * at) & 63) as u8);
             }
         }
         return Ok(());
     }
-    let (mut at, mut index) = (HEAD_BYTES, 0);
+    let (mut at, mut index) = (HEADER_BYTES, 0);
     while let Some(run) = run_at(bytes, at) {
-        let covered = into.get_mut(index..index + run.count).ok_or(Damaged)?;
-        covered.iter_mut().for_each(|own| *own = run.value.max(*own));
+        let covered = into.get_mut(index..index + run.count).ok_or(CorruptHll)?;
+        covered.iter_mut().for_each(|register| *register = run.value.max(*register));
         (at, index) = (at + run.bytes, index + run.count);
     }
-    if index == REGISTERS && at == bytes.len() { Ok(()) } else { Err(Damaged) }
+    if index == REGISTERS && at == bytes.len() { Ok(()) } else { Err(CorruptHll) }
 }
 
-/// The same one in the dense form.
-pub(crate) fn make_dense(bytes: &mut Vec<u8>) -> Result<(), Damaged> {
+/// Converts a HyperLogLog to the dense encoding.
+pub(crate) fn make_dense(bytes: &mut Vec<u8>) -> Result<(), CorruptHll> {
     if is_dense(bytes) {
         return Ok(());
     }
-    let mut registers = NO_REGISTERS;
+    let mut registers = EMPTY_REGISTERS;
     merge(&mut registers, bytes)?;
-    bytes.truncate(HEAD_BYTES);
+    bytes.truncate(HEADER_BYTES);
     bytes.resize(DENSE_BYTES, 0);
-    bytes[FORM_AT] = DENSE;
+    bytes[ENCODING_OFFSET] = DENSE;
     for (index, value) in registers.into_iter().enumerate().filter(|(_, value)| *value > 0) {
         raise_dense(bytes, index, value);
     }
     Ok(())
 }
 
-/// The register of an element, and what it is raised to.
+/// Returns the register index and value for an element.
 fn register_of(element: &[u8]) -> (usize, u8) {
     let hash = murmur64(element);
     let counted = hash >> INDEX_BITS | 1 << COUNTED_BITS;
     (hash as usize & (REGISTERS - 1), counted.trailing_zeros() as u8 + 1)
 }
 
-/// Adds an element; whether a register was raised.
+/// Adds an element. Returns true if a register changed.
 pub(crate) fn add(
     bytes: &mut Vec<u8>,
     element: &[u8],
     sparse_bytes_max: usize,
-) -> Result<bool, Damaged> {
+) -> Result<bool, CorruptHll> {
     let (index, value) = register_of(element);
     raise(bytes, index, value, sparse_bytes_max)
 }
 
-/// The bytes of a dense one that change if an element is added, with the estimate's if that is not out of date; none if none do.
-pub(crate) fn changed_by(bytes: &[u8], element: &[u8]) -> Option<Range<usize>> {
+/// Returns the byte range of a dense HyperLogLog that adding `element` would change, or `None` if
+/// nothing would change. The range includes the stale bit unless that bit is already set.
+pub(crate) fn changed_range(bytes: &[u8], element: &[u8]) -> Option<Range<usize>> {
     let (index, value) = register_of(element);
-    let (at, _) = dense_place(index);
-    let is_stale = bytes.get(STALE_AT).is_some_and(|byte| byte & STALE != 0);
-    let from = if is_stale { at } else { STALE_AT };
+    let (at, _) = dense_position(index);
+    let is_stale = bytes.get(STALE_OFFSET).is_some_and(|byte| byte & STALE_BIT != 0);
+    let from = if is_stale { at } else { STALE_OFFSET };
     (dense_register(bytes, index) < value).then_some(from..bytes.len().min(at + 2))
 }
 
-/// What of a dense one changes if these elements are added: from which byte on, and into what. None if nothing does.
-pub(crate) fn patch_for(bytes: &[u8], elements: &[&[u8]]) -> Option<(usize, Vec<u8>)> {
-    let changed = elements.iter().filter_map(|element| changed_by(bytes, element));
+/// Computes the patch that adds `elements` to a dense HyperLogLog. Returns the offset of the patch
+/// and the bytes to write there, or `None` if nothing would change.
+pub(crate) fn dense_patch(bytes: &[u8], elements: &[&[u8]]) -> Option<(usize, Vec<u8>)> {
+    let changed = elements.iter().filter_map(|element| changed_range(bytes, element));
     let changed =
         changed.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end))?;
     let (start, mut patch) = (changed.start, bytes[changed].to_vec());
     for (index, value) in elements.iter().map(|element| register_of(element)) {
-        // One that stays as it is may stand anywhere, and half of it in the patch.
+        // Check the original bytes, because an unchanged register may lie partly or fully outside
+        // the patch.
         if dense_register(bytes, index) < value {
-            let (at, shift) = dense_place(index);
+            let (at, shift) = dense_position(index);
             raise_at(&mut patch, (at - start, shift), value);
         }
     }
-    if start == STALE_AT {
-        patch[0] |= STALE;
+    if start == STALE_OFFSET {
+        patch[0] |= STALE_BIT;
     }
     Some((start, patch))
 }
 
-/// Raises a register; whether it was lower.
+/// Raises a register to `value`. Returns true if it was lower.
 pub(crate) fn raise(
     bytes: &mut Vec<u8>,
     index: usize,
     value: u8,
     sparse_bytes_max: usize,
-) -> Result<bool, Damaged> {
+) -> Result<bool, CorruptHll> {
     let was_lower = if is_dense(bytes) {
         raise_dense(bytes, index, value)
     } else {
@@ -315,36 +328,39 @@ pub(crate) fn raise(
     Ok(was_lower)
 }
 
-/// The estimate that stands in it counts no more.
+/// Marks the cached estimate as stale.
 pub(crate) fn mark_stale(bytes: &mut [u8]) {
-    if let Some(byte) = bytes.get_mut(STALE_AT) {
-        *byte |= STALE;
+    if let Some(byte) = bytes.get_mut(STALE_OFFSET) {
+        *byte |= STALE_BIT;
     }
 }
 
-/// The run that holds the register is cut into up to three, and equal neighbours are joined, all as Redis does it: the bytes are the same.
+/// Raises a sparse register by splitting its run into up to three runs and merging equal neighbors.
+/// The result matches Redis byte for byte.
 fn raise_sparse(
     bytes: &mut Vec<u8>,
     index: usize,
     value: u8,
     sparse_bytes_max: usize,
-) -> Result<bool, Damaged> {
+) -> Result<bool, CorruptHll> {
     let promote = |bytes: &mut Vec<u8>| {
         make_dense(bytes)?;
         Ok(raise_dense(bytes, index, value))
     };
-    if value > VALUE_MAX {
+    if value > SPARSE_VALUE_MAX {
         return promote(bytes);
     }
-    let (mut at, mut first, mut before) = (HEAD_BYTES, 0, None);
+    let (mut at, mut first, mut before) = (HEADER_BYTES, 0, None);
     let run = loop {
-        // Short runs of zeroes and of values take turns as they like: a table tells their lengths, and no branch is guessed wrong.
-        while let Some(count @ 1..) = bytes.get(at).map(|byte| SHORT_RUNS[usize::from(*byte)])
+        // Zero runs and value runs alternate unpredictably, so a lookup table avoids branch
+        // mispredictions.
+        while let Some(count @ 1..) =
+            bytes.get(at).map(|byte| SHORT_RUN_LENGTHS[usize::from(*byte)])
             && first + usize::from(count) <= index
         {
             (before, at, first) = (Some(at), at + 1, first + usize::from(count));
         }
-        let run = run_at(bytes, at).ok_or(Damaged)?;
+        let run = run_at(bytes, at).ok_or(CorruptHll)?;
         if index < first + run.count {
             break run;
         }
@@ -366,30 +382,31 @@ fn raise_sparse(
         return promote(bytes);
     }
     bytes.splice(at..at + run.bytes, new);
-    join_runs(bytes, before.unwrap_or(HEAD_BYTES));
+    merge_runs(bytes, before.unwrap_or(HEADER_BYTES));
     Ok(true)
 }
 
-/// Joins equal neighbours among some runs from here on.
-fn join_runs(bytes: &mut Vec<u8>, mut at: usize) {
-    for _ in 0..MERGED_RUNS {
+/// Merges adjacent runs with equal values among the next few runs from offset `at`.
+fn merge_runs(bytes: &mut Vec<u8>, mut at: usize) {
+    for _ in 0..MERGE_SCAN_RUNS {
         let Some(run) = run_at(bytes, at) else { return };
         let next = run_at(bytes, at + run.bytes).filter(|next| next.value == run.value);
         match next.filter(|_| run.value > 0) {
-            Some(next) if run.count + next.count <= VALUES_MAX => {
-                let mut joined = Vec::new();
-                put_values(&mut joined, run.value, run.count + next.count);
-                bytes.splice(at..at + 2, joined);
+            Some(next) if run.count + next.count <= VALUE_RUN_MAX => {
+                let mut merged = Vec::new();
+                put_values(&mut merged, run.value, run.count + next.count);
+                bytes.splice(at..at + 2, merged);
             }
             _ => at += run.bytes,
         }
     }
 }
 
-/// How many different elements were added, about.
+/// Returns the estimated cardinality.
 pub(crate) fn estimate(registers: &Registers) -> u64 {
     const ALPHA: f64 = 0.721_347_520_444_481_7;
-    // Neighbours are often equal, and to count both in one place is to wait for the first.
+    // Adjacent registers are often equal. Four histograms avoid a data dependency between
+    // consecutive increments.
     let mut counts = [[0_u32; 64]; 4];
     for four in registers.chunks_exact(4) {
         for (counts, value) in counts.iter_mut().zip(four) {
@@ -397,16 +414,17 @@ pub(crate) fn estimate(registers: &Registers) -> u64 {
         }
     }
     let histogram: [u32; 64] = from_fn(|value| counts.iter().map(|counts| counts[value]).sum());
-    let (all, highest) = (REGISTERS as f64, COUNTED_BITS as usize + 1);
-    let mut sum = all * tau((all - f64::from(histogram[highest])) / all);
+    let (register_count, highest) = (REGISTERS as f64, COUNTED_BITS as usize + 1);
+    let mut sum =
+        register_count * tau((register_count - f64::from(histogram[highest])) / register_count);
     for value in (1..highest).rev() {
         sum = (sum + f64::from(histogram[value])) * 0.5;
     }
-    sum += all * sigma(f64::from(histogram[0]) / all);
-    round(ALPHA * all * all / sum) as u64
+    sum += register_count * sigma(f64::from(histogram[0]) / register_count);
+    round(ALPHA * register_count * register_count / sum) as u64
 }
 
-#[allow(clippy::float_cmp)] // until nothing changes any more
+#[allow(clippy::float_cmp)] // iterates to a fixed point
 fn sigma(mut x: f64) -> f64 {
     if x == 1.0 {
         return f64::INFINITY;
@@ -423,7 +441,7 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-#[allow(clippy::float_cmp)] // until nothing changes any more
+#[allow(clippy::float_cmp)] // iterates to a fixed point
 fn tau(mut x: f64) -> f64 {
     if x == 0.0 || x == 1.0 {
         return 0.0;
@@ -440,17 +458,17 @@ fn tau(mut x: f64) -> f64 {
     }
 }
 
-/// How many elements [`self_test`] adds.
-const TESTED: u32 = 3000;
-/// As many bytes as it goes over, about.
-pub(crate) const SELF_TEST_BYTES: usize = 2 * TESTED as usize * SPARSE_BYTES_MAX;
+/// The number of elements that [`self_test`] adds.
+const SELF_TEST_ELEMENTS: u32 = 3000;
+/// The approximate number of bytes that the self-test scans.
+pub(crate) const SELF_TEST_BYTES: usize = 2 * SELF_TEST_ELEMENTS as usize * SPARSE_BYTES_MAX;
 
-/// Whether both forms say the same of a few thousand elements, and the estimate is as good as it is said to be: 0.81 %, seldom four times
-/// as much.
-pub(crate) fn self_test() -> Result<bool, Damaged> {
+/// Returns whether the sparse and dense encodings agree after a few thousand elements, and the
+/// estimate is within 4%. The standard error is 0.81%.
+pub(crate) fn self_test() -> Result<bool, CorruptHll> {
     let (mut sparse, mut dense) = (empty(), empty());
     make_dense(&mut dense)?;
-    for count in 1..=TESTED {
+    for count in 1..=SELF_TEST_ELEMENTS {
         let element = count.to_le_bytes();
         if add(&mut sparse, &element, SPARSE_BYTES_MAX)?
             != add(&mut dense, &element, SPARSE_BYTES_MAX)?
@@ -459,13 +477,14 @@ pub(crate) fn self_test() -> Result<bool, Damaged> {
         }
     }
     make_dense(&mut sparse)?;
-    let mut registers = NO_REGISTERS;
+    let mut registers = EMPTY_REGISTERS;
     merge(&mut registers, &dense)?;
-    let off = estimate(&registers).abs_diff(u64::from(TESTED));
-    Ok(sparse[HEAD_BYTES..] == dense[HEAD_BYTES..] && off * 100 < 4 * u64::from(TESTED))
+    let error = estimate(&registers).abs_diff(u64::from(SELF_TEST_ELEMENTS));
+    Ok(sparse[HEADER_BYTES..] == dense[HEADER_BYTES..]
+        && error * 100 < 4 * u64::from(SELF_TEST_ELEMENTS))
 }
 
-/// MurmurHash64A, little-endian everywhere.
+/// MurmurHash64A. Reads its input as little-endian on every platform.
 fn murmur64(bytes: &[u8]) -> u64 {
     const M: u64 = 0xc6a4_a793_5bd1_e995;
     let (words, rest) = bytes.as_chunks::<8>();
@@ -488,9 +507,9 @@ fn murmur64(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    /// A patch makes of a dense one what adding does, whether its estimate was out of date or not.
+    /// Covers both a stale and an up-to-date cached estimate.
     #[test]
-    fn patches_are_what_adding_does() {
+    fn dense_patch_matches_add() {
         let mut bytes = empty();
         make_dense(&mut bytes).unwrap();
         for round in 0..30_000_usize {
@@ -498,9 +517,9 @@ mod tests {
             let words: Vec<_> = words.collect();
             let elements: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
             if round % 5 == 0 {
-                bytes[STALE_AT] &= !STALE;
+                bytes[STALE_OFFSET] &= !STALE_BIT;
             }
-            let (mut patched, patch) = (bytes.clone(), patch_for(&bytes, &elements));
+            let (mut patched, patch) = (bytes.clone(), dense_patch(&bytes, &elements));
             let raised = elements
                 .iter()
                 .filter(|element| add(&mut bytes, element, SPARSE_BYTES_MAX).unwrap());
@@ -512,31 +531,31 @@ mod tests {
     }
 
     fn registers(bytes: &[u8]) -> Registers {
-        let mut registers = NO_REGISTERS;
-        merge(&mut registers, bytes).expect("it is whole");
+        let mut registers = EMPTY_REGISTERS;
+        merge(&mut registers, bytes).expect("the HyperLogLog is valid");
         registers
     }
 
-    /// Both forms say the same at every size, and the estimate is as good as it is said to be: 0.81 %, seldom thrice as much.
+    /// The standard error is 0.81%, so the estimate should be within 3%.
     #[test]
-    fn forms_agree_and_estimates_are_near() {
-        let (mut bytes, mut dense, estimates) = (empty(), empty(), Estimates::default());
-        make_dense(&mut dense).expect("it is whole");
+    fn encodings_agree_and_estimates_are_accurate() {
+        let (mut bytes, mut dense, estimates) = (empty(), empty(), EstimateCache::default());
+        make_dense(&mut dense).expect("the HyperLogLog is valid");
         for count in 1..=30_000_u32 {
             let element = format!("element {count}");
             let raised = add(&mut bytes, element.as_bytes(), SPARSE_BYTES_MAX);
-            let (before, changed) = (dense.clone(), changed_by(&dense, element.as_bytes()));
+            let (before, changed) = (dense.clone(), changed_range(&dense, element.as_bytes()));
             assert_eq!(raised, add(&mut dense, element.as_bytes(), SPARSE_BYTES_MAX));
             assert_eq!(raised, Ok(changed.is_some()));
             let changed = changed.unwrap_or(0..0);
             assert!(before[..changed.start] == dense[..changed.start]);
             assert!(before[changed.end..] == dense[changed.end..]);
             if count.is_multiple_of(3000) || count < 100 {
-                assert!(is_one(&bytes));
+                assert!(is_valid(&bytes));
                 assert!(registers(&bytes) == registers(&dense));
                 let estimate = estimate(&registers(&bytes));
                 assert_eq!(
-                    [0, 0, 1].map(|later| estimates.of(&dense, xxh3_128(&dense) ^ later)),
+                    [0, 0, 1].map(|later| estimates.estimate(&dense, xxh3_128(&dense) ^ later)),
                     [Ok(estimate); 3]
                 );
                 let estimate = estimate as f64;
@@ -546,28 +565,28 @@ mod tests {
         assert_eq!(estimate(&registers(&empty())), 0);
     }
 
-    fn is_whole(bytes: &[u8]) -> bool {
-        let mut registers = NO_REGISTERS;
+    fn is_intact(bytes: &[u8]) -> bool {
+        let mut registers = EMPTY_REGISTERS;
         merge(&mut registers, bytes).is_ok()
     }
 
-    /// Whatever the bytes, they are read or refused.
     #[test]
-    fn damage_is_refused() {
-        let mut whole = empty();
+    fn corrupted_input_is_read_or_rejected() {
+        let mut intact = empty();
         for at in 0..300 {
-            add(&mut whole, format!("{at}").as_bytes(), SPARSE_BYTES_MAX).expect("it is whole");
+            add(&mut intact, format!("{at}").as_bytes(), SPARSE_BYTES_MAX)
+                .expect("the HyperLogLog is valid");
         }
-        for at in HEAD_BYTES..whole.len() {
+        for at in HEADER_BYTES..intact.len() {
             for change in [1, 0x40, 0x80, 0xFF] {
-                let mut bytes = whole.clone();
+                let mut bytes = intact.clone();
                 bytes[at] ^= change;
-                let was_whole = is_whole(&bytes);
+                let was_intact = is_intact(&bytes);
                 let added = (0..50)
                     .map(|at| add(&mut bytes, format!("new {at}").as_bytes(), SPARSE_BYTES_MAX));
-                assert!(added.filter(Result::is_err).count() == 0 || !was_whole);
+                assert!(added.filter(Result::is_err).count() == 0 || !was_intact);
             }
-            assert!(!is_whole(&whole[..at]));
+            assert!(!is_intact(&intact[..at]));
         }
     }
 }

@@ -1,26 +1,27 @@
-//! Sets of integers: sorted, as wide as the widest of them needs (2, 4 or 8 bytes, little-endian), one byte in front that says which. A
-//! width never shrinks (Redis's intset).
+//! Sets of integers, like Redis's intset: one byte for the width, followed by the sorted
+//! little-endian integers. The width is 2, 4 or 8 bytes. It grows to fit the widest integer and
+//! never shrinks.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::base::number::signed;
+use crate::base::number::decode_signed_le;
 
-/// See the file's head.
+/// A sorted array of distinct integers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ints(Box<[u8]>);
+pub(crate) struct IntSet(Box<[u8]>);
 
-/// One to be read, wherever it is: a short one may stand among its slot's items.
+/// A read-only view of an intset. A small intset may be stored inline in its slot.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct IntsRef<'a>(&'a [u8]);
+pub(crate) struct IntSetRef<'a>(&'a [u8]);
 
-impl Default for Ints {
+impl Default for IntSet {
     fn default() -> Self {
         Self([2].into())
     }
 }
 
-/// Bytes that a number needs.
+/// Returns the width in bytes that `number` needs.
 fn width_of(number: i64) -> usize {
     if i16::try_from(number).is_ok() {
         2
@@ -31,9 +32,10 @@ fn width_of(number: i64) -> usize {
     }
 }
 
-impl<'a> IntsRef<'a> {
-    /// Bytes that are known to be such a set. Should memory fail they are another one.
-    pub(crate) const fn of_bytes(bytes: &'a [u8]) -> Self {
+impl<'a> IntSetRef<'a> {
+    /// Wraps bytes without validating them. Corrupted bytes are simply interpreted as a different
+    /// set.
+    pub(crate) const fn from_bytes(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
@@ -53,17 +55,17 @@ impl<'a> IntsRef<'a> {
         self.0.len().saturating_sub(1) / self.width()
     }
 
-    /// The number at a rank, which is below the length.
+    /// Returns the integer at `rank`, which must be in bounds.
     pub(crate) fn at(self, rank: usize) -> i64 {
         let width = self.width();
-        signed(&self.0[1 + rank * width..][..width])
+        decode_signed_le(&self.0[1 + rank * width..][..width])
     }
 
     pub(crate) fn iter(self) -> impl Iterator<Item = i64> + Clone + 'a {
         (0..self.len()).map(move |rank| self.at(rank))
     }
 
-    /// Its rank, or that which it would have.
+    /// Returns the rank of `number`, or `Err` with the rank at which it would be inserted.
     pub(crate) fn find(self, number: i64) -> Result<usize, usize> {
         let (mut low, mut high) = (0, self.len());
         while low < high {
@@ -78,30 +80,30 @@ impl<'a> IntsRef<'a> {
     }
 }
 
-impl Ints {
-    /// Bytes that came from elsewhere; none if they are no such set.
-    pub(crate) fn checked(bytes: &[u8]) -> Option<Self> {
-        let (ints, width) = (IntsRef(bytes), usize::from(*bytes.first()?));
+impl IntSet {
+    /// Validates and copies untrusted bytes. Returns `None` if they are not a valid intset.
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
+        let (ints, width) = (IntSetRef(bytes), usize::from(*bytes.first()?));
         let fits = [2, 4, 8].contains(&width) && (bytes.len() - 1).is_multiple_of(width);
         (fits && ints.iter().zip(ints.iter().skip(1)).all(|(one, other)| one < other))
-            .then(|| Self::of_bytes(bytes))
+            .then(|| Self::from_bytes(bytes))
     }
 
-    /// Bytes that are known to be such a set.
-    pub(crate) fn of_bytes(bytes: &[u8]) -> Self {
+    /// Copies bytes that are known to be valid.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Self {
         Self(bytes.into())
     }
 
-    pub(crate) fn as_ref(&self) -> IntsRef<'_> {
-        IntsRef(&self.0)
+    pub(crate) fn as_ref(&self) -> IntSetRef<'_> {
+        IntSetRef(&self.0)
     }
 
-    /// Adds a number; whether it is new.
+    /// Adds an integer. Returns true if it is new.
     pub(crate) fn add(&mut self, number: i64) -> bool {
-        let own = self.as_ref();
-        let Err(rank) = own.find(number) else { return false };
-        let (old, width) = (own.width(), width_of(number).max(own.width()));
-        let mut bytes = Vec::with_capacity(1 + (own.len() + 1) * width);
+        let current = self.as_ref();
+        let Err(rank) = current.find(number) else { return false };
+        let (old, width) = (current.width(), width_of(number).max(current.width()));
+        let mut bytes = Vec::with_capacity(1 + (current.len() + 1) * width);
         bytes.push(width as u8);
         if width == old {
             let (below, above) = self.0[1..].split_at(rank * width);
@@ -109,10 +111,10 @@ impl Ints {
             bytes.extend_from_slice(&number.to_le_bytes()[..width]);
             bytes.extend_from_slice(above);
         } else {
-            // As wide as no other: it is the first or the last.
+            // The integer is wider than all others, so it is either the smallest or the largest.
             let (first, last) =
                 if number < 0 { (Some(number), None) } else { (None, Some(number)) };
-            for number in first.into_iter().chain(own.iter()).chain(last) {
+            for number in first.into_iter().chain(current.iter()).chain(last) {
                 bytes.extend_from_slice(&number.to_le_bytes()[..width]);
             }
         }
@@ -137,8 +139,8 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
-    fn changes_are_those_of_a_set() {
-        let (mut ints, mut model, mut rng) = (Ints::default(), BTreeSet::new(), Rng::seeded(2));
+    fn changes_match_set_model() {
+        let (mut ints, mut model, mut rng) = (IntSet::default(), BTreeSet::new(), Rng::seeded(2));
         for round in 0..3000 {
             let bits = [9, 9, 20, 40, 64][(round / 600) as usize];
             let number = (rng.next() as i64) >> (64 - bits);
@@ -153,13 +155,13 @@ mod tests {
                 ints.as_ref().len() == model.len()
                     && ints.as_ref().iter().eq(model.iter().copied())
             );
-            assert_eq!(Ints::checked(ints.as_ref().bytes()), Some(ints.clone()));
+            assert_eq!(IntSet::parse(ints.as_ref().bytes()), Some(ints.clone()));
         }
         for number in [i64::MIN, i64::MAX, -1, 0, i64::from(i32::MIN), i64::from(i16::MAX)] {
             ints.add(number);
             assert!(ints.as_ref().find(number).is_ok());
         }
-        assert_eq!(Ints::checked(&[3, 0, 0, 0]), None);
-        assert_eq!(Ints::checked(&[2, 1, 0, 1, 0]), None, "a number twice");
+        assert_eq!(IntSet::parse(&[3, 0, 0, 0]), None);
+        assert_eq!(IntSet::parse(&[2, 1, 0, 1, 0]), None, "duplicate integer");
     }
 }

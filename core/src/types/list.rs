@@ -1,57 +1,63 @@
-//! Lists. Small: packed. Large: a tree in the order of the list, each element with a number of its own, counted on from its neighbour's:
-//! the number, and not the rank, stands in an element's digest term, so that what is pushed in front moves nobody else's.
+//! The list type. A small list is packed, and a large list is a tree in list order.
+//!
+//! The elements of a large list have consecutive *positions*, which can start at any number. An
+//! element's digest term uses its position rather than its rank, so pushing to the front does not
+//! change the terms of other elements.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::btree::free_queue::Grave;
+use super::btree::free_queue::FreeQueue;
 use super::btree::{Iter, IterBack, Tree};
 use super::collection::{Collection, Encoding, Layout};
-use super::packed::{Entries, Packed, size_of_entry};
+use super::packed::{Packed, PackedIter, size_of_entry};
 use super::value::{Content, tag};
 use crate::base::xxh3::xxh3_128_with_seed;
 
-/// Bytes of a small list: beyond this a tree changes faster. Nobody sees the difference.
+/// The maximum size of a small list in bytes. Beyond this size, a tree is faster to modify. The
+/// limit is not visible to clients.
 const SMALL_BYTES_MAX: usize = 1024;
-/// Bytes up to which OBJECT ENCODING says `listpack`: `list-max-listpack-size -2`.
+/// The size in bytes up to which OBJECT ENCODING reports `listpack`, as with
+/// `list-max-listpack-size -2`.
 const LISTPACK_BYTES_MAX: usize = 8192;
 
-/// See the file's head.
+/// A Redis list.
 #[derive(Clone, Debug)]
 pub(crate) enum List {
     Small(Packed),
-    Large(Box<Large>),
+    Large(Box<LargeList>),
 }
 
-/// A large one.
+/// A list stored in a tree.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Large {
+pub(crate) struct LargeList {
     elements: Tree,
-    /// Number of the first element.
+    /// The position of the first element.
     first: i64,
     sum: u128,
-    /// Whether it has been longer than a listpack may be, and not half as long again since.
-    is_quick: bool,
+    /// Whether OBJECT ENCODING reports `quicklist`. Set when the list exceeds the listpack limit,
+    /// and cleared when it shrinks to half of that limit.
+    is_quicklist: bool,
 }
 
-/// Which end.
+/// One end of a list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum End {
+pub(crate) enum ListEnd {
     Left,
     Right,
 }
 
-/// Elements in order, or from the last to the first.
+/// A forward or backward iterator over list elements.
 #[derive(Clone, Debug)]
-pub(crate) enum Elements<'a> {
-    Small(Entries<'a>),
-    /// What is left of a small one, to be taken from the end.
+pub(crate) enum ListIter<'a> {
+    Small(PackedIter<'a>),
+    /// The remaining elements of a small list, which are popped from the end.
     SmallBack(Vec<&'a [u8]>),
     Large(Iter<'a>),
     LargeBack(IterBack<'a>),
 }
 
-impl<'a> Iterator for Elements<'a> {
+impl<'a> Iterator for ListIter<'a> {
     type Item = &'a [u8];
 
     fn next(&mut self) -> Option<&'a [u8]> {
@@ -64,17 +70,18 @@ impl<'a> Iterator for Elements<'a> {
     }
 }
 
-/// The digest term of an element.
-pub(crate) fn element_term(number: i64, element: &[u8]) -> u128 {
-    xxh3_128_with_seed(element, number as u64)
+/// Returns the digest term of an element at a position.
+pub(crate) fn element_term(position: i64, element: &[u8]) -> u128 {
+    xxh3_128_with_seed(element, position as u64)
 }
 
-impl Large {
+impl LargeList {
     pub(crate) const fn elements(&self) -> &Tree {
         &self.elements
     }
 
-    /// For the journal alone: the sum does not follow.
+    /// For use by the undo journal only. Changes made through this reference do not update the
+    /// digest.
     pub(crate) const fn elements_mut(&mut self) -> &mut Tree {
         &mut self.elements
     }
@@ -91,97 +98,97 @@ impl Large {
         self.sum
     }
 
-    pub(crate) const fn is_quick(&self) -> bool {
-        self.is_quick
+    pub(crate) const fn is_quicklist(&self) -> bool {
+        self.is_quicklist
     }
 
-    /// An empty one, as a snapshot has it, to be filled with `push`.
-    pub(crate) fn numbered_from(first: i64, is_quick: bool) -> Self {
-        Self { first, is_quick, ..Self::default() }
+    /// Creates an empty list. The snapshot loader fills it by calling `push`.
+    pub(crate) fn starting_at(first: i64, is_quicklist: bool) -> Self {
+        Self { first, is_quicklist, ..Self::default() }
     }
 
-    /// Puts an element behind all others.
+    /// Appends an element.
     pub(crate) fn push(&mut self, element: &[u8]) {
         self.insert(self.elements.len(), element);
     }
 
-    /// Of tests: two elements change places by themselves.
+    /// Swaps two elements without updating the digest, for tests.
     #[cfg(test)]
-    pub(crate) fn damage(&mut self) {
+    pub(crate) fn corrupt(&mut self) {
         let rank = self.elements.len() / 2;
         let (one, other) = (self.elements.remove(rank), self.elements.remove(rank));
         self.elements.insert(rank, &one);
         self.elements.insert(rank, if one == other { b"" } else { &other });
     }
 
-    fn number(&self, rank: usize) -> i64 {
+    fn position(&self, rank: usize) -> i64 {
         self.first.wrapping_add(rank as i64)
     }
 
-    /// The sum of the terms of the elements `from..to`, as they are numbered now.
-    fn sum_of(&self, from: usize, to: usize) -> u128 {
+    /// Returns the sum of the digest terms of the elements `from..to` at their current positions.
+    fn sum_terms(&self, from: usize, to: usize) -> u128 {
         if from == to {
-            return 0; // at an end nobody else gets a new number
+            return 0; // a change at either end does not renumber any other element
         }
-        let numbered = self.elements.iter_from(from).take(to - from).enumerate();
-        numbered
-            .map(|(at, element)| element_term(self.number(from + at), element))
+        let with_ranks = self.elements.iter_from(from).take(to - from).enumerate();
+        with_ranks
+            .map(|(at, element)| element_term(self.position(from + at), element))
             .fold(0, u128::wrapping_add)
     }
 
-    /// Puts an element in front of the one at `rank`. Those on the shorter side of it get new numbers.
+    /// Inserts an element at `rank`, and renumbers the elements on the shorter side.
     fn insert(&mut self, rank: usize, element: &[u8]) {
         let count = self.elements.len();
-        let in_front = rank < count - rank;
-        let (from, to) = if in_front { (0, rank) } else { (rank, count) };
-        self.sum = self.sum.wrapping_sub(self.sum_of(from, to));
-        self.first = self.first.wrapping_sub(i64::from(in_front));
+        let shifts_front = rank < count - rank;
+        let (from, to) = if shifts_front { (0, rank) } else { (rank, count) };
+        self.sum = self.sum.wrapping_sub(self.sum_terms(from, to));
+        self.first = self.first.wrapping_sub(i64::from(shifts_front));
         self.elements.insert_and_seal(rank, element);
-        let (from, to) = if in_front { (0, rank) } else { (rank + 1, count + 1) };
-        let own = element_term(self.number(rank), element);
-        self.sum = self.sum.wrapping_add(self.sum_of(from, to)).wrapping_add(own);
+        let (from, to) = if shifts_front { (0, rank) } else { (rank + 1, count + 1) };
+        let term = element_term(self.position(rank), element);
+        self.sum = self.sum.wrapping_add(self.sum_terms(from, to)).wrapping_add(term);
     }
 
     fn remove(&mut self, rank: usize) -> Vec<u8> {
         let count = self.elements.len();
-        let in_front = rank < count - rank - 1;
-        let (from, to) = if in_front { (0, rank) } else { (rank + 1, count) };
-        self.sum = self.sum.wrapping_sub(self.sum_of(from, to));
-        let number = self.number(rank);
+        let shifts_front = rank < count - rank - 1;
+        let (from, to) = if shifts_front { (0, rank) } else { (rank + 1, count) };
+        self.sum = self.sum.wrapping_sub(self.sum_terms(from, to));
+        let position = self.position(rank);
         let element = self.elements.remove(rank);
-        self.first = self.first.wrapping_add(i64::from(in_front));
-        let (from, to) = if in_front { (0, rank) } else { (rank, count - 1) };
-        let own = element_term(number, &element);
-        self.sum = self.sum.wrapping_add(self.sum_of(from, to)).wrapping_sub(own);
+        self.first = self.first.wrapping_add(i64::from(shifts_front));
+        let (from, to) = if shifts_front { (0, rank) } else { (rank, count - 1) };
+        let term = element_term(position, &element);
+        self.sum = self.sum.wrapping_add(self.sum_terms(from, to)).wrapping_sub(term);
         element
     }
 
     fn replace(&mut self, rank: usize, element: &[u8]) {
-        let number = self.number(rank);
+        let position = self.position(rank);
         self.elements.replace(rank, element, &mut |old| {
-            self.sum = self.sum.wrapping_sub(element_term(number, old));
+            self.sum = self.sum.wrapping_sub(element_term(position, old));
         });
-        self.sum = self.sum.wrapping_add(element_term(number, element));
+        self.sum = self.sum.wrapping_add(element_term(position, element));
     }
 
-    /// Removes everything from `rank` on.
+    /// Removes all elements from `rank` onward.
     fn truncate(&mut self, rank: usize) {
-        let (mut sum, mut number) = (self.sum, self.number(rank));
+        let (mut sum, mut position) = (self.sum, self.position(rank));
         self.elements.remove_range(rank, usize::MAX, &mut |element| {
-            sum = sum.wrapping_sub(element_term(number, element));
-            number = number.wrapping_add(1);
+            sum = sum.wrapping_sub(element_term(position, element));
+            position = position.wrapping_add(1);
         });
         self.sum = sum;
     }
 
-    /// Removes everything in front of `rank`.
+    /// Removes all elements before `rank`.
     fn drop_front(&mut self, rank: usize) {
-        let (mut sum, mut number) = (self.sum, self.first);
+        let (mut sum, mut position) = (self.sum, self.first);
         self.elements.remove_range(0, rank, &mut |element| {
-            sum = sum.wrapping_sub(element_term(number, element));
-            number = number.wrapping_add(1);
+            sum = sum.wrapping_sub(element_term(position, element));
+            position = position.wrapping_add(1);
         });
-        (self.sum, self.first) = (sum, number);
+        (self.sum, self.first) = (sum, position);
     }
 }
 
@@ -199,12 +206,12 @@ impl List {
         }
     }
 
-    /// Of tests: whether OBJECT ENCODING says `listpack`.
+    /// Returns whether OBJECT ENCODING reports `listpack`.
     #[cfg(test)]
     pub(crate) fn is_listpack(&self) -> bool {
         match self {
             Self::Small(_) => true,
-            Self::Large(large) => !large.is_quick,
+            Self::Large(large) => !large.is_quicklist,
         }
     }
 
@@ -215,28 +222,29 @@ impl List {
         }
     }
 
-    /// From a rank on.
-    pub(crate) fn iter_from(&self, rank: usize) -> Elements<'_> {
+    /// Returns an iterator that starts at `rank`.
+    pub(crate) fn iter_from(&self, rank: usize) -> ListIter<'_> {
         match self {
-            Self::Small(packed) => Elements::Small(packed.iter_from(rank)),
-            Self::Large(large) => Elements::Large(large.elements.iter_from(rank)),
+            Self::Small(packed) => ListIter::Small(packed.iter_from(rank)),
+            Self::Large(large) => ListIter::Large(large.elements.iter_from(rank)),
         }
     }
 
-    /// The elements in front of a rank, from the last to the first.
-    pub(crate) fn iter_back_from(&self, rank: usize) -> Elements<'_> {
+    /// Returns an iterator over the elements before `rank`, in reverse order.
+    pub(crate) fn iter_back_from(&self, rank: usize) -> ListIter<'_> {
         match self {
-            Self::Small(packed) => Elements::SmallBack(packed.iter().take(rank).collect()),
-            Self::Large(large) => Elements::LargeBack(large.elements.iter_back_from(rank)),
+            Self::Small(packed) => ListIter::SmallBack(packed.iter().take(rank).collect()),
+            Self::Large(large) => ListIter::LargeBack(large.elements.iter_back_from(rank)),
         }
     }
 
-    /// Puts an element at one end.
-    pub(crate) fn push(&mut self, end: End, element: &[u8]) {
-        self.insert(if end == End::Left { 0 } else { self.len() }, element);
+    /// Adds an element at one end.
+    pub(crate) fn push(&mut self, end: ListEnd, element: &[u8]) {
+        self.insert(if end == ListEnd::Left { 0 } else { self.len() }, element);
     }
 
-    /// Bytes of all elements and their lengths.
+    /// Returns the total size of the elements. For a small list, this includes their length
+    /// prefixes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Small(packed) => packed.size(),
@@ -244,23 +252,23 @@ impl List {
         }
     }
 
-    /// Takes the element at one end, if there is one.
-    pub(crate) fn pop(&mut self, end: End) -> Option<Vec<u8>> {
+    /// Removes and returns the element at one end.
+    pub(crate) fn pop(&mut self, end: ListEnd) -> Option<Vec<u8>> {
         let last = self.len().checked_sub(1)?;
-        Some(self.remove(if end == End::Left { 0 } else { last }))
+        Some(self.remove(if end == ListEnd::Left { 0 } else { last }))
     }
 
-    /// Puts an element in front of the one at `rank`, or behind all.
+    /// Inserts an element at `rank`, or at the end if `rank` is out of range.
     pub(crate) fn insert(&mut self, rank: usize, element: &[u8]) {
-        self.make_room(size_of_entry(element.len()));
+        self.reserve(size_of_entry(element.len()));
         match self {
             Self::Small(packed) => packed.insert(rank, element),
             Self::Large(large) => large.insert(rank.min(large.elements.len()), element),
         }
-        self.settle();
+        self.update_encoding();
     }
 
-    /// Takes out the element at `rank`, which is below the length.
+    /// Removes and returns the element at `rank`, which must be in bounds.
     pub(crate) fn remove(&mut self, rank: usize) -> Vec<u8> {
         let element = match self {
             Self::Small(packed) => {
@@ -270,22 +278,22 @@ impl List {
             }
             Self::Large(large) => large.remove(rank),
         };
-        self.settle();
+        self.update_encoding();
         element
     }
 
-    /// Replaces the element at `rank`, which is below the length.
+    /// Replaces the element at `rank`, which must be in bounds.
     pub(crate) fn replace(&mut self, rank: usize, element: &[u8]) {
         debug_assert!(rank < self.len(), "the element to replace exists");
-        self.make_room(size_of_entry(element.len()));
+        self.reserve(size_of_entry(element.len()));
         match self {
             Self::Small(packed) => packed.splice(rank, 1, [element]),
             Self::Large(large) => large.replace(rank, element),
         }
-        self.settle();
+        self.update_encoding();
     }
 
-    /// Keeps the elements `from..to` only.
+    /// Keeps only the elements `from..to`.
     pub(crate) fn trim(&mut self, from: usize, to: usize) {
         match self {
             Self::Small(packed) => {
@@ -297,43 +305,44 @@ impl List {
                 large.drop_front(from);
             }
         }
-        self.settle();
+        self.update_encoding();
     }
 
-    /// Removes the elements at these ranks, which rise and are below the length.
+    /// Removes the elements at `ranks`, which must be increasing and in bounds.
     pub(crate) fn remove_all(&mut self, ranks: &[usize]) {
-        debug_assert!(ranks.is_sorted_by(|one, next| one < next), "the ranks rise");
+        debug_assert!(ranks.is_sorted_by(|one, next| one < next), "the ranks are increasing");
         if let [rank] = ranks {
             self.remove(*rank);
             return;
         }
-        // One by one each would give others new numbers.
+        // Recompute the digest once, instead of renumbering after each removal.
         if let Self::Large(large) = self {
             for rank in ranks.iter().rev() {
                 large.elements.remove(*rank);
             }
-            large.sum = large.sum_of(0, large.elements.len());
+            large.sum = large.sum_terms(0, large.elements.len());
         } else {
             ranks.iter().rev().for_each(|rank| drop(self.remove(*rank)));
         }
-        self.settle();
+        self.update_encoding();
     }
 
-    fn make_room(&mut self, bytes: usize) {
+    fn reserve(&mut self, bytes: usize) {
         if let Self::Small(packed) = self
             && packed.size() + bytes > SMALL_BYTES_MAX
         {
-            let mut large = Large::default();
+            let mut large = LargeList::default();
             packed.iter().for_each(|element| large.push(element));
             *self = Self::Large(Box::new(large));
         }
     }
 
-    /// What it calls itself: as Redis does, not the same upwards and downwards.
-    fn settle(&mut self) {
+    /// Updates the reported encoding. As in Redis, the threshold for shrinking is lower than that
+    /// for growing.
+    fn update_encoding(&mut self) {
         if let Self::Large(large) = self {
-            let limit = LISTPACK_BYTES_MAX / if large.is_quick { 2 } else { 1 };
-            large.is_quick = large.elements.bytes() + 2 * large.elements.len() > limit;
+            let limit = LISTPACK_BYTES_MAX / if large.is_quicklist { 2 } else { 1 };
+            large.is_quicklist = large.elements.bytes() + 2 * large.elements.len() > limit;
         }
     }
 }
@@ -343,7 +352,7 @@ impl Collection for List {
     const ENCODINGS: &'static [Encoding] = &[
         Encoding::new(tag::LIST_SMALL, "listpack", Layout::Bytes),
         Encoding::new(tag::LIST_LARGE, "listpack", Layout::NumberedTree),
-        Encoding::new(tag::LIST_QUICK, "quicklist", Layout::NumberedTree),
+        Encoding::new(tag::LIST_QUICKLIST, "quicklist", Layout::NumberedTree),
     ];
     const IS_QUEUE: bool = true;
     const EDITS: usize = 0;
@@ -360,7 +369,7 @@ impl Collection for List {
     fn tag(&self) -> u8 {
         match self {
             Self::Small(_) => tag::LIST_SMALL,
-            Self::Large(list) if list.is_quick() => tag::LIST_QUICK,
+            Self::Large(list) if list.is_quicklist() => tag::LIST_QUICKLIST,
             Self::Large(_) => tag::LIST_LARGE,
         }
     }
@@ -371,7 +380,7 @@ impl Collection for List {
             Self::Small(packed) => Content::Bytes(packed.bytes()),
             Self::Large(list) => {
                 let (tree, first) = (list.elements(), Some(list.first()));
-                Content::Entries { tree, first, sum: list.sum(), ends: None }
+                Content::Entries { tree, first, sum: list.sum(), second_tree: None }
             }
         }
     }
@@ -388,18 +397,18 @@ impl Collection for List {
         [Some(list.elements_mut()), None, None]
     }
 
-    fn free_later(self, queue: &mut Grave) {
+    fn free_later(self, queue: &mut FreeQueue) {
         if let Self::Large(list) = self {
-            queue.bury(list.into_elements());
+            queue.defer_free(list.into_elements());
         }
     }
 
     fn decode_bytes(_: u8, bytes: &[u8]) -> Option<Self> {
-        Packed::checked(bytes).map(|(packed, _)| Self::Small(packed))
+        Packed::parse(bytes).map(|(packed, _)| Self::Small(packed))
     }
 
     fn begin_decoding(tag: u8, first: i64) -> Self {
-        Self::Large(Box::new(Large::numbered_from(first, tag == tag::LIST_QUICK)))
+        Self::Large(Box::new(LargeList::starting_at(first, tag == tag::LIST_QUICKLIST)))
     }
 
     fn decode_entry(&mut self, entry: &[u8], _: bool) -> bool {
@@ -424,7 +433,7 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
-    fn changes_are_those_of_a_vector() {
+    fn changes_match_vec_model() {
         let mut rng = Rng::seeded(8);
         for bytes in [3, 40, 3000] {
             let (mut list, mut model) = (List::default(), Vec::<Vec<u8>>::new());
@@ -433,20 +442,20 @@ mod tests {
                 let rank = rng.below(model.len() as u64 + 1) as usize;
                 match rng.below(9) {
                     0 => {
-                        list.push(End::Left, &element);
+                        list.push(ListEnd::Left, &element);
                         model.insert(0, element);
                     }
                     1 | 2 => {
-                        list.push(End::Right, &element);
+                        list.push(ListEnd::Right, &element);
                         model.push(element);
                     }
                     3 | 4 => {
                         list.insert(rank, &element);
                         model.insert(rank, element);
                     }
-                    5 => assert_eq!(list.pop(End::Right), model.pop()),
+                    5 => assert_eq!(list.pop(ListEnd::Right), model.pop()),
                     6 => assert_eq!(
-                        list.pop(End::Left),
+                        list.pop(ListEnd::Left),
                         (!model.is_empty()).then(|| model.remove(0))
                     ),
                     7 if rank < model.len() => {
@@ -470,7 +479,7 @@ mod tests {
                 if let List::Large(large) = &list
                     && round % 16 == 0
                 {
-                    assert_eq!(large.sum, large.sum_of(0, model.len()), "{round}");
+                    assert_eq!(large.sum, large.sum_terms(0, model.len()), "{round}");
                 }
             }
             assert!(list.iter_from(0).eq(model.iter().map(Vec::as_slice)));
@@ -478,16 +487,16 @@ mod tests {
         }
     }
 
-    /// A list is called a quicklist beyond 8 KB, and a listpack again below half of that.
+    /// A list is reported as a quicklist above 8 KB, and as a listpack again below 4 KB.
     #[test]
     fn encodings_change_as_in_redis() {
         let mut list = List::default();
         while list.is_listpack() {
-            list.push(End::Right, &[b'x'; 98]);
+            list.push(ListEnd::Right, &[b'x'; 98]);
         }
         assert_eq!(list.len(), 82);
         while !list.is_listpack() {
-            list.pop(End::Left);
+            list.pop(ListEnd::Left);
         }
         assert_eq!(list.len(), 40);
     }

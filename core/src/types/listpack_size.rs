@@ -1,14 +1,15 @@
-//! Sizes in Redis's listpack encoding. No value is stored as a listpack here, but the nodes of a stream end where a listpack would be
-//! full. `rdb/listpack.rs` reads and writes the encoding.
+//! Computes sizes in Redis's listpack encoding. Steadfast does not store values as listpacks, but
+//! needs these sizes to split a stream into nodes at the same points as Redis. `rdb/listpack.rs`
+//! reads and writes the encoding.
 
 use crate::base::number::parse_int;
 
-/// The length in bytes and the number of entries.
+/// The size of the header, which holds the total size and the entry count.
 pub(crate) const HEADER_BYTES: usize = 6;
 /// The size of a listpack without entries.
 pub(super) const EMPTY_BYTES: usize = HEADER_BYTES + 1;
 
-/// The bytes that a listpack needs for a string.
+/// Returns the size of the listpack entry for a string.
 pub(crate) fn entry_bytes(string: &[u8]) -> usize {
     if let Some(number) = parse_int(string) {
         return int_entry_bytes(number);
@@ -18,10 +19,10 @@ pub(crate) fn entry_bytes(string: &[u8]) -> usize {
         64..4096 => 2,
         _ => 5,
     };
-    prefix + string.len() + size_bytes(prefix + string.len()) as usize
+    prefix + string.len() + backlen_bytes(prefix + string.len()) as usize
 }
 
-/// The bytes that a listpack needs for an integer.
+/// Returns the size of the listpack entry for an integer.
 pub(super) const fn int_entry_bytes(number: i64) -> usize {
     match number {
         0..=127 => 2,
@@ -33,8 +34,9 @@ pub(super) const fn int_entry_bytes(number: i64) -> usize {
     }
 }
 
-/// The bytes of the size field that follows an entry. The limits are Redis's, one below what would fit.
-pub(crate) const fn size_bytes(size: usize) -> u32 {
+/// Returns the size of the length field that follows an entry. The thresholds match Redis, which
+/// switches to a wider field one value earlier than necessary.
+pub(crate) const fn backlen_bytes(size: usize) -> u32 {
     match size {
         0..=127 => 1,
         128..16_383 => 2,

@@ -1,12 +1,13 @@
-//! The data types: values, their encodings and algorithms, and their digests. Nothing here depends on commands.
+//! The data types: values, their encodings and algorithms, and their digests. Nothing here depends
+//! on commands.
 //!
-//! Collections: what a key holds beside strings. Each but a stream has a small form, entries packed into one allocation in the order in
-//! which they came (or were sorted), and a large one, a tree. When one becomes the other is decided by Redis's thresholds, and is part of
-//! the state.
+//! A *collection* is any value other than a string. Each collection type except streams has a small
+//! encoding, which packs its entries into one allocation, and a large encoding, which is a tree.
+//! Conversions follow Redis's thresholds, and the encoding is part of the replicated state.
 //!
-//! In large hashes and sets the order is that of their entries' hashes: a function of the content alone, so that every replica agrees on
-//! it, also one that was restored, and a cursor is a hash: nothing that stays is missed, nothing comes twice.
-//! See docs/decisions/2026-11-28-collections.md.
+//! Large hashes and sets are ordered by the hashes of their entries. That order depends only on the
+//! contents, so it is the same on every replica, even after loading a snapshot. A scan cursor is a
+//! hash, so an element that exists for the whole duration of a scan is returned exactly once.
 
 pub(crate) mod bitmap;
 mod btree;
@@ -29,30 +30,33 @@ pub(crate) mod value;
 pub(crate) mod value_reader;
 mod zset;
 
-pub(crate) use btree::free_queue::Grave;
+pub(crate) use btree::free_queue::FreeQueue;
 pub(crate) use btree::{Journal, Tree};
-pub(crate) use hash::{Form as HashForm, Hash, HashRef};
-pub(crate) use hash_ttl::Timed;
-pub(crate) use intset::{Ints, IntsRef};
-pub(crate) use list::{End, List};
-pub(crate) use packed::{Packed, length_and_rest, put_length};
+pub(crate) use hash::{Hash, HashRef, HashRepr};
+pub(crate) use hash_ttl::TtlHash;
+pub(crate) use intset::{IntSet, IntSetRef};
+pub(crate) use list::{List, ListEnd};
+pub(crate) use packed::{Packed, put_length, split_length};
 pub(crate) use set::{Set, SetRef};
-pub(crate) use sorted::{Sorted, term as entry_term};
+pub(crate) use sorted::{SortedTree, term as entry_term};
 pub(crate) use stream::{
-    Consumer, DELIVERIES_MAX, Entry, Group, Id, Ledger, NodeLimits, Pending, Stream,
+    Consumer, ConsumerGroup, DELIVERIES_MAX, NodeLimits, PendingEntry, Stream, StreamEntry,
+    StreamId, StreamMetadata,
 };
 pub(crate) use zset::{Zset, ZsetRef};
 
-/// Members of a small set or sorted set: `set-max-listpack-entries` and `zset-max-listpack-entries`. Of hashes there may be more.
+/// The maximum number of members in a small set or sorted set (`set-max-listpack-entries` and
+/// `zset-max-listpack-entries`).
 const SMALL_ENTRIES_MAX: usize = 128;
-/// Fields of a small hash: `hash-max-listpack-entries`.
-const FIELDS_MAX: usize = 512;
-/// Bytes of any word in a small hash, set or sorted set: `hash-max-listpack-value` and its kin.
-const SMALL_WORD_BYTES_MAX: usize = 64;
-/// Members of a set of integers: `set-max-intset-entries`.
-const INTS_MAX: usize = 512;
+/// The maximum number of fields in a small hash (`hash-max-listpack-entries`).
+const SMALL_HASH_FIELDS_MAX: usize = 512;
+/// The maximum length of a field, value or member in a small collection (`hash-max-listpack-value`
+/// and its set and sorted set equivalents).
+const SMALL_ELEMENT_BYTES_MAX: usize = 64;
+/// The maximum number of members in an intset (`set-max-intset-entries`).
+const INTSET_ENTRIES_MAX: usize = 512;
 
-/// Whether a word may stand in a small hash, set or sorted set.
-pub(crate) const fn is_small_word(word: &[u8]) -> bool {
-    word.len() <= SMALL_WORD_BYTES_MAX
+/// Returns whether an element is short enough for a small hash, set or sorted set.
+pub(crate) const fn is_small_element(element: &[u8]) -> bool {
+    element.len() <= SMALL_ELEMENT_BYTES_MAX
 }

@@ -1,60 +1,61 @@
-//! Sets. Integers alone: sorted. Small: in the order in which the members came. Large: in the order of their hashes.
+//! The set type, which has three representations. An intset is sorted by value, a small set is in
+//! insertion order, and a large set is ordered by the hashes of its members.
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ptr;
 
-use super::btree::free_queue::Grave;
+use super::btree::free_queue::FreeQueue;
 use super::btree::{Iter, Tree};
 use super::collection::{Collection, Encoding, Layout};
-use super::intset::{Ints, IntsRef};
-use super::packed::{Entries, Packed};
-use super::sorted::{Sorted, beginning_of, word_and_rest};
+use super::intset::{IntSet, IntSetRef};
+use super::packed::{Packed, PackedIter};
+use super::sorted::{SortedTree, key_prefix, split_entry};
 use super::value::{Content, tag};
-use super::{INTS_MAX, SMALL_ENTRIES_MAX, is_small_word};
+use super::{INTSET_ENTRIES_MAX, SMALL_ENTRIES_MAX, is_small_element};
 use crate::base::number::{int_bytes, parse_int};
 
-/// See the file's head.
+/// A Redis set.
 #[derive(Clone, Debug)]
 pub(crate) enum Set {
     Small(Packed),
-    /// Three forms side by side would make every record larger.
-    Boxed(Box<Boxed>),
+    /// Boxed because a third inline variant would make every record larger.
+    Boxed(Box<BoxedSet>),
 }
 
-/// The forms that are not small.
+/// The representations that are stored behind a `Box`.
 #[derive(Clone, Debug)]
-pub(crate) enum Boxed {
-    Ints(Ints),
-    Large(Sorted),
+pub(crate) enum BoxedSet {
+    Ints(IntSet),
+    Large(SortedTree),
 }
 
-/// One to be read, wherever it is: a short one may stand among its slot's items.
+/// A read-only view of a set. A small set may be stored inline in its slot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SetRef<'a> {
-    Ints(IntsRef<'a>),
-    /// The bytes of its entries.
+    Ints(IntSetRef<'a>),
+    /// The packed entries.
     Small(&'a [u8]),
-    Large(&'a Sorted),
+    Large(&'a SortedTree),
 }
 
-enum FormMut<'a> {
-    Ints(&'a mut Ints),
+enum SetReprMut<'a> {
+    Ints(&'a mut IntSet),
     Small(&'a mut Packed),
-    Large(&'a mut Sorted),
+    Large(&'a mut SortedTree),
 }
 
-/// Members, in order.
+/// An iterator over the members of a set.
 #[derive(Clone, Debug)]
-pub(crate) enum Members<'a> {
-    /// A set of integers, and the rank of the next one.
-    Ints(IntsRef<'a>, usize),
-    Small(Entries<'a>),
+pub(crate) enum SetIter<'a> {
+    /// An intset and the rank of the next member.
+    Ints(IntSetRef<'a>, usize),
+    Small(PackedIter<'a>),
     Large(Iter<'a>),
 }
 
-impl<'a> Iterator for Members<'a> {
+impl<'a> Iterator for SetIter<'a> {
     type Item = Cow<'a, [u8]>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -64,14 +65,14 @@ impl<'a> Iterator for Members<'a> {
                 (*rank <= ints.len()).then(|| Cow::Owned(int_bytes(ints.at(*rank - 1))))
             }
             Self::Small(entries) => entries.next().map(Cow::Borrowed),
-            Self::Large(entries) => Some(Cow::Borrowed(word_and_rest(entries.next()?)?.0)),
+            Self::Large(entries) => Some(Cow::Borrowed(split_entry(entries.next()?)?.0)),
         }
     }
 }
 
 impl Default for Set {
     fn default() -> Self {
-        Self::of_ints(Ints::default())
+        Self::from_intset(IntSet::default())
     }
 }
 
@@ -79,25 +80,27 @@ impl<'a> SetRef<'a> {
     pub(crate) fn len(self) -> usize {
         match self {
             Self::Ints(ints) => ints.len(),
-            Self::Small(bytes) => Entries::from_rank(bytes, 0).count(),
+            Self::Small(bytes) => PackedIter::from_rank(bytes, 0).count(),
             Self::Large(sorted) => sorted.len(),
         }
     }
 
-    pub(crate) fn iter(self) -> Members<'a> {
+    pub(crate) fn iter(self) -> SetIter<'a> {
         match self {
-            Self::Ints(ints) => Members::Ints(ints, 0),
-            Self::Small(bytes) => Members::Small(Entries::from_rank(bytes, 0)),
-            Self::Large(sorted) => Members::Large(sorted.iter()),
+            Self::Ints(ints) => SetIter::Ints(ints, 0),
+            Self::Small(bytes) => SetIter::Small(PackedIter::from_rank(bytes, 0)),
+            Self::Large(sorted) => SetIter::Large(sorted.iter()),
         }
     }
 
-    /// Where a member is.
+    /// Returns the rank of a member.
     fn find(self, member: &[u8]) -> Option<usize> {
         match self {
             Self::Ints(ints) => ints.find(parse_int(member)?).ok(),
-            Self::Small(bytes) => Entries::from_rank(bytes, 0).position(|own| own == member),
-            Self::Large(sorted) => sorted.find(&beginning_of(member)).map(|(rank, _)| rank),
+            Self::Small(bytes) => {
+                PackedIter::from_rank(bytes, 0).position(|existing| existing == member)
+            }
+            Self::Large(sorted) => sorted.find(&key_prefix(member)).map(|(rank, _)| rank),
         }
     }
 
@@ -105,19 +108,17 @@ impl<'a> SetRef<'a> {
         self.find(member).is_some()
     }
 
-    /// The member at a rank, which is below the length.
+    /// Returns the member at `rank`, which must be in bounds.
     pub(crate) fn nth(self, rank: usize) -> Option<Cow<'a, [u8]>> {
         match self {
-            Self::Ints(ints) => Members::Ints(ints, rank).next(),
-            Self::Small(bytes) => Entries::from_rank(bytes, rank).next().map(Cow::Borrowed),
-            Self::Large(sorted) => {
-                Some(Cow::Borrowed(word_and_rest(sorted.entries().get(rank)?)?.0))
-            }
+            Self::Ints(ints) => SetIter::Ints(ints, rank).next(),
+            Self::Small(bytes) => PackedIter::from_rank(bytes, rank).next().map(Cow::Borrowed),
+            Self::Large(sorted) => Some(Cow::Borrowed(split_entry(sorted.entries().get(rank)?)?.0)),
         }
     }
 
-    /// Whether both are one set, and not only equal.
-    pub(super) fn is_same(self, other: Self) -> bool {
+    /// Returns whether both views refer to the same set in memory.
+    pub(super) fn ptr_eq(self, other: Self) -> bool {
         match (self, other) {
             (Self::Ints(one), Self::Ints(other)) => ptr::eq(one.bytes(), other.bytes()),
             (Self::Small(one), Self::Small(other)) => ptr::eq(one, other),
@@ -126,7 +127,8 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// SSCAN. A small set is visited whole.
+    /// Performs one step of SSCAN and returns the next cursor. An intset or small set is visited in
+    /// a single step.
     pub(crate) fn scan(
         self,
         cursor: u64,
@@ -146,48 +148,49 @@ impl<'a> SetRef<'a> {
 }
 
 impl Set {
-    /// An empty one that is about to get so many members, of which this is the first: Redis chooses its form by that.
+    /// Creates an empty set that will hold `count` members. As in Redis, the encoding is chosen
+    /// based on `count` and the first member, `first`.
     pub(crate) fn for_members(first: &[u8], count: usize) -> Self {
-        if parse_int(first).is_some() && count <= INTS_MAX {
+        if parse_int(first).is_some() && count <= INTSET_ENTRIES_MAX {
             Self::default()
         } else if count <= SMALL_ENTRIES_MAX {
             Self::Small(Packed::default())
         } else {
-            Self::of_sorted(Sorted::default())
+            Self::from_sorted(SortedTree::default())
         }
     }
 
-    pub(crate) fn of_ints(ints: Ints) -> Self {
-        Self::Boxed(Box::new(Boxed::Ints(ints)))
+    pub(crate) fn from_intset(ints: IntSet) -> Self {
+        Self::Boxed(Box::new(BoxedSet::Ints(ints)))
     }
 
-    pub(crate) fn of_sorted(sorted: Sorted) -> Self {
-        Self::Boxed(Box::new(Boxed::Large(sorted)))
+    pub(crate) fn from_sorted(sorted: SortedTree) -> Self {
+        Self::Boxed(Box::new(BoxedSet::Large(sorted)))
     }
 
     pub(crate) fn as_ref(&self) -> SetRef<'_> {
         match self {
             Self::Small(packed) => SetRef::Small(packed.bytes()),
             Self::Boxed(boxed) => match &**boxed {
-                Boxed::Ints(ints) => SetRef::Ints(ints.as_ref()),
-                Boxed::Large(sorted) => SetRef::Large(sorted),
+                BoxedSet::Ints(ints) => SetRef::Ints(ints.as_ref()),
+                BoxedSet::Large(sorted) => SetRef::Large(sorted),
             },
         }
     }
 
-    /// Lets a test corrupt a large set.
+    /// Corrupts a large set, for tests.
     #[cfg(test)]
-    pub(crate) fn damage(&mut self) {
-        let FormMut::Large(sorted) = self.form_mut() else { panic!("it is large") };
-        sorted.damage();
+    pub(crate) fn corrupt(&mut self) {
+        let SetReprMut::Large(sorted) = self.repr_mut() else { panic!("expected a large set") };
+        sorted.corrupt();
     }
 
-    fn form_mut(&mut self) -> FormMut<'_> {
+    fn repr_mut(&mut self) -> SetReprMut<'_> {
         match self {
-            Self::Small(packed) => FormMut::Small(packed),
+            Self::Small(packed) => SetReprMut::Small(packed),
             Self::Boxed(boxed) => match &mut **boxed {
-                Boxed::Ints(ints) => FormMut::Ints(ints),
-                Boxed::Large(sorted) => FormMut::Large(sorted),
+                BoxedSet::Ints(ints) => SetReprMut::Ints(ints),
+                BoxedSet::Large(sorted) => SetReprMut::Large(sorted),
             },
         }
     }
@@ -196,39 +199,39 @@ impl Set {
         self.as_ref().len()
     }
 
-    pub(crate) fn iter(&self) -> Members<'_> {
+    pub(crate) fn iter(&self) -> SetIter<'_> {
         self.as_ref().iter()
     }
 
-    /// Adds a member; whether it is new.
+    /// Adds a member. Returns true if it is new.
     pub(crate) fn add(&mut self, member: &[u8]) -> bool {
-        match self.form_mut() {
-            FormMut::Ints(ints) => {
+        match self.repr_mut() {
+            SetReprMut::Ints(ints) => {
                 let Some(number) = parse_int(member) else {
-                    self.leave_ints(member);
+                    self.convert_from_intset(member);
                     return self.add(member);
                 };
                 let is_new = ints.add(number);
-                if ints.as_ref().len() > INTS_MAX {
-                    self.enlarge();
+                if ints.as_ref().len() > INTSET_ENTRIES_MAX {
+                    self.convert_to_large();
                 }
                 is_new
             }
-            FormMut::Small(packed) => {
-                if packed.iter().any(|own| own == member) {
+            SetReprMut::Small(packed) => {
+                if packed.iter().any(|existing| existing == member) {
                     return false;
                 }
-                if packed.len() >= SMALL_ENTRIES_MAX || !is_small_word(member) {
-                    self.enlarge();
+                if packed.len() >= SMALL_ENTRIES_MAX || !is_small_element(member) {
+                    self.convert_to_large();
                     return self.add(member);
                 }
                 packed.splice(usize::MAX, 0, [member]);
                 true
             }
-            FormMut::Large(sorted) => {
-                let entry = beginning_of(member);
-                let (rank, there) = sorted.place(&entry);
-                let is_new = there.is_none();
+            SetReprMut::Large(sorted) => {
+                let entry = key_prefix(member);
+                let (rank, existing) = sorted.search(&entry);
+                let is_new = existing.is_none();
                 if is_new {
                     sorted.insert_at(rank, &entry);
                 }
@@ -237,54 +240,55 @@ impl Set {
         }
     }
 
-    /// So many members are about to be added: more than its form has room for make it large at once, as in Redis.
-    pub(crate) fn expect(&mut self, members: usize) {
-        let room = match self.as_ref() {
-            SetRef::Ints(_) => INTS_MAX,
+    /// Prepares for adding `members` members. As in Redis, converts to the large encoding up front
+    /// if that number exceeds the limit of the current encoding.
+    pub(crate) fn reserve(&mut self, members: usize) {
+        let capacity = match self.as_ref() {
+            SetRef::Ints(_) => INTSET_ENTRIES_MAX,
             SetRef::Small(_) => SMALL_ENTRIES_MAX,
             SetRef::Large(_) => return,
         };
-        if members > room {
-            self.enlarge();
+        if members > capacity {
+            self.convert_to_large();
         }
     }
 
-    /// Takes the member at a rank out, which is below the length.
+    /// Removes the member at `rank`, which must be in bounds.
     pub(crate) fn remove_at(&mut self, rank: usize) {
         debug_assert!(rank < self.len(), "the member to remove exists");
-        match self.form_mut() {
-            FormMut::Ints(ints) => ints.remove_at(rank),
-            FormMut::Small(packed) => packed.splice(rank, 1, []),
-            FormMut::Large(sorted) => sorted.remove(rank),
+        match self.repr_mut() {
+            SetReprMut::Ints(ints) => ints.remove_at(rank),
+            SetReprMut::Small(packed) => packed.splice(rank, 1, []),
+            SetReprMut::Large(sorted) => sorted.remove(rank),
         }
     }
 
-    /// Removes a member; whether it was there.
+    /// Removes a member. Returns true if it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         let rank = self.as_ref().find(member);
         rank.inspect(|rank| self.remove_at(*rank)).is_some()
     }
 
-    /// A member comes that is no integer.
-    fn leave_ints(&mut self, member: &[u8]) {
-        if self.len() < SMALL_ENTRIES_MAX && is_small_word(member) {
+    /// Converts an intset to an encoding that can hold the non-integer `member`.
+    fn convert_from_intset(&mut self, member: &[u8]) {
+        if self.len() < SMALL_ENTRIES_MAX && is_small_element(member) {
             let members: Vec<_> = self.iter().collect();
-            *self = Self::Small(Packed::of(members.iter().map(|member| &**member)));
+            *self = Self::Small(Packed::from_entries(members.iter().map(|member| &**member)));
         } else {
-            self.enlarge();
+            self.convert_to_large();
         }
     }
 
-    fn enlarge(&mut self) {
-        let entries = self.iter().map(|member| beginning_of(&member)).collect();
-        *self = Self::of_sorted(Sorted::of(entries));
+    fn convert_to_large(&mut self) {
+        let entries = self.iter().map(|member| key_prefix(&member)).collect();
+        *self = Self::from_sorted(SortedTree::from_entries(entries));
     }
 }
 
 impl Collection for Set {
     const NAME: &'static str = "set";
     const ENCODINGS: &'static [Encoding] = &[
-        Encoding::new(tag::SET_INTS, "intset", Layout::Bytes),
+        Encoding::new(tag::SET_INTSET, "intset", Layout::Bytes),
         Encoding::new(tag::SET_SMALL, "listpack", Layout::Bytes),
         Encoding::new(tag::SET_LARGE, "hashtable", Layout::Tree),
     ];
@@ -302,7 +306,7 @@ impl Collection for Set {
     #[inline]
     fn tag(&self) -> u8 {
         match self.as_ref() {
-            SetRef::Ints(_) => tag::SET_INTS,
+            SetRef::Ints(_) => tag::SET_INTSET,
             SetRef::Small(_) => tag::SET_SMALL,
             SetRef::Large(_) => tag::SET_LARGE,
         }
@@ -313,7 +317,7 @@ impl Collection for Set {
         match self.as_ref() {
             SetRef::Ints(ints) => Content::Bytes(ints.bytes()),
             SetRef::Small(bytes) => Content::Bytes(bytes),
-            SetRef::Large(sorted) => Content::of_sorted(sorted),
+            SetRef::Large(sorted) => Content::from_sorted(sorted),
         }
     }
 
@@ -325,38 +329,38 @@ impl Collection for Set {
 
     #[inline]
     fn all_trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
-        let FormMut::Large(sorted) = self.form_mut() else { return [None, None, None] };
+        let SetReprMut::Large(sorted) = self.repr_mut() else { return [None, None, None] };
         [Some(sorted.entries_mut()), None, None]
     }
 
-    fn free_later(self, queue: &mut Grave) {
+    fn free_later(self, queue: &mut FreeQueue) {
         if let Self::Boxed(boxed) = self
-            && let Boxed::Large(sorted) = *boxed
+            && let BoxedSet::Large(sorted) = *boxed
         {
-            queue.bury(sorted.into_entries());
+            queue.defer_free(sorted.into_entries());
         }
     }
 
     fn decode_bytes(tag: u8, bytes: &[u8]) -> Option<Self> {
-        if tag == tag::SET_INTS {
-            Ints::checked(bytes).map(Self::of_ints)
+        if tag == tag::SET_INTSET {
+            IntSet::parse(bytes).map(Self::from_intset)
         } else {
-            Packed::checked(bytes).map(|(packed, _)| Self::Small(packed))
+            Packed::parse(bytes).map(|(packed, _)| Self::Small(packed))
         }
     }
 
     fn begin_decoding(_: u8, _: i64) -> Self {
-        Self::of_sorted(Sorted::default())
+        Self::from_sorted(SortedTree::default())
     }
 
     fn decode_entry(&mut self, entry: &[u8], _: bool) -> bool {
-        let FormMut::Large(sorted) = self.form_mut() else { return false };
-        Sorted::is_entry(entry, false) && sorted.push(entry)
+        let SetReprMut::Large(sorted) = self.repr_mut() else { return false };
+        SortedTree::is_entry(entry, false) && sorted.push(entry)
     }
 
-    fn drop_written(&mut self, count: usize, queue: &mut Grave) {
-        if let FormMut::Large(sorted) = self.form_mut() {
-            sorted.forget_front(count, queue);
+    fn drop_written(&mut self, count: usize, queue: &mut FreeQueue) {
+        if let SetReprMut::Large(sorted) = self.repr_mut() {
+            sorted.release_front(count, queue);
         }
     }
 }
@@ -368,7 +372,7 @@ mod tests {
     use super::*;
     use crate::base::rng::Rng;
 
-    fn form(set: &Set) -> &'static str {
+    fn encoding(set: &Set) -> &'static str {
         match set.as_ref() {
             SetRef::Ints(_) => "intset",
             SetRef::Small(_) => "listpack",
@@ -377,9 +381,9 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_those_of_a_set() {
+    fn changes_match_set_model() {
         let mut rng = Rng::seeded(8);
-        for (members, words, ends_as) in [
+        for (members, text_percent, expected) in [
             (30, 0, "intset"),
             (30, 10, "listpack"),
             (400, 0, "intset"),
@@ -390,7 +394,7 @@ mod tests {
             for _ in 0..5000 {
                 let number = rng.below(members);
                 let mut member = int_bytes(number as i64 - 9);
-                if rng.below(100) < words {
+                if rng.below(100) < text_percent {
                     member.extend_from_slice(b"th");
                 }
                 if rng.below(4) == 0 {
@@ -408,7 +412,7 @@ mod tests {
             assert!(
                 (0..set.len()).all(|rank| set.as_ref().nth(rank).as_ref() == members.get(rank))
             );
-            assert_eq!(form(&set), ends_as);
+            assert_eq!(encoding(&set), expected);
             if let SetRef::Large(sorted) = set.as_ref() {
                 sorted.check();
             }
@@ -416,8 +420,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_expected_decides_the_form() {
-        for (first, members, becomes) in [
+    fn reserve_selects_the_encoding() {
+        for (first, members, expected) in [
             (&b"1"[..], 512, "intset"),
             (b"1", 513, "hashtable"),
             (b"x", 128, "listpack"),
@@ -425,35 +429,35 @@ mod tests {
         ] {
             let mut set = Set::for_members(first, 1);
             set.add(first);
-            set.expect(members);
-            assert_eq!((form(&set), set.len()), (becomes, 1));
+            set.reserve(members);
+            assert_eq!((encoding(&set), set.len()), (expected, 1));
             assert!(set.as_ref().contains(first));
         }
     }
 
     #[test]
-    fn thresholds_are_those_of_redis() {
-        for (first, count, starts_as) in [
+    fn encoding_thresholds_match_redis() {
+        for (first, count, expected) in [
             (&b"1"[..], 512, "intset"),
             (b"1", 513, "hashtable"),
             (b"x", 128, "listpack"),
             (b"x", 129, "hashtable"),
             (b"01", 2, "listpack"),
         ] {
-            assert_eq!(form(&Set::for_members(first, count)), starts_as);
+            assert_eq!(encoding(&Set::for_members(first, count)), expected);
         }
         let mut set = Set::for_members(b"1", 1);
         (0..512).for_each(|number| assert!(set.add(&int_bytes(number))));
-        assert_eq!(form(&set), "intset");
+        assert_eq!(encoding(&set), "intset");
         set.add(b"512");
-        assert_eq!(form(&set), "hashtable");
-        for (ints, word, becomes) in
+        assert_eq!(encoding(&set), "hashtable");
+        for (ints, length, expected) in
             [(127, 64, "listpack"), (128, 1, "hashtable"), (1, 65, "hashtable")]
         {
             let mut set = Set::for_members(b"1", 1);
             (0..ints).for_each(|number| assert!(set.add(&int_bytes(number))));
-            set.add(&alloc::vec![b'x'; word]);
-            assert_eq!((form(&set), set.len()), (becomes, ints as usize + 1));
+            set.add(&alloc::vec![b'x'; length]);
+            assert_eq!((encoding(&set), set.len()), (expected, ints as usize + 1));
         }
     }
 }

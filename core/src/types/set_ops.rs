@@ -1,52 +1,57 @@
-//! Unions, differences and intersections of sets. The form of a result is part of the state where it is stored, so it comes about as in
-//! Redis: members come one by one, in Redis's order, into a set that starts out in the form in which Redis starts it.
+//! Unions, differences and intersections of sets.
+//!
+//! The encoding of a stored result is part of the replicated state and must match Redis. Each
+//! result therefore starts in the same encoding as in Redis, and members are added in the same
+//! order.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::INTS_MAX;
-use super::intset::Ints;
+use super::INTSET_ENTRIES_MAX;
+use super::intset::IntSet;
 use super::packed::Packed;
 use super::set::{Set, SetRef};
 use crate::base::budget::Budget;
 use crate::base::number::parse_int;
 
 impl Set {
-    /// What is in any of them.
+    /// Returns the union of `sets`.
     pub(crate) fn union(sets: &[SetRef<'_>], budget: &Budget) -> Self {
-        // A large set with more members than any other form holds makes the result large whenever it comes: it may come first, and whole.
-        let whole = sets.iter().enumerate().filter(|(_, set)| set.stays_large());
-        let whole = whole.max_by_key(|(_, set)| set.len()).map(|(at, _)| at);
-        let mut result = match whole.and_then(|at| sets.get(at)) {
+        // If an input is too big for the compact encodings, the result is large regardless of
+        // insertion order. In that case, start from a clone of the biggest input.
+        let base = sets.iter().enumerate().filter(|(_, set)| set.forces_large_encoding());
+        let base_index = base.max_by_key(|(_, set)| set.len()).map(|(at, _)| at);
+        let mut result = match base_index.and_then(|at| sets.get(at)) {
             // The clone shares its nodes, but edits may copy all of them.
-            Some(SetRef::Large(sorted)) if budget.admits(sorted.entries().bytes()) => {
-                Self::of_sorted((*sorted).clone())
+            Some(SetRef::Large(sorted)) if budget.try_reserve(sorted.entries().bytes()) => {
+                Self::from_sorted((*sorted).clone())
             }
             _ => Self::default(),
         };
         for (at, set) in sets.iter().enumerate() {
-            if Some(at) != whole {
+            if Some(at) != base_index {
                 result.add_all(set.iter(), budget);
             }
         }
         result
     }
 
-    /// What is in the first, and in none of the others.
+    /// Returns the members of `first` that are in none of `others`.
     pub(crate) fn difference(first: SetRef<'_>, others: &[SetRef<'_>], budget: &Budget) -> Self {
-        if others.iter().any(|other| other.is_same(first)) {
+        if others.iter().any(|other| other.ptr_eq(first)) {
             return Self::default();
         }
-        let each_looked_up = first.len() * (others.len() + 1) / 2;
-        let each_removed = first.len() + others.iter().map(|other| other.len()).sum::<usize>();
-        if each_looked_up <= each_removed {
+        let lookup_cost = first.len() * (others.len() + 1) / 2;
+        let removal_cost = first.len() + others.iter().map(|other| other.len()).sum::<usize>();
+        if lookup_cost <= removal_cost {
             let mut others = others.to_vec();
-            others.sort_by_key(|other| Reverse(other.len())); // the likeliest to have a member
-            let is_left = |member: &Cow<'_, [u8]>| !others.iter().any(|it| it.contains(member));
+            // larger sets are more likely to contain a member
+            others.sort_by_key(|other| Reverse(other.len()));
+            let is_kept = |member: &Cow<'_, [u8]>| !others.iter().any(|it| it.contains(member));
             let mut result = Self::default();
-            let members = first.iter().take_while(|member| budget.admits_lookup(member));
-            result.add_all(members.filter(is_left), budget);
+            let members = first.iter().take_while(|member| budget.try_reserve_lookup(member));
+            result.add_all(members.filter(is_kept), budget);
             return result;
         }
         let mut result = Self::union(&[first], budget);
@@ -54,68 +59,70 @@ impl Set {
             if result.len() == 0 {
                 break;
             }
-            for member in other.iter().take_while(|member| budget.admits_lookup(member)) {
+            for member in other.iter().take_while(|member| budget.try_reserve_lookup(member)) {
                 result.remove(&member);
             }
         }
         result
     }
 
-    /// What is in all of them, one after the other, in the order of the smallest.
-    pub(crate) fn common<'a>(
+    /// Returns an iterator over the members common to all `sets`, in the iteration order of the
+    /// smallest set.
+    pub(crate) fn common_members<'a>(
         sets: &[SetRef<'a>],
         budget: &Budget,
     ) -> impl Iterator<Item = Cow<'a, [u8]>> {
         let mut sets = sets.to_vec();
         sets.sort_by_key(|set| set.len());
         let smallest = sets.first().copied();
-        sets.retain(|set| smallest.is_some_and(|smallest| !set.is_same(smallest)));
+        sets.retain(|set| smallest.is_some_and(|smallest| !set.ptr_eq(smallest)));
         let members = smallest.into_iter().flat_map(SetRef::iter);
         members
-            .take_while(|member| budget.admits_lookup(member))
+            .take_while(|member| budget.try_reserve_lookup(member))
             .filter(move |member| sets.iter().all(|set| set.contains(member)))
     }
 
-    /// The same as a set.
+    /// Returns the intersection of `sets`.
     pub(crate) fn intersection(sets: &[SetRef<'_>], budget: &Budget) -> Self {
         let smallest = sets.iter().min_by_key(|set| set.len());
         let mut result = match smallest {
             Some(SetRef::Ints(_)) => Self::default(),
             _ => Self::Small(Packed::default()),
         };
-        result.add_all(Self::common(sets, budget), budget);
-        result.become_ints();
+        result.add_all(Self::common_members(sets, budget), budget);
+        result.try_convert_to_intset();
         result
     }
 
     fn add_all<'a>(&mut self, members: impl Iterator<Item = Cow<'a, [u8]>>, budget: &Budget) {
-        for member in members.take_while(|member| budget.admits_briefly(2 * member.len())) {
+        for member in members.take_while(|member| budget.try_reserve_temporary(2 * member.len())) {
             if self.add(&member) {
-                budget.admits_element(member.len(), 1);
+                budget.try_reserve_element(member.len(), 1);
             }
         }
     }
 
-    /// Few integers alone become a set of integers.
-    fn become_ints(&mut self) {
-        if matches!(self.as_ref(), SetRef::Ints(_)) || self.len() > INTS_MAX {
+    /// Converts the set to an intset if it contains only integers and is small enough.
+    fn try_convert_to_intset(&mut self) {
+        if matches!(self.as_ref(), SetRef::Ints(_)) || self.len() > INTSET_ENTRIES_MAX {
             return;
         }
         let numbers: Option<Vec<i64>> = self.iter().map(|member| parse_int(&member)).collect();
         let Some(mut numbers) = numbers else { return };
         numbers.sort_unstable();
-        let mut ints = Ints::default();
+        let mut ints = IntSet::default();
         for number in numbers {
             ints.add(number);
         }
-        *self = Self::of_ints(ints);
+        *self = Self::from_intset(ints);
     }
 }
 
 impl SetRef<'_> {
-    /// Whether every set that has these members, and maybe others, is large, however they came.
-    fn stays_large(self) -> bool {
-        matches!(self, Self::Large(_)) && self.len() > INTS_MAX
+    /// Returns whether every superset of this set has the large encoding, regardless of insertion
+    /// order.
+    fn forces_large_encoding(self) -> bool {
+        matches!(self, Self::Large(_)) && self.len() > INTSET_ENTRIES_MAX
     }
 }
 
@@ -127,7 +134,7 @@ mod tests {
     use crate::base::number::int_bytes;
     use crate::base::rng::Rng;
 
-    fn form(set: &Set) -> &'static str {
+    fn encoding(set: &Set) -> &'static str {
         match set.as_ref() {
             SetRef::Ints(_) => "intset",
             SetRef::Small(_) => "listpack",
@@ -154,15 +161,15 @@ mod tests {
     }
 
     #[test]
-    fn results_are_those_of_the_algebra() {
+    fn results_match_btree_set() {
         let mut rng = Rng::seeded(5);
         for _ in 0..100 {
             let sets: Vec<Set> = (0..=rng.below(4))
                 .map(|_| {
-                    let (size, words) = (rng.below(900), rng.below(3) == 0);
+                    let (size, non_integers) = (rng.below(900), rng.below(3) == 0);
                     let member = |rng: &mut Rng| {
                         let mut member = int_bytes(rng.below(1000) as i64);
-                        member.extend(words.then_some(b'x'));
+                        member.extend(non_integers.then_some(b'x'));
                         member
                     };
                     set_of((0..size).map(|_| member(&mut rng)))
@@ -191,27 +198,27 @@ mod tests {
         }
     }
 
-    /// The form of what SINTERSTORE and its kin store.
+    /// Checks the encodings that SINTERSTORE, SUNIONSTORE and SDIFFSTORE produce.
     #[test]
-    fn results_have_the_form_that_redis_gives_them() {
-        let words = |count: i64| numbers(0..count).map(|number| [b"w", &*number].concat());
+    fn result_encodings_match_redis() {
+        let non_integers = |count: i64| numbers(0..count).map(|number| [b"w", &*number].concat());
         let (few, many) = (set_of(numbers(0..10)), set_of(numbers(0..600)));
-        let (some, more) = (set_of(words(128)), set_of(words(129)));
+        let (some, more) = (set_of(non_integers(128)), set_of(non_integers(129)));
         assert_eq!(
-            [&few, &many, &some, &more].map(form),
+            [&few, &many, &some, &more].map(encoding),
             ["intset", "hashtable", "listpack", "hashtable"]
         );
-        for (sets, becomes) in [
+        for (sets, expected) in [
             (&[&few, &few][..], "intset"),
             (&[&few, &many], "hashtable"),
             (&[&few, &some], "hashtable"),
             (&[&some], "listpack"),
             (&[&more], "hashtable"),
         ] {
-            assert_eq!(form(&Set::union(&refs(sets), &Budget::default())), becomes);
+            assert_eq!(encoding(&Set::union(&refs(sets), &Budget::default())), expected);
         }
-        let both = set_of(words(20).chain(numbers(0..20)));
-        for (sets, becomes) in [
+        let both = set_of(non_integers(20).chain(numbers(0..20)));
+        for (sets, expected) in [
             (&[&many, &set_of(numbers(0..513))][..], "hashtable"),
             (&[&many, &set_of(numbers(88..1000))], "intset"),
             (&[&both, &many], "intset"),
@@ -219,19 +226,19 @@ mod tests {
             (&[&more], "hashtable"),
             (&[&more, &some], "listpack"),
         ] {
-            assert_eq!(form(&Set::intersection(&refs(sets), &Budget::default())), becomes);
+            assert_eq!(encoding(&Set::intersection(&refs(sets), &Budget::default())), expected);
         }
-        for (first, others, becomes) in [
+        for (first, others, expected) in [
             (&many, &[&few][..], "hashtable"),
             (&many, &[&set_of(numbers(0..100))], "intset"),
-            // Where many small sets are taken away from a large one, it stays large.
+            // Subtracting many small sets from a large set keeps the large encoding.
             (&many, &[&set_of(numbers(0..100)), &few, &few, &few], "hashtable"),
             (&both, &[&few], "listpack"),
             (&both, &[&some], "intset"),
         ] {
             assert_eq!(
-                form(&Set::difference(first.as_ref(), &refs(others), &Budget::default())),
-                becomes
+                encoding(&Set::difference(first.as_ref(), &refs(others), &Budget::default())),
+                expected
             );
         }
     }

@@ -1,85 +1,89 @@
-//! A tree in the order of its entries' bytes, with the sum of their digest terms: what large hashes, sets and sorted sets are made of.
+//! The sorted tree behind large hashes, sets and sorted sets.
 //!
-//! The entry of a field or member begins with four bytes of its hash (XXH3, not keyed: in a tree equal hashes cost nothing but a
-//! comparison) and its length, so that no entry's beginning is that of another one; a hash's value stands behind it. A cursor is those
-//! four bytes.
+//! The entry for a field or member starts with a *key prefix*: four bytes of its hash, then its
+//! length, then the field or member itself. The length ensures that no key prefix is a prefix of
+//! another. For a hash field, the value follows the key prefix. The four hash bytes also serve as
+//! the scan cursor. The hash is unkeyed XXH3, which is safe because a collision in a tree costs
+//! only a comparison.
 
 use alloc::vec::Vec;
 
-use super::btree::free_queue::Grave;
+use super::btree::free_queue::FreeQueue;
 use super::btree::{Iter, Tree};
-use super::packed::{length_and_rest, put_length};
+use super::packed::{put_length, split_length};
 use crate::base::xxh3::{xxh3_64, xxh3_128};
 
 const HASH_BYTES: usize = 4;
 
-/// See the file's head.
+/// A tree of entries in byte order, with the sum of their digest terms.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sorted {
+pub(crate) struct SortedTree {
     entries: Tree,
     sum: u128,
 }
 
-fn hash_of(word: &[u8]) -> u32 {
-    (xxh3_64(word) >> 32) as u32
+fn hash_of(member: &[u8]) -> u32 {
+    (xxh3_64(member) >> 32) as u32
 }
 
-/// What the entry of a word begins with.
-pub(super) fn beginning_of(word: &[u8]) -> Vec<u8> {
-    beginning_with_room(word, 0)
+/// Returns the key prefix of a field or member.
+pub(super) fn key_prefix(member: &[u8]) -> Vec<u8> {
+    key_prefix_with_capacity(member, 0)
 }
 
-/// The same, with room for what is to stand behind it.
-pub(super) fn beginning_with_room(word: &[u8], room: usize) -> Vec<u8> {
-    let mut entry = Vec::with_capacity(HASH_BYTES + 5 + word.len() + room);
-    entry.extend_from_slice(&hash_of(word).to_be_bytes());
-    put_length(&mut entry, word.len());
-    entry.extend_from_slice(word);
+/// Returns the key prefix of a field or member, with `extra` bytes of spare capacity.
+pub(super) fn key_prefix_with_capacity(member: &[u8], extra: usize) -> Vec<u8> {
+    let mut entry = Vec::with_capacity(HASH_BYTES + 5 + member.len() + extra);
+    entry.extend_from_slice(&hash_of(member).to_be_bytes());
+    put_length(&mut entry, member.len());
+    entry.extend_from_slice(member);
     entry
 }
 
-/// The word of an entry, and what stands behind it.
-pub(super) fn word_and_rest(entry: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = length_and_rest(entry.get(HASH_BYTES..)?)?;
+/// Splits an entry into its field or member and the bytes that follow.
+pub(super) fn split_entry(entry: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = split_length(entry.get(HASH_BYTES..)?)?;
     rest.split_at_checked(length)
 }
 
-/// The digest term of an entry.
+/// Returns the digest term of an entry.
 pub(crate) fn term(entry: &[u8]) -> u128 {
     xxh3_128(entry)
 }
 
-impl Sorted {
-    /// All of these entries.
-    pub(super) fn of(mut entries: Vec<Vec<u8>>) -> Self {
+impl SortedTree {
+    /// Builds a tree from entries in any order.
+    pub(super) fn from_entries(mut entries: Vec<Vec<u8>>) -> Self {
         entries.sort_unstable();
         let mut sorted = Self::default();
         entries.iter().for_each(|entry| sorted.insert(entry));
         sorted
     }
 
-    /// Whether these bytes are the entry of a word, with or without a value behind it.
+    /// Returns whether `bytes` is a valid entry. Bytes after the key prefix are allowed only if
+    /// `has_value` is set.
     pub(crate) fn is_entry(bytes: &[u8], has_value: bool) -> bool {
-        word_and_rest(bytes).is_some_and(|(word, rest)| {
-            bytes.starts_with(&beginning_of(word)) && (has_value || rest.is_empty())
+        split_entry(bytes).is_some_and(|(member, rest)| {
+            bytes.starts_with(&key_prefix(member)) && (has_value || rest.is_empty())
         })
     }
 
     /// Splits an entry into its field or member and the bytes that follow.
     pub(crate) fn split(entry: &[u8]) -> Option<(&[u8], &[u8])> {
-        word_and_rest(entry)
+        split_entry(entry)
     }
 
-    /// The bytes that follow a field or member in its entry.
-    pub(crate) fn value_of(&self, word: &[u8]) -> Option<&[u8]> {
-        self.find(&beginning_of(word)).map(|(_, rest)| rest)
+    /// Returns the bytes that follow a field or member in its entry.
+    pub(crate) fn value_of(&self, member: &[u8]) -> Option<&[u8]> {
+        self.find(&key_prefix(member)).map(|(_, rest)| rest)
     }
 
     pub(crate) const fn entries(&self) -> &Tree {
         &self.entries
     }
 
-    /// For the journal alone: the sum does not follow.
+    /// For use by the undo journal only. Changes made through this reference do not update the
+    /// digest.
     pub(crate) const fn entries_mut(&mut self) -> &mut Tree {
         &mut self.entries
     }
@@ -88,9 +92,9 @@ impl Sorted {
         self.entries
     }
 
-    /// See [`Tree::forget_front`].
-    pub(crate) fn forget_front(&mut self, rank: usize, grave: &mut Grave) {
-        self.entries.forget_front(rank, grave);
+    /// See [`Tree::release_front`].
+    pub(crate) fn release_front(&mut self, rank: usize, free_queue: &mut FreeQueue) {
+        self.entries.release_front(rank, free_queue);
     }
 
     pub(crate) const fn sum(&self) -> u128 {
@@ -101,33 +105,34 @@ impl Sorted {
         self.entries.len()
     }
 
-    /// Where the entry is that begins like this, or would be, and what stands behind that beginning if there is one.
-    pub(super) fn place(&self, beginning: &[u8]) -> (usize, Option<&[u8]>) {
-        let (rank, entry) = self.entries.seek(beginning);
-        (rank, entry.and_then(|entry| entry.strip_prefix(beginning)))
+    /// Returns the rank of the entry that starts with `prefix` and the rest of that entry. If there
+    /// is no such entry, returns the insertion rank and `None`.
+    pub(super) fn search(&self, prefix: &[u8]) -> (usize, Option<&[u8]>) {
+        let (rank, entry) = self.entries.seek(prefix);
+        (rank, entry.and_then(|entry| entry.strip_prefix(prefix)))
     }
 
-    /// The same of an entry that there is.
-    pub(super) fn find(&self, beginning: &[u8]) -> Option<(usize, &[u8])> {
-        let (rank, rest) = self.place(beginning);
+    /// Returns the rank and the rest of the entry that starts with `prefix`, if it exists.
+    pub(super) fn find(&self, prefix: &[u8]) -> Option<(usize, &[u8])> {
+        let (rank, rest) = self.search(prefix);
         rest.map(|rest| (rank, rest))
     }
 
-    /// Puts an entry in its place; it is not there yet.
+    /// Inserts an entry at its sorted position. The entry must not already exist.
     pub(super) fn insert(&mut self, entry: &[u8]) {
         let (rank, _) = self.entries.seek(entry);
         self.insert_at(rank, entry);
     }
 
-    /// The same if it is known that its place is in front of the one at `rank`.
+    /// Inserts an entry at `rank`, which must be its sorted position.
     pub(super) fn insert_at(&mut self, rank: usize, entry: &[u8]) {
         self.entries.insert(rank, entry);
-        self.note_added(rank, entry);
+        self.add_to_digest(rank, entry);
     }
 
     /// Adds the entry that is now at `rank` to the digest.
     #[inline]
-    fn note_added(&mut self, rank: usize, entry: &[u8]) {
+    fn add_to_digest(&mut self, rank: usize, entry: &[u8]) {
         debug_assert!(self.is_in_order(rank, entry), "entries are sorted and unique");
         self.sum = self.sum.wrapping_add(term(entry));
     }
@@ -138,52 +143,54 @@ impl Sorted {
             && self.entries.get(rank + 1).is_none_or(|next| entry < next)
     }
 
-    /// Gives a word a value; whether it is new.
-    pub(super) fn put(&mut self, word: &[u8], value: &[u8]) -> bool {
-        let mut entry = beginning_with_room(word, value.len());
-        let (rank, old) = self.place(&entry);
+    /// Sets the value of a field. Returns true if the field is new.
+    pub(super) fn put(&mut self, member: &[u8], value: &[u8]) -> bool {
+        let mut entry = key_prefix_with_capacity(member, value.len());
+        let (rank, old) = self.search(&entry);
         let is_new = old.is_none();
         entry.extend_from_slice(value);
         if is_new {
-            self.insert_at(rank, &entry); // no other entry begins like it, so none belongs between
+            // the key prefix is unique, so the value does not affect the rank
+            self.insert_at(rank, &entry);
         } else {
             self.replace(rank, &entry);
         }
         is_new
     }
 
-    /// Takes a word out; whether it was there.
-    pub(super) fn take(&mut self, word: &[u8]) -> bool {
-        let rank = self.find(&beginning_of(word)).map(|(rank, _)| rank);
+    /// Removes a field or member. Returns true if it existed.
+    pub(super) fn remove_member(&mut self, member: &[u8]) -> bool {
+        let rank = self.find(&key_prefix(member)).map(|(rank, _)| rank);
         rank.inspect(|rank| self.remove(*rank)).is_some()
     }
 
-    /// Whether an entry belongs behind all others.
-    pub(super) fn is_next(&self, entry: &[u8]) -> bool {
+    /// Returns whether `entry` sorts after all existing entries.
+    pub(super) fn sorts_last(&self, entry: &[u8]) -> bool {
         let last = self.entries.len().checked_sub(1).and_then(|last| self.entries.get(last));
         last.is_none_or(|last| last < entry)
     }
 
-    /// Puts an entry behind all others, as a snapshot has it; whether it belongs there.
+    /// Appends an entry from a snapshot. Returns false if it is out of order.
     pub(crate) fn push(&mut self, entry: &[u8]) -> bool {
-        let fits = self.is_next(entry);
+        let fits = self.sorts_last(entry);
         if fits {
             self.insert_at(self.len(), entry);
         }
         fits
     }
 
-    /// Puts an entry behind all others, where it belongs, in a tree in which most come and go at the ends.
+    /// Appends an entry that is known to sort last, and seals full leaves. Use this for trees that
+    /// mostly change at their ends.
     pub(super) fn append(&mut self, entry: &[u8]) {
         let rank = self.len();
         self.entries.insert_and_seal(rank, entry);
-        self.note_added(rank, entry);
+        self.add_to_digest(rank, entry);
     }
 
-    /// Replaces the entry at `rank` by one that belongs in the same place.
+    /// Replaces the entry at `rank` with one that has the same sorted position.
     pub(super) fn replace(&mut self, rank: usize, entry: &[u8]) {
         self.entries.replace(rank, entry, &mut |old| self.sum = self.sum.wrapping_sub(term(old)));
-        self.note_added(rank, entry);
+        self.add_to_digest(rank, entry);
     }
 
     pub(super) fn remove(&mut self, rank: usize) {
@@ -197,23 +204,24 @@ impl Sorted {
             *sum = sum.wrapping_sub(term(entry));
             visit(entry);
         });
-        debug_assert!(self.len() > 0 || self.sum == 0, "the digest of no entries is zero");
+        debug_assert!(self.len() > 0 || self.sum == 0, "the digest of an empty tree is zero");
     }
 
     pub(super) fn iter(&self) -> Iter<'_> {
         self.entries.iter()
     }
 
-    /// One step of a scan: visits about `count` entries from `cursor` on; answers the next cursor, 0 at the end. Entries whose hashes begin
-    /// alike come together, so that a cursor stands between two entries whatever happens to either of them.
+    /// Visits about `count` entries from `cursor` onward. Returns the next cursor, or 0 at the end.
+    /// Entries with the same four hash bytes are visited in the same step, so that a cursor stays
+    /// valid across insertions and removals.
     pub(super) fn scan<'a>(
         &'a self,
         cursor: u64,
         count: usize,
         visit: &mut dyn FnMut(&'a [u8], &'a [u8]),
     ) -> u64 {
-        let Ok(front) = u32::try_from(cursor) else { return 0 };
-        let (rank, _) = self.entries.seek(&front.to_be_bytes());
+        let Ok(start_hash) = u32::try_from(cursor) else { return 0 };
+        let (rank, _) = self.entries.seek(&start_hash.to_be_bytes());
         let (mut seen, mut last) = (0, 0);
         for entry in self.entries.iter_from(rank) {
             let hash =
@@ -222,15 +230,15 @@ impl Sorted {
                 return u64::from(hash);
             }
             (seen, last) = (seen + 1, hash);
-            let (word, rest) = word_and_rest(entry).expect("an entry holds a field or member");
-            visit(word, rest);
+            let (member, rest) = split_entry(entry).expect("an entry holds a field or member");
+            visit(member, rest);
         }
         0
     }
 
-    /// Of tests: an entry changes by itself.
+    /// Corrupts an entry without updating the digest, for tests.
     #[cfg(test)]
-    pub(crate) fn damage(&mut self) {
+    pub(crate) fn corrupt(&mut self) {
         let rank = self.entries.len() / 2;
         let mut entry = self.entries.get(rank).expect("the tree is not empty").to_vec();
         if let Some(last) = entry.last_mut() {
@@ -239,7 +247,7 @@ impl Sorted {
         self.entries.replace(rank, &entry, &mut |_| {});
     }
 
-    /// Of tests: the sum of what is there.
+    /// Asserts that the digest is correct and the entries are sorted.
     #[cfg(test)]
     pub(super) fn check(&self) {
         let sum = self.iter().map(term).fold(0, u128::wrapping_add);

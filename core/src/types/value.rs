@@ -1,6 +1,8 @@
-//! Values, and the records that store them with their metadata. There is one record per key, so it is kept small.
+//! Values, and the records that store them with their metadata. There is one record per key, so
+//! records are kept small.
 //!
-//! `value_types!` below is the one list of value types (CONTRIBUTING.md, "Adding a value type").
+//! `value_types!` below is the only list of value types (see "Adding a value type" in
+//! CONTRIBUTING.md).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -8,46 +10,50 @@ use core::num::NonZeroU8;
 
 use super::collection::{Collection, Encoding, Layout};
 use super::{
-    Grave, Hash, HashForm, HashRef, Ints, IntsRef, List, Packed, Set, SetRef, Sorted, Stream,
-    Timed, Tree, Zset, ZsetRef,
+    FreeQueue, Hash, HashRef, HashRepr, IntSet, IntSetRef, List, Packed, Set, SetRef, SortedTree,
+    Stream, Tree, TtlHash, Zset, ZsetRef,
 };
 use crate::base::number::parse_int;
 use crate::base::stamp::NEVER;
 
-/// Largest string, as in Redis (`proto-max-bulk-len`).
+/// The maximum length of a string, as in Redis (`proto-max-bulk-len`).
 pub(crate) const STRING_BYTES_MAX: usize = 512 << 20;
 /// Strings up to this length need no allocation.
 const SHORT_BYTES_MAX: usize = 22;
-/// Strings up to this length stand among their slot's items.
+/// Strings up to this length are stored inline in their slot.
 pub(crate) const INLINE_STRING_MAX: usize = 256;
-/// So do hashes, sets and sorted sets up to this one, which cost an allocation and 40 bytes more elsewhere. A change writes all of it anew.
+/// Hashes, sets and sorted sets up to this size are also stored inline, which saves an allocation
+/// and 40 bytes. The trade-off is that every change rewrites the whole value.
 const INLINE_PACKED_MAX: usize = 512;
-/// Redis keeps strings up to this length in one piece with their header.
+/// Redis reports strings up to this length as `embstr`.
 const EMBEDDED_BYTES_MAX: usize = 44;
-/// What a key costs beside its bytes, for the memory estimate: facts, place, table bucket.
+/// Estimated bytes per key for its metadata, location and hash table bucket.
 pub(crate) const KEY_OVERHEAD_BYTES: u64 = 32;
-/// The same for an entry of a tree: its length, and its share of the nodes.
+/// Estimated bytes per tree entry for its length prefix and its share of the nodes.
 const ENTRY_OVERHEAD_BYTES: usize = 4;
-/// Estimated bytes for a value that is stored outside the heap: its handle and its allocation.
-const HELD_OVERHEAD_BYTES: usize = 48;
-/// Estimated bytes for a collection that consists of trees: their roots and counters.
+/// Estimated bytes for the handle and allocation of a value that is not stored inline.
+const EXTERNAL_OVERHEAD_BYTES: usize = 48;
+/// Estimated bytes for the roots and counters of a tree-based collection.
 const TREES_OVERHEAD_BYTES: usize = 384;
-/// The root of each further tree of a value, such as the deadlines of a hash's fields.
+/// Estimated bytes for the root of each additional tree, such as a hash's field deadlines.
 const INDEX_OVERHEAD_BYTES: usize = 80;
 /// Estimated bytes for a key's entry in the index of deadlines.
 const DEADLINE_OVERHEAD_BYTES: u64 = 32;
 
-/// Declares the value types besides strings. Each entry is `Type: how a value stores it, how commands read it`. Dispatch is by `match`.
+/// Declares the value types other than strings. Each entry has the form
+/// `Type: stored type, view type`. Dispatch uses `match`.
 macro_rules! value_types {
     ($($type:ident: $stored:ty, $view:ty;)*) => {
-        /// A value. Which variant holds a string is not part of the state: only the bytes are.
+        /// A key's value. For a string, only the bytes are part of the replicated state, not the
+        /// variant.
         #[derive(Clone, Debug)]
         pub(crate) enum Value {
             /// A string that needs no allocation. Integers always fit.
             Short { length: u8, bytes: [u8; SHORT_BYTES_MAX] },
-            /// A string that was set whole.
+            /// A string that was set in one operation and has no spare capacity.
             Exact(Box<[u8]>),
-            /// A string that was appended to or partly overwritten, with spare capacity. The second box keeps the enum small.
+            /// A string that was appended to or partly overwritten, and may have spare capacity.
+            /// The `Vec` is boxed to keep the enum small.
             #[allow(clippy::box_collection)]
             Growing(Box<Vec<u8>>),
             $($type($stored),)*
@@ -61,7 +67,7 @@ macro_rules! value_types {
             $(#[doc = concat!("A `", stringify!($type), "`.")] $type,)*
         }
 
-        /// A collection of any type, as commands read it.
+        /// A read-only view of a collection of any type.
         #[derive(Clone, Copy, Debug)]
         pub(crate) enum CollectionRef<'a> {
             $($type($view),)*
@@ -74,16 +80,16 @@ macro_rules! value_types {
                 }
             }
 
-            impl Variant for $type {
+            impl CollectionVariant for $type {
                 const TYPE: TypeName = TypeName::$type;
                 type Ref<'a> = $view;
 
                 fn of(collection: CollectionRef<'_>) -> Option<Self::Ref<'_>> {
-                    if let CollectionRef::$type(own) = collection { Some(own) } else { None }
+                    if let CollectionRef::$type(inner) = collection { Some(inner) } else { None }
                 }
 
                 fn of_mut(value: &mut Value) -> Option<&mut Self> {
-                    if let Value::$type(own) = value { Some(own) } else { None }
+                    if let Value::$type(inner) = value { Some(inner) } else { None }
                 }
             }
         )*
@@ -92,12 +98,12 @@ macro_rules! value_types {
             /// All types.
             pub(crate) const ALL: &[Self] = &[Self::String, $(Self::$type),*];
 
-            /// The reply of TYPE.
+            /// Returns the name that TYPE reports.
             pub const fn name(self) -> &'static str {
                 match self { Self::String => "string", $(Self::$type => $type::NAME,)* }
             }
 
-            /// Whether clients can block on a key of this type.
+            /// Returns whether clients can block on a key of this type.
             pub(crate) const fn is_queue(self) -> bool {
                 match self { Self::String => false, $(Self::$type => $type::IS_QUEUE,)* }
             }
@@ -106,7 +112,8 @@ macro_rules! value_types {
                 match self { Self::String => &[STRING_ENCODING], $(Self::$type => $type::ENCODINGS,)* }
             }
 
-            /// The number of trees that store each entry of the content's first tree, and of its second one.
+            /// Returns `(Collection::TREES, Collection::SECOND_TREES)` for this type. These are the
+            /// number of stored copies of each entry in the first and second tree.
             const fn tree_copies(self) -> (usize, usize) {
                 match self { Self::String => (0, 0), $(Self::$type => ($type::TREES, $type::SECOND_TREES),)* }
             }
@@ -128,74 +135,74 @@ macro_rules! value_types {
             }
         }
 
-        /// Each method calls the method of [`Collection`] that has the same or a similar name.
+        /// These methods dispatch to the corresponding methods of [`Collection`].
         impl Value {
             pub(crate) const fn type_name(&self) -> TypeName {
                 match self { string!() => TypeName::String, $(Self::$type(_) => TypeName::$type,)* }
             }
 
             fn view(&self) -> Option<CollectionRef<'_>> {
-                match self { string!() => None, $(Self::$type(own) => Some(CollectionRef::$type($type::view(own))),)* }
+                match self { string!() => None, $(Self::$type(inner) => Some(CollectionRef::$type($type::view(inner))),)* }
             }
 
-            /// The number of elements of a collection; 1 for a string.
+            /// Returns the number of elements in a collection, or 1 for a string.
             pub(crate) fn entries(&self) -> usize {
-                match self { string!() => 1, $(Self::$type(own) => <$type as Collection>::count(own),)* }
+                match self { string!() => 1, $(Self::$type(inner) => <$type as Collection>::count(inner),)* }
             }
 
             #[inline]
             pub(crate) fn tag(&self) -> u8 {
-                match self { string!() => tag::STRING, $(Self::$type(own) => <$type as Collection>::tag(own),)* }
+                match self { string!() => tag::STRING, $(Self::$type(inner) => <$type as Collection>::tag(inner),)* }
             }
 
             #[inline(always)]
-            #[allow(clippy::inline_always)] // few callers need all of the result
+            #[allow(clippy::inline_always)] // most callers use only part of the result
             pub(crate) fn content(&self) -> Content<'_> {
                 match self {
                     Self::Short { length, bytes } => Content::Bytes(&bytes[..usize::from(*length)]),
                     Self::Exact(bytes) => Content::Bytes(bytes),
                     Self::Growing(bytes) => Content::Bytes(bytes),
-                    $(Self::$type(own) => <$type as Collection>::content(own),)*
+                    $(Self::$type(inner) => <$type as Collection>::content(inner),)*
                 }
             }
 
             #[inline]
             pub(crate) fn trees(&self) -> [Option<&Tree>; 3] {
-                match self { string!() => [None; 3], $(Self::$type(own) => own.all_trees(),)* }
+                match self { string!() => [None; 3], $(Self::$type(inner) => inner.all_trees(),)* }
             }
 
             #[inline]
             pub(crate) fn trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
-                match self { string!() => [None, None, None], $(Self::$type(own) => own.all_trees_mut(),)* }
+                match self { string!() => [None, None, None], $(Self::$type(inner) => inner.all_trees_mut(),)* }
             }
 
-            /// Drops the value. Its trees go to `queue`, which frees them in steps.
+            /// Drops the value and moves its trees to `queue`, which frees them incrementally.
             #[inline]
-            pub(crate) fn bury(self, queue: &mut Grave) {
-                match self { string!() => {} $(Self::$type(own) => own.free_later(queue),)* }
+            pub(crate) fn defer_free(self, queue: &mut FreeQueue) {
+                match self { string!() => {} $(Self::$type(inner) => inner.free_later(queue),)* }
             }
 
-            pub(crate) fn decode_entry(&mut self, entry: &[u8], is_of_second_tree: bool) -> bool {
-                match self { string!() => false, $(Self::$type(own) => own.decode_entry(entry, is_of_second_tree),)* }
+            pub(crate) fn decode_entry(&mut self, entry: &[u8], in_second_tree: bool) -> bool {
+                match self { string!() => false, $(Self::$type(inner) => inner.decode_entry(entry, in_second_tree),)* }
             }
 
             pub(crate) fn digest_term(&self, rank: usize, entry: &[u8]) -> u128 {
                 match self {
                     string!() => unreachable!("a string has no entries"),
-                    $(Self::$type(own) => own.digest_term(rank, entry),)*
+                    $(Self::$type(inner) => inner.digest_term(rank, entry),)*
                 }
             }
 
-            pub(crate) fn index_agrees(&self, entry: &[u8], is_of_second_tree: bool) -> Option<bool> {
-                match self { string!() => None, $(Self::$type(own) => own.index_agrees(entry, is_of_second_tree),)* }
+            pub(crate) fn index_agrees(&self, entry: &[u8], in_second_tree: bool) -> Option<bool> {
+                match self { string!() => None, $(Self::$type(inner) => inner.index_agrees(entry, in_second_tree),)* }
             }
 
             pub(crate) fn drop_indexes(&mut self) {
-                match self { string!() => {} $(Self::$type(own) => own.drop_indexes(),)* }
+                match self { string!() => {} $(Self::$type(inner) => inner.drop_indexes(),)* }
             }
 
-            pub(crate) fn drop_written(&mut self, count: usize, queue: &mut Grave) {
-                match self { string!() => {} $(Self::$type(own) => own.drop_written(count, queue),)* }
+            pub(crate) fn drop_written(&mut self, count: usize, queue: &mut FreeQueue) {
+                match self { string!() => {} $(Self::$type(inner) => inner.drop_written(count, queue),)* }
             }
         }
     };
@@ -216,83 +223,88 @@ value_types! {
     Stream: Box<Stream>, &'a Stream;
 }
 
-/// The numbers of the encodings in digests and snapshots. A number never changes once it is released.
+/// The tags that identify encodings in digests and snapshots. A tag must never change once it has
+/// shipped in a release.
 pub(crate) mod tag {
     pub(crate) const STRING: u8 = 1;
     pub(crate) const LIST_SMALL: u8 = 2;
     pub(crate) const LIST_LARGE: u8 = 3;
-    /// A large one that calls itself a quicklist.
-    pub(crate) const LIST_QUICK: u8 = 4;
+    /// A large list that is reported as a quicklist.
+    pub(crate) const LIST_QUICKLIST: u8 = 4;
     pub(crate) const HASH_SMALL: u8 = 5;
     pub(crate) const HASH_LARGE: u8 = 6;
-    pub(crate) const SET_INTS: u8 = 7;
+    pub(crate) const SET_INTSET: u8 = 7;
     pub(crate) const SET_SMALL: u8 = 8;
     pub(crate) const SET_LARGE: u8 = 9;
     pub(crate) const ZSET_SMALL: u8 = 10;
     pub(crate) const ZSET_LARGE: u8 = 11;
-    pub(crate) const HASH_TIMED_SMALL: u8 = 12;
-    pub(crate) const HASH_TIMED_LARGE: u8 = 13;
+    pub(crate) const HASH_TTL_SMALL: u8 = 12;
+    pub(crate) const HASH_TTL_LARGE: u8 = 13;
     pub(crate) const STREAM: u8 = 14;
-    /// Added to any tag if the key is lock-like.
+    /// A flag that is ORed into the tag if the key is lock-like.
     pub(crate) const LOCK: u8 = 0x80;
 }
 
-/// The name in OBJECT ENCODING depends on the bytes of the string: see [`ValueRef::encoding`].
+/// For a string, the name that OBJECT ENCODING reports depends on its contents. See
+/// [`ValueRef::encoding`].
 const STRING_ENCODING: Encoding = Encoding::new(tag::STRING, "raw", Layout::Bytes);
 
-/// Connects a collection type to its variants of [`Value`], [`TypeName`] and [`CollectionRef`]. `value_types!` implements it.
-pub(crate) trait Variant: Into<Value> {
+/// Connects a collection type to its variants of [`Value`], [`TypeName`] and [`CollectionRef`].
+/// `value_types!` implements it.
+pub(crate) trait CollectionVariant: Into<Value> {
     const TYPE: TypeName;
-    /// The type as commands read it.
+    /// The read-only view that commands use.
     type Ref<'a>: Copy;
-    /// The collection as this type, if it has this type.
+    /// Downcasts a view, or returns `None` if it has a different type.
     fn of(collection: CollectionRef<'_>) -> Option<Self::Ref<'_>>;
-    /// The value as this type, if it has this type.
+    /// Downcasts a value, or returns `None` if it has a different type.
     fn of_mut(value: &mut Value) -> Option<&mut Self>;
 }
 
 impl TypeName {
-    /// The type and the encoding that a tag identifies.
-    pub(crate) fn of_tag(tag: u8) -> Option<(Self, Encoding)> {
+    /// Returns the type and encoding that a tag identifies.
+    pub(crate) fn from_tag(tag: u8) -> Option<(Self, Encoding)> {
         let encoding = |name: Self| name.encodings().iter().find(|encoding| encoding.tag == tag);
         Self::ALL.iter().find_map(|name| Some((*name, *encoding(*name)?)))
     }
 }
 
-/// What there is to write down of a value, whatever its type.
+/// A value's data in a type-independent form, for snapshots and the digest.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Content<'a> {
-    /// These bytes.
+    /// A byte string.
     Bytes(&'a [u8]),
     /// The entries of a tree.
     Entries {
         tree: &'a Tree,
-        /// Number of the first one, in a list.
+        /// The position of a list's first element, or the length of the second tree.
         first: Option<i64>,
-        /// Sum of their digest terms, as it was kept while they changed.
+        /// The incrementally maintained sum of the entries' digest terms.
         sum: u128,
-        /// Deadlines of fields of a hash, or a stream's ledger, behind the entries; `first` says how many.
-        ends: Option<&'a Tree>,
+        /// A hash's field deadlines or a stream's metadata. These entries follow those of `tree`.
+        second_tree: Option<&'a Tree>,
     },
 }
 
 impl<'a> Content<'a> {
-    /// The content of an encoding with [`Layout::Tree`].
-    pub(super) const fn of_sorted(sorted: &'a Sorted) -> Self {
-        Self::Entries { tree: sorted.entries(), first: None, sum: sorted.sum(), ends: None }
+    /// Returns the content of an encoding with [`Layout::Tree`].
+    pub(super) const fn from_sorted(sorted: &'a SortedTree) -> Self {
+        Self::Entries { tree: sorted.entries(), first: None, sum: sorted.sum(), second_tree: None }
     }
 
-    /// The content of an encoding with [`Layout::TwoTrees`].
-    pub(super) fn of_two_trees(tree: &'a Tree, second: &'a Tree, sum: u128) -> Self {
-        Self::Entries { tree, first: Some(second.len() as i64), sum, ends: Some(second) }
+    /// Returns the content of an encoding with [`Layout::TwoTrees`].
+    pub(super) fn from_two_trees(tree: &'a Tree, second: &'a Tree, sum: u128) -> Self {
+        Self::Entries { tree, first: Some(second.len() as i64), sum, second_tree: Some(second) }
     }
 
-    /// Its entries, and their bytes, if they stand in a tree: what it takes to make that, and to free it.
+    /// Returns the number of tree entries and their total size. These are used to estimate the cost
+    /// of building or freeing the value.
     pub(crate) fn tree_size(&self) -> (usize, usize) {
         match self {
-            Content::Entries { tree, ends, .. } => {
-                let ends = ends.map_or((0, 0), |ends| (ends.len(), ends.bytes()));
-                (tree.len() + ends.0, tree.bytes() + ends.1)
+            Content::Entries { tree, second_tree, .. } => {
+                let second_size = second_tree
+                    .map_or((0, 0), |second_tree| (second_tree.len(), second_tree.bytes()));
+                (tree.len() + second_size.0, tree.bytes() + second_size.1)
             }
             Content::Bytes(_) => (0, 0),
         }
@@ -316,7 +328,7 @@ impl Value {
         }
     }
 
-    /// A string's bytes.
+    /// Returns the bytes if the value is a string.
     pub(crate) fn as_string(&self) -> Option<&[u8]> {
         match self {
             Self::Short { length, bytes } => Some(&bytes[..usize::from(*length)]),
@@ -326,8 +338,8 @@ impl Value {
         }
     }
 
-    /// The bytes as something that can grow.
-    pub(crate) fn growing(&mut self) -> &mut Vec<u8> {
+    /// Converts a string to the growable variant and returns its buffer.
+    pub(crate) fn make_growable(&mut self) -> &mut Vec<u8> {
         let bytes = match self {
             Self::Growing(_) => None,
             Self::Exact(bytes) => Some(core::mem::take(bytes).into_vec()),
@@ -338,68 +350,70 @@ impl Value {
         }
         match self {
             Self::Growing(bytes) => bytes,
-            _ => unreachable!("it was made growing above"),
+            _ => unreachable!("the value was converted above"),
         }
     }
 
-    /// It is about to be changed as of this time: fields of a hash that have ended by then are not there.
-    pub(crate) fn look_at(&mut self, now: u64) {
+    /// Sets the current time, which later changes use to decide whether a hash field has expired.
+    pub(crate) fn set_now(&mut self, now: u64) {
         if let Self::Hash(hash) = self {
-            hash.look_at(now);
+            hash.set_now(now);
         }
     }
 
-    /// Deterministic estimate of what it takes in memory outside of its record.
+    /// Returns a deterministic estimate of the bytes that the value uses outside its record.
     #[inline]
     pub(crate) fn used_bytes(&self) -> usize {
         match self.content() {
-            Content::Bytes(bytes) if Inline::of(self).is_some() => bytes.len(),
-            Content::Bytes(bytes) => HELD_OVERHEAD_BYTES + bytes.len(),
-            Content::Entries { tree, ends, .. } => {
+            Content::Bytes(bytes) if InlineValue::of(self).is_some() => bytes.len(),
+            Content::Bytes(bytes) => EXTERNAL_OVERHEAD_BYTES + bytes.len(),
+            Content::Entries { tree, second_tree, .. } => {
                 let size = |tree: &Tree| tree.bytes() + ENTRY_OVERHEAD_BYTES * tree.len();
-                let (indexed, beside) = self.type_name().tree_copies();
+                let (first_copies, second_copies) = self.type_name().tree_copies();
                 TREES_OVERHEAD_BYTES
-                    + indexed * size(tree)
-                    + ends.map_or(0, |ends| beside * (INDEX_OVERHEAD_BYTES + size(ends)))
+                    + first_copies * size(tree)
+                    + second_tree.map_or(0, |second_tree| {
+                        second_copies * (INDEX_OVERHEAD_BYTES + size(second_tree))
+                    })
             }
         }
     }
 }
 
-/// A value where it is: among its slot's items, or held beside them.
+/// A reference to a value that is stored either inline in its slot or in a separate allocation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ValueRef<'a> {
-    Inline(Inline<'a>),
-    Held(&'a Value),
+    Inline(InlineValue<'a>),
+    External(&'a Value),
 }
 
-/// A value that is nothing but bytes, and short.
+/// A value that is small enough to be stored inline as a flat byte string.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Inline<'a> {
+pub(crate) enum InlineValue<'a> {
     String(&'a [u8]),
     Hash(&'a [u8]),
     Zset(&'a [u8]),
     Set(&'a [u8]),
-    /// A set of integers.
+    /// An intset.
     Ints(&'a [u8]),
 }
 
 impl CollectionRef<'_> {
-    /// The same as it is at this time.
+    /// Returns the view as of `now`, which hides expired hash fields.
     pub(crate) const fn at(self, now: u64) -> Self {
         match self {
-            Self::Hash(HashRef::Timed(timed, _)) => Self::Hash(HashRef::Timed(timed, now)),
+            Self::Hash(HashRef::WithTtl(timed, _)) => Self::Hash(HashRef::WithTtl(timed, now)),
             _ => self,
         }
     }
 }
 
-impl<'a> Inline<'a> {
-    pub(crate) const NOTHING: Self = Self::String(&[]);
+impl<'a> InlineValue<'a> {
+    pub(crate) const EMPTY: Self = Self::String(&[]);
 
-    /// The value as one that stands among its slot's items, if it is short enough.
+    /// Returns the inline form of a value, if it is short enough.
     pub(crate) fn of(value: &'a Value) -> Option<Self> {
-        let (inline, longest) = match value {
+        let (inline, size_max) = match value {
             Value::Hash(Hash::Small(packed)) => (Self::Hash(packed.bytes()), INLINE_PACKED_MAX),
             Value::Zset(Zset::Small(packed)) => (Self::Zset(packed.bytes()), INLINE_PACKED_MAX),
             Value::Set(set) => match set.as_ref() {
@@ -409,7 +423,7 @@ impl<'a> Inline<'a> {
             },
             _ => (Self::String(value.as_string()?), INLINE_STRING_MAX),
         };
-        (inline.bytes().len() <= longest).then_some(inline)
+        (inline.bytes().len() <= size_max).then_some(inline)
     }
 
     pub(crate) const fn bytes(self) -> &'a [u8] {
@@ -425,10 +439,10 @@ impl<'a> Inline<'a> {
     pub(crate) fn to_value(self) -> Value {
         match self {
             Self::String(bytes) => Value::string(bytes),
-            Self::Hash(bytes) => Value::Hash(Hash::Small(Packed::of_bytes(bytes))),
-            Self::Zset(bytes) => Value::Zset(Zset::Small(Packed::of_bytes(bytes))),
-            Self::Set(bytes) => Value::Set(Set::Small(Packed::of_bytes(bytes))),
-            Self::Ints(bytes) => Value::Set(Set::of_ints(Ints::of_bytes(bytes))),
+            Self::Hash(bytes) => Value::Hash(Hash::Small(Packed::from_bytes(bytes))),
+            Self::Zset(bytes) => Value::Zset(Zset::Small(Packed::from_bytes(bytes))),
+            Self::Set(bytes) => Value::Set(Set::Small(Packed::from_bytes(bytes))),
+            Self::Ints(bytes) => Value::Set(Set::from_intset(IntSet::from_bytes(bytes))),
         }
     }
 }
@@ -436,70 +450,70 @@ impl<'a> Inline<'a> {
 impl<'a> ValueRef<'a> {
     pub(crate) fn as_string(self) -> Option<&'a [u8]> {
         match self {
-            Self::Inline(Inline::String(bytes)) => Some(bytes),
+            Self::Inline(InlineValue::String(bytes)) => Some(bytes),
             Self::Inline(_) => None,
-            Self::Held(value) => value.as_string(),
+            Self::External(value) => value.as_string(),
         }
     }
 
-    /// The value as a collection, if it is one.
+    /// Returns a view of the value if it is a collection.
     pub(crate) fn as_collection(self) -> Option<CollectionRef<'a>> {
         Some(match self {
-            Self::Inline(Inline::Hash(bytes)) => CollectionRef::Hash(HashRef::Small(bytes)),
-            Self::Inline(Inline::Zset(bytes)) => CollectionRef::Zset(ZsetRef::Small(bytes)),
-            Self::Inline(Inline::Set(bytes)) => CollectionRef::Set(SetRef::Small(bytes)),
-            Self::Inline(Inline::Ints(bytes)) => {
-                CollectionRef::Set(SetRef::Ints(IntsRef::of_bytes(bytes)))
+            Self::Inline(InlineValue::Hash(bytes)) => CollectionRef::Hash(HashRef::Small(bytes)),
+            Self::Inline(InlineValue::Zset(bytes)) => CollectionRef::Zset(ZsetRef::Small(bytes)),
+            Self::Inline(InlineValue::Set(bytes)) => CollectionRef::Set(SetRef::Small(bytes)),
+            Self::Inline(InlineValue::Ints(bytes)) => {
+                CollectionRef::Set(SetRef::Ints(IntSetRef::from_bytes(bytes)))
             }
-            Self::Inline(Inline::String(_)) => return None,
-            Self::Held(value) => value.view()?,
+            Self::Inline(InlineValue::String(_)) => return None,
+            Self::External(value) => value.view()?,
         })
     }
 
-    /// Whether it is a hash whose fields have all ended by then, and are not taken out yet.
-    pub(crate) fn is_over(self, now: u64) -> bool {
-        self.as_timed().is_some_and(|timed| timed.is_over(now))
+    /// Returns whether the value is a hash whose fields have all expired by `now`.
+    pub(crate) fn is_fully_expired(self, now: u64) -> bool {
+        self.as_ttl_hash().is_some_and(|timed| timed.is_fully_expired(now))
     }
 
-    /// The value as a hash some of whose fields have deadlines, if it is one.
-    pub(crate) fn as_timed(self) -> Option<&'a Timed> {
-        let Self::Held(Value::Hash(hash)) = self else { return None };
-        if let HashForm::Timed(timed) = hash.form() { Some(timed) } else { None }
+    /// Returns the value if it is a hash with field deadlines.
+    pub(crate) fn as_ttl_hash(self) -> Option<&'a TtlHash> {
+        let Self::External(Value::Hash(hash)) = self else { return None };
+        if let HashRepr::WithTtl(timed) = hash.repr() { Some(timed) } else { None }
     }
 
     pub(crate) fn tag(self) -> u8 {
         match self {
-            Self::Inline(Inline::String(_)) => tag::STRING,
-            Self::Inline(Inline::Hash(_)) => tag::HASH_SMALL,
-            Self::Inline(Inline::Zset(_)) => tag::ZSET_SMALL,
-            Self::Inline(Inline::Set(_)) => tag::SET_SMALL,
-            Self::Inline(Inline::Ints(_)) => tag::SET_INTS,
-            Self::Held(value) => value.tag(),
+            Self::Inline(InlineValue::String(_)) => tag::STRING,
+            Self::Inline(InlineValue::Hash(_)) => tag::HASH_SMALL,
+            Self::Inline(InlineValue::Zset(_)) => tag::ZSET_SMALL,
+            Self::Inline(InlineValue::Set(_)) => tag::SET_SMALL,
+            Self::Inline(InlineValue::Ints(_)) => tag::SET_INTSET,
+            Self::External(value) => value.tag(),
         }
     }
 
-    /// The form, as Redis calls it. Of a string this says no more than its bytes do.
+    /// Returns the name that OBJECT ENCODING reports. For a string, it depends only on the bytes.
     pub(crate) fn encoding(self) -> &'static str {
         match self.as_string() {
             Some(bytes) if parse_int(bytes).is_some() => "int",
             Some(bytes) if bytes.len() <= EMBEDDED_BYTES_MAX => "embstr",
-            _ => TypeName::of_tag(self.tag()).expect("a type lists all of its encodings").1.name,
+            _ => TypeName::from_tag(self.tag()).expect("a type lists all of its encodings").1.name,
         }
     }
 
     #[inline(always)]
-    #[allow(clippy::inline_always)] // as `Value::content`
+    #[allow(clippy::inline_always)] // see `Value::content`
     pub(crate) fn content(self) -> Content<'a> {
         match self {
             Self::Inline(inline) => Content::Bytes(inline.bytes()),
-            Self::Held(value) => value.content(),
+            Self::External(value) => value.content(),
         }
     }
 
-    /// Its bytes, or none where there are entries.
+    /// Returns the content's bytes, or an empty slice if the value is a tree.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // as `Value::content`
-    pub(crate) fn flat(self) -> &'a [u8] {
+    #[allow(clippy::inline_always)] // see `Value::content`
+    pub(crate) fn flat_bytes(self) -> &'a [u8] {
         match self.content() {
             Content::Bytes(bytes) => bytes,
             Content::Entries { .. } => &[],
@@ -508,41 +522,42 @@ impl<'a> ValueRef<'a> {
 
     pub(crate) const fn type_name(self) -> TypeName {
         match self {
-            Self::Inline(Inline::String(_)) => TypeName::String,
-            Self::Inline(Inline::Hash(_)) => TypeName::Hash,
-            Self::Inline(Inline::Zset(_)) => TypeName::Zset,
-            Self::Inline(Inline::Set(_) | Inline::Ints(_)) => TypeName::Set,
-            Self::Held(value) => value.type_name(),
+            Self::Inline(InlineValue::String(_)) => TypeName::String,
+            Self::Inline(InlineValue::Hash(_)) => TypeName::Hash,
+            Self::Inline(InlineValue::Zset(_)) => TypeName::Zset,
+            Self::Inline(InlineValue::Set(_) | InlineValue::Ints(_)) => TypeName::Set,
+            Self::External(value) => value.type_name(),
         }
     }
 
-    /// What `work` makes of the value, wherever it is.
-    pub(crate) fn with<T>(self, work: impl FnOnce(&Value) -> T) -> T {
+    /// Calls `f` with the value, which is copied first if it is inline.
+    pub(crate) fn with_value<T>(self, f: impl FnOnce(&Value) -> T) -> T {
         match self {
-            Self::Inline(inline) => work(&inline.to_value()),
-            Self::Held(value) => work(value),
+            Self::Inline(inline) => f(&inline.to_value()),
+            Self::External(value) => f(value),
         }
     }
 
     pub(crate) fn to_value(self) -> Value {
         match self {
             Self::Inline(inline) => inline.to_value(),
-            Self::Held(value) => value.clone(),
+            Self::External(value) => value.clone(),
         }
     }
 
-    /// Deterministic estimate of the bytes that the value takes.
+    /// Returns a deterministic estimate of the value's size in bytes.
     #[inline]
     pub(crate) fn used_bytes(self) -> usize {
         match self {
             Self::Inline(inline) => inline.bytes().len(),
-            Self::Held(value) => value.used_bytes(),
+            Self::External(value) => value.used_bytes(),
         }
     }
 }
 
-/// A logarithmic scale. The numbers of one class differ by less than a quarter.
-pub(crate) const fn class_of(number: u64) -> u8 {
+/// Maps a number to a class on a logarithmic scale. Numbers in the same class differ by less than
+/// 25%.
+pub(crate) const fn log_class(number: u64) -> u8 {
     if number < 4 {
         return number as u8;
     }
@@ -550,23 +565,24 @@ pub(crate) const fn class_of(number: u64) -> u8 {
     (4 * (power - 1)) as u8 + ((number >> (power - 2)) & 3) as u8
 }
 
-/// The class of the TTL that a lock-like key was created with. The remaining time would not do: every cache entry ends up short-lived.
+/// The class of the TTL that a lock-like key was created with. The remaining TTL would not work for
+/// this purpose, because it eventually becomes short for every key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TtlClass(NonZeroU8);
 
 impl TtlClass {
-    /// The class of a TTL in milliseconds; `None` for 0.
+    /// Returns the class of a TTL in milliseconds, or `None` for 0.
     pub(crate) fn of(ttl_ms: u64) -> Option<Self> {
-        Self::from_byte(class_of(ttl_ms))
+        Self::from_byte(log_class(ttl_ms))
     }
 
-    /// The inverse of [`Self::byte`]; `None` for 0, which is no class.
+    /// The inverse of [`Self::byte`]. Returns `None` for 0.
     #[inline]
     pub(crate) fn from_byte(byte: u8) -> Option<Self> {
         NonZeroU8::new(byte).map(Self)
     }
 
-    /// The class as the heap, snapshots and the digest store it.
+    /// Returns the byte that represents the class in the keyspace, snapshots and the digest.
     pub(crate) const fn byte(self) -> u8 {
         self.0.get()
     }
@@ -576,32 +592,33 @@ impl TtlClass {
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
     pub(crate) value: Value,
-    /// Milliseconds of log time, or [`NEVER`].
+    /// The expiry time in milliseconds of log time, or [`NEVER`].
     pub(crate) expires_at: u64,
-    pub(crate) changed: u64,
-    pub(crate) granted: u64,
-    /// Set for a lock-like key, which one command created with `NX` and a TTL.
+    pub(crate) modified_revision: u64,
+    pub(crate) fencing_token: u64,
+    /// Set if the key is lock-like, meaning that it was created by a single command with both `NX`
+    /// and a TTL.
     pub(crate) lock_ttl: Option<TtlClass>,
 }
 
-/// The same, where it is.
+/// A borrowed [`Record`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecordRef<'a> {
     pub(crate) value: ValueRef<'a>,
     pub(crate) expires_at: u64,
-    pub(crate) changed: u64,
-    pub(crate) granted: u64,
+    pub(crate) modified_revision: u64,
+    pub(crate) fencing_token: u64,
     pub(crate) lock_ttl: Option<TtlClass>,
 }
 
-/// A key with what it holds.
+/// A key and its record.
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
     pub(crate) key: Box<[u8]>,
     pub(crate) record: Record,
 }
 
-/// The same, where it is.
+/// A borrowed [`Item`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ItemRef<'a> {
     pub(crate) key: &'a [u8],
@@ -609,26 +626,39 @@ pub(crate) struct ItemRef<'a> {
 }
 
 impl Record {
-    /// What a command of this revision makes of a key.
+    /// Creates the record of a key that is written at `revision`.
     pub(crate) const fn new(value: Value, expires_at: u64, revision: u64) -> Self {
-        Self { value, expires_at, changed: revision, granted: revision, lock_ttl: None }
+        Self {
+            value,
+            expires_at,
+            modified_revision: revision,
+            fencing_token: revision,
+            lock_ttl: None,
+        }
     }
 
     pub(crate) const fn as_ref(&self) -> RecordRef<'_> {
-        let Self { expires_at, changed, granted, lock_ttl, .. } = *self;
-        RecordRef { value: ValueRef::Held(&self.value), expires_at, changed, granted, lock_ttl }
+        let Self { expires_at, modified_revision, fencing_token, lock_ttl, .. } = *self;
+        RecordRef {
+            value: ValueRef::External(&self.value),
+            expires_at,
+            modified_revision,
+            fencing_token,
+            lock_ttl,
+        }
     }
 }
 
 impl RecordRef<'_> {
-    /// Type and form of the value, and above them whether it is a lock: as digest and snapshots have it.
+    /// Returns the value's tag combined with the lock flag, as the digest and snapshots store it.
     pub(crate) fn tag(self) -> u8 {
         self.value.tag() | if self.lock_ttl.is_some() { tag::LOCK } else { 0 }
     }
 
-    /// Whether the key is there at this time. It may have ended, or all there is of it, and not be deleted yet.
+    /// Returns whether the key is visible at `now`. A key that has expired, or whose hash fields
+    /// have all expired, may still be stored.
     pub(crate) fn is_live(self, now: u64) -> bool {
-        self.expires_at > now && !self.value.is_over(now)
+        self.expires_at > now && !self.value.is_fully_expired(now)
     }
 }
 
@@ -639,7 +669,7 @@ impl Item {
 }
 
 impl ItemRef<'_> {
-    /// Deterministic estimate of what it takes in memory.
+    /// Returns a deterministic estimate of the item's size in bytes.
     #[inline]
     pub(crate) fn used_bytes(&self) -> u64 {
         let deadline = if self.record.expires_at == NEVER { 0 } else { DEADLINE_OVERHEAD_BYTES };
@@ -647,8 +677,15 @@ impl ItemRef<'_> {
     }
 
     pub(crate) fn to_item(self) -> Item {
-        let RecordRef { value, expires_at, changed, granted, lock_ttl } = self.record;
-        let record = Record { value: value.to_value(), expires_at, changed, granted, lock_ttl };
+        let RecordRef { value, expires_at, modified_revision, fencing_token, lock_ttl } =
+            self.record;
+        let record = Record {
+            value: value.to_value(),
+            expires_at,
+            modified_revision,
+            fencing_token,
+            lock_ttl,
+        };
         Item { key: self.key.into(), record }
     }
 }
@@ -657,13 +694,16 @@ impl ItemRef<'_> {
 mod tests {
     use super::*;
 
-    /// A snapshot finds a value's type by its tag alone.
+    /// A snapshot identifies a value's type by its tag alone.
     #[test]
     fn every_encoding_has_its_own_tag() {
         for name in TypeName::ALL {
             for encoding in name.encodings() {
-                let (found, own) = TypeName::of_tag(encoding.tag).expect("it is listed");
-                assert_eq!((found, own.name, own.layout), (*name, encoding.name, encoding.layout));
+                let (found, inner) = TypeName::from_tag(encoding.tag).expect("the tag is listed");
+                assert_eq!(
+                    (found, inner.name, inner.layout),
+                    (*name, encoding.name, encoding.layout)
+                );
                 assert_eq!(encoding.tag & tag::LOCK, 0);
                 if encoding.layout != Layout::Bytes {
                     assert_eq!(name.begin_decoding(encoding.tag, 0).tag(), encoding.tag);
@@ -678,13 +718,13 @@ mod tests {
     }
 
     #[test]
-    fn every_form_of_a_string_holds_its_bytes() {
+    fn every_string_variant_keeps_its_bytes() {
         for length in [0, 1, 22, 23, 5000] {
             let bytes = alloc::vec![7; length];
             let mut value = Value::string(&bytes);
             assert_eq!(value.as_string(), Some(&*bytes));
-            value.growing().push(9);
-            let grown = value.as_string().expect("it is a string");
+            value.make_growable().push(9);
+            let grown = value.as_string().expect("the value is a string");
             assert_eq!((grown.len(), grown[length]), (length + 1, 9));
         }
     }

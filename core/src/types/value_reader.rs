@@ -1,122 +1,128 @@
-//! A key's content, read piece by piece, with the digest terms of what was read: for snapshots, which write it down, and for the scrub.
+//! Reads a key's content in chunks and computes the digest terms of each chunk. Snapshots and the
+//! scrub use this.
 //!
-//! Bytes are a stream as they are; so are entries, each with its length in front. A piece may end anywhere, also in the middle of an entry.
-//! Read to its end, the terms of all pieces and of the facts make the item's share of its slot's digest. What a tree says of the
-//! sum of its entries is taken off again, so that a tree whose entries are not those that were written does not come out even.
+//! A byte string is output as is, and tree entries are output with length prefixes. A chunk can end
+//! anywhere, even inside an entry. The terms of all chunks add up to the item's share of its slot's
+//! digest. For a tree, the reader recomputes the term of every entry and subtracts the tree's
+//! cached sum. The two cancel out unless an entry is corrupted, in which case the digest does not
+//! match.
 
 use alloc::vec::Vec;
 
-use super::digest::{chunk_terms_begun, facts_term};
+use super::digest::{chunk_terms_starting_in, key_term};
 use super::value::{Content, ItemRef, Value, ValueRef};
 use super::{Tree, put_length};
 
-/// Bytes that looking a member up counts for, where that is done.
+/// The cost of checking an entry against an index, expressed as a number of bytes read.
 const LOOKUP_BYTES: usize = 256;
 
-/// How far an item has been read.
+/// A position within an item's content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Reached {
-    /// Entries that were read whole.
+pub(crate) struct ReadPosition {
+    /// The number of entries that have been read completely.
     pub(crate) entries: usize,
-    /// Bytes of what comes next that were read.
+    /// The number of bytes already read from the current entry or string.
     offset: usize,
 }
 
-impl Reached {
-    /// Whether nothing of the content was read yet.
+impl ReadPosition {
+    /// Returns whether nothing has been read yet.
     pub(crate) fn is_start(self) -> bool {
         self == Self::default()
     }
 }
 
-/// What a piece holds.
+/// The result of reading one chunk.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Piece {
+pub(crate) struct ValueChunk {
     pub(crate) terms: u128,
     pub(crate) bytes: usize,
-    /// Where the next one begins; none at the end.
-    pub(crate) next: Option<Reached>,
+    /// The start of the next chunk, or `None` at the end.
+    pub(crate) next: Option<ReadPosition>,
 }
 
-/// Reads about `room` bytes, at least one where there is one, and appends them to `out` if they are asked for. Otherwise what stands
-/// beside the content, and is not written down, is compared with it.
-pub(crate) fn read_piece(
+/// Reads about `max_bytes` bytes of an item, and at least one byte if any remain. If `out` is
+/// given, the bytes are appended to it. Otherwise, the value's indexes are checked against the
+/// entries.
+pub(crate) fn read_chunk(
     item: ItemRef<'_>,
-    from: Reached,
-    room: usize,
+    from: ReadPosition,
+    max_bytes: usize,
     scratch: &mut Vec<u8>,
     out: Option<&mut Vec<u8>>,
-) -> Piece {
-    let facts = if from.is_start() { facts_term(scratch, item) } else { 0 };
-    let mut piece = match item.record.value.content() {
+) -> ValueChunk {
+    let key_digest = if from.is_start() { key_term(scratch, item) } else { 0 };
+    let mut chunk = match item.record.value.content() {
         Content::Bytes(bytes) => {
-            let to = bytes.len().min(from.offset + room.max(1));
+            let to = bytes.len().min(from.offset + max_bytes.max(1));
             if let Some(out) = out {
                 out.extend_from_slice(&bytes[from.offset..to]);
             }
-            let next = Reached { offset: to, ..from };
-            Piece {
-                terms: chunk_terms_begun(item.key, bytes, from.offset, to),
+            let next = ReadPosition { offset: to, ..from };
+            ValueChunk {
+                terms: chunk_terms_starting_in(item.key, bytes, from.offset, to),
                 bytes: to - from.offset,
                 next: (to < bytes.len()).then_some(next),
             }
         }
-        Content::Entries { tree, sum, ends, .. } => {
-            let ValueRef::Held(value) = item.record.value else {
+        Content::Entries { tree, sum, second_tree, .. } => {
+            let ValueRef::External(value) = item.record.value else {
                 unreachable!("an inline value has no entries")
             };
-            let mut piece = read_entries(value, (tree, ends), from, room.max(1), out);
-            if piece.next.is_none() {
-                piece.terms = piece.terms.wrapping_sub(sum);
+            let mut result = read_entries(value, (tree, second_tree), from, max_bytes.max(1), out);
+            if result.next.is_none() {
+                result.terms = result.terms.wrapping_sub(sum);
             }
-            piece
+            result
         }
     };
-    piece.terms = piece.terms.wrapping_add(facts);
-    piece
+    chunk.terms = chunk.terms.wrapping_add(key_digest);
+    chunk
 }
 
-/// Whether the entries of a collection that consists of trees match their digest and their indexes. It reads all of them.
+/// Reads a whole tree-based collection, and returns whether its entries match its digest and
+/// indexes.
 pub(crate) fn is_intact(item: ItemRef<'_>) -> bool {
     let mut scratch = Vec::new();
-    let piece = read_piece(item, Reached::default(), usize::MAX / 2, &mut scratch, None);
-    piece.terms == facts_term(&mut scratch, item)
+    let chunk = read_chunk(item, ReadPosition::default(), usize::MAX / 2, &mut scratch, None);
+    chunk.terms == key_term(&mut scratch, item)
 }
 
 fn read_entries(
     value: &Value,
-    (tree, ends): (&Tree, Option<&Tree>),
-    from: Reached,
-    room: usize,
+    (tree, second_tree): (&Tree, Option<&Tree>),
+    from: ReadPosition,
+    max_bytes: usize,
     mut out: Option<&mut Vec<u8>>,
-) -> Piece {
-    let (mut reached, mut terms, mut bytes, mut prefix) = (from, 0_u128, 0, Vec::new());
-    let ends_from = from.entries.saturating_sub(tree.len());
-    let ends = ends.into_iter().flat_map(|ends| ends.iter_from(ends_from));
-    for entry in tree.iter_from(from.entries).chain(ends) {
-        if bytes >= room {
-            return Piece { terms, bytes, next: Some(reached) };
+) -> ValueChunk {
+    let (mut position, mut terms, mut bytes, mut prefix) = (from, 0_u128, 0, Vec::new());
+    let second_tree_start = from.entries.saturating_sub(tree.len());
+    let second_entries =
+        second_tree.into_iter().flat_map(|second_tree| second_tree.iter_from(second_tree_start));
+    for entry in tree.iter_from(from.entries).chain(second_entries) {
+        if bytes >= max_bytes {
+            return ValueChunk { terms, bytes, next: Some(position) };
         }
         prefix.clear();
         put_length(&mut prefix, entry.len());
-        let (start, whole) = (reached.offset, prefix.len() + entry.len());
-        let end = whole.min(start + room - bytes);
+        let (start, encoded_size) = (position.offset, prefix.len() + entry.len());
+        let end = encoded_size.min(start + max_bytes - bytes);
         if let Some(out) = &mut out {
             let split = prefix.len();
             out.extend_from_slice(&prefix[start.min(split)..end.min(split)]);
             out.extend_from_slice(&entry[start.max(split) - split..end.max(split) - split]);
-        } else if let Some(agrees) = value.index_agrees(entry, reached.entries >= tree.len()) {
+        } else if let Some(agrees) = value.index_agrees(entry, position.entries >= tree.len()) {
             bytes += LOOKUP_BYTES;
             terms = terms.wrapping_add(u128::from(!agrees));
         }
         bytes += end - start;
-        if end < whole {
-            reached.offset = end;
-            return Piece { terms, bytes, next: Some(reached) };
+        if end < encoded_size {
+            position.offset = end;
+            return ValueChunk { terms, bytes, next: Some(position) };
         }
-        terms = terms.wrapping_add(value.digest_term(reached.entries, entry));
-        reached = Reached { entries: reached.entries + 1, offset: 0 };
+        terms = terms.wrapping_add(value.digest_term(position.entries, entry));
+        position = ReadPosition { entries: position.entries + 1, offset: 0 };
     }
-    // A tree that holds fewer than it says is found out by its sum.
-    Piece { terms, bytes, next: None }
+    // If the tree has fewer entries than its count, the digest will not match.
+    ValueChunk { terms, bytes, next: None }
 }

@@ -1,70 +1,72 @@
-//! Sorted sets: members by score, those of one score by their bytes. Small: packed. Large: a tree in that order, and one from
-//! members to scores.
+//! The sorted set type, ordered by score and then by member. A small sorted set is packed. A large
+//! one uses two trees. The first holds the entries in order, and the second maps members to scores.
 //!
-//! An entry is the score, as bytes whose order is that of the scores, and the member. So the order of members is that of bytes, and a
-//! range of scores or members is one of ranks. Minus zero is zero, as in Redis's small sorted sets.
+//! An entry is the score in an order-preserving encoding, followed by the member. Entries therefore
+//! sort by their bytes, and a range of scores or members maps to a range of ranks. Negative zero is
+//! stored as zero, as in Redis's small sorted sets.
 //!
-//! ```text
-//! score = the bits of its amount behind a one, 7 a byte, the highest first; the lowest bit of each byte says whether others follow that
-//!         are not all zero, and a ninth byte has the last 8. All bits are the other way round if it is negative.
-//! ```
-//! So a small whole number takes two or three bytes, any other up to nine, and no score begins with another one.
+//! A score is encoded as a one bit followed by the bits of its absolute value, most significant
+//! first, in groups of 7 bits per byte. The low bit of a byte is set if any nonzero bits follow. A
+//! ninth byte holds the last 8 bits. For a negative score, all bits are inverted. A small integer
+//! takes two or three bytes, any other score takes up to nine, and no encoded score is a prefix of
+//! another.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::btree::free_queue::Grave;
-use super::btree::{Iter, IterBack, Tree, head_of};
+use super::btree::free_queue::FreeQueue;
+use super::btree::{Iter, IterBack, Tree, prefix_of};
 use super::collection::{Collection, Encoding, Layout};
-use super::packed::{Entries, Packed};
-use super::sorted::{Sorted, beginning_of, beginning_with_room};
+use super::packed::{Packed, PackedIter};
+use super::sorted::{SortedTree, key_prefix, key_prefix_with_capacity};
 use super::value::{Content, tag};
-use super::{SMALL_ENTRIES_MAX, is_small_word};
+use super::{SMALL_ENTRIES_MAX, is_small_element};
 
-/// Bytes of a score that have 7 bits of it.
-const SEVENS_MAX: usize = 8;
+/// The maximum number of 7-bit groups in an encoded score.
+const GROUPS_MAX: usize = 8;
 const SIGN: u64 = 1 << 63;
-/// Of each of those bytes, the bit that says that another one follows.
-const FOLLOWED: u64 = 0x0101_0101_0101_0101;
+/// The bit in each group's byte that signals that another byte follows.
+const CONTINUATION_BITS: u64 = 0x0101_0101_0101_0101;
 
-/// See the file's head.
+/// A Redis sorted set.
 #[derive(Clone, Debug)]
 pub(crate) enum Zset {
     Small(Packed),
-    Large(Box<Large>),
+    Large(Box<LargeZset>),
 }
 
-/// One to be read, wherever it is: a small one may stand among its slot's items.
+/// A read-only view of a sorted set. A small one may be stored inline in its slot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ZsetRef<'a> {
-    /// The bytes of its entries.
+    /// The packed entries.
     Small(&'a [u8]),
-    Large(&'a Large),
+    Large(&'a LargeZset),
 }
 
-/// A large one.
+/// A sorted set stored in two trees.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Large {
-    order: Sorted,
-    /// For each member, its score. Not written down: `order` says the same.
-    scores: Sorted,
+pub(crate) struct LargeZset {
+    order: SortedTree,
+    /// Maps each member to its score. Snapshots omit this index, because it can be rebuilt from
+    /// `order`.
+    scores: SortedTree,
 }
 
-/// Members with their scores.
+/// A forward or backward iterator over members and their scores.
 #[derive(Clone, Debug)]
-pub(crate) enum Ranked<'a> {
-    Small(Entries<'a>),
-    /// What is left of a small one, to be taken from the end.
+pub(crate) enum ZsetIter<'a> {
+    Small(PackedIter<'a>),
+    /// The remaining entries of a small sorted set, which are popped from the end.
     SmallBack(Vec<&'a [u8]>),
     Large(Iter<'a>),
     LargeBack(IterBack<'a>),
 }
 
-impl<'a> Iterator for Ranked<'a> {
+impl<'a> Iterator for ZsetIter<'a> {
     type Item = (&'a [u8], f64);
 
     fn next(&mut self) -> Option<Self::Item> {
-        parts(match self {
+        decode_entry_parts(match self {
             Self::Small(entries) => entries.next()?,
             Self::SmallBack(entries) => entries.pop()?,
             Self::Large(entries) => entries.next()?,
@@ -73,30 +75,30 @@ impl<'a> Iterator for Ranked<'a> {
     }
 }
 
-/// The entry of a member.
-fn entry_of(member: &[u8], score: f64) -> Vec<u8> {
-    let mut entry = Vec::with_capacity(SEVENS_MAX + 1 + member.len());
+/// Encodes a member and its score as an entry.
+fn encode_entry(member: &[u8], score: f64) -> Vec<u8> {
+    let mut entry = Vec::with_capacity(GROUPS_MAX + 1 + member.len());
     put_score(&mut entry, score);
     entry.extend_from_slice(member);
     entry
 }
 
 #[inline]
-fn parts(entry: &[u8]) -> Option<(&[u8], f64)> {
-    let (code, member) = code_and_member(entry)?;
-    Some((member, score_at(entry, code.len())))
+fn decode_entry_parts(entry: &[u8]) -> Option<(&[u8], f64)> {
+    let (code, member) = split_score(entry)?;
+    Some((member, decode_score_prefix(entry, code.len())))
 }
 
-/// A score as it begins an entry.
-fn code_of_score(score: f64) -> Vec<u8> {
-    entry_of(&[], score)
+/// Returns the order-preserving encoding of a score.
+fn encode_score(score: f64) -> Vec<u8> {
+    encode_entry(&[], score)
 }
 
 fn put_score(code: &mut Vec<u8>, score: f64) {
-    let score = score + 0.0; // minus zero becomes zero
+    let score = score + 0.0; // turns negative zero into zero
     let flip = if score.is_sign_negative() { 0xFF } else { 0 };
     let mut left = score.abs().to_bits() | SIGN;
-    for _ in 0..SEVENS_MAX {
+    for _ in 0..GROUPS_MAX {
         let byte = (left >> 56) as u8 & 0xFE;
         left <<= 7;
         code.push((byte | u8::from(left != 0)) ^ flip);
@@ -107,49 +109,50 @@ fn put_score(code: &mut Vec<u8>, score: f64) {
     code.push((left >> 56) as u8 ^ flip);
 }
 
-/// The score that an entry begins with, as it stands there, and the member.
+/// Splits an entry into its encoded score and its member.
 #[inline]
-fn code_and_member(entry: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (sevens, _) = sevens_and_flip(entry);
-    entry.split_at_checked((!sevens & FOLLOWED).leading_zeros() as usize / 8 + 1)
+fn split_score(entry: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (groups, _) = normalized_prefix(entry);
+    entry.split_at_checked((!groups & CONTINUATION_BITS).leading_zeros() as usize / 8 + 1)
 }
 
-/// The first eight bytes of an entry as those of a positive score, and the bits that were flipped for that. They are read as one number:
-/// no processor guesses how long a score is.
+/// Returns the first eight bytes of an entry as one integer, along with an inversion mask. The
+/// bytes are inverted if the score is negative. Working on one integer avoids unpredictable
+/// branches on the length of the score.
 #[inline]
-fn sevens_and_flip(entry: &[u8]) -> (u64, u64) {
-    let head = head_of(entry);
-    let flip = if head & SIGN == 0 { u64::MAX } else { 0 };
-    (head ^ flip, flip)
+fn normalized_prefix(entry: &[u8]) -> (u64, u64) {
+    let prefix = prefix_of(entry);
+    let flip = if prefix & SIGN == 0 { u64::MAX } else { 0 };
+    (prefix ^ flip, flip)
 }
 
-fn score_of(code: &[u8]) -> f64 {
-    score_at(code, code.len())
+fn decode_score(code: &[u8]) -> f64 {
+    decode_score_prefix(code, code.len())
 }
 
-/// The score of so many bytes that an entry begins with.
+/// Decodes the score in the first `length` bytes of an entry.
 #[inline]
-fn score_at(entry: &[u8], length: usize) -> f64 {
-    let (sevens, flip) = sevens_and_flip(entry);
-    let mut bits = (sevens & !FOLLOWED & !u64::MAX.unbounded_shr(8 * length as u32)) >> 1;
-    // Neighbours close up: two bytes, then four, then all.
+fn decode_score_prefix(entry: &[u8], length: usize) -> f64 {
+    let (groups, flip) = normalized_prefix(entry);
+    let mut bits = (groups & !CONTINUATION_BITS & !u64::MAX.unbounded_shr(8 * length as u32)) >> 1;
+    // Close the gaps between the groups: first in pairs, then in fours, then all eight.
     for (lower, gap) in [(0x00FF_00FF_00FF_00FF, 1), (0x0000_FFFF_0000_FFFF, 2), (0xFFFF_FFFF, 4)] {
         bits = bits & lower | (bits & !lower) >> gap;
     }
-    let ninth = entry[..length].get(SEVENS_MAX).map_or(0, |byte| byte ^ flip as u8);
+    let ninth = entry[..length].get(GROUPS_MAX).map_or(0, |byte| byte ^ flip as u8);
     f64::from_bits((bits << 8 | u64::from(ninth)) & !SIGN | flip & SIGN)
 }
 
-/// Whether an entry that came from elsewhere begins with a score as it is written here.
-fn has_score(entry: &[u8]) -> bool {
-    code_and_member(entry).is_some_and(|(code, _)| {
-        let score = score_of(code);
-        !score.is_nan() && code_of_score(score) == code
+/// Returns whether an untrusted entry starts with a canonically encoded score.
+fn has_valid_score(entry: &[u8]) -> bool {
+    split_score(entry).is_some_and(|(code, _)| {
+        let score = decode_score(code);
+        !score.is_nan() && encode_score(score) == code
     })
 }
 
-impl Large {
-    pub(crate) const fn order(&self) -> &Sorted {
+impl LargeZset {
+    pub(crate) const fn order(&self) -> &SortedTree {
         &self.order
     }
 
@@ -165,30 +168,31 @@ impl Large {
         [self.order.into_entries(), self.scores.into_entries()]
     }
 
-    /// See [`Tree::forget_front`].
-    pub(crate) fn forget_front(&mut self, rank: usize, grave: &mut Grave) {
-        self.order.forget_front(rank, grave);
+    /// See [`Tree::release_front`].
+    pub(crate) fn release_front(&mut self, rank: usize, free_queue: &mut FreeQueue) {
+        self.order.release_front(rank, free_queue);
     }
 
-    /// Keeps only what is written down.
-    pub(crate) fn forget_scores(&mut self) {
-        self.scores = Sorted::default();
+    /// Frees the member index, which snapshots do not store.
+    pub(crate) fn drop_index(&mut self) {
+        self.scores = SortedTree::default();
     }
 
-    /// Whether the other tree has the member of this entry of `order` as well, with its score.
-    pub(crate) fn agrees(&self, entry: &[u8]) -> bool {
-        let Some((code, member)) = code_and_member(entry) else { return false };
-        self.scores.len() == self.order.len() && self.code_of(member) == Some(code)
+    /// Returns whether the member index has the same length as `order` and holds the same score as
+    /// `entry`.
+    pub(crate) fn index_agrees(&self, entry: &[u8]) -> bool {
+        let Some((code, member)) = split_score(entry) else { return false };
+        self.scores.len() == self.order.len() && self.encoded_score(member) == Some(code)
     }
 
-    fn code_of(&self, member: &[u8]) -> Option<&[u8]> {
-        self.scores.place(&beginning_of(member)).1
+    fn encoded_score(&self, member: &[u8]) -> Option<&[u8]> {
+        self.scores.search(&key_prefix(member)).1
     }
 
     fn insert(&mut self, entry: &[u8]) {
-        let (code, member) = code_and_member(entry).expect("an entry begins with a score");
+        let (code, member) = split_score(entry).expect("an entry begins with a score");
         self.order.insert(entry);
-        let mut by_member = beginning_of(member);
+        let mut by_member = key_prefix(member);
         by_member.extend_from_slice(code);
         self.scores.insert(&by_member);
     }
@@ -196,13 +200,13 @@ impl Large {
     fn update(
         &mut self,
         member: &[u8],
-        decide: impl FnOnce(Option<f64>) -> Option<f64>,
+        new_score: impl FnOnce(Option<f64>) -> Option<f64>,
     ) -> Option<f64> {
-        let mut by_member = beginning_with_room(member, SEVENS_MAX + 1);
-        let (rank, code) = self.scores.place(&by_member);
-        let (old, before) = (code.map(|code| [code, member].concat()), code.map(score_of));
-        let Some(score) = decide(before) else { return before };
-        let new = entry_of(member, score);
+        let mut by_member = key_prefix_with_capacity(member, GROUPS_MAX + 1);
+        let (rank, code) = self.scores.search(&by_member);
+        let (old, old_score) = (code.map(|code| [code, member].concat()), code.map(decode_score));
+        let Some(score) = new_score(old_score) else { return old_score };
+        let new = encode_entry(member, score);
         by_member.extend_from_slice(&new[..new.len() - member.len()]);
         if let Some(old) = old {
             let (at, found) = self.order.entries().seek(&old);
@@ -214,25 +218,26 @@ impl Large {
         }
         self.order.insert(&new);
         assert_eq!(self.order.len(), self.scores.len(), "both trees hold the same members");
-        before
+        old_score
     }
 
-    /// Puts an entry behind all others, as a snapshot has it; whether it belongs there.
+    /// Appends an entry from a snapshot. Returns false if it is invalid, a duplicate or out of
+    /// order.
     pub(crate) fn push(&mut self, entry: &[u8]) -> bool {
-        let Some((code, member)) = code_and_member(entry) else { return false };
-        let mut by_member = beginning_of(member);
+        let Some((code, member)) = split_score(entry) else { return false };
+        let mut by_member = key_prefix(member);
         let is_new = self.scores.find(&by_member).is_none();
         by_member.extend_from_slice(code);
         if is_new {
             self.scores.insert(&by_member);
         }
-        is_new && has_score(entry) && self.order.push(entry)
+        is_new && has_valid_score(entry) && self.order.push(entry)
     }
 
-    /// Of tests: a score changes by itself, in one place.
+    /// Corrupts a score in the member index only, for tests.
     #[cfg(test)]
-    pub(crate) fn damage(&mut self) {
-        self.scores.damage();
+    pub(crate) fn corrupt_index(&mut self) {
+        self.scores.corrupt();
     }
 }
 
@@ -245,37 +250,38 @@ impl Default for Zset {
 impl<'a> ZsetRef<'a> {
     pub(crate) fn len(self) -> usize {
         match self {
-            Self::Small(bytes) => Entries::from_rank(bytes, 0).count(),
+            Self::Small(bytes) => PackedIter::from_rank(bytes, 0).count(),
             Self::Large(large) => large.order.len(),
         }
     }
 
     pub(crate) fn score(self, member: &[u8]) -> Option<f64> {
         match self {
-            Self::Small(bytes) => Entries::from_rank(bytes, 0)
-                .filter(|entry| entry.ends_with(member)) // most are done with here
-                .filter_map(parts)
-                .find(|(own, _)| *own == member)
+            Self::Small(bytes) => PackedIter::from_rank(bytes, 0)
+                .filter(|entry| entry.ends_with(member)) // cheaply rejects most entries
+                .filter_map(decode_entry_parts)
+                .find(|(existing, _)| *existing == member)
                 .map(|(_, score)| score),
-            Self::Large(large) => large.code_of(member).map(score_of),
+            Self::Large(large) => large.encoded_score(member).map(decode_score),
         }
     }
 
-    /// The rank of an entry, or that which it would have: how many are below it.
+    /// Returns the number of entries that sort before `entry`.
     fn seek(self, entry: &[u8]) -> usize {
         match self {
             Self::Small(bytes) => {
-                Entries::from_rank(bytes, 0).take_while(|own| *own < entry).count()
+                PackedIter::from_rank(bytes, 0).take_while(|existing| *existing < entry).count()
             }
             Self::Large(large) => large.order.entries().seek(entry).0,
         }
     }
 
-    /// How many members have a lower score; with `or_equal`, those of this score as well.
+    /// Returns the number of members with a score below `score`, or equal to it if `or_equal` is
+    /// set.
     pub(crate) fn count_below(self, score: f64, or_equal: bool) -> usize {
-        let mut code = code_of_score(score);
+        let mut code = encode_score(score);
         if or_equal {
-            // What begins with these bytes is below what begins with the next ones.
+            // Seek to the smallest byte string that sorts after every entry with this score.
             while code.last() == Some(&0xFF) {
                 code.pop();
             }
@@ -287,17 +293,22 @@ impl<'a> ZsetRef<'a> {
         self.seek(&code)
     }
 
-    /// Where members stand in their own order, as they do if all have one score: how many are below `member`; with `or_equal`, counting
-    /// itself. Otherwise a rank between one that is below and one that is not.
+    /// Returns the number of members that sort before `member`, including `member` itself if
+    /// `or_equal` is set. The result is exact if the members are in lexicographic order, as they
+    /// are when all scores are equal. Otherwise, it is an arbitrary rank at which a lower member is
+    /// followed by one that is not lower.
     pub(crate) fn count_lex_below(self, member: &[u8], or_equal: bool) -> usize {
         let Some((_, score)) = self.nth(0) else { return 0 };
-        let mut entry = entry_of(member, score);
+        let mut entry = encode_entry(member, score);
         if or_equal {
-            entry.push(0); // the next string there is
+            entry.push(0); // the next higher string
         }
-        let is_below =
-            |rank| self.nth(rank).is_some_and(|(own, _)| own < member || or_equal && own == member);
-        // Of those that have the lowest score the order is known. Mostly that is all of them.
+        let is_below = |rank| {
+            self.nth(rank)
+                .is_some_and(|(existing, _)| existing < member || or_equal && existing == member)
+        };
+        // Members with the lowest score are in lexicographic order, and usually all members have
+        // that score.
         let (mut below, mut end) = (self.seek(&entry), self.len());
         if !is_below(below) {
             return below;
@@ -309,39 +320,40 @@ impl<'a> ZsetRef<'a> {
         below
     }
 
-    /// The rank of a member, with its score.
+    /// Returns a member's rank and score.
     pub(crate) fn rank(self, member: &[u8]) -> Option<(usize, f64)> {
         let score = self.score(member)?;
-        Some((self.seek(&entry_of(member, score)), score))
+        Some((self.seek(&encode_entry(member, score)), score))
     }
 
-    /// The member at a rank, with its score.
+    /// Returns the member and score at `rank`.
     pub(crate) fn nth(self, rank: usize) -> Option<(&'a [u8], f64)> {
-        parts(match self {
-            Self::Small(bytes) => Entries::from_rank(bytes, rank).next()?,
+        decode_entry_parts(match self {
+            Self::Small(bytes) => PackedIter::from_rank(bytes, rank).next()?,
             Self::Large(large) => large.order.entries().get(rank)?,
         })
     }
 
-    /// From a rank on, upwards.
-    pub(crate) fn iter_from(self, rank: usize) -> Ranked<'a> {
+    /// Returns an ascending iterator that starts at `rank`.
+    pub(crate) fn iter_from(self, rank: usize) -> ZsetIter<'a> {
         match self {
-            Self::Small(bytes) => Ranked::Small(Entries::from_rank(bytes, rank)),
-            Self::Large(large) => Ranked::Large(large.order.entries().iter_from(rank)),
+            Self::Small(bytes) => ZsetIter::Small(PackedIter::from_rank(bytes, rank)),
+            Self::Large(large) => ZsetIter::Large(large.order.entries().iter_from(rank)),
         }
     }
 
-    /// The members in front of a rank, downwards.
-    pub(crate) fn iter_back_from(self, rank: usize) -> Ranked<'a> {
+    /// Returns a descending iterator over the members before `rank`.
+    pub(crate) fn iter_back_from(self, rank: usize) -> ZsetIter<'a> {
         match self {
             Self::Small(bytes) => {
-                Ranked::SmallBack(Entries::from_rank(bytes, 0).take(rank).collect())
+                ZsetIter::SmallBack(PackedIter::from_rank(bytes, 0).take(rank).collect())
             }
-            Self::Large(large) => Ranked::LargeBack(large.order.entries().iter_back_from(rank)),
+            Self::Large(large) => ZsetIter::LargeBack(large.order.entries().iter_back_from(rank)),
         }
     }
 
-    /// ZSCAN. A small one is visited whole.
+    /// Performs one step of ZSCAN and returns the next cursor. A small sorted set is visited in a
+    /// single step.
     pub(crate) fn scan(
         self,
         cursor: u64,
@@ -353,9 +365,9 @@ impl<'a> ZsetRef<'a> {
                 self.iter_from(0).for_each(|(member, score)| visit(member, score));
                 0
             }
-            Self::Large(large) => {
-                large.scores.scan(cursor, count, &mut |member, code| visit(member, score_of(code)))
-            }
+            Self::Large(large) => large
+                .scores
+                .scan(cursor, count, &mut |member, code| visit(member, decode_score(code))),
         }
     }
 }
@@ -372,43 +384,47 @@ impl Zset {
         self.as_ref().len()
     }
 
-    /// An empty one that is about to get so many members, of which this is the first: Redis chooses its form by that.
+    /// Creates an empty sorted set that will hold `count` members. As in Redis, the encoding is
+    /// chosen based on `count` and the first member, `first`.
     pub(crate) fn for_members(count: usize, first: &[u8]) -> Self {
-        if count <= SMALL_ENTRIES_MAX && is_small_word(first) {
+        if count <= SMALL_ENTRIES_MAX && is_small_element(first) {
             Self::default()
         } else {
             Self::Large(Box::default())
         }
     }
 
-    /// So many members are about to be set, new or not: Redis chooses the form by that as well.
-    pub(crate) fn expect(&mut self, count: usize) {
+    /// Prepares for setting `count` members, new or existing. As in Redis, converts to the large
+    /// encoding up front if `count` exceeds the limit of the small encoding.
+    pub(crate) fn reserve(&mut self, count: usize) {
         if count > SMALL_ENTRIES_MAX && matches!(self, Self::Small(_)) {
-            self.enlarge();
+            self.convert_to_large();
         }
     }
 
-    /// Bytes that came from elsewhere; none if they are no small sorted set.
-    pub(crate) fn checked(bytes: &[u8]) -> Option<Self> {
-        let (packed, _) = Packed::checked(bytes)?;
+    /// Validates and copies untrusted bytes. Returns `None` if they are not a valid small sorted
+    /// set.
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
+        let (packed, _) = Packed::parse(bytes)?;
         let in_order = packed.iter().zip(packed.iter().skip(1)).all(|(one, other)| one < other);
-        (in_order && packed.iter().all(has_score)).then_some(Self::Small(packed))
+        (in_order && packed.iter().all(has_valid_score)).then_some(Self::Small(packed))
     }
 
-    /// Sets the score of a member; answers the one it had. The score is not NaN.
+    /// Sets a member's score, which must not be NaN. Returns the old score.
     pub(crate) fn set(&mut self, member: &[u8], score: f64) -> Option<f64> {
         self.update(member, |_| Some(score))
     }
 
-    /// The same with the score that `decide` makes of the one it has; none leaves everything as it is.
+    /// Calls `new_score` with the member's current score and stores the result. Does nothing if the
+    /// result is `None`. Returns the old score.
     pub(crate) fn update(
         &mut self,
         member: &[u8],
-        decide: impl FnOnce(Option<f64>) -> Option<f64>,
+        new_score: impl FnOnce(Option<f64>) -> Option<f64>,
     ) -> Option<f64> {
-        // A snapshot with a NaN score could not be loaded.
+        // A NaN score would make the snapshot impossible to load.
         let decide =
-            |old| decide(old).inspect(|score| assert!(!score.is_nan(), "a score is never NaN"));
+            |old| new_score(old).inspect(|score| assert!(!score.is_nan(), "a score is never NaN"));
         if let Self::Large(large) = self {
             return large.update(member, decide);
         }
@@ -418,15 +434,15 @@ impl Zset {
         if let Some((rank, _)) = found {
             self.remove_range(rank, rank + 1);
         }
-        let entry = entry_of(member, score);
+        let entry = encode_entry(member, score);
         if let Self::Small(packed) = self
-            && (packed.len() >= SMALL_ENTRIES_MAX || !is_small_word(member))
+            && (packed.len() >= SMALL_ENTRIES_MAX || !is_small_element(member))
         {
-            self.enlarge();
+            self.convert_to_large();
         }
         match self {
             Self::Small(packed) => {
-                let rank = packed.iter().take_while(|own| *own < &entry[..]).count();
+                let rank = packed.iter().take_while(|existing| *existing < &entry[..]).count();
                 packed.insert(rank, &entry);
             }
             Self::Large(large) => large.insert(&entry),
@@ -434,7 +450,7 @@ impl Zset {
         old
     }
 
-    /// Removes a member; answers its score.
+    /// Removes a member and returns its score.
     pub(crate) fn remove(&mut self, member: &[u8]) -> Option<f64> {
         let (rank, score) = self.as_ref().rank(member)?;
         self.remove_range(rank, rank + 1);
@@ -446,18 +462,18 @@ impl Zset {
         match self {
             Self::Small(packed) => packed.splice(from, to.saturating_sub(from), []),
             Self::Large(large) => {
-                let Large { order, scores } = &mut **large;
+                let LargeZset { order, scores } = &mut **large;
                 order.remove_range(from, to, &mut |entry| {
-                    let (_, member) = code_and_member(entry).expect("an entry begins with a score");
-                    let was_there = scores.take(member);
-                    assert!(was_there, "both trees hold the same members");
+                    let (_, member) = split_score(entry).expect("an entry begins with a score");
+                    let existed = scores.remove_member(member);
+                    assert!(existed, "both trees hold the same members");
                 });
             }
         }
     }
 
-    fn enlarge(&mut self) {
-        let mut large = Large::default();
+    fn convert_to_large(&mut self) {
+        let mut large = LargeZset::default();
         if let Self::Small(packed) = self {
             packed.iter().for_each(|entry| large.insert(entry));
         }
@@ -495,7 +511,7 @@ impl Collection for Zset {
     fn content(&self) -> Content<'_> {
         match self {
             Self::Small(packed) => Content::Bytes(packed.bytes()),
-            Self::Large(zset) => Content::of_sorted(zset.order()),
+            Self::Large(zset) => Content::from_sorted(zset.order()),
         }
     }
 
@@ -513,14 +529,14 @@ impl Collection for Zset {
         [Some(order), Some(scores), None]
     }
 
-    fn free_later(self, queue: &mut Grave) {
+    fn free_later(self, queue: &mut FreeQueue) {
         if let Self::Large(zset) = self {
-            zset.into_trees().into_iter().for_each(|tree| queue.bury(tree));
+            zset.into_trees().into_iter().for_each(|tree| queue.defer_free(tree));
         }
     }
 
     fn decode_bytes(_: u8, bytes: &[u8]) -> Option<Self> {
-        Self::checked(bytes)
+        Self::parse(bytes)
     }
 
     fn begin_decoding(_: u8, _: i64) -> Self {
@@ -534,18 +550,18 @@ impl Collection for Zset {
 
     fn index_agrees(&self, entry: &[u8], _: bool) -> Option<bool> {
         let Self::Large(zset) = self else { return None };
-        Some(zset.agrees(entry))
+        Some(zset.index_agrees(entry))
     }
 
     fn drop_indexes(&mut self) {
         if let Self::Large(zset) = self {
-            zset.forget_scores();
+            zset.drop_index();
         }
     }
 
-    fn drop_written(&mut self, count: usize, queue: &mut Grave) {
+    fn drop_written(&mut self, count: usize, queue: &mut FreeQueue) {
         if let Self::Large(zset) = self {
-            zset.forget_front(count, queue);
+            zset.release_front(count, queue);
         }
     }
 }
@@ -561,12 +577,12 @@ mod tests {
         if let Zset::Large(large) = zset {
             large.order.check();
             large.scores.check();
-            assert!(large.order.iter().all(|entry| large.agrees(entry)));
+            assert!(large.order.iter().all(|entry| large.index_agrees(entry)));
         }
     }
 
     #[test]
-    fn changes_are_those_of_a_sorted_vector() {
+    fn changes_match_sorted_vec_model() {
         let mut rng = Rng::seeded(8);
         for members in [25, 128, 900] {
             let (mut zset, mut model) = (Zset::default(), BTreeMap::<Vec<u8>, f64>::new());
@@ -579,14 +595,14 @@ mod tests {
                     0 => assert_eq!(zset.remove(&member), model.remove(&member)),
                     1 if rng.below(50) == 0 => {
                         let from = rng.below(zset.len() as u64 + 1) as usize;
-                        let gone: Vec<Vec<u8>> = zset
+                        let removed: Vec<Vec<u8>> = zset
                             .as_ref()
                             .iter_from(from)
                             .take(5)
                             .map(|(member, _)| member.to_vec())
                             .collect();
-                        zset.remove_range(from, from + gone.len());
-                        gone.iter().for_each(|member| assert!(model.remove(member).is_some()));
+                        zset.remove_range(from, from + removed.len());
+                        removed.iter().for_each(|member| assert!(model.remove(member).is_some()));
                     }
                     _ => assert_eq!(zset.set(&member, score), model.insert(member.clone(), score)),
                 }
@@ -595,7 +611,7 @@ mod tests {
             }
             let mut order: Vec<(f64, Vec<u8>)> = model.into_iter().map(|(m, s)| (s, m)).collect();
             order.sort_by(|one, other| one.partial_cmp(other).expect("no NaN"));
-            let pairs = |iter: Ranked<'_>| iter.map(|(m, s)| (s, m.to_vec())).collect::<Vec<_>>();
+            let pairs = |iter: ZsetIter<'_>| iter.map(|(m, s)| (s, m.to_vec())).collect::<Vec<_>>();
             assert_eq!(pairs(zset.as_ref().iter_from(0)), order);
             assert_eq!(zset.as_ref().nth(order.len()), None);
             for (rank, (score, member)) in order.iter().enumerate() {
@@ -613,9 +629,9 @@ mod tests {
         }
     }
 
-    /// The order of codes is that of scores, each says its score and where it ends, and whole numbers are short.
+    /// Also checks that the encoding round-trips, is prefix-free, and is short for integers.
     #[test]
-    fn scores_are_written_in_their_order() {
+    fn score_encoding_preserves_order() {
         let mut rng = Rng::seeded(4);
         let mut scores =
             alloc::vec![0.0, f64::INFINITY, f64::NEG_INFINITY, f64::MIN_POSITIVE, 5e-324];
@@ -623,25 +639,28 @@ mod tests {
             let any = f64::from_bits(rng.next());
             let near = f64::from_bits(1.5_f64.to_bits() + rng.below(300));
             let bits = rng.below(50);
-            let whole = rng.below(1 << bits) as f64;
-            scores.extend([any, near, whole].iter().filter(|score| !score.is_nan()));
+            let integer = rng.below(1 << bits) as f64;
+            scores.extend([any, near, integer].iter().filter(|score| !score.is_nan()));
         }
         scores.extend(scores.clone().iter().map(|score| -score));
         scores.sort_by(|one, other| one.partial_cmp(other).expect("no NaN"));
         for pair in scores.windows(2) {
-            let (one, other) = (entry_of(b"", pair[0]), entry_of(b"", pair[1]));
+            let (one, other) = (encode_entry(b"", pair[0]), encode_entry(b"", pair[1]));
             assert_eq!(one.cmp(&other), pair[0].partial_cmp(&pair[1]).expect("no NaN"), "{pair:?}");
             assert!(one == other || !other.starts_with(&one));
-            assert_eq!(parts(&entry_of(b"\xFF\0", pair[0])), Some((&b"\xFF\0"[..], pair[0])));
-            assert!(has_score(&one) && one.len() <= 9);
+            assert_eq!(
+                decode_entry_parts(&encode_entry(b"\xFF\0", pair[0])),
+                Some((&b"\xFF\0"[..], pair[0]))
+            );
+            assert!(has_valid_score(&one) && one.len() <= 9);
         }
         for (score, length) in [(0.0, 1), (-1.0, 2), (17.0, 3), (999_999.0, 5), (0.1, 9)] {
-            assert_eq!(code_of_score(score).len(), length, "{score}");
+            assert_eq!(encode_score(score).len(), length, "{score}");
         }
     }
 
     #[test]
-    fn members_of_one_score_are_in_the_order_of_their_bytes() {
+    fn equal_scores_sort_by_member() {
         for count in [50, 500_u16] {
             let mut zset = Zset::default();
             for number in (0..count).rev() {
@@ -657,34 +676,33 @@ mod tests {
     }
 
     #[test]
-    fn what_is_to_come_decides_the_form() {
+    fn size_hint_selects_the_encoding() {
         for (count, first, is_small) in [(128, 64, true), (129, 64, false), (1, 65, false)] {
             let zset = Zset::for_members(count, &alloc::vec![b'x'; first]);
             assert_eq!(matches!(zset, Zset::Small(_)), is_small);
         }
         let mut zset = Zset::default();
         zset.set(b"a", 1.0);
-        zset.expect(128);
+        zset.reserve(128);
         assert!(matches!(zset, Zset::Small(_)));
-        zset.expect(129);
+        zset.reserve(129);
         assert!(matches!(zset, Zset::Large(_)));
         assert_eq!(zset.as_ref().nth(0), Some((&b"a"[..], 1.0)));
         check(&zset);
     }
 
-    /// Bytes that are damaged are no sorted set.
     #[test]
-    fn what_is_out_of_order_is_not_taken() {
-        let (one, other) = (entry_of(b"a", 1.0), entry_of(b"a", 2.0));
-        let packed = |entries: [&[u8]; 2]| Packed::of(entries);
-        assert!(Zset::checked(packed([&one, &other]).bytes()).is_some());
-        assert!(Zset::checked(packed([&other, &one]).bytes()).is_none());
-        assert!(Zset::checked(packed([&one, &one]).bytes()).is_none());
-        assert!(Zset::checked(packed([&one[..1], &other]).bytes()).is_none());
+    fn invalid_or_unordered_entries_are_rejected() {
+        let (one, other) = (encode_entry(b"a", 1.0), encode_entry(b"a", 2.0));
+        let packed = |entries: [&[u8]; 2]| Packed::from_entries(entries);
+        assert!(Zset::parse(packed([&one, &other]).bytes()).is_some());
+        assert!(Zset::parse(packed([&other, &one]).bytes()).is_none());
+        assert!(Zset::parse(packed([&one, &one]).bytes()).is_none());
+        assert!(Zset::parse(packed([&one[..1], &other]).bytes()).is_none());
         let (longer, not_a_number) = ([one[0], one[1] | 1, 0, b'a'], [0xFF, 0xFC, b'a']);
-        assert!(Zset::checked(packed([&longer, &other]).bytes()).is_none());
-        assert!(Zset::checked(packed([&one, &not_a_number]).bytes()).is_none());
-        let mut large = Large::default();
+        assert!(Zset::parse(packed([&longer, &other]).bytes()).is_none());
+        assert!(Zset::parse(packed([&one, &not_a_number]).bytes()).is_none());
+        let mut large = LargeZset::default();
         assert!(large.push(&one) && !large.push(&other) && !large.push(&one) && !large.push(b"x"));
     }
 }

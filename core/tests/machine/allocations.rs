@@ -1,9 +1,10 @@
-//! Every command, with extreme arguments, allocates no more than a fixed multiple of what it was charged.
+//! Checks that no command, even with extreme arguments, allocates more than a fixed multiple of the
+//! memory it was charged.
 //!
-//! The commands come from the command table, so a new command is covered without being listed here. The memory of the Lua interpreter is
-//! not measured: scripts run in the test interpreter.
+//! The commands come from the command table, so new commands are covered automatically. Scripts run
+//! in the test engine, so the memory of the Lua interpreter is not measured.
 
-#![allow(unsafe_code)] // a global allocator that counts, and passes every call on to the system's
+#![allow(unsafe_code)] // a counting global allocator that forwards to the system allocator
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::{Cell, RefCell};
@@ -14,19 +15,20 @@ use steadfast_core::acl::User;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::commands::{FAMILIES, TABLE, resolve};
-use steadfast_core::entry::{Part, encode_entry, encode_parcel, push_transaction};
+use steadfast_core::entry::{BatchPart, encode_entry, encode_proposal, push_transaction};
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink};
 use steadfast_core::rdb;
 use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::settings::Settings;
 use steadfast_core::txn::Handler;
-use steadfast_generate::{Dice, extreme_call, large_data};
+use steadfast_generate::{GeneratorRng, extreme_call, large_data};
 
-use crate::world::{CLIENT, NO_LIMIT, NODE, Words, World, batch, words};
+use crate::world::{Argv, CLIENT, NO_LIMIT, NODE, World, batch, split_args};
 
-/// A vector that doubles allocates up to twice what it holds. The rest allows for the estimates.
+/// A growing vector allocates up to twice its length. The rest is a margin for estimates.
 const FACTOR: u64 = 3;
-/// Bytes that any request may allocate without a charge: small collections, buffers, and the slots of a database.
+/// Bytes that any request may allocate without a charge: small collections, buffers, and the slots
+/// of a database.
 const UNCHARGED_BYTES: u64 = 192 << 10;
 
 const ELEMENTS: usize = 16_000;
@@ -36,14 +38,14 @@ const REPEATS: usize = 6000;
 const ORIGINALS: u16 = 9;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 thread_local! {
-    /// Bytes that this thread has allocated since the measurement began, and the most that they were.
+    /// The current and peak bytes that this thread has allocated since the measurement began.
     static ALLOCATED: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
 }
 
-struct Counting;
+struct CountingAllocator;
 
 fn count(bytes: i64) {
     let (now, peak) = ALLOCATED.get();
@@ -51,7 +53,7 @@ fn count(bytes: i64) {
 }
 
 // SAFETY: every method passes its arguments to the system allocator unchanged.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as i64);
         unsafe { System.alloc(layout) }
@@ -73,21 +75,21 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// Runs `work`, and returns its result and the most bytes that it had allocated at once, beyond what it had freed.
+/// Runs `work` and returns its result and its peak net allocation in bytes.
 pub fn peak_of<T>(work: impl FnOnce() -> T) -> (T, u64) {
     ALLOCATED.set((0, 0));
     let result = work();
     (result, ALLOCATED.get().1 as u64)
 }
 
-/// A sink that allocates nothing.
+/// Records whether the reply was an OOM error, without allocating.
 #[derive(Default)]
-struct Verdict {
+struct OomSink {
     is_refused: bool,
 }
 
-impl Sink for Verdict {
-    fn wants(&self, _node: u64, _incarnation: u64) -> bool {
+impl Sink for OomSink {
+    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
         true
     }
 
@@ -95,25 +97,27 @@ impl Sink for Verdict {
         self.is_refused = matches!(outcome, Outcome::Reply(Reply::Error(error)) if error.text().starts_with(b"OOM"));
     }
 
-    fn passed(&mut self, _sequence: u64) {}
+    fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
-/// A state with large values, whose budget for a request is about 20 MiB.
-struct Bench {
+/// A state with large values and a request budget of about 20 MiB.
+struct Fixture {
     world: World,
     keys: Vec<String>,
-    /// Payloads for RESTORE: a dump of each large value, and a string that is compressed to a hundredth.
+    /// Payloads for RESTORE: a dump of each large value, and strings with a compression ratio of
+    /// about 100:1.
     payloads: Vec<Vec<u8>>,
-    /// Requests that were refused, and others that were charged more than a megabyte.
+    /// The number of rejected requests. `large` counts the requests that were charged more than 1
+    /// MiB.
     refused: usize,
     large: usize,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         let mut world = World::new();
         let data = large_data(ELEMENTS, LONG_BYTES);
-        assert!(!world.run(ORIGINALS, &data).words().iter().any(|reply| reply.starts_with('-')));
+        assert!(!world.run(ORIGINALS, &data).replies().iter().any(|reply| reply.starts_with('-')));
         let kinds = ["string", "sketch", "list", "hash", "set", "zset", "stream"];
         let keys: Vec<String> = kinds
             .iter()
@@ -123,63 +127,68 @@ impl Bench {
             let now = UnixMillis(world.now);
             match world.machine.read(ORIGINALS.into(), &[b"DUMP", key.as_bytes()], now, 0) {
                 ReadOutcome::Reply(Reply::Bulk(payload)) => payload.into_owned(),
-                other => panic!("DUMP {key} answered {other:?}"),
+                other => panic!("DUMP {key} returned {other:?}"),
             }
         };
         let payloads =
             keys.iter().map(dump).chain([4_000, 200_000].map(compressed_string)).collect();
-        let room = 2 * world.machine.used_bytes() + (4 << 20);
-        world.say(&format!("CONFIG SET room-bytes {room}"));
+        let capacity = 2 * world.machine.used_bytes() + (4 << 20);
+        world.query(&format!("CONFIG SET room-bytes {capacity}"));
         world.machine.limit_reads(8 << 20);
-        // The slots of the database that the commands use are allocated once, here.
+        // Allocate the slot table of database 0 now, so that it is not measured.
         world.run(
             0,
-            &(0..2000).map(|number| words(&format!("SET filler:{number} x"))).collect::<Vec<_>>(),
+            &(0..2000)
+                .map(|number| split_args(&format!("SET filler:{number} x")))
+                .collect::<Vec<_>>(),
         );
         Self { world, keys, payloads, refused: 0, large: 0 }
     }
 
     /// Restores the large values, and removes what the last command has created.
-    fn reset(&mut self, last: &Words) {
+    fn reset(&mut self, last: &Argv) {
         let delete = std::iter::once(b"DEL".to_vec()).chain(last.iter().cloned()).collect();
-        let endings = [
+        let cleanup = [
             "UNSUBSCRIBE",
             "PUNSUBSCRIBE",
             "SUNSUBSCRIBE",
             "SCRIPT FLUSH",
             "CLIENT UNBLOCK 7 ERROR",
         ];
-        self.world.deaf = true;
-        self.world.run(0, &endings.map(words).into_iter().chain([delete]).collect::<Vec<_>>());
-        let copies = self.keys.iter().map(|key| words(&format!("COPY {key} {key} DB 0 REPLACE")));
+        self.world.muted = true;
+        self.world.run(0, &cleanup.map(split_args).into_iter().chain([delete]).collect::<Vec<_>>());
+        let copies =
+            self.keys.iter().map(|key| split_args(&format!("COPY {key} {key} DB 0 REPLACE")));
         self.world.run(ORIGINALS, &copies.collect::<Vec<_>>());
         while !self.world.machine.reclaim(usize::MAX) {}
     }
 
-    /// Applies a request, which arrives in parts as a large one does, and returns the bytes that it allocated.
+    /// Applies a request as a multi-part batch, as is done for large requests. Returns the peak
+    /// allocation in bytes.
     fn apply(&mut self, request: &[u8]) -> u64 {
         let world = &mut self.world;
         world.sequence += 2;
-        world.entry(&[encode_parcel(NODE, 1, world.sequence - 1, Part::More, request)]);
-        let last = encode_parcel(NODE, 1, world.sequence, Part::Last, &[]);
+        world.entry(&[encode_proposal(NODE, 1, world.sequence - 1, BatchPart::More, request)]);
+        let last = encode_proposal(NODE, 1, world.sequence, BatchPart::Last, &[]);
         let entry = encode_entry(Stamp::new(UnixMillis(world.now), 1), [&*last]);
         let machine = &mut world.machine;
         let (index, before) =
             (machine.applied_index() + 1, (machine.revision(), machine.used_bytes()));
-        let mut verdict = Verdict::default();
+        let mut sink = OomSink::default();
         let (applied, peak) =
-            peak_of(|| machine.apply(index, &entry, &mut world.net, &mut verdict));
+            peak_of(|| machine.apply(index, &entry, &mut world.sandbox, &mut sink));
         applied.expect("the entry is well formed");
         assert_eq!(machine.statistics().contained_panics, 0);
-        if verdict.is_refused {
+        if sink.is_refused {
             assert_eq!((machine.revision(), machine.used_bytes()), before, "nothing was applied");
             self.refused += 1;
         }
         peak
     }
 
-    /// Runs a command by itself or in a transaction, or as a read if it is one.
-    fn check(&mut self, command: &Words, in_transaction: bool) -> Result<(), TestCaseError> {
+    /// Runs a command alone, in a transaction or as a read, and checks its allocation against its
+    /// charge.
+    fn check(&mut self, command: &Argv, in_transaction: bool) -> Result<(), TestCaseError> {
         let argv: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         let is_read = resolve(&argv).is_ok_and(|spec| spec.handler.reader(&argv).is_some());
         let peak = if in_transaction {
@@ -199,7 +208,7 @@ impl Bench {
         let shown: Vec<_> = argv
             .iter()
             .take(12)
-            .map(|word| word[..word.len().min(20)].escape_ascii().to_string())
+            .map(|arg| arg[..arg.len().min(20)].escape_ascii().to_string())
             .collect();
         prop_assert!(
             peak <= FACTOR * charge + UNCHARGED_BYTES,
@@ -210,40 +219,41 @@ impl Bench {
         Ok(())
     }
 
-    fn draw(&self, spec: &'static CommandSpec<Handler>, seed: u64) -> Words {
+    fn generate_command(&self, spec: &'static CommandSpec<Handler>, seed: u64) -> Argv {
         let mut rng = TestRng::from_seed(
             RngAlgorithm::XorShift,
             &(u128::from(seed) * 0x9e37_79b9_7f4a_7c15 + 1).to_le_bytes(),
         );
         let mut bits = || rng.next_u64();
-        let mut dice = Dice::of_all(&mut bits);
-        let mut command = extreme_call(&mut dice, spec, REPEATS, LONG_BYTES);
+        let mut generator = GeneratorRng::unrestricted(&mut bits);
+        let mut command = extreme_call(&mut generator, spec, REPEATS, LONG_BYTES);
         if spec.name == "RESTORE" {
             command[1] = b"new".to_vec();
-            command[3].clone_from(&self.payloads[dice.below(self.payloads.len())]);
+            command[3].clone_from(&self.payloads[generator.below(self.payloads.len())]);
         }
         command
     }
 }
 
-/// A payload of a string that LZF expands to 264 bytes for each of `runs` three-byte references.
+/// Returns a DUMP payload of an LZF string. Each of its `runs` three-byte references expands to 264
+/// bytes.
 fn compressed_string(runs: u32) -> Vec<u8> {
     let length = |number: u32| [&[0x80], &number.to_be_bytes()[..]].concat();
     let packed = [vec![0, b'a'], [0xE0, 0xFF, 0].repeat(runs as usize)].concat();
     let mut payload =
         [vec![0, 0xC3], length(packed.len() as u32), length(1 + 264 * runs), packed].concat();
-    rdb::finish(&mut payload, 10);
+    rdb::append_footer(&mut payload, 10);
     payload
 }
 
 fn check_all_commands(cases: u32, rng: TestRng) {
-    let bench = RefCell::new(Bench::new());
-    bench.borrow_mut().reset(&words("none"));
+    let fixture = RefCell::new(Fixture::new());
+    fixture.borrow_mut().reset(&split_args("none"));
     let config =
         Config { cases, failure_persistence: None, max_shrink_iters: 0, ..Config::default() };
     let mut seeds = TestRunner::new_with_rng(config.clone(), rng);
     let mut failures = Vec::new();
-    // These would remove the originals.
+    // Commands that would remove the originals run last.
     let keeps_originals =
         |spec: &&CommandSpec<Handler>| !matches!(spec.name, "FLUSHALL" | "FLUSHDB" | "SWAPDB");
     let (first, last): (Vec<_>, Vec<_>) =
@@ -252,40 +262,42 @@ fn check_all_commands(cases: u32, rng: TestRng) {
         let mut runner = TestRunner::new_with_rng(config.clone(), seeds.new_rng());
         let result =
             runner.run(&(any::<u64>(), prop::bool::weighted(0.25)), |(seed, in_transaction)| {
-                let command = bench.borrow().draw(spec, seed);
-                bench.borrow_mut().check(&command, in_transaction)
+                let command = fixture.borrow().generate_command(spec, seed);
+                fixture.borrow_mut().check(&command, in_transaction)
             });
         failures.extend(result.err().map(|failure| failure.to_string()));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    let large = bench.into_inner().large;
+    let large = fixture.into_inner().large;
     assert!(large > 100, "the commands are too small: only {large} were large");
 }
 
-/// Few drawn commands exceed the budget, so these make sure that a refusal is measured too.
+/// Few generated commands exceed the budget, so this test covers rejected commands explicitly.
 #[test]
 fn refused_commands_allocate_what_they_were_charged() {
-    let mut bench = Bench::new();
-    bench.reset(&words("none"));
-    let restore = [words("RESTORE new 0"), vec![compressed_string(200_000)]].concat();
-    for command in [restore, words("SETRANGE new 100000000 x")] {
+    let mut fixture = Fixture::new();
+    fixture.reset(&split_args("none"));
+    let restore = [split_args("RESTORE new 0"), vec![compressed_string(200_000)]].concat();
+    for command in [restore, split_args("SETRANGE new 100000000 x")] {
         for in_transaction in [false, true] {
-            bench.check(&command, in_transaction).expect("it stays within its charge");
+            fixture
+                .check(&command, in_transaction)
+                .expect("the allocation should stay within the charge");
         }
     }
-    assert_eq!(bench.refused, 4);
+    assert_eq!(fixture.refused, 4);
 }
 
-/// Ten fixed calls of each command.
+/// Runs ten deterministic calls of each command.
 #[test]
 fn commands_allocate_what_they_were_charged() {
     check_all_commands(10, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
 }
 
 #[test]
-fn a_long_word_in_place_of_a_keyword_is_not_copied() {
-    let mut bench = Bench::new();
-    bench.reset(&words("none"));
+fn long_invalid_keyword_is_not_copied() {
+    let mut fixture = Fixture::new();
+    fixture.reset(&split_args("none"));
     let long = "x".repeat(LONG_BYTES);
     for line in [
         "@ a",
@@ -295,14 +307,14 @@ fn a_long_word_in_place_of_a_keyword_is_not_copied() {
         "ZRANGE k 0 1 @",
         "ZUNION 1 k AGGREGATE @",
     ] {
-        bench.check(&words(&line.replace('@', &long)), false).expect(line);
+        fixture.check(&split_args(&line.replace('@', &long)), false).expect(line);
     }
 }
 
 #[test]
 fn copies_of_a_long_pattern_or_rule_are_charged() {
-    let mut bench = Bench::new();
-    bench.reset(&words("none"));
+    let mut fixture = Fixture::new();
+    fixture.reset(&split_args("none"));
     let long = "x".repeat(LONG_BYTES);
     for line in [
         "FCALL @ 0",
@@ -312,17 +324,17 @@ fn copies_of_a_long_pattern_or_rule_are_charged() {
         "ACL SETUSER resetchannels two ~@",
         "ACL SETUSER resetchannels three @",
     ] {
-        bench.check(&words(&line.replace('@', &long)), false).expect(line);
+        fixture.check(&split_args(&line.replace('@', &long)), false).expect(line);
     }
 }
 
 #[test]
 fn a_long_invalid_rule_or_setting_is_refused_without_a_copy() {
     let long = "x".repeat(LONG_BYTES);
-    for form in ["*", "+*", "-*", "+@*", "+config|*", "#*", "(*)"] {
-        let (mut user, rule) = (User::new(false), form.replace('*', &long));
+    for template in ["*", "+*", "-*", "+@*", "+config|*", "#*", "(*)"] {
+        let (mut user, rule) = (User::new(false), template.replace('*', &long));
         let (result, peak) = peak_of(|| user.set(rule.as_bytes(), false, &TABLE));
-        assert!(result.is_err() && peak < UNCHARGED_BYTES, "{form}: {result:?}, {peak} bytes");
+        assert!(result.is_err() && peak < UNCHARGED_BYTES, "{template}: {result:?}, {peak} bytes");
     }
     for name in ["maxmemory", "maxmemory-policy", "evict-protect"] {
         let mut settings = Settings::default();
@@ -331,7 +343,7 @@ fn a_long_invalid_rule_or_setting_is_refused_without_a_copy() {
     }
 }
 
-/// Two hundred new calls of each command.
+/// Runs 200 random calls of each command.
 #[test]
 #[ignore = "takes several minutes"]
 fn long_commands_allocate_what_they_were_charged() {

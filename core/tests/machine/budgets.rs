@@ -1,32 +1,32 @@
-//! What scripts pay for the commands that they call, and how much they may write. An entry of the log that takes for ever would stop every
-//! replica, at each start again.
+//! Tests the instruction and memory budgets of scripts. An entry that never finishes would hang
+//! every replica, even after a restart.
 
 use std::fs;
 
 use steadfast_core::commands::TABLE;
 use steadfast_core::script::sha1_hex;
 use steadfast_core::spec::Flags;
-use steadfast_lua::Engine;
+use steadfast_lua::LuaEngine;
 
 use crate::table::golden_script;
-use crate::world::{Net, World};
+use crate::world::{TestSandbox, World};
 
-/// Entries of each collection.
+/// The number of elements in each collection.
 const ENTRIES: usize = 5000;
 const STOPPED: &str = "it used up its budget of instructions";
 
 fn world() -> World {
-    World::with(Net::around(|| Box::new(Engine::new())))
+    World::with(TestSandbox::new(|| Box::new(LuaEngine::new())))
 }
 
 fn eval(world: &mut World, body: &str, argv: &[&str]) -> String {
     let command = ["EVAL", body, "0"].into_iter().chain(argv.iter().copied());
-    let command = command.map(|word| word.as_bytes().to_vec()).collect();
-    world.run(0, &[command]).words().first().expect("every request is answered").to_string()
+    let command = command.map(|arg| arg.as_bytes().to_vec()).collect();
+    world.run(0, &[command]).replies().first().expect("every request gets a reply").to_string()
 }
 
-/// A world with a large collection of each type, and as many keys.
-fn filled() -> World {
+/// Returns a world with a large collection of each type and `ENTRIES` string keys.
+fn populated_world() -> World {
     let mut world = world();
     let body = "for i = 1, ARGV[1] do
         redis.call('SET', 'key' .. i, i)
@@ -58,21 +58,23 @@ fn filled() -> World {
     world
 }
 
-/// What a script comes to that calls a command so often, with so many instructions.
-fn called(world: &mut World, line: &str, times: usize, instructions: usize) -> String {
-    world.say(&format!("CONFIG SET script-instructions-max {instructions}"));
+/// Runs a script that calls a command `times` times with the given instruction budget, and returns
+/// its reply.
+fn call_in_loop(world: &mut World, line: &str, times: usize, instructions: usize) -> String {
+    world.query(&format!("CONFIG SET script-instructions-max {instructions}"));
     let body = format!("for i = 1, {times} do redis.pcall(unpack(ARGV)) end return 'ran'");
     eval(world, &body, &line.split(' ').collect::<Vec<_>>())
 }
 
-/// Forty walks over five thousand entries are more than a hundred thousand instructions, whichever command walks.
+/// For any command, 40 scans of 5,000 elements must cost more than 100,000 instructions.
 ///
-/// The golden script of a command that scripts can call and that is not `FAST` must have a `# cost:` line. It gives a call that examines
-/// much of the data in [`filled`]. Or it says `bounded`: the command costs no more than its arguments, or than it cost to create what it
-/// removes.
+/// If scripts can call a command and it is not `FAST`, its golden script must have a `# cost:`
+/// line. That line contains either a call that examines much of the data in [`populated_world`], or
+/// the word `bounded`. A command is `bounded` if its cost is limited by the size of its arguments,
+/// or by the cost of creating the data that it removes.
 #[test]
-fn scripts_pay_for_what_they_call() {
-    let (mut world, mut tried) = (filled(), 0);
+fn scripts_are_charged_for_commands() {
+    let (mut world, mut tried) = (populated_world(), 0);
     for spec in TABLE.specs() {
         let script =
             fs::read_to_string(golden_script(spec)).expect("every command has a golden script");
@@ -86,8 +88,8 @@ fn scripts_pay_for_what_they_call() {
         );
         for call in costs.into_iter().filter(|cost| *cost != "bounded") {
             let argv: Vec<&[u8]> = call.split(' ').map(str::as_bytes).collect();
-            assert_eq!(TABLE.resolve(&argv).map(|called| called.name), Ok(spec.name), "{call}");
-            let outcome = called(&mut world, call, 40, 100_000);
+            assert_eq!(TABLE.resolve(&argv).map(|resolved| resolved.name), Ok(spec.name), "{call}");
+            let outcome = call_in_loop(&mut world, call, 40, 100_000);
             assert!(outcome.contains(STOPPED), "{call}: {outcome}");
             tried += 1;
         }
@@ -95,16 +97,17 @@ fn scripts_pay_for_what_they_call() {
     assert!(tried > 70, "{tried}");
 }
 
-/// What one short command makes every node copy is no more than it holds, or a few megabytes.
+/// A short command cannot make a node copy more than the size of the stored data or a few
+/// megabytes.
 #[test]
-fn short_commands_are_not_answered_without_end() {
+fn short_commands_cannot_produce_huge_replies() {
     let mut world = World::new();
-    world.say(&format!("HSET h f {} g 1", "v".repeat(1 << 20)));
+    world.query(&format!("HSET h f {} g 1", "v".repeat(1 << 20)));
     for id in 1..=9 {
-        world.say(&format!("XADD s {id} f {}", "v".repeat(1 << 20)));
+        world.query(&format!("XADD s {id} f {}", "v".repeat(1 << 20)));
     }
-    world.say("XGROUP CREATE s g 0");
-    world.say("XREADGROUP GROUP g c STREAMS s >");
+    world.query("XGROUP CREATE s g 0");
+    world.query("XREADGROUP GROUP g c STREAMS s >");
     let (streams, ids, entries) = (" s".repeat(20), " 0".repeat(20), " 1-0".repeat(20));
     for line in [
         format!("HGETEX h EX 10 FIELDS 20{}", " f".repeat(20)),
@@ -113,28 +116,37 @@ fn short_commands_are_not_answered_without_end() {
         format!("XREADGROUP GROUP g other STREAMS{streams}{ids}"),
         format!("XCLAIM s g other 0{entries}"),
     ] {
-        let refused = world.say(&line);
-        assert!(refused.starts_with("-ERR the same is asked for too often"), "{refused}");
+        let refused = world.query(&line);
+        assert!(
+            refused
+                .starts_with("-ERR the reply would be too large because an argument is repeated"),
+            "{refused}"
+        );
     }
-    let both = world.say("XREADGROUP GROUP g c STREAMS s s 0 >");
-    assert!(!both.starts_with('-'), "what it has and what is new may be asked for at once: {both}");
-    world.say(&format!("SET v1 {}", "v".repeat(1 << 20)));
-    world.say(&format!("RPUSH l{}", " 1".repeat(600)));
-    let refused = world.say("SORT l GET v* GET v* STORE t");
-    assert!(refused.starts_with("-ERR the GET patterns find too much"), "{refused}");
-    assert_eq!(world.say("XGROUP CREATECONSUMER s g other"), ":1", "nobody was made before");
-    assert_eq!(world.say("HTTL h FIELDS 1 f"), "[:-1]", "nothing was changed");
-    assert_eq!(world.say("HGETEX h EX 10 FIELDS 3 g g g"), "[1 1 1]");
-    // Something that begins as a HyperLogLog does, and goes on for long.
+    let both = world.query("XREADGROUP GROUP g c STREAMS s s 0 >");
+    assert!(!both.starts_with('-'), "pending and new entries can be read in one call: {both}");
+    world.query(&format!("SET v1 {}", "v".repeat(1 << 20)));
+    world.query(&format!("RPUSH l{}", " 1".repeat(600)));
+    let refused = world.query("SORT l GET v* GET v* STORE t");
+    assert!(refused.starts_with("-ERR the results of the GET patterns are too large"), "{refused}");
+    assert_eq!(
+        world.query("XGROUP CREATECONSUMER s g other"),
+        ":1",
+        "the rejected commands created no consumer"
+    );
+    assert_eq!(world.query("HTTL h FIELDS 1 f"), "[:-1]", "nothing was changed");
+    assert_eq!(world.query("HGETEX h EX 10 FIELDS 3 g g g"), "[1 1 1]");
+    // A long string with a HyperLogLog header.
     for line in ["SET long HYLL", "SETBIT long 39 1", "SETRANGE long 100000 x"] {
-        world.say(line);
+        world.query(line);
     }
-    assert!(world.say("PFDEBUG DECODE long").starts_with("-INVALIDOBJ"));
+    assert!(world.query("PFDEBUG DECODE long").starts_with("-INVALIDOBJ"));
 }
 
-/// Few entries, or keys, may be long, and patterns may be made to take long.
+/// Even with few elements or keys, a command can be expensive: values can be long, and a pattern
+/// can be slow to match.
 #[test]
-fn scripts_pay_for_long_words() {
+fn scripts_are_charged_for_long_values_and_patterns() {
     let mut world = world();
     let body = "local v = string.rep('a', 100000)
         for i = 1, 50 do redis.call('SADD', 's', i .. v) end
@@ -152,24 +164,24 @@ fn scripts_pay_for_long_words() {
         format!("HSCAN h 0 MATCH {pattern}"),
         format!("PUBLISH {long} x"),
     ] {
-        let outcome = called(&mut world, &line, 40, 1_000_000);
+        let outcome = call_in_loop(&mut world, &line, 40, 1_000_000);
         assert!(outcome.contains(STOPPED), "{}: {outcome}", &line[..40.min(line.len())]);
     }
 }
 
-/// A queue is taken over by giving it another name, however long it is.
+/// Scripts claim a queue by renaming it, so the cost must not depend on its length.
 #[test]
-fn new_names_are_cheap() {
-    let mut world = filled();
+fn rename_is_cheap() {
+    let mut world = populated_world();
     let body = "for i = 1, 100 do redis.call('RENAME', 'l', 'taken') redis.call('RENAME', 'taken', 'l') end return 'ran'";
-    world.say("CONFIG SET script-instructions-max 100000");
+    world.query("CONFIG SET script-instructions-max 100000");
     assert_eq!(eval(&mut world, body, &[]), "ran");
 }
 
-/// What scripts do all the time costs next to nothing, however large the collections are.
+/// The commands that scripts use most often are cheap, regardless of the size of the collection.
 #[test]
-fn short_commands_stay_cheap() {
-    let mut world = filled();
+fn common_commands_are_cheap() {
+    let mut world = populated_world();
     for line in [
         "GET key1",
         "SET lock token NX PX 30000",
@@ -192,7 +204,7 @@ fn short_commands_stay_cheap() {
         "GETRANGE long 0 9",
         "SETRANGE long 5 abc",
     ] {
-        assert_eq!(called(&mut world, line, 40, 60_000), "ran", "{line}");
+        assert_eq!(call_in_loop(&mut world, line, 40, 60_000), "ran", "{line}");
     }
 }
 
@@ -205,24 +217,24 @@ fn a_long_shebang_is_rejected() {
     assert_eq!(eval(&mut world, &body(200), &[]), "-ERR Invalid script shebang");
 }
 
-/// A database that is flushed has to be made again.
+/// A flushed database has to be allocated again.
 #[test]
-fn flushing_again_and_again_is_paid_for() {
+fn repeated_flushes_are_charged() {
     let mut world = world();
-    world.say("CONFIG SET room-bytes 100000000");
-    world.say("CONFIG SET script-instructions-max 1000000");
+    world.query("CONFIG SET room-bytes 100000000");
+    world.query("CONFIG SET script-instructions-max 1000000");
     let body = "while true do redis.call('SET', 'x', 1) redis.call('FLUSHDB') end";
     let outcome = eval(&mut world, body, &[]);
     assert!(outcome.starts_with("-OOM"), "{outcome}");
 }
 
-/// A script that writes without end is taken back before memory is full, whatever it writes.
+/// A script that writes in an endless loop is rolled back before memory runs out.
 #[test]
-fn scripts_write_so_much_and_no_more() {
+fn script_writes_are_limited() {
     let mut world = world();
-    world.say("SET old value");
-    world.say("CONFIG SET room-bytes 200000000");
-    world.say("CONFIG SET script-instructions-max 2000000000");
+    world.query("SET old value");
+    world.query("CONFIG SET room-bytes 200000000");
+    world.query("CONFIG SET script-instructions-max 2000000000");
     for body in [
         "for i = 1, 1e9 do redis.call('SETRANGE', 'x' .. i, 50000000, 'a') end",
         "redis.call('SETRANGE', 'x', 50000000, 'a') for i = 1, 1e9 do redis.pcall('COPY', 'x', 'x' .. i) end",
@@ -230,18 +242,19 @@ fn scripts_write_so_much_and_no_more() {
     ] {
         let outcome = eval(&mut world, body, &[]);
         assert!(outcome.starts_with("-OOM"), "{body}: {outcome}");
-        assert_eq!((world.say("DBSIZE"), world.say("GET old")), (":1".into(), "value".into()));
+        assert_eq!((world.query("DBSIZE"), world.query("GET old")), (":1".into(), "value".into()));
     }
 }
 
-/// What a script has replaced or deleted of its own is given back while it runs, and what trees share is there once.
+/// Values that a script creates and then replaces or deletes are freed while it runs. Shared tree
+/// nodes count once.
 #[test]
-fn what_is_given_back_does_not_count() {
-    let mut world = filled();
-    world.say("CONFIG SET room-bytes 200000000");
+fn freed_memory_is_not_charged() {
+    let mut world = populated_world();
+    world.query("CONFIG SET room-bytes 200000000");
     let body = "local v = string.rep('x', 2 ^ 20) for i = 1, 4000 do redis.call('SET', 'new', v) end return 'ran'";
-    assert_eq!(eval(&mut world, body, &[]), "ran", "with the budgets that there are by default");
-    world.say("CONFIG SET script-instructions-max 2000000000");
+    assert_eq!(eval(&mut world, body, &[]), "ran", "with the default budgets");
+    world.query("CONFIG SET script-instructions-max 2000000000");
     for body in [
         "local v = string.rep('x', 1000000) for i = 1, 300 do redis.call('SET', 'new', v) redis.call('DEL', 'new') end return 'ran'",
         "local v = string.rep('x', 1000000) for i = 1, 300 do redis.call('SET', 'new', '') redis.call('APPEND', 'new', v) end return 'ran'",
@@ -252,12 +265,13 @@ fn what_is_given_back_does_not_count() {
     }
 }
 
-/// A reply of a quarter of the memory fits as often as it is asked for, and so does every key one by one.
+/// A script can repeatedly fetch a reply that takes up a quarter of its memory budget, and can
+/// iterate over all keys.
 #[test]
-fn garbage_is_no_memory() {
+fn lua_garbage_is_not_charged() {
     let mut world = world();
-    world.say("CONFIG SET room-bytes 60000000");
-    world.say("CONFIG SET script-instructions-max 2000000000");
+    world.query("CONFIG SET room-bytes 60000000");
+    world.query("CONFIG SET script-instructions-max 2000000000");
     for (body, expected) in [
         ("for i = 1, 100000 do redis.call('SET', 'key:' .. i, i) end return 'ran'", "ran"),
         (
@@ -282,30 +296,31 @@ fn garbage_is_no_memory() {
     }
 }
 
-/// Bodies that come by EVAL push out the oldest of their kind, never one that was loaded, nor one that is run again and again.
+/// Caching a script through EVAL evicts the least recently used EVAL script. Scripts from SCRIPT
+/// LOAD are never evicted.
 #[test]
-fn scripts_by_eval_are_forgotten() {
+fn eval_scripts_are_evicted_in_lru_order() {
     let mut world = world();
     let sha = |body: &str| String::from_utf8(sha1_hex(body.as_bytes()).to_vec()).expect("hex");
     let [loaded, both, used, unused] =
         ["return 1", "return 2", "return 3", "return 4"].map(|body| (body, sha(body)));
     eval(&mut world, both.0, &[]);
     for (body, _) in [&loaded, &both] {
-        let load = ["SCRIPT", "LOAD", body].map(|word| word.as_bytes().to_vec());
+        let load = ["SCRIPT", "LOAD", body].map(|arg| arg.as_bytes().to_vec());
         world.run(0, &[load.to_vec()]);
     }
     eval(&mut world, unused.0, &[]);
     eval(&mut world, used.0, &[]);
-    let ask = format!("SCRIPT EXISTS {} {} {} {}", loaded.1, both.1, used.1, unused.1);
+    let exists_command = format!("SCRIPT EXISTS {} {} {} {}", loaded.1, both.1, used.1, unused.1);
     for number in 0..600 {
         if number == 400 {
-            assert_eq!(world.say(&ask), "[:1 :1 :1 :1]");
+            assert_eq!(world.query(&exists_command), "[:1 :1 :1 :1]");
             world = world.restored(1000); // the order is part of the state
         }
         eval(&mut world, &format!("return 'argument {number}'"), &[]);
-        assert_eq!(world.say(&format!("EVALSHA {} 0", used.1)), ":3");
+        assert_eq!(world.query(&format!("EVALSHA {} 0", used.1)), ":3");
     }
-    assert_eq!(world.say(&ask), "[:1 :1 :1 :0]");
+    assert_eq!(world.query(&exists_command), "[:1 :1 :1 :0]");
     let large = "-".repeat(1 << 20);
     for number in 0..70 {
         assert_eq!(
@@ -313,21 +328,21 @@ fn scripts_by_eval_are_forgotten() {
             format!(":{number}")
         );
     }
-    assert_eq!(world.say(&ask), "[:1 :1 :0 :0]");
-    assert_eq!(world.say("SCRIPT LOAD return"), sha("return"));
+    assert_eq!(world.query(&exists_command), "[:1 :1 :0 :0]");
+    assert_eq!(world.query("SCRIPT LOAD return"), sha("return"));
 }
 
-/// A library may have very many functions, and be loaded again: that costs what they do, and not the square of it.
+/// Loading or replacing a library with many functions takes linear time.
 #[test]
 fn libraries_may_have_many_functions() {
     let mut world = world();
     let library = "#!lua name=l\nlocal f = function() return 7 end for i = 1, 60000 do redis.register_function('f' .. i, f) end";
-    let load = ["FUNCTION", "LOAD", "REPLACE", library].map(|word| word.as_bytes().to_vec());
+    let load = ["FUNCTION", "LOAD", "REPLACE", library].map(|arg| arg.as_bytes().to_vec());
     for _ in 0..3 {
-        assert_eq!(world.run(0, &[load.to_vec()]).words(), ["l"]);
+        assert_eq!(world.run(0, &[load.to_vec()]).replies(), ["l"]);
     }
-    assert_eq!(world.say("FCALL f59999 0"), ":7");
-    assert_eq!(world.restored(1000).say("FCALL F60000 0"), ":7");
-    assert_eq!(world.say("FUNCTION FLUSH"), "Ok");
-    assert_eq!(world.machine.holdings().library_bytes, 0);
+    assert_eq!(world.query("FCALL f59999 0"), ":7");
+    assert_eq!(world.restored(1000).query("FCALL F60000 0"), ":7");
+    assert_eq!(world.query("FUNCTION FLUSH"), "Ok");
+    assert_eq!(world.machine.memory_stats().library_bytes, 0);
 }

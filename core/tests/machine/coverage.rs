@@ -1,17 +1,18 @@
-//! What random commands have come to: how many succeeded, and how often each command, option and error text was there. What can be there
-//! is read from the command table and from the core's source, so that nothing new is forgotten.
+//! Measures the coverage of random commands: how many succeeded, and how often each command, option
+//! and error occurred. The expected items come from the command table and the source code, so new
+//! ones are included automatically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use steadfast_core::commands::FAMILIES;
-use steadfast_generate::{Call, is_dealt, options};
+use steadfast_generate::{Call, is_generated_for_redis, options};
 
-use crate::script::{Answer, scripts};
+use crate::script::{Resp2Reply, scripts};
 
-/// What an error begins with.
-const CODES: [&str; 9] = [
+/// The prefixes that identify a string literal as an error reply.
+const ERROR_CODES: [&str; 9] = [
     "ERR ",
     "WRONGTYPE ",
     "NOSCRIPT ",
@@ -23,17 +24,17 @@ const CODES: [&str; 9] = [
     "NOGROUP ",
 ];
 
-const FIELDS_EXPIRE: &str = "deadlines of fields are not judged";
-const NEWER: &str = "is of a command that came later";
-/// Error texts of the source that no stream can meet, and why.
-const UNHEARD: &[(&str, &str)] = &[
+const FIELDS_EXPIRE: &str = "field expiry is not compared";
+const NEWER_COMMAND: &str = "the command is newer than Redis 7.4";
+/// Errors in the source code that random commands do not trigger, each with the reason.
+const UNREACHABLE_ERRORS: &[(&str, &str)] = &[
     ("ERR ACL failure in script", USERS),
     ("ERR An LFU maxmemory policy is selected", SETTINGS),
-    ("ERR BITFIELD_RO only supports", "its syntax has nothing else"),
+    ("ERR BITFIELD_RO only supports", "the syntax has no other subcommand"),
     ("ERR BY option of SORT denied", USERS),
     ("ERR CONFIG SET failed", SETTINGS),
     ("ERR Error in ACL SETUSER", USERS),
-    ("ERR FUNCTION FLUSH only supports", "the syntax has those that there are"),
+    ("ERR FUNCTION FLUSH only supports", "the syntax lists only valid options"),
     ("ERR FUNCTION LOAD timeout", "the generated libraries load within a few instructions"),
     ("ERR GET option of SORT denied", USERS),
     ("ERR Mandatory argument FIELDS", FIELDS_EXPIRE),
@@ -41,60 +42,60 @@ const UNHEARD: &[(&str, &str)] = &[
     ("ERR Parameter `numFields`", FIELDS_EXPIRE),
     ("ERR The `numfields`", FIELDS_EXPIRE),
     ("ERR invalid expire time, must", FIELDS_EXPIRE),
-    ("ERR this command can", NEWER),
-    ("ERR Increment is not", NEWER),
-    ("ERR LBOUND ", NEWER),
-    ("ERR UBOUND ", NEWER),
-    ("ERR max_burst and quantity can", NEWER),
-    ("ERR the rate is too low", NEWER),
-    ("ERR Insufficient memory, transient memory for LCS", "strings are short here"),
-    ("ERR the GET patterns find too much", "strings are short here"),
-    ("ERR the reply would be too long", "strings are short here"),
-    ("ERR the same is asked for too often", "strings are short here"),
-    ("ERR GEOSEARCHSTORE is not compatible", "its syntax has none of these options"),
-    ("ERR Invalid OVERFLOW type", "the syntax has those that there are"),
-    ("ERR exactly one of ", "the syntax has one of each"),
-    ("ERR the ANY argument requires", "the syntax has it behind COUNT"),
-    ("ERR unsupported unit provided", "the syntax has those that there are"),
+    ("ERR this command can", NEWER_COMMAND),
+    ("ERR Increment is not", NEWER_COMMAND),
+    ("ERR LBOUND ", NEWER_COMMAND),
+    ("ERR UBOUND ", NEWER_COMMAND),
+    ("ERR max_burst and quantity can", NEWER_COMMAND),
+    ("ERR the rate is too low", NEWER_COMMAND),
+    ("ERR Insufficient memory, transient memory for LCS", "generated strings are short"),
+    ("ERR the results of the GET patterns are too large", "generated strings are short"),
+    ("ERR the reply is too large for a read", "generated strings are short"),
+    (
+        "ERR the reply would be too large because an argument is repeated",
+        "generated strings are short",
+    ),
+    ("ERR GEOSEARCHSTORE is not compatible", "the syntax has none of these options"),
+    ("ERR Invalid OVERFLOW type", "the syntax lists only valid options"),
+    ("ERR exactly one of ", "the syntax has exactly one of each"),
+    ("ERR the ANY argument requires", "the syntax allows it only after COUNT"),
+    ("ERR unsupported unit provided", "the syntax lists only valid units"),
     ("ERR Invalid IDLE option", GROUPS),
     ("ERR Invalid RETRYCOUNT option", GROUPS),
     ("ERR Invalid TIME option", GROUPS),
     ("ERR Invalid min-idle-time", GROUPS),
-    ("ERR Missing GROUP option", "the syntax has it"),
-    ("ERR NOVALUES option", "no other syntax has it"),
-    ("ERR syntax error, LIMIT cannot", "the syntax has it behind a strategy"),
-    ("ERR syntax error, XTRIM must", "the syntax has one"),
-    ("ERR the script is too long", "scripts are short here"),
-    ("ERR Invalid arguments specified for command", "is what COMMAND GETKEYS answers"),
+    ("ERR Missing GROUP option", "the syntax requires it"),
+    ("ERR NOVALUES option", "only the syntax of HSCAN has it"),
+    ("ERR syntax error, LIMIT cannot", "the syntax allows it only after a strategy"),
+    ("ERR syntax error, XTRIM must", "the syntax requires a strategy"),
+    ("ERR the script is too long", "generated scripts are short"),
+    ("ERR Invalid arguments specified for command", "only COMMAND GETKEYS returns it"),
     ("ERR The ", USERS),
     ("ERR Unknown option or number of arguments for CONFIG SET", SETTINGS),
-    ("ERR TESTFAILED ", "it does not"),
-    ("ERR Unknown PFDEBUG ", "the syntax has those that there are"),
+    ("ERR TESTFAILED ", "the self-test does not fail"),
+    ("ERR Unknown PFDEBUG ", "the syntax lists only valid subcommands"),
     ("ERR Use SCRIPT DEBUG", DEBUGGER),
-    ("ERR Pre-GA function format", "no release has ever written it"),
-    ("ERR Wrong restore policy given", "the syntax has those that there are"),
-    ("ERR library name argument was not given", "the syntax has it behind LIBRARYNAME"),
-    ("ERR libraries of functions may take", "libraries are short here"),
-    ("ERR a script can", "scripts are refused each other before"),
-    ("ERR internal error", "there is none"),
-    ("ERR reached lua stack limit", "is where replies are nested deeper than any client follows"),
-    ("ERR the interpreter failed", "it does not"),
-    (
-        "ERR the script cache is full",
-        "a script's budget and the cache are larger than what is drawn",
-    ),
-    ("ERR the script publishes too much", "a script publishes once"),
-    ("ERR the script was stopped", "a script's budget and the cache are larger than what is drawn"),
-    ("ERR there is no room for more ACL rules", USERS),
-    ("ERR there are too many subscriptions", "nobody subscribes"),
-    ("ERR there is no debugger", DEBUGGER),
-    ("ERR timeout is out of range", "Redis 7.0.15 takes what is too large for negative"),
+    ("ERR Pre-GA function format", "no release writes this format"),
+    ("ERR Wrong restore policy given", "the syntax lists only valid policies"),
+    ("ERR library name argument was not given", "the syntax requires it after LIBRARYNAME"),
+    ("ERR function libraries would exceed", "generated libraries are short"),
+    ("ERR a script can", "an earlier check rejects nested scripts"),
+    ("ERR internal error", "only a bug causes it"),
+    ("ERR reached lua stack limit", "generated replies are not nested that deeply"),
+    ("ERR the interpreter failed", "only a bug causes it"),
+    ("ERR the script cache is full", "generated scripts do not fill the cache"),
+    ("ERR the script has published too much", "a generated script publishes at most once"),
+    ("ERR the script was stopped", "generated scripts stay within the budget"),
+    ("ERR ACL users would exceed their total size limit", USERS),
+    ("ERR the subscription limit is reached", "no client subscribes"),
+    ("ERR script debugging is not supported", DEBUGGER),
+    ("ERR timeout is out of range", "Redis 7.0.15 treats a timeout that is too large as negative"),
     ("ERR unknown error", "every error has a text"),
     ("ERR value is out of range, value must between 0 and 1", "no generated script calls WAITAOF"),
-    ("INVALIDOBJ ", "nobody else writes into a HyperLogLog"),
-    ("NOTBUSY ", "no script runs beside another command"),
-    ("UNBLOCKED ", "nobody waits"),
-    ("WRONGTYPE Key is not", "seldom does a HyperLogLog's command meet another string"),
+    ("INVALIDOBJ ", "generated commands do not corrupt a HyperLogLog"),
+    ("NOTBUSY ", "scripts never run concurrently with other commands"),
+    ("UNBLOCKED ", "no client blocks"),
+    ("WRONGTYPE Key is not", "HyperLogLog commands rarely get another kind of string"),
     ("ERR First argument must be a number", MISUSE),
     ("ERR Function already exists in the library", MISUSE),
     ("ERR Invalid log level", MISUSE),
@@ -119,50 +120,50 @@ const UNHEARD: &[(&str, &str)] = &[
     ("ERR the command would take too long", LIMITS),
     ("ERR the pattern is too complex", LIMITS),
     ("ERR the reads of the transaction have used up", LIMITS),
-    ("ERR the transaction has used up", LIMITS),
+    ("ERR the transaction exceeded its budget", LIMITS),
 ];
 const MISUSE: &str = "the generated scripts pass valid arguments to the `redis` library";
 const LIMITS: &str = "the generated commands stay far below the limits on work";
-const GROUPS: &str = "seldom is the group there; the scripts of XCLAIM have it";
-const SETTINGS: &str = "settings are no data";
-const USERS: &str = "everybody may do everything here";
-const DEBUGGER: &str = "there is no debugger";
+const GROUPS: &str = "the group rarely exists; the golden scripts of XCLAIM cover it";
+const SETTINGS: &str = "settings are not generated";
+const USERS: &str = "all commands run with full permissions";
+const DEBUGGER: &str = "script debugging is not supported";
 
-/// Forms of values: large collections and small ones.
-const FORMS: [&str; 9] =
+/// The encodings of small and large values.
+const ENCODINGS: [&str; 9] =
     ["embstr", "hashtable", "int", "intset", "listpack", "quicklist", "raw", "skiplist", "stream"];
 
-/// Counts of what there was.
+/// Counts of the commands, options, errors and encodings that occurred.
 #[derive(Debug, Default)]
 pub struct Coverage {
     pub calls: usize,
-    pub good: usize,
+    pub successes: usize,
     /// Commands that have succeeded.
     pub succeeded: BTreeSet<&'static str>,
-    /// Fields of hashes that were deleted at their deadlines.
+    /// The number of hash fields that expired.
     pub expired_fields: u64,
     commands: BTreeMap<&'static str, usize>,
     options: BTreeMap<(&'static str, &'static str), usize>,
     errors: BTreeMap<String, usize>,
-    forms: BTreeMap<String, usize>,
+    encodings: BTreeMap<String, usize>,
 }
 
 impl Coverage {
-    /// Counts a call and what it was answered.
-    pub fn add(&mut self, call: &Call, answer: &Answer) {
+    /// Counts a call and its reply.
+    pub fn add(&mut self, call: &Call, reply: &Resp2Reply) {
         self.calls += 1;
-        if !matches!(answer, Answer::Error(_)) {
-            self.good += 1;
+        if !matches!(reply, Resp2Reply::Error(_)) {
+            self.successes += 1;
             self.succeeded.insert(call.spec.name);
         }
         *self.commands.entry(call.spec.name).or_default() += 1;
         for option in &call.options {
             *self.options.entry((call.spec.name, option)).or_default() += 1;
         }
-        if let ("OBJECT|ENCODING", Answer::Bulk(form)) = (call.spec.name, answer) {
-            *self.forms.entry(String::from_utf8_lossy(form).into_owned()).or_default() += 1;
+        if let ("OBJECT|ENCODING", Resp2Reply::Bulk(encoding)) = (call.spec.name, reply) {
+            *self.encodings.entry(String::from_utf8_lossy(encoding).into_owned()).or_default() += 1;
         }
-        self.hear(answer);
+        self.count_errors(reply);
         if let Some(inner) = &call.inner {
             for option in &inner.options {
                 *self.options.entry((inner.spec.name, option)).or_default() += 1;
@@ -170,10 +171,10 @@ impl Coverage {
         }
     }
 
-    /// Adds what there was in another stream.
-    pub fn absorb(&mut self, other: Self) {
+    /// Adds the counts from another command stream.
+    pub fn merge(&mut self, other: Self) {
         self.calls += other.calls;
-        self.good += other.good;
+        self.successes += other.successes;
         self.succeeded.extend(other.succeeded);
         self.expired_fields += other.expired_fields;
         for (command, count) in other.commands {
@@ -185,48 +186,53 @@ impl Coverage {
         for (text, count) in other.errors {
             *self.errors.entry(text).or_default() += count;
         }
-        for (form, count) in other.forms {
-            *self.forms.entry(form).or_default() += count;
+        for (encoding, count) in other.encodings {
+            *self.encodings.entry(encoding).or_default() += count;
         }
     }
 
-    fn hear(&mut self, answer: &Answer) {
-        match answer {
-            Answer::Error(text) => {
+    fn count_errors(&mut self, reply: &Resp2Reply) {
+        match reply {
+            Resp2Reply::Error(text) => {
                 let text = String::from_utf8_lossy(text);
                 *self.errors.entry(without_names(&text)).or_default() += 1;
             }
-            Answer::Array(items) => items.iter().for_each(|item| self.hear(item)),
+            Resp2Reply::Array(items) => items.iter().for_each(|item| self.count_errors(item)),
             _ => {}
         }
     }
 
-    /// How often each command, option, form of a value and error text was there that can be.
+    /// Returns the count of each expected command, option, encoding and error.
     pub fn lines(&self) -> Vec<(String, usize)> {
         let mut lines = Vec::new();
         for spec in FAMILIES.iter().flat_map(|family| family.commands) {
-            if !is_dealt(spec.name, "") {
+            if !is_generated_for_redis(spec.name, "") {
                 continue;
             }
             let count = self.commands.get(spec.name).copied().unwrap_or_default();
             lines.push((spec.name.to_owned(), count));
-            for option in options(spec).into_iter().filter(|option| is_dealt(spec.name, option)) {
+            for option in
+                options(spec).into_iter().filter(|option| is_generated_for_redis(spec.name, option))
+            {
                 let count = self.options.get(&(spec.name, option)).copied().unwrap_or_default();
                 lines.push((format!("{} {option}", spec.name), count));
             }
         }
-        for form in FORMS {
-            lines.push((form.to_owned(), self.forms.get(form).copied().unwrap_or_default()));
+        for encoding in ENCODINGS {
+            lines.push((
+                encoding.to_owned(),
+                self.encodings.get(encoding).copied().unwrap_or_default(),
+            ));
         }
-        for text in texts() {
-            let heard = self.errors.iter().filter(|(heard, _)| heard.starts_with(&text));
-            lines.push((text.clone(), heard.map(|(_, count)| count).sum()));
+        for text in source_error_texts() {
+            let matching = self.errors.iter().filter(|(error, _)| error.starts_with(&text));
+            lines.push((text.clone(), matching.map(|(_, count)| count).sum()));
         }
         lines
     }
 }
 
-/// An error text without what it repeats of a command.
+/// Replaces the quoted parts of an error, which echo the command's arguments.
 fn without_names(text: &str) -> String {
     let text = text.split(" script: ").next().unwrap_or_default();
     let parts = text.split('\'').enumerate();
@@ -234,34 +240,39 @@ fn without_names(text: &str) -> String {
     parts.join("'")
 }
 
-/// Every error text of the source, up to where it repeats something.
-fn texts() -> BTreeSet<String> {
+/// Returns the expected errors from the source code, each cut off at its first placeholder, escape
+/// or quote.
+fn source_error_texts() -> BTreeSet<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (mut folders, mut found) = (vec![root.join("src"), root.join("lua/src")], BTreeSet::new());
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("it is a folder").flatten() {
+    let (mut directories, mut found) =
+        (vec![root.join("src"), root.join("lua/src")], BTreeSet::new());
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).expect("failed to read a source directory").flatten() {
             let path: PathBuf = entry.path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
                 continue;
             }
-            let text = fs::read_to_string(&path).expect("sources are text");
+            let text = fs::read_to_string(&path).expect("failed to read a source file");
             let text = text.split("#[cfg(test)]").next().unwrap_or_default();
-            let starts = text.split('"').filter(|it| CODES.iter().any(|code| it.starts_with(code)));
+            let starts =
+                text.split('"').filter(|it| ERROR_CODES.iter().any(|code| it.starts_with(code)));
             found.extend(starts.map(|it| {
                 let end = it.find(['{', '\\', '\'']).unwrap_or(it.len());
                 it[..end].to_owned()
             }));
         }
     }
-    found.retain(|text| !UNHEARD.iter().any(|(unheard, _)| text.starts_with(unheard)));
-    // Commands that Redis 7.4 lacks are not drawn. Their errors are those that only golden scripts with a `# since:` line show.
-    let scripts =
-        scripts().into_iter().map(|path| fs::read_to_string(path).expect("scripts are text"));
+    found.retain(|text| !UNREACHABLE_ERRORS.iter().any(|(prefix, _)| text.starts_with(prefix)));
+    // Commands that Redis 7.4 lacks are not generated. Their errors appear only in golden scripts
+    // with a `# since:` line.
+    let scripts = scripts()
+        .into_iter()
+        .map(|path| fs::read_to_string(path).expect("failed to read a golden script"));
     let (newer, older): (Vec<_>, Vec<_>) = scripts.partition(|script| script.contains("# since:"));
     let (newer, older) = (newer.concat(), older.concat());
     found.retain(|text| older.contains(text) || !newer.contains(text));
     found.remove("ERR ");
-    assert!(found.len() > 50, "the source has its error texts elsewhere");
+    assert!(found.len() > 50, "too few error texts were found in the source code");
     found
 }

@@ -1,102 +1,115 @@
-//! The state machine's promises one by one, over its public border: time, expiry, WATCH, gateways, containment.
-//! Laws over random commands: `laws.rs`.
+//! Tests individual guarantees of the state machine through its public API: time, expiry, WATCH,
+//! gateways and panic containment. See `properties.rs` for property tests with random commands.
 
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{
-    EntryError, Part, SEMANTICS_LEVEL, decode_op, encode_away, encode_bootstrap, encode_entry,
-    encode_level, encode_parcel, encode_register, encode_retire, encode_tick, push_command,
+    BatchPart, EntryError, SEMANTICS_LEVEL, decode_op, encode_bootstrap, encode_entry,
+    encode_level, encode_proposal, encode_register, encode_retire, encode_tick, encode_unreachable,
+    push_command,
 };
 use steadfast_core::machine::{StateMachine, WatchOutcome};
 use steadfast_core::state::gateways::GatewayState;
 use steadfast_core::state::settings::Settings;
 
-use crate::world::{Heard, NODE, Net, START, World, batch, snapshot_of, words};
+use crate::world::{NODE, Recorded, START, TestSandbox, World, batch, snapshot_of, split_args};
 
-/// Another node, with a gateway of its own.
-const OTHER: u64 = 9;
+/// The id of a second gateway node.
+const OTHER_NODE: u64 = 9;
 
-/// Time never runs back: a lower stamp is applied with the time of the last one.
+/// An entry whose stamp is earlier than the previous entry's is applied at the previous entry's
+/// time.
 #[test]
-fn stamps_are_clamped() {
+fn stamp_time_never_decreases() {
     let mut world = World::new();
-    let (_, applied) = world.stamped(START + 500, &[encode_tick()]);
+    let (_, applied) = world.entry_at(START + 500, &[encode_tick()]);
     assert_eq!(applied.stamp.time, UnixMillis(START + 500));
-    let (_, applied) = world.stamped(START + 100, &[encode_tick()]);
+    let (_, applied) = world.entry_at(START + 100, &[encode_tick()]);
     assert_eq!(applied.stamp.time, UnixMillis(START + 500));
     assert_eq!(world.machine.last_stamp().time, UnixMillis(START + 500));
 }
 
-/// An entry that is not the next one is refused, and raft's empty entries pass.
+/// Only the next index is accepted. Raft's empty entries also advance the index.
 #[test]
-fn indices_have_no_gap() {
+fn out_of_order_entry_is_rejected() {
     let mut world = World::new();
     let entry = encode_entry(Stamp::default(), []);
-    let mut heard = Heard::default();
-    let refused = world.machine.apply(5, &entry, &mut world.net, &mut heard);
+    let mut recorded = Recorded::default();
+    let refused = world.machine.apply(5, &entry, &mut world.sandbox, &mut recorded);
     assert_eq!(refused, Err(EntryError::OutOfOrder { expected: 2, found: 5 }));
     let stamp = world.machine.last_stamp();
-    let applied = world.machine.apply(2, &[], &mut world.net, &mut heard).expect("it is raft's");
+    let applied = world
+        .machine
+        .apply(2, &[], &mut world.sandbox, &mut recorded)
+        .expect("an empty entry is valid");
     assert_eq!((applied.index, applied.stamp), (2, stamp));
-    assert_eq!(heard, Heard::default());
+    assert_eq!(recorded, Recorded::default());
 }
 
-/// An entry whose second batch cannot be read changes nothing, its first batch included.
+/// If the second batch of an entry is malformed, the first batch is not applied either.
 #[test]
 fn an_unreadable_entry_changes_nothing() {
     let mut world = World::new();
     let digest = world.machine.digest();
-    let mut damaged = batch(0, &[words("SET b 1")]);
+    let mut damaged = batch(0, &[split_args("SET b 1")]);
     damaged.pop();
-    let mut unknown = batch(0, &[words("SET b 1")]);
+    let mut unknown = batch(0, &[split_args("SET b 1")]);
     unknown[4] = 9;
-    for (bad, why) in [(damaged, EntryError::Truncated), (unknown, EntryError::UnknownRequest(9))] {
+    for (bad, expected) in
+        [(damaged, EntryError::Truncated), (unknown, EntryError::UnknownRequest(9))]
+    {
         let ops = [
-            encode_parcel(NODE, 1, 1, Part::Whole, &batch(0, &[words("SET a 1")])),
-            encode_parcel(NODE, 1, 2, Part::Whole, &bad),
+            encode_proposal(NODE, 1, 1, BatchPart::Whole, &batch(0, &[split_args("SET a 1")])),
+            encode_proposal(NODE, 1, 2, BatchPart::Whole, &bad),
         ];
         let stamp = Stamp::new(UnixMillis(START + 9), 0);
         let payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
-        let mut heard = Heard::default();
-        assert_eq!(world.machine.apply(2, &payload, &mut world.net, &mut heard), Err(why));
-        assert_eq!(heard, Heard::default());
+        let mut recorded = Recorded::default();
+        assert_eq!(
+            world.machine.apply(2, &payload, &mut world.sandbox, &mut recorded),
+            Err(expected)
+        );
+        assert_eq!(recorded, Recorded::default());
         assert_eq!(world.machine.digest(), digest);
         assert_eq!(world.machine.applied_index(), 1);
     }
 }
 
-/// A batch in parts that cannot be read is found when its last part comes; then the machine takes nothing more.
+/// A malformed multi-part batch is detected when its last part is applied. The machine then rejects
+/// all further entries.
 #[test]
 fn an_unreadable_batch_in_parts_stops_the_machine() {
     let mut world = World::new();
-    world.entry(&[encode_parcel(NODE, 1, 1, Part::More, b"nonsense")]);
-    let last = encode_parcel(NODE, 1, 2, Part::Last, b"nonsense");
+    world.entry(&[encode_proposal(NODE, 1, 1, BatchPart::More, b"nonsense")]);
+    let last = encode_proposal(NODE, 1, 2, BatchPart::Last, b"nonsense");
     let stamp = Stamp::new(UnixMillis(START), 0);
     let payload = encode_entry(stamp, [&last[..]]);
     let tick = encode_tick();
     for payload in [payload, encode_entry(stamp, [&tick[..]])] {
-        let refused = world.machine.apply(3, &payload, &mut world.net, &mut Heard::default());
+        let refused =
+            world.machine.apply(3, &payload, &mut world.sandbox, &mut Recorded::default());
         assert_eq!(refused, Err(EntryError::Truncated));
         assert_eq!(world.machine.applied_index(), 2);
     }
 }
 
-/// A whole batch drops the half of another that was left before it.
 #[test]
-fn a_whole_batch_ends_a_half_one() {
+fn whole_batch_discards_partial_batch() {
     let mut world = World::new();
-    let bytes = batch(0, &[words("INCR n")]);
-    let heard = world.entry(&[
-        encode_parcel(NODE, 1, 1, Part::More, &bytes[..10]),
-        encode_parcel(NODE, 1, 2, Part::Whole, &bytes),
-        encode_parcel(NODE, 1, 3, Part::Last, &bytes),
+    let bytes = batch(0, &[split_args("INCR n")]);
+    let recorded = world.entry(&[
+        encode_proposal(NODE, 1, 1, BatchPart::More, &bytes[..10]),
+        encode_proposal(NODE, 1, 2, BatchPart::Whole, &bytes),
+        encode_proposal(NODE, 1, 3, BatchPart::Last, &bytes),
     ]);
-    assert_eq!((heard.words(), heard.passed.clone()), (vec![":1", ":2"], vec![1, 2, 3]));
+    assert_eq!(
+        (recorded.replies(), recorded.applied_proposals.clone()),
+        (vec![":1", ":2"], vec![1, 2, 3])
+    );
 }
 
-/// The cluster's identity is drawn once.
 #[test]
-fn the_second_bootstrap_is_nothing() {
+fn second_bootstrap_is_ignored() {
     let mut world = World::empty();
     assert_eq!(world.machine.cluster_id(), 0);
     let mut settings = Settings::default();
@@ -108,13 +121,14 @@ fn the_second_bootstrap_is_nothing() {
     assert_eq!((world.machine.cluster_id(), world.machine.digest()), (7, digest));
 }
 
-/// Keys that were there before the hash key are found after it.
+/// The bootstrap entry sets the hash key. Keys that were written before it can still be found
+/// afterwards.
 #[test]
 fn a_late_bootstrap_keeps_every_key() {
     let mut world = World::empty();
     world.entry(&[encode_register(NODE, 1, "")]);
     for number in 0..50 {
-        world.say(&format!("SET {{t}}{number} x PX {}", 1000 + number));
+        world.query(&format!("SET {{t}}{number} x PX {}", 1000 + number));
     }
     world.entry(&[encode_bootstrap(7, [1, 2], &[], &[])]);
     assert_eq!(world.read("EXISTS {t}0 {t}25 {t}49"), ":3");
@@ -123,83 +137,108 @@ fn a_late_bootstrap_keeps_every_key() {
     assert_eq!(world.read("DBSIZE"), ":0");
 }
 
-/// A parcel counts once, in order, for the incarnation that is registered.
+/// A proposal is applied once, in order, and only for the registered incarnation.
 #[test]
-fn parcels_count_once() {
+fn proposals_apply_exactly_once() {
     let mut world = World::new();
-    let parcel = |incarnation, sequence| {
-        encode_parcel(NODE, incarnation, sequence, Part::Whole, &batch(0, &[words("INCR n")]))
+    let proposal = |incarnation, sequence| {
+        encode_proposal(
+            NODE,
+            incarnation,
+            sequence,
+            BatchPart::Whole,
+            &batch(0, &[split_args("INCR n")]),
+        )
     };
-    assert_eq!(world.entry(&[parcel(1, 1)]).words(), [":1"]);
-    for stray in [parcel(1, 1), parcel(1, 3), parcel(2, 1), parcel(0, 2)] {
-        assert_eq!(world.entry(&[stray]), Heard::default());
+    assert_eq!(world.entry(&[proposal(1, 1)]).replies(), [":1"]);
+    for stray in [proposal(1, 1), proposal(1, 3), proposal(2, 1), proposal(0, 2)] {
+        assert_eq!(world.entry(&[stray]), Recorded::default());
     }
-    assert_eq!(world.entry(&[parcel(1, 2), parcel(1, 3)]).words(), [":2", ":3"]);
-    assert_eq!(world.machine.gateway(NODE), Some(GatewayState { incarnation: 1, passed: 3 }));
+    assert_eq!(world.entry(&[proposal(1, 2), proposal(1, 3)]).replies(), [":2", ":3"]);
+    assert_eq!(world.machine.gateway(NODE), Some(GatewayState { incarnation: 1, last_applied: 3 }));
     world.entry(&[encode_register(NODE, 4, "")]);
-    assert_eq!(world.entry(&[parcel(1, 4), parcel(4, 4)]), Heard::default());
-    assert_eq!(world.entry(&[parcel(4, 1)]).words(), [":4"]);
+    assert_eq!(world.entry(&[proposal(1, 4), proposal(4, 4)]), Recorded::default());
+    assert_eq!(world.entry(&[proposal(4, 1)]).replies(), [":4"]);
     let statistics = world.machine.statistics();
-    assert_eq!(statistics.duplicate_parcels, 1);
-    assert_eq!(statistics.gap_parcels, 2);
-    assert_eq!(statistics.fenced_parcels, 3);
+    assert_eq!(statistics.duplicate_proposals, 1);
+    assert_eq!(statistics.gap_proposals, 2);
+    assert_eq!(statistics.fenced_proposals, 3);
 }
 
-/// Who waits or listens on a gateway that is given up gets nothing any more, and is told so if it lives. Its numbers go on; of a batch that
-/// has come in part nothing is executed.
+/// When a gateway's session expires, its waiters and subscribers are removed, and the gateway is
+/// notified if it is still running. Its sequence numbers remain valid, but a partially received
+/// batch is not executed.
 #[test]
-fn gateways_that_are_given_up_go_on_without_their_waiters() {
+fn session_expiry_cancels_waiters_and_subscriptions() {
     let mut world = World::new();
     assert_eq!(world.run_as(3, "BLPOP q 0").blocked, [(1, 0)]);
     world.run_as(4, "SUBSCRIBE news");
-    assert_eq!(world.entry(&[encode_retire(NODE, 2)]), Heard::default(), "that is no incarnation");
-    let whole = batch(0, &[words("INCR n")]);
+    assert_eq!(
+        world.entry(&[encode_retire(NODE, 2)]),
+        Recorded::default(),
+        "the incarnation is not registered"
+    );
+    let whole = batch(0, &[split_args("INCR n")]);
     let (first, rest) = whole.split_at(5);
-    let heard =
-        world.entry(&[encode_parcel(NODE, 1, 3, Part::More, first), encode_retire(NODE, 1)]);
-    assert_eq!((heard.served, heard.cut_off), (vec![(1, 0, "given up".to_owned())], vec![4]));
+    let recorded =
+        world.entry(&[encode_proposal(NODE, 1, 3, BatchPart::More, first), encode_retire(NODE, 1)]);
+    assert_eq!(
+        (recorded.served, recorded.unsubscribed),
+        (vec![(1, 0, "session expired".to_owned())], vec![4])
+    );
     assert_eq!(world.machine.waiter_count(), 0);
     let mut restored = world.restored(1000);
-    let last = encode_parcel(NODE, 1, 4, Part::Last, rest);
+    let last = encode_proposal(NODE, 1, 4, BatchPart::Last, rest);
     for world in [&mut world, &mut restored] {
-        let heard = world.entry(std::slice::from_ref(&last));
-        assert_eq!((heard.words(), &heard.passed[..]), (vec!["too late"], &[4][..]));
+        let recorded = world.entry(std::slice::from_ref(&last));
+        assert_eq!(
+            (recorded.replies(), &recorded.applied_proposals[..]),
+            (vec!["too late"], &[4][..])
+        );
         world.sequence = 4;
-        assert_eq!(world.say("INCR n"), ":1");
+        assert_eq!(world.query("INCR n"), ":1");
     }
-    assert_eq!(world.say("RPUSH q a"), ":1");
-    assert_eq!(world.say("LLEN q"), ":1");
-    assert_eq!(world.run_as(3, "BLPOP q 0").words(), ["[q a]"], "it is served as ever");
+    assert_eq!(world.query("RPUSH q a"), ":1");
+    assert_eq!(world.query("LLEN q"), ":1");
+    assert_eq!(world.run_as(3, "BLPOP q 0").replies(), ["[q a]"], "the gateway works as before");
 }
 
-/// Whom the leader does not hear is passed over by those who come later, keeps his place, and is served with what is there when he is back.
+/// A waiter on an unreachable node is skipped but keeps its position. It is served from the
+/// remaining elements when the node is reachable again.
 #[test]
-fn who_waits_on_a_node_that_is_away_is_passed_over() {
+fn waiters_on_unreachable_node_are_skipped() {
     let mut world = World::new();
     assert_eq!(world.run_as(3, "BLPOP other q 0").blocked, [(1, 0)]);
     assert_eq!(world.run_as(4, "BLPOP q 0").blocked, [(2, 0)]);
-    assert_eq!(world.entry(&[encode_away(NODE, 2, true)]), Heard::default());
-    world.entry(&[encode_away(NODE, 1, true)]);
+    assert_eq!(world.entry(&[encode_unreachable(NODE, 2, true)]), Recorded::default());
+    world.entry(&[encode_unreachable(NODE, 1, true)]);
     let mut restored = world.restored(1000);
     for world in [&mut world, &mut restored] {
-        world.entry(&[encode_register(OTHER, 1, "")]);
+        world.entry(&[encode_register(OTHER_NODE, 1, "")]);
         let push = |sequence, line: &str| {
-            encode_parcel(OTHER, 1, sequence, Part::Whole, &batch(0, &[words(line)]))
+            encode_proposal(
+                OTHER_NODE,
+                1,
+                sequence,
+                BatchPart::Whole,
+                &batch(0, &[split_args(line)]),
+            )
         };
         assert!(world.entry(&[push(1, "RPUSH q a b c")]).served.is_empty());
-        assert!(world.entry(&[push(2, "LPOP q")]).served.is_empty(), "others can have it");
-        let served = world.entry(&[encode_away(NODE, 1, false)]).served;
+        assert!(world.entry(&[push(2, "LPOP q")]).served.is_empty(), "other clients can pop");
+        let served = world.entry(&[encode_unreachable(NODE, 1, false)]).served;
         assert_eq!(served, [(1, 0, "[q b]".to_owned()), (2, 0, "[q c]".to_owned())]);
-        assert!(world.entry(&[encode_away(NODE, 1, false)]).served.is_empty());
+        assert!(world.entry(&[encode_unreachable(NODE, 1, false)]).served.is_empty());
     }
     assert_eq!(world.machine.digest(), restored.machine.digest());
 }
 
-/// A node's address is what it said when it last started; it is part of the state, and in the snapshot.
+/// A node announces its address on every startup. The address is part of the state and of
+/// snapshots.
 #[test]
 fn addresses_are_announced() {
     let mut world = World::new();
-    assert_eq!(world.machine.announced(NODE), None, "it said none");
+    assert_eq!(world.machine.announced(NODE), None, "no address was announced");
     let before = world.machine.digest();
     world.entry(&[encode_register(NODE, 2, "redis-1:6379")]);
     assert_eq!(world.machine.announced(NODE), Some("redis-1:6379"));
@@ -207,52 +246,57 @@ fn addresses_are_announced() {
     world.entry(&[encode_register(NODE, 1, "older:1"), encode_register(7, 1, "[::1]:6380")]);
     let mut chunks = Vec::new();
     world.machine.snapshot(&mut |chunk| chunks.push(chunk));
-    let restored =
-        StateMachine::restore(&mut chunks.iter().map(Vec::as_slice)).expect("it is whole");
+    let restored = StateMachine::restore(&mut chunks.iter().map(Vec::as_slice))
+        .expect("the snapshot should be valid");
     for machine in [&world.machine, &restored] {
         assert_eq!(machine.announced(NODE), Some("redis-1:6379"));
         assert_eq!((machine.announced(7), machine.announced(8)), (Some("[::1]:6380"), None));
     }
     let mut malformed = encode_register(NODE, 3, "x");
-    *malformed.last_mut().expect("it ends with the address") = 0xFF;
-    assert!(matches!(decode_op(&malformed), Err(EntryError::Malformed(_))), "it is no text");
+    *malformed.last_mut().expect("the operation ends with the address") = 0xFF;
+    assert!(
+        matches!(decode_op(&malformed), Err(EntryError::Malformed(_))),
+        "the address is not UTF-8"
+    );
 }
 
-/// A semantics level begins at an entry, lasts, and is part of the state and of snapshots. A release that does not know it changes nothing
-/// at such an entry, and goes on with no such state.
+/// The semantics level never decreases, and is part of the state and of snapshots. A release that
+/// does not support a level rejects both the entry that sets the level and any state already at
+/// that level.
 #[test]
-fn levels_begin_with_an_entry() {
+fn semantics_level_is_raised_by_an_entry() {
     let mut world = World::new();
-    let known = world.machine.level();
-    assert_eq!(known, SEMANTICS_LEVEL);
-    let later = known + 1;
+    let supported = world.machine.level();
+    assert_eq!(supported, SEMANTICS_LEVEL);
+    let later = supported + 1;
     let entry = encode_entry(Stamp::default(), [&encode_tick()[..], &encode_level(later)]);
     let (index, before) = (world.machine.applied_index() + 1, world.machine.digest());
-    let mut heard = Heard::default();
-    let refused = world.machine.apply(index, &entry, &mut world.net, &mut heard);
-    assert_eq!(refused, Err(EntryError::LaterLevel { level: later, known }));
+    let mut recorded = Recorded::default();
+    let refused = world.machine.apply(index, &entry, &mut world.sandbox, &mut recorded);
+    assert_eq!(refused, Err(EntryError::UnsupportedLevel { level: later, known: supported }));
     assert_eq!((world.machine.applied_index() + 1, world.machine.digest()), (index, before));
 
     let machine = std::mem::take(&mut world.machine);
-    world.machine = machine.of_release(later).expect("it knows more");
+    world.machine =
+        machine.with_supported_level(later).expect("a higher supported level is accepted");
     world.entry(&[encode_level(later)]);
     assert_eq!(world.machine.level(), later);
     assert_ne!(world.machine.digest(), before);
-    world.entry(&[encode_level(known)]);
-    assert_eq!(world.machine.level(), later, "there is no way back");
+    world.entry(&[encode_level(supported)]);
+    assert_eq!(world.machine.level(), later, "the level never decreases");
     let restored = world.restored(100);
     assert_eq!(restored.machine.level(), later);
-    let refused = restored.machine.of_release(known).err();
-    assert_eq!(refused, Some(EntryError::LaterLevel { level: later, known }));
+    let refused = restored.machine.with_supported_level(supported).err();
+    assert_eq!(refused, Some(EntryError::UnsupportedLevel { level: later, known: supported }));
 }
 
-/// The keys of a cluster slot: those that live, in database 0.
+/// Cluster slots cover only database 0.
 #[test]
-fn slots_tell_their_keys() {
+fn keys_of_slot_returns_live_keys() {
     let mut world = World::new();
-    world.say("SET {t}a 1");
-    world.say("SET {t}b 1 PX 50");
-    world.say("SET {t}c 1");
+    world.query("SET {t}a 1");
+    world.query("SET {t}b 1 PX 50");
+    world.query("SET {t}c 1");
     let slot = usize::from(slot_of(b"t"));
     assert_eq!(world.machine.keys_of_slot(slot, 2), (vec![&b"{t}a"[..], b"{t}b"], 3));
     world.now += 1000;
@@ -262,23 +306,22 @@ fn slots_tell_their_keys() {
     assert_eq!(world.machine.keys_of_slot(slot + 1, 9), (vec![], 0));
 }
 
-/// A new incarnation drops the half of a batch that the old one left.
 #[test]
-fn half_a_batch_dies_with_its_incarnation() {
+fn new_incarnation_discards_partial_batch() {
     let mut world = World::new();
-    let bytes = batch(0, &[words("SET a old")]);
-    world.entry(&[encode_parcel(NODE, 1, 1, Part::More, &bytes[..10])]);
+    let bytes = batch(0, &[split_args("SET a old")]);
+    world.entry(&[encode_proposal(NODE, 1, 1, BatchPart::More, &bytes[..10])]);
     world.entry(&[encode_register(NODE, 2, "")]);
-    let fresh = batch(0, &[words("SET a new")]);
-    let heard = world.entry(&[
-        encode_parcel(NODE, 2, 1, Part::More, &fresh[..7]),
-        encode_parcel(NODE, 2, 2, Part::Last, &fresh[7..]),
+    let fresh = batch(0, &[split_args("SET a new")]);
+    let recorded = world.entry(&[
+        encode_proposal(NODE, 2, 1, BatchPart::More, &fresh[..7]),
+        encode_proposal(NODE, 2, 2, BatchPart::Last, &fresh[7..]),
     ]);
-    assert_eq!(heard.words(), ["Ok"]);
+    assert_eq!(recorded.replies(), ["Ok"]);
     assert_eq!(world.read("GET a"), "new");
 }
 
-/// Past its latest stamp a request is not executed, and says so.
+/// A request that is applied after its deadline is not executed, and is reported as too late.
 #[test]
 fn late_requests_are_not_executed() {
     let mut world = World::new();
@@ -287,21 +330,21 @@ fn late_requests_are_not_executed() {
         push_command(&mut bytes, 7, UnixMillis(latest), 0, &[b"INCR", b"n"]);
     }
     world.now = START + 10;
-    let parcel = world.parcel(&bytes);
-    let heard = world.entry(&[parcel]);
-    assert_eq!(heard.words(), ["too late", ":1", ":2"]);
+    let proposal = world.proposal(&bytes);
+    let recorded = world.entry(&[proposal]);
+    assert_eq!(recorded.replies(), ["too late", ":1", ":2"]);
     assert_eq!(world.machine.statistics().too_late, 1);
 }
 
-/// A key is absent from its deadline on, and a read between the log's time and the clock's waits.
+/// A read waits for a stamp if the clock has reached the key's deadline but log time has not.
 #[test]
-fn a_key_ends_at_its_deadline() {
+fn key_expires_at_its_deadline() {
     let mut world = World::new();
-    world.say("SET a 1 PX 100");
-    world.say("SET b 1");
+    world.query("SET a 1 PX 100");
+    world.query("SET b 1");
     assert_eq!(world.machine.next_deadline(), Some(UnixMillis(START + 100)));
     assert_eq!(world.read_at(START + 99, "GET a"), "1");
-    assert_eq!(world.read_at(START + 99, "PTTL a"), ":1", "it counts down between entries");
+    assert_eq!(world.read_at(START + 99, "PTTL a"), ":1", "the TTL counts down between entries");
     assert_eq!(world.read_at(START + 100, "GET a"), "await 100");
     assert_eq!(world.read_at(START + 100, "EXISTS b"), ":1");
     assert_eq!(world.read_at(START + 100, "KEYS *"), "await 100");
@@ -310,54 +353,54 @@ fn a_key_ends_at_its_deadline() {
         WatchOutcome::AwaitStamp(UnixMillis(START + 100))
     );
     world.now = START + 99;
-    assert_eq!(world.say("PTTL a"), ":1");
+    assert_eq!(world.query("PTTL a"), ":1");
     world.now = START + 100;
-    assert_eq!(world.say("GET a"), "Nil");
+    assert_eq!(world.query("GET a"), "Nil");
     assert_eq!(world.read_at(START + 500, "GET a"), "Nil");
     assert_eq!(world.read("DBSIZE"), ":1");
     assert_eq!(world.machine.next_deadline(), None);
     assert_eq!(world.machine.statistics().expired_keys, 1);
 }
 
-/// The far ends of time: a key without a deadline outlives every stamp, and waits for no clock.
+/// A key without a deadline never expires, and reading it never waits for a stamp.
 #[test]
-fn the_end_of_time_deletes_nothing() {
+fn persistent_key_survives_maximum_time() {
     let mut world = World::new();
-    world.say("SET a 1");
+    world.query("SET a 1");
     assert_eq!(world.read_at(u64::MAX, "GET a"), "1");
     world.now = u64::MAX;
     world.entry(&[encode_tick()]);
     assert_eq!(world.read_at(u64::MAX, "GET a"), "1");
-    assert_eq!(world.say("GET a"), "1");
+    assert_eq!(world.query("GET a"), "1");
 }
 
-/// A script is cached by EVAL and SCRIPT LOAD, survives a snapshot, and is forgotten by SCRIPT FLUSH.
+/// A script is cached by EVAL and SCRIPT LOAD, survives a snapshot, and is removed by SCRIPT FLUSH.
 #[test]
 fn scripts_are_replicated_state() {
     let mut world = World::new();
     let sha = "0f1cb4e3a2c0b2a4a9d1fb0ee1a1a1a1a1a1a1a1";
-    assert!(world.say(&format!("EVALSHA {sha} 0")).starts_with("-NOSCRIPT"));
+    assert!(world.query(&format!("EVALSHA {sha} 0")).starts_with("-NOSCRIPT"));
     let empty = world.machine.digest();
     let load = vec![b"SCRIPT".to_vec(), b"LOAD".to_vec(), b"INCR a".to_vec()];
-    let sha = world.run(0, &[load]).words()[0].to_owned();
+    let sha = world.run(0, &[load]).replies()[0].to_owned();
     assert_eq!(sha.len(), 40);
     assert_ne!(world.machine.digest(), empty);
     let mut restored = world.restored(50);
-    assert_eq!(restored.say(&format!("EVALSHA {} 0", sha.to_uppercase())), ":1");
+    assert_eq!(restored.query(&format!("EVALSHA {} 0", sha.to_uppercase())), ":1");
     assert_eq!(restored.read(&format!("SCRIPT EXISTS {sha} x")), "[:1 :0]");
-    assert_eq!(restored.say("SCRIPT FLUSH"), "Ok");
-    assert!(restored.say(&format!("EVALSHA {sha} 0")).starts_with("-NOSCRIPT"));
+    assert_eq!(restored.query("SCRIPT FLUSH"), "Ok");
+    assert!(restored.query(&format!("EVALSHA {sha} 0")).starts_with("-NOSCRIPT"));
     assert_eq!(restored.script("INCR a"), ":2");
     assert_eq!(restored.read(&format!("SCRIPT EXISTS {sha}")), "[:1]");
 }
 
-/// Many keys due at once go in bounded steps, and none of them is seen meanwhile.
+/// Expired keys are invisible even before they are removed.
 #[test]
-fn a_crowd_expires_in_bounded_steps() {
+fn mass_expiry_runs_in_bounded_steps() {
     let mut world = World::new();
     let count = 3000;
     let commands: Vec<_> =
-        (0..count).map(|number| words(&format!("SET k{number} x PX 50"))).collect();
+        (0..count).map(|number| split_args(&format!("SET k{number} x PX 50"))).collect();
     world.run(0, &commands);
     assert_eq!(world.read("DBSIZE"), format!(":{count}"));
     world.now += 50;
@@ -366,96 +409,100 @@ fn a_crowd_expires_in_bounded_steps() {
         let before = world.machine.database_stats(0).keys;
         world.entry(&[encode_tick()]);
         entries += 1;
-        assert!(world.machine.database_stats(0).keys < before, "each entry removes some");
+        assert!(world.machine.database_stats(0).keys < before, "each entry removes some keys");
         assert_eq!(world.read("KEYS *"), "[]");
         assert_eq!(world.read("GET k2999"), "Nil");
         assert_eq!(world.read("RANDOMKEY"), "Nil");
     }
-    assert!(entries > 1, "one entry may not remove {count} keys");
+    assert!(entries > 1, "one entry must not remove {count} keys");
     assert_eq!(world.read("DBSIZE"), ":0");
     assert_eq!(world.machine.statistics().expired_keys, count);
 }
 
-/// WATCH on a present key: its value, its TTL, its end and its return all count; other keys do not.
+/// Changing the value or TTL, deletion, replacement and expiry all invalidate the watch. Changes to
+/// other keys do not.
 #[test]
 fn watch_of_a_present_key() {
     for change in ["SET a 2", "PEXPIRE a 500", "DEL a", "FLUSHDB", "SWAPDB 0 1", "RENAME b a"] {
         let mut world = World::new();
-        world.say("SET a 1");
-        world.say("SET b 1");
+        world.query("SET a 1");
+        world.query("SET b 1");
         let token = world.watch("a");
         assert!(token.present);
-        world.say("SET c 1");
-        assert!(world.holds(&token), "another key was set");
-        world.say(change);
-        assert!(!world.holds(&token), "{change}");
+        world.query("SET c 1");
+        assert!(world.watch_is_valid(&token), "another key was set");
+        world.query(change);
+        assert!(!world.watch_is_valid(&token), "{change}");
     }
     let mut world = World::new();
-    world.say("SET a 1 PX 10");
+    world.query("SET a 1 PX 10");
     let token = world.watch("a");
     world.now += 10;
-    assert!(!world.holds(&token), "it expired");
+    assert!(!world.watch_is_valid(&token), "the key expired");
 }
 
-/// WATCH on a missing key: it must have stayed missing all the time.
+/// The watch is valid only if the key was missing the whole time.
 #[test]
 fn watch_of_a_missing_key() {
     let mut world = World::new();
-    world.say("SET other 1");
+    world.query("SET other 1");
     let token = world.watch("a");
     assert!(!token.present);
-    assert!(world.holds(&token));
-    world.say("SET a 1");
-    assert!(!world.holds(&token), "it was made");
-    world.say("DEL a");
-    assert!(!world.holds(&token), "it was made and deleted");
+    assert!(world.watch_is_valid(&token));
+    world.query("SET a 1");
+    assert!(!world.watch_is_valid(&token), "the key was created");
+    world.query("DEL a");
+    assert!(!world.watch_is_valid(&token), "the key was created and deleted");
     let token = world.watch("a");
-    assert!(world.holds(&token), "watched anew");
-    world.say("SET a 1 PX 5");
+    assert!(world.watch_is_valid(&token), "the key was watched again");
+    world.query("SET a 1 PX 5");
     world.now += 5;
-    assert!(!world.holds(&token), "it was made and expired");
+    assert!(!world.watch_is_valid(&token), "the key was created and expired");
     world.entry(&[encode_tick()]);
     let token = world.watch("a");
-    world.say("SET a 1");
-    world.say("FLUSHALL");
-    assert!(!world.holds(&token), "it was made and flushed");
+    world.query("SET a 1");
+    world.query("FLUSHALL");
+    assert!(!world.watch_is_valid(&token), "the key was created and flushed");
     let token = world.watch("a");
-    world.say("SWAPDB 0 1");
-    world.say("SET a 1");
-    world.say("SWAPDB 0 1");
-    assert!(!world.holds(&token), "the database was swapped");
+    world.query("SWAPDB 0 1");
+    world.query("SET a 1");
+    world.query("SWAPDB 0 1");
+    assert!(!world.watch_is_valid(&token), "the database was swapped");
 }
 
-/// Other keys of the same slot may come and go. (They stopped transactions once, and arq dropped jobs.)
+/// Regression test: changes to other keys in the slot aborted transactions, which made arq drop
+/// jobs.
 #[test]
-fn watch_of_a_missing_key_minds_its_own() {
+fn watch_of_a_missing_key_ignores_other_keys_in_slot() {
     let mut world = World::new();
-    world.say("SET {a}old 1");
+    world.query("SET {a}old 1");
     let token = world.watch("a");
     for line in ["SET {a} 1", "DEL {a}", "DEL {a}old", "SET {a}short 1 PX 5"] {
-        world.say(line);
+        world.query(line);
     }
     world.now += 5;
     world.entry(&[encode_tick()]);
-    assert!(world.holds(&token));
-    assert!(world.restored(10).holds(&token), "a snapshot tells of deletions");
+    assert!(world.watch_is_valid(&token));
+    assert!(world.restored(10).watch_is_valid(&token), "a snapshot includes the deletion history");
     assert_eq!(world.script("SET a 1;DEL a;!budget"), "-ERR budget");
-    assert!(world.holds(&token), "what was taken back has not happened");
+    assert!(world.watch_is_valid(&token), "rolled-back changes do not count");
     world.script(&"SET k 1;DEL k;".repeat(10_000));
-    assert!(!world.holds(&token), "nobody knows any more");
+    assert!(!world.watch_is_valid(&token), "the deletion history has overflowed");
     let later = world.watch("a");
-    world.say("SET a 1");
-    world.say("DEL a");
-    assert!(!world.restored(10).holds(&later), "its own deletion counts");
+    world.query("SET a 1");
+    world.query("DEL a");
+    assert!(!world.restored(10).watch_is_valid(&later), "a deletion of the watched key counts");
 }
 
-/// Very many deletions at once, without a command: a replica that has executed a read since, and one from a snapshot, judge as the others.
+/// After a mass expiry, all replicas evaluate WATCH in the same way, including one that has since
+/// executed a read and one restored from a snapshot.
 #[test]
-fn replicas_forget_the_same_deletions() {
+fn replicas_keep_the_same_deletion_history() {
     let mut world = World::new();
     let token = world.watch("a");
-    let mut keys: Vec<_> = (0..9000).map(|key| words(&format!("SET k{key} 1 PX 50"))).collect();
-    keys.insert(0, words("SET {a}x 1 PX 20"));
+    let mut keys: Vec<_> =
+        (0..9000).map(|key| split_args(&format!("SET k{key} 1 PX 50"))).collect();
+    keys.insert(0, split_args("SET {a}x 1 PX 20"));
     world.run(0, &keys);
     world.now += 50;
     for _ in 0..10 {
@@ -463,100 +510,108 @@ fn replicas_forget_the_same_deletions() {
     }
     assert_eq!(world.read("DBSIZE"), ":0");
     let mut restored = world.restored(10);
-    let first = world.holds(&token);
-    world.say("GET a");
-    assert_eq!([first, restored.holds(&token)], [world.holds(&token); 2]);
+    let first = world.watch_is_valid(&token);
+    world.query("GET a");
+    assert_eq!([first, restored.watch_is_valid(&token)], [world.watch_is_valid(&token); 2]);
 }
 
-/// More fields end at one time than one entry takes out: nobody sees the others either, whoever reads or writes, and on all replicas.
+/// More fields expire at the same time than one entry can remove. The expired fields that remain
+/// are invisible to reads and writes on all replicas.
 #[test]
-fn fields_end_at_their_deadline_however_many() {
+fn expired_fields_are_hidden_before_removal() {
     let mut world = World::new();
     let names = (0..2500).fold(String::new(), |names, at| names + &format!(" f{at}"));
     let pairs = names.replace(" f", " x f").replacen(" x", "", 1) + " x";
-    assert_eq!(world.say(&format!("HSET h stays 1{pairs}")), ":2501");
-    world.say("HSET all a 1 b 2");
-    world.say("HPEXPIRE all 50 FIELDS 2 a b");
-    world.say(&format!("HPEXPIRE h 50 FIELDS 2500{names}"));
+    assert_eq!(world.query(&format!("HSET h stays 1{pairs}")), ":2501");
+    world.query("HSET all a 1 b 2");
+    world.query("HPEXPIRE all 50 FIELDS 2 a b");
+    world.query(&format!("HPEXPIRE h 50 FIELDS 2500{names}"));
     let token = world.watch("h");
     world.now += 50;
     world.entry(&[encode_tick()]);
-    assert!(world.machine.next_deadline().is_some_and(|due| due.0 <= world.now), "some are left");
+    assert!(
+        world.machine.next_deadline().is_some_and(|due| due.0 <= world.now),
+        "some expired fields remain"
+    );
     assert_eq!(
         (world.read("HLEN h"), world.read("EXISTS all")),
         (":1".to_owned(), ":0".to_owned())
     );
     assert_eq!(world.read("HGETALL h"), world.restored(10).read("HGETALL h"));
-    assert!(!world.holds(&token), "the hash has changed");
-    assert_eq!(world.say("HINCRBY h f2499 1"), ":1", "it began anew");
-    assert_eq!(world.say("HLEN h"), ":2");
+    assert!(!world.watch_is_valid(&token), "the hash has changed");
+    assert_eq!(world.query("HINCRBY h f2499 1"), ":1", "the expired field restarts from zero");
+    assert_eq!(world.query("HLEN h"), ":2");
     (0..3).for_each(|_| drop(world.entry(&[encode_tick()])));
     assert_eq!(world.machine.next_deadline(), None);
     assert_eq!(world.read("DBSIZE"), ":1");
 }
 
-/// What a token says survives a snapshot.
 #[test]
 fn watch_holds_across_a_snapshot() {
     let mut world = World::new();
     let token = world.watch("a");
-    world.say("SET a 1");
-    world.say("DEL a");
-    assert!(!world.restored(100).holds(&token));
+    world.query("SET a 1");
+    world.query("DEL a");
+    assert!(!world.restored(100).watch_is_valid(&token));
     let token = world.watch("a");
-    assert!(world.restored(100).holds(&token));
-    world.say("SWAPDB 0 1");
-    assert!(!world.restored(100).holds(&token));
+    assert!(world.restored(100).watch_is_valid(&token));
+    world.query("SWAPDB 0 1");
+    assert!(!world.restored(100).watch_is_valid(&token));
 }
 
-/// A call that fails inside EXEC is an error in the array; the others stand.
+/// A command that fails inside EXEC yields an error in the array, and the other commands still
+/// apply.
 #[test]
 fn exec_keeps_errors_in_its_array() {
     let mut world = World::new();
-    let calls =
-        [(0, words("SET a x")), (0, words("INCR a")), (3, words("SET b y")), (0, words("GET a"))];
+    let calls = [
+        (0, split_args("SET a x")),
+        (0, split_args("INCR a")),
+        (3, split_args("SET b y")),
+        (0, split_args("GET a")),
+    ];
     assert_eq!(world.exec(&[], &calls), "[Ok -ERR value is not an integer or out of range Ok x]");
     assert_eq!(world.read("EXISTS a b"), ":1");
     assert_eq!(world.machine.database_stats(3).keys, 1);
 }
 
-/// A panic becomes the error of its own command, in a batch and in EXEC; its neighbours stand.
+/// A panic rolls back its own command or transaction. The other requests of the batch still apply.
 #[test]
 fn a_panic_rolls_back_its_request_only() {
     let mut world = World::new();
     let eval = vec![b"EVAL".to_vec(), b"SET a 1;DEL b;!panic".to_vec(), b"0".to_vec()];
-    let heard = world.run(0, &[words("SET b 1"), eval.clone(), words("INCR b")]);
-    assert_eq!(heard.words()[0], "Ok");
-    assert!(heard.words()[1].starts_with("-ERR internal error"), "{heard:?}");
-    assert_eq!(heard.words()[2], ":2");
-    let reply = world.exec(&[], &[(0, words("INCR b")), (0, eval), (0, words("INCR b"))]);
+    let recorded = world.run(0, &[split_args("SET b 1"), eval.clone(), split_args("INCR b")]);
+    assert_eq!(recorded.replies()[0], "Ok");
+    assert!(recorded.replies()[1].starts_with("-ERR internal error"), "{recorded:?}");
+    assert_eq!(recorded.replies()[2], ":2");
+    let reply = world.exec(&[], &[(0, split_args("INCR b")), (0, eval), (0, split_args("INCR b"))]);
     assert!(reply.starts_with("-ERR internal error"), "{reply}");
     assert_eq!(world.read("GET b"), "2", "the whole transaction is rolled back");
     assert_eq!(world.read("EXISTS a"), ":0");
     assert_eq!(world.machine.statistics().contained_panics, 2);
 }
 
-/// An uncaught error keeps what the script wrote, as in Redis; a used-up budget takes it back.
+/// As in Redis, an uncaught error does not roll back the script's writes.
 #[test]
-fn scripts_that_fail() {
+fn script_error_keeps_writes_and_exceeded_budget_rolls_back() {
     let mut world = World::new();
-    assert_eq!(world.script("SET a 1;!error"), "-ERR planted");
+    assert_eq!(world.script("SET a 1;!error"), "-ERR injected");
     assert_eq!(world.read("GET a"), "1");
     assert_eq!(world.script("SET a 2;SET b 2;DEL a;!budget"), "-ERR budget");
     assert_eq!(world.read("GET a"), "1");
     assert_eq!(world.read("EXISTS b"), ":0");
 
-    assert!(world.script("EVAL x 0").starts_with("-ERR"), "scripts do not start scripts");
+    assert!(world.script("EVAL x 0").starts_with("-ERR"), "scripts cannot be nested");
     assert!(world.script("NOSUCH").starts_with("-ERR"), "unknown commands are errors");
     assert!(world.script("GET").starts_with("-ERR"), "arity is checked");
 }
 
-/// Revisions: one per mutating command; a key's own count every change.
+/// Each command that changes the state increases the revision by one.
 #[test]
 fn revisions_count_changes() {
     let mut world = World::new();
     let mut last = world.machine.revision();
-    for (line, raises) in [
+    for (line, increase) in [
         ("SET a 1", 1),
         ("GET a", 0),
         ("MSET a 1 b 2", 1),
@@ -570,32 +625,33 @@ fn revisions_count_changes() {
         ("INCR a", 1),
         ("FLUSHALL", 1),
     ] {
-        world.say(line);
-        assert_eq!(world.machine.revision() - last, raises, "{line}");
+        world.query(line);
+        assert_eq!(world.machine.revision() - last, increase, "{line}");
         last = world.machine.revision();
     }
 }
 
-/// The digest is that of the state, not of the way to it, but for revisions and stamps.
+/// Apart from revisions and stamps, the digest depends on the state and not on its history.
 #[test]
-fn the_digest_tells_states_apart() {
+fn digest_distinguishes_states() {
     let lines = ["SET a 1", "SET a 2", "SET b 1", "SET a 1 PX 50", "APPEND a 1", "SET a 01"];
     let mut digests: Vec<u128> = lines
         .iter()
         .map(|line| {
             let mut world = World::new();
-            world.say(line);
+            world.query(line);
             world.machine.digest()
         })
         .collect();
-    // SET a 1 and APPEND a 1 leave the same state by different ways.
+    // `SET a 1` and `APPEND a 1` produce the same state.
     assert_eq!(digests[0], digests[4]);
     digests.sort_unstable();
     digests.dedup();
     assert_eq!(digests.len(), lines.len() - 1);
 }
 
-/// A long value that is changed in place has the digest and the snapshot of one that was set whole.
+/// A long value that is modified in place has the same digest and snapshot as one written by a
+/// single SET.
 #[test]
 fn long_values_change_in_place() {
     let mut patched = World::new();
@@ -609,7 +665,7 @@ fn long_values_change_in_place() {
             value.resize(offset + 3, 0);
         }
         value[offset..offset + 3].copy_from_slice(b"abc");
-        patched.run(0, &[words(&format!("SETRANGE a {offset} abc"))]);
+        patched.run(0, &[split_args(&format!("SETRANGE a {offset} abc"))]);
         whole.run(0, &[set(&value)]);
         assert_eq!(patched.machine.digest(), whole.machine.digest(), "at {offset}");
         assert_eq!(patched.machine.used_bytes(), whole.machine.used_bytes());
@@ -617,26 +673,25 @@ fn long_values_change_in_place() {
     }
 }
 
-/// Figures are exact, and empty again when the state is.
+/// Statistics are exact, and return to their initial values when the state is emptied.
 #[test]
-fn figures_follow_the_state() {
+fn statistics_follow_the_state() {
     let mut world = World::new();
     let empty = world.machine.used_bytes();
-    world.say("SET a 1 PX 100");
-    world.say("SET b 1 PX 300");
-    world.say("SET c 1");
+    world.query("SET a 1 PX 100");
+    world.query("SET b 1 PX 300");
+    world.query("SET c 1");
     let stats = world.machine.database_stats(0);
     assert_eq!((stats.keys, stats.expires, stats.avg_ttl_ms), (3, 2, 200));
     assert!(world.machine.used_bytes() > empty);
-    world.say("SWAPDB 0 15");
+    world.query("SWAPDB 0 15");
     assert_eq!(world.machine.database_stats(15).keys, 3);
     assert_eq!(world.machine.next_deadline(), Some(UnixMillis(START + 100)));
-    world.say("FLUSHALL");
+    world.query("FLUSHALL");
     assert_eq!(world.machine.used_bytes(), empty);
     assert_eq!(world.machine.next_deadline(), None);
 }
 
-/// A machine that has seen nothing has a snapshot too.
 #[test]
 fn the_empty_machine_restores() {
     let empty = World::empty();
@@ -646,13 +701,13 @@ fn the_empty_machine_restores() {
     assert!(StateMachine::restore(&mut [].into_iter()).is_err());
 }
 
-/// Chunks are bounded, also around a value that is larger than one.
+/// Chunk size is bounded even if a value is larger than a chunk.
 #[test]
 fn snapshot_chunks_are_bounded() {
     let mut world = World::new();
     world.run(0, &[vec![b"SET".to_vec(), b"big".to_vec(), vec![7; 3 << 20]]]);
     for number in 0..2000 {
-        world.say(&format!("SET {{t}}{number} {}", "v".repeat(300)));
+        world.query(&format!("SET {{t}}{number} {}", "v".repeat(300)));
     }
     let mut longest = 0;
     let mut chunks = 0;
@@ -660,84 +715,89 @@ fn snapshot_chunks_are_bounded() {
         longest = longest.max(chunk.len());
         chunks += 1;
     });
-    assert!(longest <= 4 << 20 && chunks > 2, "{chunks} chunks, the longest of {longest} bytes");
+    assert!(longest <= 4 << 20 && chunks > 2, "{chunks} chunks, the longest has {longest} bytes");
     let restored = world.restored(1 << 16);
     assert_eq!(restored.read("DBSIZE"), ":2001");
     assert_eq!(restored.snapshot(), world.snapshot());
 }
 
-/// Many keys in one slot, and values larger than a step, change and move while a snapshot is written; databases are swapped and flushed.
+/// While the snapshot is being written, keys are changed and moved, and databases are swapped and
+/// flushed. Many of the keys share one slot, and some values are larger than a snapshot step.
 #[test]
-fn a_snapshot_in_steps_holds_what_has_changed_since() {
+fn incremental_snapshot_captures_state_at_start() {
     let mut world = World::new();
     for number in 0..300 {
-        world.say(&format!("SET {{t}}{number} {}", "v".repeat(number * 3)));
-        world.run(1, &[words(&format!("SET other{number} {number}"))]);
+        world.query(&format!("SET {{t}}{number} {}", "v".repeat(number * 3)));
+        world.run(1, &[split_args(&format!("SET other{number} {number}"))]);
     }
     let start = world.snapshot();
     let index = world.machine.applied_index();
     assert_eq!(world.machine.begin_snapshot(), index);
-    let (mut pieces, mut steps, mut kept) = (Vec::new(), 0_usize, 0);
+    let (mut chunks, mut steps, mut kept) = (Vec::new(), 0_usize, 0);
     loop {
         kept = kept.max(world.machine.frozen_bytes());
-        let (piece, is_last) =
-            world.machine.step_snapshot(100).expect("one is under way").expect("nothing decays");
-        assert!(piece.len() < 1000, "a step is small: {}", piece.len());
-        pieces.extend(piece);
+        let (chunk, is_last) = world
+            .machine
+            .step_snapshot(100)
+            .expect("a snapshot is in progress")
+            .expect("memory is not corrupted");
+        assert!(chunk.len() < 1000, "the step is too large: {}", chunk.len());
+        chunks.extend(chunk);
         if is_last {
             break;
         }
         steps += 1;
         let number = steps * 7919 % 300;
         match steps % 4 {
-            0 => drop(world.say(&format!("DEL {{t}}{number}"))),
-            1 => drop(world.say(&format!("APPEND {{t}}{number} tail"))),
-            2 => drop(world.say(&format!("SET {{t}}new{number} x"))),
-            _ => drop(world.say(&format!("DEL {{t}}{} {{t}}{}", 299 - number, number / 2))),
+            0 => drop(world.query(&format!("DEL {{t}}{number}"))),
+            1 => drop(world.query(&format!("APPEND {{t}}{number} tail"))),
+            2 => drop(world.query(&format!("SET {{t}}new{number} x"))),
+            _ => drop(world.query(&format!("DEL {{t}}{} {{t}}{}", 299 - number, number / 2))),
         }
         match steps {
-            200 => drop(world.say("SWAPDB 0 1")),
-            300 => drop(world.say("FLUSHDB")),
-            400 => drop(world.say("FLUSHALL")),
+            200 => drop(world.query("SWAPDB 0 1")),
+            300 => drop(world.query("FLUSHDB")),
+            400 => drop(world.query("FLUSHALL")),
             _ => {}
         }
     }
     assert!(steps > 500, "{steps} steps");
-    assert!(kept > 10_000, "{kept} bytes were kept for it");
+    assert!(kept > 10_000, "{kept} bytes were retained for the snapshot");
     assert_eq!(world.machine.frozen_bytes(), 0);
     assert!(world.machine.step_snapshot(100).is_none());
-    let restored = StateMachine::restore(&mut pieces.chunks(777)).expect("it is whole");
-    assert!(snapshot_of(&restored) == start, "it is the state at its start");
+    let restored =
+        StateMachine::restore(&mut chunks.chunks(777)).expect("the snapshot should be valid");
+    assert!(snapshot_of(&restored) == start, "the snapshot must equal the state at its start");
 }
 
-/// One that is given up leaves nothing behind, and neither does one that another replaces.
+/// A snapshot that is abandoned or replaced by a new one leaves nothing behind.
 #[test]
-fn a_snapshot_may_be_given_up() {
+fn snapshot_can_be_abandoned() {
     let mut world = World::new();
-    (0..50).for_each(|number| drop(world.say(&format!("SET {number} x"))));
+    (0..50).for_each(|number| drop(world.query(&format!("SET {number} x"))));
     world.machine.begin_snapshot();
     world.machine.step_snapshot(100);
-    world.say("FLUSHALL");
+    world.query("FLUSHALL");
     world.machine.abandon_snapshot();
     assert!(world.machine.step_snapshot(100).is_none());
     world.machine.begin_snapshot();
-    world.say("SET a 1");
+    world.query("SET a 1");
     world.machine.begin_snapshot();
     let start = world.snapshot();
-    world.say("SET b 1");
-    let mut pieces = Vec::new();
-    while let Some(Ok((piece, _))) = world.machine.step_snapshot(1 << 20) {
-        pieces.extend(piece);
+    world.query("SET b 1");
+    let mut chunks = Vec::new();
+    while let Some(Ok((chunk, _))) = world.machine.step_snapshot(1 << 20) {
+        chunks.extend(chunk);
     }
-    assert!(pieces == start);
+    assert!(chunks == start);
 }
 
-/// The order in which keys are seen is part of the state.
+/// The iteration order of keys survives snapshots and rollbacks.
 #[test]
-fn order_is_state() {
+fn key_order_is_replicated() {
     let mut world = World::new();
     for line in ["SET {t}1 x", "SET {t}2 x", "SET {t}3 x", "SET {t}4 x", "DEL {t}1", "SET {t}1 y"] {
-        world.say(line);
+        world.query(line);
     }
     let keys = world.read("KEYS *");
     assert_eq!(keys, "[{t}4 {t}2 {t}3 {t}1]");
@@ -746,17 +806,16 @@ fn order_is_state() {
     assert_eq!(world.read("KEYS *"), keys);
 }
 
-/// RANDOMKEY reaches every key.
 #[test]
-fn random_keys_reach_everything() {
+fn randomkey_reaches_every_key() {
     let mut world = World::new();
     for number in 0..8 {
-        world.say(&format!("SET key{number} x"));
+        world.query(&format!("SET key{number} x"));
     }
     let mut seen: Vec<String> = (0..300)
         .map(|_| {
             world.now += 1;
-            world.say("RANDOMKEY")
+            world.query("RANDOMKEY")
         })
         .collect();
     seen.sort();
@@ -764,7 +823,7 @@ fn random_keys_reach_everything() {
     assert_eq!(seen.len(), 8);
 }
 
-/// A write that is routed as a read is refused, and unknown commands have Redis's text.
+/// A write on the read path is rejected. An unknown command gets Redis's error.
 #[test]
 fn reads_cannot_write() {
     let world = World::new();
@@ -773,25 +832,25 @@ fn reads_cannot_write() {
     assert_eq!(world.read("EXISTS a"), ":0");
 }
 
-/// The net in these tests does catch.
 #[test]
-fn the_net_catches() {
-    use steadfast_core::txn::Surroundings;
-    assert!(!Net::default().contain(&mut |_, _| panic!("planted")));
-    assert!(Net::default().contain(&mut |_, _| ()));
+fn test_sandbox_catches_panics() {
+    use steadfast_core::txn::Sandbox;
+    assert!(!TestSandbox::default().contain(&mut |_, _| panic!("injected")));
+    assert!(TestSandbox::default().contain(&mut |_, _| ()));
 }
 
-/// What RENAME puts in the place of a large value was not made by it, so that it may not free as much in one turn.
+/// A command may free memory synchronously only in proportion to what it allocates. RENAME does not
+/// allocate the value that it moves, so the replaced value is freed incrementally.
 #[test]
-fn what_a_large_value_replaced_goes_in_steps() {
+fn value_replaced_by_rename_is_freed_incrementally() {
     let mut world = World::new();
     for key in ["one", "other"] {
         for first in (0..20_000).step_by(1000) {
             let members = (first..first + 1000).map(|member| format!(" m{member}"));
-            world.say(&format!("SADD {key}{}", members.collect::<String>()));
+            world.query(&format!("SADD {key}{}", members.collect::<String>()));
         }
     }
     while !world.machine.reclaim(1000) {}
-    assert_eq!(world.say("RENAME one other"), "Ok");
-    assert!(!world.machine.reclaim(1), "the old value is not gone yet");
+    assert_eq!(world.query("RENAME one other"), "Ok");
+    assert!(!world.machine.reclaim(1), "the old value is not freed yet");
 }

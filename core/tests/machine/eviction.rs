@@ -1,5 +1,5 @@
-//! Eviction as state: replicas that have seen other reads take out the same keys, what must not go stays, and when nothing may go writes
-//! are refused alike everywhere. Shared parts: `world`.
+//! Tests replicated eviction. Replicas evict the same keys even if they served different reads,
+//! protected keys are never evicted, and all replicas reject writes when nothing can be evicted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,63 +7,65 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::encode_retire;
 use steadfast_core::state::eviction::{self, Victim};
 
-use crate::world::{NODE, Words, World, words};
+use crate::world::{Argv, NODE, World, split_args};
 
-const FULL: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
+const OOM_ERROR: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 
-/// A world with these settings.
-pub fn with(settings: &str) -> World {
+/// Returns a world with these `CONFIG SET` arguments applied.
+pub fn configured_world(settings: &str) -> World {
     let mut world = World::new();
-    assert_eq!(world.say(&format!("CONFIG SET {settings}")), "Ok");
+    assert_eq!(world.query(&format!("CONFIG SET {settings}")), "Ok");
     world
 }
 
-pub fn choose(world: &World, bytes: u64, count: usize, seed: u64) -> Vec<Victim> {
+pub fn choose_victims(world: &World, bytes: u64, count: usize, seed: u64) -> Vec<Victim> {
     world.machine.choose_victims(bytes, count, UnixMillis(world.now), seed)
 }
 
-/// Evicts until memory is below its limit, or nothing is left that may go; answers the keys.
-pub fn make_room(world: &mut World) -> Vec<String> {
-    let mut gone = Vec::new();
+/// Evicts until memory is within the limit or no victim remains. Returns the evicted keys.
+pub fn evict_to_limit(world: &mut World) -> Vec<String> {
+    let mut evicted = Vec::new();
     for seed in 0.. {
         let limit = world.machine.memory_limit().unwrap_or(u64::MAX);
         let excess = world.machine.used_bytes().saturating_sub(limit);
         let seed = seed ^ world.machine.revision() << 8;
-        let victims = if excess > 0 { choose(world, excess, 64, seed) } else { Vec::new() };
+        let victims = if excess > 0 { choose_victims(world, excess, 64, seed) } else { Vec::new() };
         if victims.is_empty() {
             break;
         }
         for victim in &victims {
-            gone.push(String::from_utf8_lossy(&victim.key).into_owned());
-            world.run(victim.db, &[eviction::words(std::slice::from_ref(victim))]);
+            evicted.push(String::from_utf8_lossy(&victim.key).into_owned());
+            world.run(victim.db, &[eviction::evict_argv(std::slice::from_ref(victim))]);
         }
     }
-    gone
+    evicted
 }
 
-fn keys(world: &World) -> usize {
+fn total_keys(world: &World) -> usize {
     (0..16).map(|db| world.machine.database_stats(db).keys as usize).sum()
 }
 
-/// Two replicas see other reads, so one would choose other victims; what the log says is the same for both.
+/// The replicas serve different reads and would choose different victims, but both follow the log.
 #[test]
-fn replicas_obey_the_log() {
+fn replicas_evict_the_logged_victims() {
     for policy in ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-lru", "volatile-ttl"] {
         let settings = format!("maxmemory 20000 maxmemory-policy {policy}");
-        let (mut leader, mut other) = (with(&settings), with(&settings));
+        let (mut leader, mut other) = (configured_world(&settings), configured_world(&settings));
         for number in 0..400_u64 {
-            let set = words(&format!("SET key:{number} {number:0>60} PX {}", 10_000_000 - number));
+            let set =
+                split_args(&format!("SET key:{number} {number:0>60} PX {}", 10_000_000 - number));
             for world in [&mut leader, &mut other] {
                 world.now += 1000;
                 world.run((number % 3) as u16, std::slice::from_ref(&set));
             }
             leader.read(&format!("GET key:{}", number / 2));
             let excess = leader.machine.used_bytes().saturating_sub(20_000);
-            let victims = if excess > 0 { choose(&leader, excess, 8, number) } else { Vec::new() };
+            let victims =
+                if excess > 0 { choose_victims(&leader, excess, 8, number) } else { Vec::new() };
             for victim in victims {
-                let words = eviction::words(std::slice::from_ref(&victim));
-                leader.run(victim.db, std::slice::from_ref(&words));
-                other.run(victim.db, &[words]);
+                let argv = eviction::evict_argv(std::slice::from_ref(&victim));
+                leader.run(victim.db, std::slice::from_ref(&argv));
+                other.run(victim.db, &[argv]);
             }
             assert_eq!(leader.machine.digest(), other.machine.digest(), "{policy}");
         }
@@ -72,11 +74,11 @@ fn replicas_obey_the_log() {
     }
 }
 
-/// What locks and queues are made of stays, whatever the policy; without protection it goes like all else.
+/// Locks and queues are protected under every policy, unless protection is turned off.
 #[test]
-fn locks_and_queues_stay() {
+fn locks_and_queues_are_protected() {
     let fill = |world: &mut World| {
-        let mut commands: Vec<Words> = (0..100)
+        let mut commands: Vec<Argv> = (0..100)
             .flat_map(|number| {
                 [
                     format!("SET lock:{number} token NX PX 600000"),
@@ -86,60 +88,72 @@ fn locks_and_queues_stay() {
                     format!("HSET hash:{number} field value"),
                 ]
             })
-            .map(|line| words(&line))
+            .map(|line| split_args(&line))
             .collect();
-        commands.push(words("SET lock:0 other XX PX 600000")); // taken by another one that knows nothing of locks
+        // a plain overwrite makes it an ordinary key
+        commands.push(split_args("SET lock:0 other XX PX 600000"));
         world.run(0, &commands);
     };
-    let gone = |settings: &str| {
-        let mut world = with(settings);
+    let evicted_by_kind = |settings: &str| {
+        let mut world = configured_world(settings);
         fill(&mut world);
-        world.say("CONFIG SET maxmemory 200000");
-        world.say(&format!("RPUSH large {}", "x".repeat(200_000))); // it takes all memory, of which the locks need less than their share
+        world.query("CONFIG SET maxmemory 200000");
+        // fills memory, while the locks stay within their protected share
+        world.query(&format!("RPUSH large {}", "x".repeat(200_000)));
         let restored = world.restored(1000);
-        let kinds = |gone: Vec<String>| -> BTreeMap<String, usize> {
+        let kinds = |evicted: Vec<String>| -> BTreeMap<String, usize> {
             let mut kinds = BTreeMap::new();
-            for key in gone {
+            for key in evicted {
                 *kinds.entry(key.split(':').next().unwrap_or_default().to_owned()).or_default() +=
                     1;
             }
             kinds
         };
         let mut restored = restored;
-        let (of_one, of_other) = (kinds(make_room(&mut world)), kinds(make_room(&mut restored)));
-        assert_eq!(of_one, of_other, "a snapshot knows what is a lock");
-        of_one.into_iter().map(|(kind, count)| format!("{kind} {count}")).collect::<Vec<_>>()
+        let (original_counts, restored_counts) =
+            (kinds(evict_to_limit(&mut world)), kinds(evict_to_limit(&mut restored)));
+        assert_eq!(original_counts, restored_counts, "a snapshot records which keys are locks");
+        original_counts
+            .into_iter()
+            .map(|(kind, count)| format!("{kind} {count}"))
+            .collect::<Vec<_>>()
     };
-    assert_eq!(gone("maxmemory-policy allkeys-lru"), ["hash 100", "lock 1", "text 100"]);
-    assert_eq!(gone("maxmemory-policy volatile-ttl"), ["lock 1", "text 100"]);
-    assert_eq!(gone("maxmemory-policy volatile-random evict-protect no"), ["lock 100", "text 100"]);
-    let all = gone("maxmemory-policy allkeys-lfu evict-protect no evict-protect-keys large");
+    assert_eq!(evicted_by_kind("maxmemory-policy allkeys-lru"), ["hash 100", "lock 1", "text 100"]);
+    assert_eq!(evicted_by_kind("maxmemory-policy volatile-ttl"), ["lock 1", "text 100"]);
+    assert_eq!(
+        evicted_by_kind("maxmemory-policy volatile-random evict-protect no"),
+        ["lock 100", "text 100"]
+    );
+    let all =
+        evicted_by_kind("maxmemory-policy allkeys-lfu evict-protect no evict-protect-keys large");
     assert_eq!(all, ["hash 100", "list 100", "lock 100", "rank 100", "text 100"]);
 }
 
-/// Keys that are read on another node than the one that leads are kept as well: that one hears of them, of each now and then.
+/// Other nodes periodically report their reads to the leader, so the leader avoids evicting those
+/// keys too.
 #[test]
 fn reads_on_other_nodes_count() {
     for policy in ["allkeys-lru", "allkeys-lfu"] {
         let settings = format!("maxmemory 20000 maxmemory-policy {policy}");
-        let (mut leader, mut other) = (with(&settings), with(&settings));
-        other.machine.tell_uses(true);
-        let (mut told, mut missed) = (0, 0);
+        let (mut leader, mut other) = (configured_world(&settings), configured_world(&settings));
+        other.machine.set_read_reporting(true);
+        let (mut reported, mut missed) = (0, 0);
         for number in 100..3000_u64 {
-            let set = words(&format!("SET key:{number} {number:0>60}"));
-            let mut calls: Vec<(u16, Words)> = vec![(0, set)];
+            let set = split_args(&format!("SET key:{number} {number:0>60}"));
+            let mut calls: Vec<(u16, Argv)> = vec![(0, set)];
             let excess = leader.machine.used_bytes().saturating_sub(20_000);
-            let victims = if excess > 0 { choose(&leader, excess, 8, number) } else { Vec::new() };
-            calls.push((0, eviction::words(&victims)));
+            let victims =
+                if excess > 0 { choose_victims(&leader, excess, 8, number) } else { Vec::new() };
+            calls.push((0, eviction::evict_argv(&victims)));
             for key in 0..20 {
                 if other.read(&format!("GET key:{key}")) == "Nil" {
-                    calls.push((0, words(&format!("SET key:{key} {key:0>60}"))));
+                    calls.push((0, split_args(&format!("SET key:{key} {key:0>60}"))));
                     missed += 1;
                 }
             }
-            let uses = other.machine.uses_to_tell();
-            told += uses.values().map(|words| words.len() / 2).sum::<usize>();
-            calls.extend(uses);
+            let reports = other.machine.take_read_reports();
+            reported += reports.values().map(|argv| argv.len() / 2).sum::<usize>();
+            calls.extend(reports);
             for world in [&mut leader, &mut other] {
                 world.now += 500;
                 calls
@@ -148,165 +162,170 @@ fn reads_on_other_nodes_count() {
             }
         }
         assert_eq!(leader.machine.digest(), other.machine.digest());
-        let missed_max = if policy == "allkeys-lru" { 20 } else { 60 }; // each key is missed once before it is set
+        // each key is missed once before it is set
+        let missed_max = if policy == "allkeys-lru" { 20 } else { 60 };
         assert!(
-            missed <= missed_max && told < 6000,
-            "{policy}: {missed} of 58000 missed, {told} told"
+            missed <= missed_max && reported < 6000,
+            "{policy}: {missed} of 58000 missed, {reported} reported"
         );
     }
 }
 
-/// A key that was written since it was chosen stays; so does one that may not go any more.
+/// A victim is spared if it was written after it was chosen, or if the policy no longer allows its
+/// eviction.
 #[test]
-fn what_has_changed_is_spared() {
-    let mut world = with("maxmemory 1 maxmemory-policy allkeys-random");
-    world.say("CONFIG SET maxmemory 100000");
-    world.run(0, &[words("SET a 1"), words("SET b 1")]);
-    world.say("CONFIG SET maxmemory 1");
-    let victims = choose(&world, 1000, 9, 1);
+fn modified_victim_is_not_evicted() {
+    let mut world = configured_world("maxmemory 1 maxmemory-policy allkeys-random");
+    world.query("CONFIG SET maxmemory 100000");
+    world.run(0, &[split_args("SET a 1"), split_args("SET b 1")]);
+    world.query("CONFIG SET maxmemory 1");
+    let victims = choose_victims(&world, 1000, 9, 1);
     assert_eq!(victims.len(), 2);
-    world.say("CONFIG SET maxmemory 100000");
-    world.say("SET a 2");
-    let call = eviction::words(&victims);
-    assert_eq!(world.run(0, std::slice::from_ref(&call)).words(), [":1"]);
-    assert_eq!((world.say("GET a"), world.say("GET b")), ("2".to_owned(), "Nil".to_owned()));
-    world.say("CONFIG SET maxmemory 1");
-    let victims = choose(&world, 1000, 9, 1);
-    world.say("CONFIG SET maxmemory-policy noeviction");
-    assert_eq!(world.run(0, &[eviction::words(&victims)]).words(), [":0"]);
+    world.query("CONFIG SET maxmemory 100000");
+    world.query("SET a 2");
+    let call = eviction::evict_argv(&victims);
+    assert_eq!(world.run(0, std::slice::from_ref(&call)).replies(), [":1"]);
+    assert_eq!((world.query("GET a"), world.query("GET b")), ("2".to_owned(), "Nil".to_owned()));
+    world.query("CONFIG SET maxmemory 1");
+    let victims = choose_victims(&world, 1000, 9, 1);
+    world.query("CONFIG SET maxmemory-policy noeviction");
+    assert_eq!(world.run(0, &[eviction::evict_argv(&victims)]).replies(), [":0"]);
 }
 
-/// When memory is full, what may need more is refused, a transaction as a whole; the rest goes on. A script may not begin to write, unless
-/// it says that it may.
+/// When memory is full, commands that may allocate are rejected, as are transactions that contain
+/// one. Other commands run. A script cannot start writing unless it has the `allow-oom` flag.
 #[test]
-fn full_memory_refuses_what_may_grow() {
-    let mut world = with("maxmemory 1000");
-    assert_eq!(world.say(&format!("SET key {:0>2000}", 1)), "Ok");
+fn full_memory_rejects_commands_that_allocate() {
+    let mut world = configured_world("maxmemory 1000");
+    assert_eq!(world.query(&format!("SET key {:0>2000}", 1)), "Ok");
     for (line, reply) in [
-        ("SET other 1", FULL),
+        ("SET other 1", OOM_ERROR),
         ("GET other", "Nil"),
         ("DEL other", ":0"),
         ("PEXPIRE key 100000", ":1"),
         ("LPOP list", "Nil"),
     ] {
-        assert_eq!(world.say(line), reply, "{line}");
+        assert_eq!(world.query(line), reply, "{line}");
     }
-    let calls = |lines: [&str; 2]| lines.map(|line| (0, words(line)));
+    let calls = |lines: [&str; 2]| lines.map(|line| (0, split_args(line)));
     let refused = world.exec(&[], &calls(["DEL key", "SET other 1"]));
     assert!(refused.starts_with("-EXECABORT Transaction discarded because of: OOM"), "{refused}");
     assert_eq!(world.exec(&[], &calls(["GET other", "EXISTS key"])), "[Nil :1]");
-    assert_eq!(world.script("SET other 1"), FULL);
-    assert_eq!(world.script("PERSIST key;SET other 1"), "Ok", "it has begun to write");
+    assert_eq!(world.script("SET other 1"), OOM_ERROR);
+    assert_eq!(world.script("PERSIST key;SET other 1"), "Ok", "the script has already written");
     assert_eq!(world.script("#!lua flags=allow-oom\nSET more 1"), "Ok");
     assert!(world.script("#!lua\nSET more 1").starts_with("-OOM command not allowed"));
-    assert_eq!(world.machine.statistics().refused_full, 2);
-    world.say("DEL key");
-    assert_eq!(world.say("SET other 1"), "Ok");
+    assert_eq!(world.machine.statistics().rejected_oom, 2);
+    world.query("DEL key");
+    assert_eq!(world.query("SET other 1"), "Ok");
 }
 
-/// Under a limit that no key fits under not even the first is let in.
 #[test]
-fn no_room_is_full_without_keys() {
-    assert_eq!(with("maxmemory 1").say("SET key 1"), FULL);
+fn tiny_limit_rejects_the_first_key() {
+    assert_eq!(configured_world("maxmemory 1").query("SET key 1"), OOM_ERROR);
 }
 
-/// Where nothing is found that may go, writes are refused at the limit; otherwise they may go a little above it, and who leads makes room.
+/// If there are no victims, writes are rejected at the limit. While victims remain, memory use may
+/// slightly exceed the limit until the leader has evicted them.
 #[test]
-fn what_is_exhausted_is_full() {
-    let mut world = with("maxmemory 1000 maxmemory-policy allkeys-lru");
+fn writes_are_rejected_when_no_victim_remains() {
+    let mut world = configured_world("maxmemory 1000 maxmemory-policy allkeys-lru");
     let push = format!("RPUSH list {:0>2000}", 1);
-    assert_eq!((world.say(&push), world.say("SET text 1")), (":1".to_owned(), "Ok".to_owned()));
-    let victims = choose(&world, 5000, 9, 1);
-    assert_eq!(world.run(0, &[eviction::words(&victims)]).words(), [":1"]);
-    assert!(choose(&world, 5000, 9, 1).is_empty() && !world.machine.is_full());
-    world.run(0, &[eviction::words(&[])]);
-    assert_eq!(world.say("SET text 1"), FULL);
+    assert_eq!((world.query(&push), world.query("SET text 1")), (":1".to_owned(), "Ok".to_owned()));
+    let victims = choose_victims(&world, 5000, 9, 1);
+    assert_eq!(world.run(0, &[eviction::evict_argv(&victims)]).replies(), [":1"]);
+    assert!(choose_victims(&world, 5000, 9, 1).is_empty() && !world.machine.is_full());
+    world.run(0, &[eviction::evict_argv(&[])]);
+    assert_eq!(world.query("SET text 1"), OOM_ERROR);
     assert!(world.restored(100).machine.is_full());
-    world.say("LPOP list");
-    assert_eq!(world.say(&push), ":1", "there is less than there was");
+    world.query("LPOP list");
+    assert_eq!(world.query(&push), ":1", "memory use has dropped since eviction was exhausted");
 }
 
 /// Writes are accepted as soon as the keys that filled memory lose their protection.
 #[test]
 fn a_change_of_settings_ends_exhaustion() {
-    let mut world = with("maxmemory 1000 maxmemory-policy allkeys-lru evict-protect-keys big");
-    assert_eq!(world.say(&format!("SET big {:0>2000}", 1)), "Ok");
-    world.run(0, &[eviction::words(&[])]);
-    assert_eq!(world.say("SET text 1"), FULL);
-    assert_eq!(world.say("CONFIG SET evict-protect-keys other"), "Ok");
-    assert_eq!(world.say("SET text 1"), "Ok");
+    let mut world =
+        configured_world("maxmemory 1000 maxmemory-policy allkeys-lru evict-protect-keys big");
+    assert_eq!(world.query(&format!("SET big {:0>2000}", 1)), "Ok");
+    world.run(0, &[eviction::evict_argv(&[])]);
+    assert_eq!(world.query("SET text 1"), OOM_ERROR);
+    assert_eq!(world.query("CONFIG SET evict-protect-keys other"), "Ok");
+    assert_eq!(world.query("SET text 1"), "Ok");
 }
 
-/// The node with the least memory bounds all of them, until it is removed from the cluster. Its room also holds users and scripts.
+/// The node with the least memory sets the limit for all nodes until it is removed from the
+/// cluster. ACL users and scripts also count against this limit.
 #[test]
-fn the_smallest_node_counts() {
-    let mut world = with("maxmemory 5000");
+fn smallest_node_sets_the_memory_limit() {
+    let mut world = configured_world("maxmemory 5000");
     assert_eq!(world.machine.memory_limit(), Some(5000));
-    world.say("CONFIG SET room-bytes 1000");
+    world.query("CONFIG SET room-bytes 1000");
     let limit = world.machine.memory_limit();
     assert!(
         limit.is_some_and(|limit| (500..1000).contains(&limit))
-            && world.machine.room_of(NODE) == 1000
+            && world.machine.capacity_of(NODE) == 1000
     );
     assert_eq!(world.restored(100).machine.memory_limit(), limit);
-    world.say("CONFIG SET maxmemory 0");
-    assert_eq!(world.machine.memory_limit(), limit, "also where nothing else is said");
-    world.say(&format!("SET key {:0>2000}", 1));
-    let refused = world.say("SET other 1");
-    assert!(refused.starts_with(FULL) && refused.contains("can hold 1000 bytes"), "{refused}");
-    world.say("CONFIG SET maxmemory 900");
-    assert_eq!(world.say("SET other 1"), FULL, "now it is that one");
-    world.say("CONFIG SET maxmemory 0");
+    world.query("CONFIG SET maxmemory 0");
+    assert_eq!(world.machine.memory_limit(), limit, "the limit applies without maxmemory too");
+    world.query(&format!("SET key {:0>2000}", 1));
+    let refused = world.query("SET other 1");
+    assert!(refused.starts_with(OOM_ERROR) && refused.contains("can hold 1000 bytes"), "{refused}");
+    world.query("CONFIG SET maxmemory 900");
+    assert_eq!(world.query("SET other 1"), OOM_ERROR, "maxmemory is now the lower limit");
+    world.query("CONFIG SET maxmemory 0");
     world.entry(&[encode_retire(NODE, 1)]);
     assert_eq!(world.machine.memory_limit(), limit, "a node that is down may return");
-    world.say(&format!("REMOVED {NODE}"));
+    world.query(&format!("REMOVED {NODE}"));
     assert_eq!(world.machine.memory_limit(), None);
 }
 
-/// How keys were used shows under every policy, as in Redis, but not in a script that all replicas run.
+/// As in Redis, idle time is reported under every non-LFU policy. It is hidden from scripts, which
+/// run on all replicas.
 #[test]
-fn uses_are_shown() {
+fn idle_time_and_frequency_are_reported() {
     for policy in ["noeviction", "allkeys-lru", "allkeys-random", "volatile-ttl"] {
-        assert_uses_are_shown(with(&format!("maxmemory-policy {policy}")));
+        assert_access_stats_are_reported(configured_world(&format!("maxmemory-policy {policy}")));
     }
 }
 
-fn assert_uses_are_shown(mut world: World) {
-    world.say("SET key 1");
+fn assert_access_stats_are_reported(mut world: World) {
+    world.query("SET key 1");
     world.now += 10_000;
-    world.say("SET other 1");
+    world.query("SET other 1");
     assert_eq!(world.read("OBJECT IDLETIME key"), ":10");
     assert_eq!(
         world.script("OBJECT IDLETIME key"),
         ":0",
-        "a script must be told the same everywhere"
+        "a script must get the same reply on all replicas"
     );
-    assert_eq!(world.exec(&[], &[(0, words("OBJECT IDLETIME key"))]), "[:10]");
+    assert_eq!(world.exec(&[], &[(0, split_args("OBJECT IDLETIME key"))]), "[:10]");
     let restored = world.restored(100);
     assert_eq!(restored.read_at(world.now + 3000, "OBJECT IDLETIME key"), ":3");
-    world.say("CONFIG SET maxmemory-policy volatile-lru");
+    world.query("CONFIG SET maxmemory-policy volatile-lru");
     world.read("TYPE key");
-    assert_eq!(world.read("OBJECT IDLETIME key"), ":10", "its facts are not the key");
+    assert_eq!(world.read("OBJECT IDLETIME key"), ":10", "reading metadata is not an access");
     world.read("GET key");
     assert_eq!(world.read("OBJECT IDLETIME key"), ":0");
     assert!(world.read("OBJECT FREQ key").contains("An LFU maxmemory policy is not selected"));
-    world.say("CONFIG SET maxmemory-policy allkeys-lfu");
+    world.query("CONFIG SET maxmemory-policy allkeys-lfu");
     assert_eq!(world.read("OBJECT FREQ key"), ":5");
     assert!(world.read("OBJECT IDLETIME key").contains("An LFU maxmemory policy is selected"));
-    assert_eq!(world.exec(&[], &[(0, words("OBJECT FREQ key"))]), "[:5]");
+    assert_eq!(world.exec(&[], &[(0, split_args("OBJECT FREQ key"))]), "[:5]");
     assert_eq!(world.read("OBJECT FREQ missing"), "Nil");
 }
 
-/// Each command counts as one use of a key, and the command that creates the key as none, as in Redis.
+/// As in Redis, each command counts as one access, except the command that creates the key.
 #[test]
-fn a_command_counts_once() {
-    let mut world = with("maxmemory-policy allkeys-lfu lfu-log-factor 0");
+fn command_counts_as_one_access() {
+    let mut world = configured_world("maxmemory-policy allkeys-lfu lfu-log-factor 0");
     for line in
         ["INCR k", "APPEND k v", "SET k v EX 99", "RPUSH k v", "ZINCRBY k 1 v", "XADD k * f v"]
     {
-        world.say("DEL k");
+        world.query("DEL k");
         for frequency in [":5", ":6"] {
-            world.say(line);
+            world.query(line);
             assert_eq!(world.read("OBJECT FREQ k"), frequency, "{line}");
         }
         world.script(&format!("{line};{line}"));
@@ -314,15 +333,15 @@ fn a_command_counts_once() {
     }
 }
 
-/// A key that is restored goes on from how it was used where it comes from, by whatever the policy notes.
+/// RESTORE applies IDLETIME or FREQ, whichever the policy tracks.
 #[test]
-fn restored_keys_bring_their_use_along() {
+fn restore_sets_idle_time_and_frequency() {
     let restore = |world: &mut World, options: &str| {
-        let mut call = words(&format!("RESTORE key 0 payload REPLACE {options}"));
+        let mut call = split_args(&format!("RESTORE key 0 payload REPLACE {options}"));
         call[3] = b"\x00\x01v\x0a\x00\x91\x08\xce\xb2\x198\x8a\xce".to_vec();
         world.run(0, &[call]);
     };
-    let mut world = with("maxmemory-policy allkeys-lru");
+    let mut world = configured_world("maxmemory-policy allkeys-lru");
     for (options, idle) in [
         ("IDLETIME 1001", ":1001"),
         ("FREQ 100", ":0"),
@@ -331,28 +350,27 @@ fn restored_keys_bring_their_use_along() {
         restore(&mut world, options);
         assert_eq!(world.read("OBJECT IDLETIME key"), idle, "{options}");
     }
-    world.say("CONFIG SET maxmemory-policy allkeys-lfu");
+    world.query("CONFIG SET maxmemory-policy allkeys-lfu");
     restore(&mut world, "FREQ 100");
     assert_eq!(world.read("OBJECT FREQ key"), ":100");
 }
 
-/// A few keys are asked for often, most of them hardly ever: what is kept serves nearly as many requests as if the one that was used least
-/// recently were always known.
+/// With a skewed access pattern, sampled LRU gets almost as many hits as exact LRU.
 #[test]
-fn few_requests_are_missed_that_need_not_be() {
+fn hit_rate_is_close_to_exact_lru() {
     let count = 3000_usize;
-    let mut world = with("maxmemory 120000 maxmemory-policy allkeys-lru");
+    let mut world = configured_world("maxmemory 120000 maxmemory-policy allkeys-lru");
     let (mut recent, mut order, mut tick) = (BTreeMap::new(), BTreeSet::new(), 0_u64);
-    let (mut hits, mut exact_hits, mut dice) = (0, 0, 12_345_u64);
+    let (mut hits, mut exact_hits, mut rng) = (0, 0, 12_345_u64);
     for _ in 0..60_000 {
-        dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let even = (dice >> 11) as f64 / (1_u64 << 53) as f64;
-        let number = (count as f64).powf(even) as usize; // the chance of a number falls with it
+        rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        let uniform = (rng >> 11) as f64 / (1_u64 << 53) as f64;
+        let number = (count as f64).powf(uniform) as usize; // higher numbers are less likely
         world.now += 20;
         let key = format!("key:{number}");
         if world.read(&format!("GET {key}")) == "Nil" {
-            world.run(0, &[words(&format!("SET {key} {number:0>60}"))]);
-            make_room(&mut world);
+            world.run(0, &[split_args(&format!("SET {key} {number:0>60}"))]);
+            evict_to_limit(&mut world);
         } else {
             hits += 1;
         }
@@ -362,8 +380,8 @@ fn few_requests_are_missed_that_need_not_be() {
             order.remove(&(before, number));
         }
         order.insert((tick, number));
-        while world.machine.statistics().evicted_keys > 0 && recent.len() > keys(&world) {
-            let (_, oldest) = order.pop_first().expect("there are more than that");
+        while world.machine.statistics().evicted_keys > 0 && recent.len() > total_keys(&world) {
+            let (_, oldest) = order.pop_first().expect("the LRU order is not empty");
             recent.remove(&oldest);
         }
     }

@@ -1,11 +1,12 @@
-//! Which keys eviction spares: lock-like keys within their share, queues without a TTL, and the keys of `evict-protect-keys`.
+//! Tests which keys are protected from eviction: lock-like keys (up to their share of memory),
+//! queues without a TTL, and keys that match `evict-protect-keys`.
 
 use steadfast_core::entry::{encode_bootstrap, encode_register};
 use steadfast_core::state::eviction;
 use steadfast_core::state::settings::Settings;
 
-use crate::eviction::{choose, make_room, with};
-use crate::world::{NODE, Words, World, words};
+use crate::eviction::{choose_victims, configured_world, evict_to_limit};
+use crate::world::{Argv, NODE, World, split_args};
 
 const POLICIES: [&str; 7] = [
     "allkeys-lru",
@@ -19,27 +20,32 @@ const POLICIES: [&str; 7] = [
 const LIMIT: u64 = 60_000;
 
 fn cache(policy: &str) -> World {
-    with(&format!("maxmemory {LIMIT} maxmemory-policy {policy}"))
+    configured_world(&format!("maxmemory {LIMIT} maxmemory-policy {policy}"))
 }
 
-/// Runs the commands of `lines`, which `;` separates, for each number in the place of `#`. Evicts as a leader does. No write may fail.
+/// Runs the `;`-separated commands `count` times, replacing `#` with the iteration number, and
+/// evicts as a leader would. Asserts that no command fails.
 fn flood(world: &mut World, count: usize, lines: &str) {
     for first in (0..count).step_by(20) {
         let lines = (first..count.min(first + 20)).map(|it| lines.replace('#', &it.to_string()));
-        let commands: Vec<Words> =
-            lines.flat_map(|lines| lines.split(';').map(words).collect::<Vec<_>>()).collect();
+        let commands: Vec<Argv> =
+            lines.flat_map(|lines| lines.split(';').map(split_args).collect::<Vec<_>>()).collect();
         world.now += 20;
-        let heard = world.run(0, &commands);
-        assert!(!heard.words().iter().any(|reply| reply.starts_with('-')), "{:?}", heard.words());
-        make_room(world);
+        let recorded = world.run(0, &commands);
+        assert!(
+            !recorded.replies().iter().any(|reply| reply.starts_with('-')),
+            "{:?}",
+            recorded.replies()
+        );
+        evict_to_limit(world);
     }
 }
 
-fn existing(world: &World, prefix: &str, count: usize) -> usize {
+fn count_existing(world: &World, prefix: &str, count: usize) -> usize {
     (0..count).filter(|number| world.read(&format!("EXISTS {prefix}:{number}")) == ":1").count()
 }
 
-/// Under every policy, keys of every type with a TTL make room for further ones, while locks and queues stay.
+/// Under every policy, keys of any type with a TTL are evicted, while locks and queues stay.
 #[test]
 fn keys_with_a_ttl_are_evicted_and_locks_stay() {
     let (value, token) = ("x".repeat(1000), "t".repeat(36));
@@ -56,42 +62,44 @@ fn keys_with_a_ttl_are_evicted_and_locks_stay() {
         (120, format!("SADD set:# {value};EXPIRE set:# 3600")),
     ];
     for policy in POLICIES {
-        // The first policy gets all floods, the others every third.
+        // Run every flood under the first policy, and every third flood under the others.
         for (count, lines) in floods.iter().step_by(if policy == POLICIES[0] { 1 } else { 3 }) {
-            let about = format!("{policy}, {}", &lines[..20]);
+            let context = format!("{policy}, {}", &lines[..20]);
             let mut world = cache(policy);
             flood(&mut world, 20, &format!("SET lock:# {token} NX EX 600"));
             flood(&mut world, 1, "RPUSH queue:0 job;ZADD queue:1 1 job;XADD queue:2 * job 1");
             flood(&mut world, *count, lines);
-            assert!(world.machine.used_bytes() <= LIMIT, "{about}");
+            assert!(world.machine.used_bytes() <= LIMIT, "{context}");
             let statistics = world.machine.statistics();
-            assert!(statistics.evicted_keys > *count as u64 / 3, "{about}");
+            assert!(statistics.evicted_keys > *count as u64 / 3, "{context}");
             let lock_like = if lines.starts_with("SET") { statistics.evicted_keys } else { 0 };
-            assert_eq!(statistics.evicted_lock_like_keys, lock_like, "{about}");
-            let left = (existing(&world, "lock", 20), existing(&world, "queue", 3));
-            assert_eq!(left, (20, 3), "{about}");
+            assert_eq!(statistics.evicted_lock_like_keys, lock_like, "{context}");
+            let left = (count_existing(&world, "lock", 20), count_existing(&world, "queue", 3));
+            assert_eq!(left, (20, 3), "{context}");
         }
     }
 }
 
-/// Lock-like keys that are too many to be protected still outlast larger and longer-lived ones, although they are older.
+/// When there are too many lock-like keys to protect, the larger and longer-lived ones are evicted
+/// first, even if they are newer.
 #[test]
-fn the_largest_and_longest_lived_go_first() {
+fn largest_and_longest_lived_are_evicted_first() {
     let large = format!("SET page:# {} NX EX 60", "x".repeat(400));
     for policy in POLICIES {
         for (count, lines) in [(200, large.as_str()), (1000, "SET page:# token NX EX 3600")] {
             let mut world = cache(policy);
             flood(&mut world, 200, "SET lock:# token NX EX 60");
             assert!(
-                Some(world.machine.lock_like_bytes()) > world.machine.lock_like_bytes_protected()
+                Some(world.machine.lock_like_bytes()) > world.machine.lock_like_protection_limit()
             );
             flood(&mut world, count, lines);
-            assert_eq!(existing(&world, "lock", 200), 200, "{policy}, {count}");
+            assert_eq!(count_existing(&world, "lock", 200), 200, "{policy}, {count}");
         }
     }
 }
 
-/// A session and a large lock-like entry that are read all the time survive a flood of smaller, shorter-lived lock-like entries.
+/// A session and a large lock-like entry that are read constantly survive a flood of smaller,
+/// shorter-lived lock-like entries.
 #[test]
 fn busy_keys_outlast_a_flood() {
     for policy in ["allkeys-lru", "allkeys-lfu", "volatile-lru"] {
@@ -99,11 +107,12 @@ fn busy_keys_outlast_a_flood() {
         let value = "x".repeat(2000);
         flood(&mut world, 1, &format!("SET busy:0 1 EX 3600;SET busy:1 {value} NX EX 3600"));
         flood(&mut world, 1600, "SET seen:# 1 NX EX 60;STRLEN busy:0;STRLEN busy:1");
-        assert_eq!(existing(&world, "busy", 2), 2, "{policy}");
+        assert_eq!(count_existing(&world, "busy", 2), 2, "{policy}");
     }
 }
 
-/// A lock stays protected when its holder sets the same token again with a TTL. Another value, or no TTL, makes it an ordinary key.
+/// A lock stays protected when its holder sets the same token again with a TTL. Setting a different
+/// value, or no TTL, makes it an ordinary key.
 #[test]
 fn a_lock_that_is_extended_with_set_stays() {
     for (options, left) in [
@@ -118,99 +127,109 @@ fn a_lock_that_is_extended_with_set_stays() {
         flood(&mut world, 1, &format!("SET lock:0 token NX EX 60;SET lock:0 {options}"));
         let mut world = world.restored(100);
         flood(&mut world, 1, &format!("RPUSH queue {}", "x".repeat(LIMIT as usize)));
-        assert_eq!(existing(&world, "lock", 1), left, "{options}");
+        assert_eq!(count_existing(&world, "lock", 1), left, "{options}");
     }
 }
 
-/// Apply checks protection again, so a leader's outdated choice cannot take a lock.
+/// Protection is checked again at apply time, so a leader's stale choice cannot evict a lock.
 #[test]
 fn a_victim_that_has_become_protected_stays() {
     let mut world = cache("allkeys-lru");
     flood(&mut world, 200, "SET lock:# token NX EX 60");
-    let victims = choose(&world, u64::MAX, 1000, 1);
+    let victims = choose_victims(&world, u64::MAX, 1000, 1);
     assert!(victims.len() > 180);
-    world.run(0, &[eviction::words(&victims)]);
+    world.run(0, &[eviction::evict_argv(&victims)]);
     let left = world.machine.lock_like_bytes();
     assert!((LIMIT / 20 - 100..=LIMIT / 20).contains(&left), "{left}");
 }
 
-/// The last few keys with a TTL are found among many queues, and large lock-like keys go before a write is refused. Locks stay.
+/// Eviction finds the last few keys with a TTL among many queues, and evicts large lock-like keys
+/// before any write is rejected. Locks are not evicted.
 #[test]
 fn writes_are_refused_only_for_locks_and_queues() {
-    let mut world = with("maxmemory-policy allkeys-lru");
+    let mut world = configured_world("maxmemory-policy allkeys-lru");
     flood(&mut world, 1, &format!("SET page {} NX EX 60;SET lock token NX EX 60", "x".repeat(600)));
-    let queues: Vec<Words> =
-        (0..20_000).map(|it| words(&format!("RPUSH queue:{it} job"))).collect();
+    let queues: Vec<Argv> =
+        (0..20_000).map(|it| split_args(&format!("RPUSH queue:{it} job"))).collect();
     world.run(0, &queues);
-    world.run(0, &[words("EXPIRE queue:7 60")]);
-    world.say("CONFIG SET maxmemory 1000000");
+    world.run(0, &[split_args("EXPIRE queue:7 60")]);
+    world.query("CONFIG SET maxmemory 1000000");
     for seed in 0..20 {
-        assert_eq!(choose(&world, 1, 1, seed)[0].key, b"queue:7");
+        assert_eq!(choose_victims(&world, 1, 1, seed)[0].key, b"queue:7");
     }
-    assert_eq!(make_room(&mut world), ["queue:7", "page"]);
+    assert_eq!(evict_to_limit(&mut world), ["queue:7", "page"]);
     assert!(!world.machine.is_full_of_protected_keys());
-    world.run(0, &[eviction::words(&[])]);
-    assert!(world.say("SET key 1").starts_with("-OOM"));
-    assert_eq!(world.machine.statistics().refused_protected, 1);
+    world.run(0, &[eviction::evict_argv(&[])]);
+    assert!(world.query("SET key 1").starts_with("-OOM"));
+    assert_eq!(world.machine.statistics().rejected_protected, 1);
     assert_eq!(world.read("GET lock"), "token");
 }
 
-/// Neither a limit that was lowered by much nor an earlier lack of victims refuses writes while keys can be evicted.
+/// Writes are accepted as long as keys can be evicted, even if memory use is far above the limit or
+/// eviction previously ran out of victims.
 #[test]
 fn writes_are_accepted_while_eviction_catches_up() {
-    let mut world = with("maxmemory 1000 maxmemory-policy allkeys-lru");
-    world.say(&format!("RPUSH queue {:0>2000}", 1));
-    world.run(0, &[eviction::words(&[])]);
+    let mut world = configured_world("maxmemory 1000 maxmemory-policy allkeys-lru");
+    world.query(&format!("RPUSH queue {:0>2000}", 1));
+    world.run(0, &[eviction::evict_argv(&[])]);
     assert!(world.machine.is_full() && !world.machine.awaits_eviction());
-    world.say("DEL queue");
-    world.say("SETRANGE large 20000000 x");
-    assert_eq!(world.say("SET key 1"), "Ok");
+    world.query("DEL queue");
+    world.query("SETRANGE large 20000000 x");
+    assert_eq!(world.query("SET key 1"), "Ok");
     assert!(world.machine.awaits_eviction());
 }
 
-/// A stream with a TTL that a client is blocked on is evicted last, and the client is then released with an error.
+/// A stream with a TTL that a client is blocked on is evicted last, and the client is then released
+/// with an error.
 #[test]
-fn a_stream_with_a_blocked_reader_goes_last() {
+fn stream_with_blocked_reader_is_evicted_last() {
     let mut world = cache("allkeys-lru");
     flood(&mut world, 1, "XGROUP CREATE jobs workers $ MKSTREAM;EXPIRE jobs 3600");
     let blocked = world.run_as(9, "XREADGROUP GROUP workers one BLOCK 0 STREAMS jobs >").blocked;
     assert_eq!(blocked.len(), 1);
     flood(&mut world, 120, &format!("SET page:# {:0>1000}", 1));
     assert_eq!(world.read("EXISTS jobs"), ":1");
-    world.say("CONFIG SET maxmemory 1000");
-    while let [victim] = &choose(&world, 1, 1, world.sequence)[..] {
-        let served = world.run(0, &[eviction::words(std::slice::from_ref(victim))]).served;
+    world.query("CONFIG SET maxmemory 1000");
+    while let [victim] = &choose_victims(&world, 1, 1, world.sequence)[..] {
+        let served = world.run(0, &[eviction::evict_argv(std::slice::from_ref(victim))]).served;
         assert_eq!(served.len(), usize::from(victim.key == b"jobs"));
         assert_eq!(victim.key == b"jobs", world.machine.key_count(0) == 0);
     }
     assert_eq!(world.machine.key_count(0), 0);
 }
 
-/// Keys that match a pattern stay, whatever their type and `evict-protect`, also when a large request evicts keys.
+/// Keys that match a pattern are kept regardless of their type and of `evict-protect`, even when a
+/// large request evicts keys.
 #[test]
 fn named_keys_are_never_evicted() {
     for policy in POLICIES {
-        let mut world =
-            with(&format!("maxmemory {LIMIT} maxmemory-policy {policy} evict-protect no"));
+        let mut world = configured_world(&format!(
+            "maxmemory {LIMIT} maxmemory-policy {policy} evict-protect no"
+        ));
         world.run(
             0,
-            &[[words("CONFIG SET evict-protect-keys"), vec![b"a:*  b:?".to_vec()]].concat()],
+            &[[split_args("CONFIG SET evict-protect-keys"), vec![b"a:*  b:?".to_vec()]].concat()],
         );
         flood(&mut world, 10, "SET a:# 1 EX 10;HSET b:# f v;EXPIRE b:# 10;SET c:# 1 NX EX 10");
         let mut restored = world.restored(100);
         assert_eq!(restored.machine.settings(), world.machine.settings());
-        restored.say("CONFIG SET maxmemory 1");
-        make_room(&mut restored);
-        assert_eq!(["a", "b", "c"].map(|prefix| existing(&restored, prefix, 10)), [10, 10, 0]);
+        restored.query("CONFIG SET maxmemory 1");
+        evict_to_limit(&mut restored);
+        assert_eq!(
+            ["a", "b", "c"].map(|prefix| count_existing(&restored, prefix, 10)),
+            [10, 10, 0]
+        );
     }
-    let mut world = with("maxmemory-policy allkeys-lru evict-protect-keys a:* room-bytes 25000000");
+    let mut world =
+        configured_world("maxmemory-policy allkeys-lru evict-protect-keys a:* room-bytes 25000000");
     flood(&mut world, 200, &format!("SET a:# {0:0>40000};SET c:# {0:0>40000}{0:0>40000}", 1));
-    assert_eq!(world.say("SETRANGE large 12000000 x"), ":12000001");
-    assert_eq!(existing(&world, "a", 200), 200);
-    assert!(existing(&world, "c", 200) < 200);
+    assert_eq!(world.query("SETRANGE large 12000000 x"), ":12000001");
+    assert_eq!(count_existing(&world, "a", 200), 200);
+    assert!(count_existing(&world, "c", 200) < 200);
 }
 
-/// The patterns are replicated state: they come with the bootstrap entry, count in digest and memory, and bad ones change nothing.
+/// The patterns are set by the bootstrap entry, and are included in the digest and in the stored
+/// bytes. Invalid patterns change nothing.
 #[test]
 fn patterns_are_part_of_the_state() {
     let mut settings = Settings::default();
@@ -227,16 +246,17 @@ fn patterns_are_part_of_the_state() {
     assert_ne!(world.machine.digest(), plain.machine.digest());
     assert_eq!(world.machine.stored_bytes(), plain.machine.stored_bytes() + 15);
     for bad in ["a\0b".to_owned(), "x".repeat(5000), "*".repeat(2000)] {
-        let refused = world.say(&format!("CONFIG SET evict-protect-keys {bad}"));
+        let refused = world.query(&format!("CONFIG SET evict-protect-keys {bad}"));
         assert!(refused.starts_with("-ERR CONFIG SET failed"), "{refused}");
     }
-    world.say("CONFIG SET room-bytes 1000000");
+    world.query("CONFIG SET room-bytes 1000000");
     let calls = ["CONFIG SET evict-protect-keys other", "SETRANGE large 100000000 x"];
-    assert!(world.exec(&[], &calls.map(|line| (0, words(line)))).starts_with("-OOM"));
+    assert!(world.exec(&[], &calls.map(|line| (0, split_args(line)))).starts_with("-OOM"));
     assert_eq!(world.machine.settings(), &settings);
 }
 
-/// The count of lock-like bytes follows every change and rollback, and a restored replica arrives at the same one.
+/// The count of lock-like bytes stays correct through every change and rollback, and a restored
+/// replica computes the same count.
 #[test]
 fn lock_like_bytes_follow_the_keys() {
     let mut world = cache("allkeys-lru");
@@ -262,9 +282,9 @@ fn lock_like_bytes_follow_the_keys() {
     assert_eq!(world.machine.lock_like_bytes(), 0);
 }
 
-/// Two locks that differ only in the TTL that they were created with are different states.
+/// Two locks that differ only in their initial TTL produce different digests.
 #[test]
-fn the_digest_covers_the_first_ttl() {
+fn digest_covers_the_initial_ttl() {
     let digest = |ttl: u32| {
         let mut world = World::new();
         flood(&mut world, 1, &format!("SET lock token NX EX {ttl};EXPIRE lock 5"));

@@ -1,10 +1,13 @@
-//! Integration tests of the state machine. They are modules of one binary, because every binary is compiled and linked separately.
+//! Integration tests of the state machine. They are modules of one binary, because every binary is
+//! compiled and linked separately.
 
 #![allow(unreachable_pub)] // a test binary exports nothing
 
 mod acl;
 mod allocations;
 mod budgets;
+mod checker;
+mod command_stream;
 mod coverage;
 mod databases;
 mod differential;
@@ -12,21 +15,19 @@ mod engine;
 mod events;
 mod eviction;
 mod eviction_protection;
-mod judge;
-mod laws;
+mod key_tracking;
 mod memory;
 mod min_replicas;
 mod no_ops;
 mod programs;
+mod properties;
 mod pubsub;
 mod random;
+mod replica_pair;
 mod replies;
 mod script_reads;
 mod small_memory;
-mod stream;
 mod table;
-mod touched;
-mod twins;
 mod waiting;
 mod wall_time;
 mod work;

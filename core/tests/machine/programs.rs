@@ -1,5 +1,6 @@
-//! Random Lua programs. Two processes with different address layouts and different earlier scripts must get the same reply, state and
-//! cost from each. The programs whose result is defined must also get the reply of Redis 7.4.
+//! Tests random Lua programs. Two processes with different address layouts and script histories
+//! must get the same reply, state and cost from each program. Programs with a defined result must
+//! also match Redis 7.4.
 //!
 //! A failure prints the program and its seed. Every program starts from an empty state.
 
@@ -8,23 +9,23 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::ops::Range;
 use std::process::{Command, Stdio};
 
-use steadfast_generate::{Dice, lua_program};
+use steadfast_generate::{GeneratorRng, lua_program};
 
-use crate::random::spread;
+use crate::random::split_mix64;
 use crate::redis::Redis;
-use crate::script::Answer;
+use crate::replica_pair::ReplicaPair;
+use crate::script::Resp2Reply;
 use crate::small_memory::{SmallMemoryEngine, with_script_memory};
-use crate::twins::Twins;
-use crate::world::{Net, Words, World, words};
+use crate::world::{Argv, TestSandbox, World, split_args};
 
 /// Set in the environment of the second process.
 const SECOND_PROCESS: &str = "STEADFAST_TEST_SECOND_PROCESS";
-/// Enough for almost every program that ends.
+/// Enough for almost every program that terminates.
 const AMPLE_INSTRUCTIONS: u64 = 3_000_000;
 const KEYS_AND_ARGUMENTS: &str = "2 first second argument 12";
 
-fn new_engine() -> Net {
-    Net::around(|| Box::new(SmallMemoryEngine::default()))
+fn new_sandbox() -> TestSandbox {
+    TestSandbox::new(|| Box::new(SmallMemoryEngine::default()))
 }
 
 /// A random program, and how it is called.
@@ -37,46 +38,56 @@ struct Program {
 impl Program {
     fn new(seed: u64, is_defined: bool) -> Self {
         let mut state = seed;
-        let mut source = || spread(&mut state);
-        let mut dice = if is_defined { Dice::new(&mut source) } else { Dice::of_all(&mut source) };
-        Self { seed, text: lua_program(&mut dice), is_function: dice.one_in(5) }
+        let mut source = || split_mix64(&mut state);
+        let mut rng = if is_defined {
+            GeneratorRng::new(&mut source)
+        } else {
+            GeneratorRng::unrestricted(&mut source)
+        };
+        Self { seed, text: lua_program(&mut rng), is_function: rng.one_in(5) }
     }
 
-    /// The commands that prepare the program, and the command that runs it.
-    fn commands(&self) -> (Vec<Words>, Words) {
-        let with_text = |line: &str, text: &str| [words(line), vec![text.into()]].concat();
+    /// Returns the setup commands and the command that runs the program.
+    fn commands(&self) -> (Vec<Argv>, Argv) {
+        let with_text = |line: &str, text: &str| [split_args(line), vec![text.into()]].concat();
         if !self.is_function {
             return (
                 Vec::new(),
-                [with_text("EVAL", &self.text), words(KEYS_AND_ARGUMENTS)].concat(),
+                [with_text("EVAL", &self.text), split_args(KEYS_AND_ARGUMENTS)].concat(),
             );
         }
         let library = format!(
             "#!lua name=random\nredis.register_function('program', function(KEYS, ARGV) {} end)",
             self.text
         );
-        let call = words(&format!("FCALL program {KEYS_AND_ARGUMENTS}"));
+        let call = split_args(&format!("FCALL program {KEYS_AND_ARGUMENTS}"));
         (vec![with_text("FUNCTION LOAD REPLACE", &library)], call)
     }
 
-    /// Runs the program on an empty state, with the engine in `net`.
-    fn run(&self, net: &mut Net, instructions: u64, memory_bytes: Option<usize>) -> Outcome {
-        let mut world = World::with(std::mem::take(net));
+    /// Runs the program on an empty state, with the sandbox's engine.
+    fn run(
+        &self,
+        sandbox: &mut TestSandbox,
+        instructions: u64,
+        memory_bytes: Option<usize>,
+    ) -> ProgramOutcome {
+        let mut world = World::with(std::mem::take(sandbox));
         let (preparations, command) = self.commands();
         world.run(0, &preparations);
         let budgets =
             format!("CONFIG SET room-bytes 8000000 script-instructions-max {instructions}");
-        assert_eq!(world.say(&budgets), "Ok");
+        assert_eq!(world.query(&budgets), "Ok");
         let before = world.machine.work_instructions();
-        let reply = with_script_memory(memory_bytes, || world.run(0, &[command])).words().concat();
+        let reply =
+            with_script_memory(memory_bytes, || world.run(0, &[command])).replies().concat();
         let cost = world.machine.work_instructions() - before;
-        let outcome = Outcome { cost, digest: world.machine.digest(), reply };
+        let outcome = ProgramOutcome { cost, digest: world.machine.digest(), reply };
         assert_eq!(world.machine.statistics().contained_panics, 0, "{self}");
         if outcome.is_stopped() {
-            let keys = world.machine.holdings().keys;
-            assert_eq!(keys, 0, "a stopped script has left keys: {outcome:?}\n{self}");
+            let keys = world.machine.memory_stats().keys;
+            assert_eq!(keys, 0, "a stopped script left keys behind: {outcome:?}\n{self}");
         }
-        *net = world.net;
+        *sandbox = world.sandbox;
         outcome
     }
 }
@@ -88,16 +99,16 @@ impl std::fmt::Display for Program {
     }
 }
 
-/// What must be equal on all replicas.
+/// The results that must be equal on all replicas.
 #[derive(Debug)]
 #[expect(dead_code, reason = "the processes compare the `Debug` text, which includes the digest")]
-struct Outcome {
+struct ProgramOutcome {
     cost: u64,
     digest: u128,
     reply: String,
 }
 
-impl Outcome {
+impl ProgramOutcome {
     fn is_out_of_instructions(&self) -> bool {
         self.reply.starts_with("-ERR") && self.reply.contains("budget of instructions")
     }
@@ -110,7 +121,7 @@ impl Outcome {
         self.is_out_of_instructions() || self.is_out_of_memory()
     }
 
-    /// The numbers of steps that succeeded and that failed, if the program ran to its end.
+    /// Returns the numbers of successful and failed steps, if the program finished.
     fn steps(&self) -> Option<(u64, u64)> {
         let mut numbers = self.reply.strip_prefix('[')?.split(' ');
         let mut next = || numbers.next()?.strip_prefix(':')?.parse().ok();
@@ -118,22 +129,24 @@ impl Outcome {
     }
 }
 
-/// Runs the program of a seed with ample budgets. Runs half of the programs again, with a budget that may end at any point.
-fn run_seed(seed: u64, net: &mut Net) -> (Program, Vec<Outcome>) {
+/// Runs a seed's program with ample budgets. Half of the programs run again with a budget that may
+/// run out at any point.
+fn run_seed(seed: u64, sandbox: &mut TestSandbox) -> (Program, Vec<ProgramOutcome>) {
     let mut state = !seed;
-    let mut source = || spread(&mut state);
-    let mut dice = Dice::new(&mut source);
-    let is_defined = dice.one_in(4);
+    let mut source = || split_mix64(&mut state);
+    let mut rng = GeneratorRng::new(&mut source);
+    let is_defined = rng.one_in(4);
     let program = Program::new(seed, is_defined);
-    let ample = program.run(net, AMPLE_INSTRUCTIONS, None);
+    let ample = program.run(sandbox, AMPLE_INSTRUCTIONS, None);
     assert!(!ample.reply.starts_with("-ERR Error compiling"), "{ample:?}\n{program}");
-    let limited = match dice.below(4) {
-        0 => program.run(net, 1 + dice.below(ample.cost as usize) as u64, None),
+    let limited = match rng.below(4) {
+        0 => program.run(sandbox, 1 + rng.below(ample.cost as usize) as u64, None),
         1 => {
-            let scale = 65_536 << dice.below(4);
-            let limited = program.run(net, AMPLE_INSTRUCTIONS, Some(dice.below(scale)));
+            let scale = 65_536 << rng.below(4);
+            let limited = program.run(sandbox, AMPLE_INSTRUCTIONS, Some(rng.below(scale)));
             if !is_defined {
-                // With less memory the collector runs at other times, which such a program can see.
+                // With less memory the garbage collector runs at different times, which this
+                // program may observe.
                 return (program, vec![ample, limited]);
             }
             limited
@@ -147,32 +160,34 @@ fn run_seed(seed: u64, net: &mut Net) -> (Program, Vec<Outcome>) {
     (program, vec![ample, limited])
 }
 
-/// Prints the outcomes of the seeds, one line each. Between the seeds it changes the heap and the history of the engine.
+/// Prints one line of outcomes per seed. Between seeds, it perturbs the heap and the engine's
+/// history.
 fn run_as_second_process(seeds: Range<u64>) {
     let mut state = u64::from(std::process::id());
-    let mut source = || spread(&mut state);
-    let mut dice = Dice::new(&mut source);
-    let (mut net, mut blocks) = (new_engine(), vec![Vec::<u8>::new(); 500]);
+    let mut source = || split_mix64(&mut state);
+    let mut rng = GeneratorRng::new(&mut source);
+    let (mut sandbox, mut blocks) = (new_sandbox(), vec![Vec::<u8>::new(); 500]);
     for seed in seeds {
         for _ in 0..20 {
-            let (at, scale) = (dice.below(blocks.len()), 32 << dice.below(14));
-            blocks[at] = Vec::with_capacity(dice.below(scale));
+            let (at, scale) = (rng.below(blocks.len()), 32 << rng.below(14));
+            blocks[at] = Vec::with_capacity(rng.below(scale));
         }
-        match dice.below(12) {
-            0 => net = new_engine(),
-            1 => drop(run_seed(seed, &mut net)),
-            2..=4 => drop(run_seed(dice.bits(), &mut net)),
+        match rng.below(12) {
+            0 => sandbox = new_sandbox(),
+            1 => drop(run_seed(seed, &mut sandbox)),
+            2..=4 => drop(run_seed(rng.next_u64(), &mut sandbox)),
             _ => {}
         }
-        let line = format!("{:?}\n", run_seed(seed, &mut net).1);
-        // The test harness writes to stdout. A panic message also goes to stderr, where the first process reports it.
-        io::stderr().write_all(line.as_bytes()).expect("the first process reads");
+        let line = format!("{:?}\n", run_seed(seed, &mut sandbox).1);
+        // The test harness writes to stdout. A panic message also goes to stderr, where the first
+        // process reports it.
+        io::stderr().write_all(line.as_bytes()).expect("failed to write to the first process");
     }
 }
 
-/// How far the programs got.
+/// Statistics on how far the programs ran.
 #[derive(Debug, Default)]
-struct Reach {
+struct ProgramStats {
     programs: u64,
     finished: u64,
     passed_steps: u64,
@@ -181,8 +196,8 @@ struct Reach {
     out_of_memory: u64,
 }
 
-impl Reach {
-    fn add(&mut self, outcomes: &[Outcome]) {
+impl ProgramStats {
+    fn add(&mut self, outcomes: &[ProgramOutcome]) {
         self.programs += 1;
         if let Some((passed, failed)) = outcomes[0].steps() {
             self.finished += 1;
@@ -195,8 +210,9 @@ impl Reach {
         }
     }
 
-    /// Programs that fail early would agree without proving anything.
-    fn assert_deep(&self) {
+    /// Asserts that the programs ran far enough. Programs that failed early would agree without
+    /// proving anything.
+    fn assert_ran_far_enough(&self) {
         eprintln!("{self:?}");
         assert!(self.finished * 10 > self.programs * 8, "{self:?}");
         assert!(self.passed_steps > self.programs * 10, "{self:?}");
@@ -206,7 +222,8 @@ impl Reach {
     }
 }
 
-/// Runs the seeds here and in a second process, which executes the test named `test` of this binary, and compares the outcomes.
+/// Runs the seeds in this process and in a second one, and compares the outcomes. The second
+/// process runs the test named `test` from this binary.
 fn compare_two_processes(test: &str, seeds: Range<u64>) {
     if env::var_os(SECOND_PROCESS).is_some() {
         return run_as_second_process(seeds);
@@ -214,28 +231,30 @@ fn compare_two_processes(test: &str, seeds: Range<u64>) {
     let mut second = Command::new(env::current_exe().expect("the test binary has a path"))
         .args(["--exact", &format!("programs::{test}"), "--include-ignored", "--nocapture"])
         .env(SECOND_PROCESS, "1")
-        .env("MALLOC_PERTURB_", "165") // glibc fills new and freed memory, so a read of either gives another result
+        // glibc fills newly allocated and freed memory with a pattern, so reading either changes
+        // the result
+        .env("MALLOC_PERTURB_", "165")
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
         .expect("the test binary can be started");
-    let mut lines = BufReader::new(second.stderr.take().expect("it is piped")).lines();
+    let mut lines = BufReader::new(second.stderr.take().expect("stderr is piped")).lines();
     let mut next_line = || lines.next().map(|line| line.expect("the output is text"));
-    let (mut net, mut reach) = (new_engine(), Reach::default());
+    let (mut sandbox, mut stats) = (new_sandbox(), ProgramStats::default());
     for seed in seeds {
-        let theirs = next_line().unwrap_or_default();
-        if !theirs.starts_with("[Outcome") {
+        let remote = next_line().unwrap_or_default();
+        if !remote.starts_with("[ProgramOutcome") {
             let rest: Vec<String> = std::iter::from_fn(&mut next_line).collect();
             let (status, rest) = (second.wait(), rest.join("\n"));
-            panic!("the second process failed at seed {seed} with {status:?}: {theirs}\n{rest}");
+            panic!("the second process failed at seed {seed} with {status:?}: {remote}\n{rest}");
         }
-        let (program, outcomes) = run_seed(seed, &mut net);
-        let ours = format!("{outcomes:?}");
-        assert!(ours == theirs, "the processes differ:\n{ours}\n{theirs}\n{program}");
-        reach.add(&outcomes);
+        let (program, outcomes) = run_seed(seed, &mut sandbox);
+        let local = format!("{outcomes:?}");
+        assert!(local == remote, "the processes differ:\n{local}\n{remote}\n{program}");
+        stats.add(&outcomes);
     }
-    assert!(second.wait().expect("it is a child process").success());
-    reach.assert_deep();
+    assert!(second.wait().expect("failed to wait for the second process").success());
+    stats.assert_ran_far_enough();
 }
 
 #[test]
@@ -249,35 +268,42 @@ fn long_two_processes_agree_on_random_programs() {
     compare_two_processes("long_two_processes_agree_on_random_programs", 2000..102_000);
 }
 
-/// The innermost elements in which two replies differ first.
-fn first_difference<'a>(ours: &'a Answer, theirs: &'a Answer) -> (&'a Answer, &'a Answer) {
-    let (Answer::Array(left), Answer::Array(right)) = (ours, theirs) else { return (ours, theirs) };
+/// Returns the innermost elements at which two replies first differ.
+fn first_difference<'a>(
+    steadfast_reply: &'a Resp2Reply,
+    redis_reply: &'a Resp2Reply,
+) -> (&'a Resp2Reply, &'a Resp2Reply) {
+    let (Resp2Reply::Array(left), Resp2Reply::Array(right)) = (steadfast_reply, redis_reply) else {
+        return (steadfast_reply, redis_reply);
+    };
     let pairs = left.iter().zip(right).filter(|(left, right)| left != right);
-    // A record explains more than the count of failed steps before it.
-    let pair = pairs.min_by_key(|(left, _)| matches!(left, Answer::Int(_)));
-    pair.map_or((ours, theirs), |(left, right)| first_difference(left, right))
+    // Prefer a step's record to the failure count that precedes it, because it is more informative.
+    let pair = pairs.min_by_key(|(left, _)| matches!(left, Resp2Reply::Int(_)));
+    pair.map_or((steadfast_reply, redis_reply), |(left, right)| first_difference(left, right))
 }
 
 fn compare_with_redis(seeds: Range<u64>) {
     let mut redis = Redis::start();
-    let mut wire = redis.connect();
-    let collation = wire.ask(&words("CONFIG SET locale-collate C")).expect("Redis answers");
+    let mut connection = redis.connect();
+    let collation =
+        connection.query(&split_args("CONFIG SET locale-collate C")).expect("Redis should reply");
     assert_eq!(collation.show(), "OK");
-    let mut twins = Twins::with(new_engine);
+    let mut replicas = ReplicaPair::with(new_sandbox);
     let (count, mut finished, mut differences) = (seeds.end - seeds.start, 0, Vec::new());
     for seed in seeds {
         let program = Program::new(seed, true);
         let (preparations, command) = program.commands();
-        for command in [vec![words("FLUSHALL")], preparations, vec![command]].concat() {
-            let ours = Answer::of(&twins.ask(&command));
-            let theirs = wire.ask(&command).unwrap_or_else(|error| panic!("{error}\n{program}"));
-            finished += u64::from(matches!(ours, Answer::Array(_)));
-            if ours != theirs {
-                let (ours, theirs) = first_difference(&ours, &theirs);
+        for command in [vec![split_args("FLUSHALL")], preparations, vec![command]].concat() {
+            let steadfast_reply = Resp2Reply::from_reply(&replicas.query(&command));
+            let redis_reply =
+                connection.query(&command).unwrap_or_else(|error| panic!("{error}\n{program}"));
+            finished += u64::from(matches!(steadfast_reply, Resp2Reply::Array(_)));
+            if steadfast_reply != redis_reply {
+                let (steadfast_part, redis_part) = first_difference(&steadfast_reply, &redis_reply);
                 eprintln!(
                     "seed {seed}\n  Steadfast: {}\n  Redis:     {}",
-                    ours.show(),
-                    theirs.show()
+                    steadfast_part.show(),
+                    redis_part.show()
                 );
                 differences.push(seed);
             }
@@ -286,7 +312,7 @@ fn compare_with_redis(seeds: Range<u64>) {
     if let Some(first) = differences.first() {
         panic!("{} replies differ; the first is {}", differences.len(), Program::new(*first, true));
     }
-    assert!(finished * 10 > count * 9, "only {finished} of {count} programs ran to their end");
+    assert!(finished * 10 > count * 9, "only {finished} of {count} programs finished");
 }
 
 #[test]

@@ -1,76 +1,87 @@
-//! Subscriptions as state: whose they are, when they end, what is taken back, and what a snapshot holds of them.
-//! Shared parts: `world`. What the commands answer stands in `scripts/pubsub`.
+//! Tests subscriptions as replicated state: ownership, lifetime, rollback and snapshots. The
+//! replies of the commands are tested in `scripts/pubsub`.
 
 use steadfast_core::base::reply::Reply;
-use steadfast_core::entry::{DIGEST_VERSION, Part, encode_parcel, encode_register, encode_retire};
+use steadfast_core::entry::{
+    BatchPart, DIGEST_VERSION, encode_proposal, encode_register, encode_retire,
+};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
-use steadfast_core::state::pubsub::{Counts, Kind, Subscriber};
+use steadfast_core::state::pubsub::{Subscriber, SubscriptionCounts, SubscriptionKind};
 
-use crate::world::{Heard, NODE, World, batch_of, snapshot_of, words};
+use crate::world::{NODE, Recorded, World, batch_of, snapshot_of, split_args};
 
-/// Another gateway than the one that the tests listen at.
-const OTHER: u64 = 2;
+/// A second gateway, whose output the tests do not record.
+const OTHER_NODE: u64 = 2;
 
 /// Registers an incarnation of the other gateway.
 fn register_other(world: &mut World, incarnation: u64) {
-    world.entry(&[encode_register(OTHER, incarnation, "")]);
+    world.entry(&[encode_register(OTHER_NODE, incarnation, "")]);
 }
 
-/// A command of a client of the other gateway.
-fn other_says(world: &mut World, incarnation: u64, sequence: u64, line: &str) -> Heard {
-    let batch = batch_of(9, 0, &[words(line)]);
-    world.entry(&[encode_parcel(OTHER, incarnation, sequence, Part::Whole, &batch)])
+/// Applies a command from a client of the other gateway.
+fn run_on_other_node(world: &mut World, incarnation: u64, sequence: u64, line: &str) -> Recorded {
+    let batch = batch_of(9, 0, &[split_args(line)]);
+    world.entry(&[encode_proposal(OTHER_NODE, incarnation, sequence, BatchPart::Whole, &batch)])
 }
 
-fn messages(heard: &Heard) -> Vec<(u64, &str)> {
-    heard.messages.iter().map(|(client, message, _)| (*client, message.as_str())).collect()
+fn messages(recorded: &Recorded) -> Vec<(u64, &str)> {
+    recorded.messages.iter().map(|(client, message, _)| (*client, message.as_str())).collect()
 }
 
-/// The cluster's subscribers are counted, and only those of the own gateway are told.
+/// PUBLISH counts the subscribers of the whole cluster, but each node delivers only to its own
+/// clients.
 #[test]
-fn counts_are_the_clusters_and_messages_the_gateways() {
+fn counts_are_global_and_delivery_is_local() {
     let mut world = World::new();
     register_other(&mut world, 1);
     world.run_as(3, "SUBSCRIBE a");
-    other_says(&mut world, 1, 1, "SUBSCRIBE a");
-    other_says(&mut world, 1, 2, "PSUBSCRIBE *");
-    let heard = world.run_as(4, "PUBLISH a x");
-    assert_eq!(heard.words(), [":3"]);
-    assert_eq!(messages(&heard), [(3, ">[message a x]")]);
-    let heard = other_says(&mut world, 1, 3, "PUBLISH a y");
-    assert_eq!(messages(&heard), [(3, ">[message a y]")], "whoever publishes, it is told");
+    run_on_other_node(&mut world, 1, 1, "SUBSCRIBE a");
+    run_on_other_node(&mut world, 1, 2, "PSUBSCRIBE *");
+    let recorded = world.run_as(4, "PUBLISH a x");
+    assert_eq!(recorded.replies(), [":3"]);
+    assert_eq!(messages(&recorded), [(3, ">[message a x]")]);
+    let recorded = run_on_other_node(&mut world, 1, 3, "PUBLISH a y");
+    assert_eq!(
+        messages(&recorded),
+        [(3, ">[message a y]")],
+        "messages from other gateways are delivered too"
+    );
 }
 
-/// What a gateway's clients were subscribed to goes when its next incarnation registers, and when it is given up; nobody else's does.
+/// A gateway's subscriptions end when its next incarnation registers or its session expires. Other
+/// gateways are not affected.
 #[test]
 fn subscriptions_end_with_their_incarnation() {
     let mut world = World::new();
-    let bare = world.machine.digest();
+    let initial_digest = world.machine.digest();
     register_other(&mut world, 1);
     world.run_as(3, "SUBSCRIBE a");
-    other_says(&mut world, 1, 1, "SUBSCRIBE a b");
-    assert_eq!(world.say("PUBSUB NUMSUB a b"), "[a :2 b :1]");
+    run_on_other_node(&mut world, 1, 1, "SUBSCRIBE a b");
+    assert_eq!(world.query("PUBSUB NUMSUB a b"), "[a :2 b :1]");
     register_other(&mut world, 2);
-    assert_eq!(world.say("PUBSUB NUMSUB a b"), "[a :1 b :0]");
-    other_says(&mut world, 2, 1, "SSUBSCRIBE a");
-    other_says(&mut world, 2, 2, "PSUBSCRIBE a");
-    world.entry(&[encode_retire(OTHER, 1)]);
-    assert_eq!(world.say("PUBSUB NUMPAT"), ":1", "that one is gone already");
-    world.entry(&[encode_retire(OTHER, 2)]);
-    assert_eq!(world.say("PUBSUB NUMPAT"), ":0");
-    assert_eq!(world.say("PUBSUB SHARDNUMSUB a"), "[a :0]");
-    other_says(&mut world, 2, 3, "SUBSCRIBE late");
-    assert_eq!(world.say("PUBSUB NUMSUB a late"), "[a :1 late :1]", "it lives all the same");
-    assert_ne!(world.machine.digest(), bare);
+    assert_eq!(world.query("PUBSUB NUMSUB a b"), "[a :1 b :0]");
+    run_on_other_node(&mut world, 2, 1, "SSUBSCRIBE a");
+    run_on_other_node(&mut world, 2, 2, "PSUBSCRIBE a");
+    world.entry(&[encode_retire(OTHER_NODE, 1)]);
+    assert_eq!(world.query("PUBSUB NUMPAT"), ":1", "incarnation 1 was already replaced");
+    world.entry(&[encode_retire(OTHER_NODE, 2)]);
+    assert_eq!(world.query("PUBSUB NUMPAT"), ":0");
+    assert_eq!(world.query("PUBSUB SHARDNUMSUB a"), "[a :0]");
+    run_on_other_node(&mut world, 2, 3, "SUBSCRIBE late");
+    assert_eq!(
+        world.query("PUBSUB NUMSUB a late"),
+        "[a :1 late :1]",
+        "the gateway can still subscribe"
+    );
+    assert_ne!(world.machine.digest(), initial_digest);
 }
 
-/// A command that is rolled back publishes nothing.
 #[test]
-fn what_is_taken_back_is_not_published() {
+fn rolled_back_script_publishes_nothing() {
     let mut world = World::new();
     world.run_as(3, "SUBSCRIBE a");
     let digest = world.machine.digest();
-    for (script, told) in [
+    for (script, expected_messages) in [
         ("PUBLISH a 1;!panic", 0),
         ("PUBLISH a 1;!budget", 0),
         ("PUBLISH a 1;PUBLISH a 2", 2),
@@ -78,34 +89,39 @@ fn what_is_taken_back_is_not_published() {
         ("PUBLISH nobody 1", 0),
     ] {
         let command = vec![b"EVAL".to_vec(), script.as_bytes().to_vec(), b"0".to_vec()];
-        let heard = world.run(0, &[command]);
-        assert_eq!(heard.messages.len(), told, "{script}: {heard:?}");
+        let recorded = world.run(0, &[command]);
+        assert_eq!(recorded.messages.len(), expected_messages, "{script}: {recorded:?}");
     }
-    assert_ne!(world.machine.digest(), digest, "time has gone on");
-    assert_eq!(world.say("PUBSUB NUMSUB a"), "[a :1]");
+    assert_ne!(world.machine.digest(), digest, "log time has advanced");
+    assert_eq!(world.query("PUBSUB NUMSUB a"), "[a :1]");
 }
 
-/// A message stands behind the reply of its command, or of its transaction.
 #[test]
-fn messages_have_their_place_among_replies() {
+fn messages_follow_the_reply_of_their_request() {
     let mut world = World::new();
     world.run_as(3, "SUBSCRIBE a");
-    let parcel = batch_of(3, 0, &[words("SET k 1"), words("PUBLISH a x"), words("SET k 2")]);
-    let parcel = world.parcel(&parcel);
-    let heard = world.entry(&[parcel]);
-    assert_eq!(heard.messages, [(3, ">[message a x]".to_owned(), 2)]);
+    let requests =
+        batch_of(3, 0, &[split_args("SET k 1"), split_args("PUBLISH a x"), split_args("SET k 2")]);
+    let proposal = world.proposal(&requests);
+    let recorded = world.entry(&[proposal]);
+    assert_eq!(recorded.messages, [(3, ">[message a x]".to_owned(), 2)]);
     let mut batch = Vec::new();
-    let calls = [(0, words("SUBSCRIBE b")), (0, words("PUBLISH b x")), (0, words("UNSUBSCRIBE b"))];
+    let calls = [
+        (0, split_args("SUBSCRIBE b")),
+        (0, split_args("PUBLISH b x")),
+        (0, split_args("UNSUBSCRIBE b")),
+    ];
     steadfast_core::entry::push_transaction(&mut batch, 3, crate::world::NO_LIMIT, &[], &calls);
-    let parcel = world.parcel(&batch);
-    let heard = world.entry(&[parcel]);
-    assert_eq!(heard.words(), ["[>[subscribe b :2] :1 >[unsubscribe b :1]]"]);
-    assert_eq!(heard.messages, [(3, ">[message b x]".to_owned(), 1)]);
+    let requests = world.proposal(&batch);
+    let recorded = world.entry(&[requests]);
+    assert_eq!(recorded.replies(), ["[>[subscribe b :2] :1 >[unsubscribe b :1]]"]);
+    assert_eq!(recorded.messages, [(3, ">[message b x]".to_owned(), 1)]);
 }
 
-/// Neither subscriptions nor messages touch a key: no WATCH breaks by them, and no fencing token moves.
+/// Subscriptions and messages touch no key, so they neither invalidate a WATCH nor advance a
+/// fencing token.
 #[test]
-fn the_revision_stays() {
+fn pubsub_does_not_change_the_revision() {
     let mut world = World::new();
     let revision = world.machine.revision();
     world.run_as(3, "SUBSCRIBE a");
@@ -114,19 +130,19 @@ fn the_revision_stays() {
     assert_eq!(world.machine.revision(), revision);
 }
 
-/// A script can't keep messages without bound, and a single one always goes.
+/// A script cannot buffer unlimited messages, but its first message is always sent.
 #[test]
-fn a_script_publishes_so_much_and_no_more() {
+fn script_publishing_is_limited() {
     let mut world = World::new();
     world.run_as(3, "SUBSCRIBE a");
     let large = "x".repeat(40 << 20);
     assert_eq!(world.script(&format!("PUBLISH a {large}{large}")), ":1");
-    let refused = "-ERR the script publishes too much at once; this message is not sent";
+    let refused = "-ERR the script has published too much data; this message was not sent";
     assert_eq!(world.script(&format!("PUBLISH a {large};PUBLISH a {large}")), refused);
     assert_eq!(world.script("PUBLISH a 1;PUBLISH a 2"), ":1");
 }
 
-/// Subscriptions take so much memory and no more; those that end make room.
+/// The memory of subscriptions is limited, and unsubscribing frees it.
 #[test]
 fn subscriptions_are_bounded() {
     let mut world = World::new();
@@ -134,45 +150,48 @@ fn subscriptions_are_bounded() {
     for name in ["a", "b"] {
         world.run_as(3, &format!("SUBSCRIBE {name}{large}"));
     }
-    let heard = world.run_as(3, &format!("SUBSCRIBE small c{large}"));
-    assert_eq!(heard.words(), ["-ERR there are too many subscriptions; nothing was subscribed to"]);
+    let recorded = world.run_as(3, &format!("SUBSCRIBE small c{large}"));
+    assert_eq!(
+        recorded.replies(),
+        ["-ERR the subscription limit is reached; no subscription was added"]
+    );
     let counts = |client| world.machine.subscriptions_of(Subscriber { node: NODE, client });
-    assert_eq!(counts(3), Counts { channels: 2, ..Counts::default() });
+    assert_eq!(counts(3), SubscriptionCounts { channels: 2, ..SubscriptionCounts::default() });
     assert!(counts(4).is_empty());
     world.run_as(3, "UNSUBSCRIBE");
-    let heard = world.run_as(4, &format!("SUBSCRIBE c{large}"));
-    assert!(heard.words()[0].starts_with(">[subscribe "));
+    let recorded = world.run_as(4, &format!("SUBSCRIBE c{large}"));
+    assert!(recorded.replies()[0].starts_with(">[subscribe "));
 }
 
-/// A snapshot holds every subscription, also of names that fill several sections, and the restored replica delivers by them.
+/// A snapshot contains every subscription, even if one channel spans several sections, and the
+/// restored replica delivers to them.
 #[test]
 fn snapshots_hold_subscriptions() {
     let mut world = World::new();
     register_other(&mut world, 1);
-    other_says(&mut world, 1, 1, "SUBSCRIBE a");
+    run_on_other_node(&mut world, 1, 1, "SUBSCRIBE a");
     let mut batch = Vec::new();
     for client in 1..=20_000 {
-        batch.extend(batch_of(client, 0, &[words("SUBSCRIBE a")]));
+        batch.extend(batch_of(client, 0, &[split_args("SUBSCRIBE a")]));
     }
-    batch.extend(batch_of(5, 0, &[words("PSUBSCRIBE b*"), words("SSUBSCRIBE a c")]));
-    let parcel = world.parcel(&batch);
-    world.entry(&[parcel]);
+    batch.extend(batch_of(5, 0, &[split_args("PSUBSCRIBE b*"), split_args("SSUBSCRIBE a c")]));
+    let proposal = world.proposal(&batch);
+    world.entry(&[proposal]);
     let mut restored = world.restored(1000);
     assert_eq!(world.machine.digest(), restored.machine.digest());
     for world in [&mut world, &mut restored] {
-        assert_eq!(world.say("PUBLISH a x"), ":20001");
-        assert_eq!(world.say("PUBSUB SHARDNUMSUB a b c"), "[a :1 b :0 c :1]");
-        let heard = world.run_as(1, "PUBLISH bb x");
-        assert_eq!(messages(&heard), [(5, ">[pmessage b* bb x]")]);
-        assert_eq!(world.machine.subscribed_names(Kind::Shard), 2);
+        assert_eq!(world.query("PUBLISH a x"), ":20001");
+        assert_eq!(world.query("PUBSUB SHARDNUMSUB a b c"), "[a :1 b :0 c :1]");
+        let recorded = world.run_as(1, "PUBLISH bb x");
+        assert_eq!(messages(&recorded), [(5, ">[pmessage b* bb x]")]);
+        assert_eq!(world.machine.subscribed_name_count(SubscriptionKind::Shard), 2);
     }
     assert_eq!(world.snapshot(), restored.snapshot());
-    assert_eq!(DIGEST_VERSION, 6, "they are part of the digest");
+    assert_eq!(DIGEST_VERSION, 6, "subscriptions are part of the digest");
 }
 
-/// One that is written while subscriptions begin and end holds those of when it began.
 #[test]
-fn snapshots_under_way_hold_what_was() {
+fn incremental_snapshot_captures_subscriptions_at_start() {
     let mut world = World::new();
     world.run_as(3, "SUBSCRIBE a b");
     let before = world.snapshot();
@@ -181,36 +200,35 @@ fn snapshots_under_way_hold_what_was() {
     world.run_as(4, "SUBSCRIBE c");
     let mut written = Vec::new();
     while let Some(step) = world.machine.step_snapshot(1) {
-        let (bytes, is_last) = step.expect("memory holds what was written to it");
+        let (bytes, is_last) = step.expect("memory is not corrupted");
         written.extend(bytes);
         if is_last {
             break;
         }
     }
     let restored = StateMachine::restore(&mut [&written[..]].into_iter());
-    assert_eq!(snapshot_of(&restored.expect("it is whole")), before);
+    assert_eq!(snapshot_of(&restored.expect("the snapshot should be valid")), before);
 }
 
-/// Whoever wants no gateway's replies is told of no message either.
 #[test]
-fn a_replica_that_serves_nobody_tells_nobody() {
-    struct Nobody;
-    impl Sink for Nobody {
-        fn wants(&self, _node: u64, _incarnation: u64) -> bool {
+fn replica_without_local_gateway_delivers_no_messages() {
+    struct MutedSink;
+    impl Sink for MutedSink {
+        fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
             false
         }
         fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
         fn message(&mut self, _to: Subscriber, _message: &Reply<'_>) {
-            panic!("nobody wants it");
+            panic!("unexpected message");
         }
-        fn passed(&mut self, _sequence: u64) {}
+        fn proposal_applied(&mut self, _sequence: u64) {}
     }
     let mut world = World::new();
     world.run_as(3, "SUBSCRIBE a");
-    let parcel = world.parcel(&batch_of(4, 0, &[words("PUBLISH a x")]));
+    let proposal = world.proposal(&batch_of(4, 0, &[split_args("PUBLISH a x")]));
     let stamp = world.machine.last_stamp();
-    let payload = steadfast_core::entry::encode_entry(stamp, [&parcel[..]]);
+    let payload = steadfast_core::entry::encode_entry(stamp, [&proposal[..]]);
     let index = world.machine.applied_index() + 1;
-    let applied = world.machine.apply(index, &payload, &mut world.net, &mut Nobody);
+    let applied = world.machine.apply(index, &payload, &mut world.sandbox, &mut MutedSink);
     assert!(applied.is_ok());
 }

@@ -1,18 +1,20 @@
-//! A Lua engine whose scripts get only a little memory. The budget of a request is at least several MiB, which a quick script never uses.
+//! A Lua engine with a small memory limit for scripts. The budget of a request is at least several
+//! MiB, which a short script never exhausts.
 
 use std::cell::Cell;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::script::functions::Function;
-use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost};
-use steadfast_lua::Engine;
+use steadfast_core::script::{FunctionRef, ScriptEngine, ScriptFailure, ScriptHost};
+use steadfast_lua::LuaEngine;
 
 thread_local! {
     static LIMIT_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Runs `work`. Meanwhile, each script of a [`SmallMemoryEngine`] on this thread gets at most `limit_bytes`.
+/// Runs `work` while each script of a [`SmallMemoryEngine`] on this thread is limited to
+/// `limit_bytes`.
 pub fn with_script_memory<T>(limit_bytes: Option<usize>, work: impl FnOnce() -> T) -> T {
     LIMIT_BYTES.set(limit_bytes);
     let result = work();
@@ -23,7 +25,7 @@ pub fn with_script_memory<T>(limit_bytes: Option<usize>, work: impl FnOnce() -> 
 /// Reserves all memory above the limit while `work` runs.
 fn limited<T>(host: &mut dyn ScriptHost, work: impl FnOnce(&mut dyn ScriptHost) -> T) -> T {
     let excess = LIMIT_BYTES.get().map_or(0, |limit| host.available_bytes().saturating_sub(limit));
-    host.reserve(excess).expect("it is available");
+    host.reserve(excess).expect("the excess is available");
     let result = work(host);
     host.release(excess);
     result
@@ -31,7 +33,7 @@ fn limited<T>(host: &mut dyn ScriptHost, work: impl FnOnce(&mut dyn ScriptHost) 
 
 /// The real engine, with the limit of [`with_script_memory`].
 #[derive(Default)]
-pub struct SmallMemoryEngine(Engine);
+pub struct SmallMemoryEngine(LuaEngine);
 
 impl ScriptEngine for SmallMemoryEngine {
     fn check(
@@ -66,7 +68,7 @@ impl ScriptEngine for SmallMemoryEngine {
 
     fn call(
         &mut self,
-        callee: Callee<'_>,
+        callee: FunctionRef<'_>,
         keys: &[&[u8]],
         argv: &[&[u8]],
         instructions_max: u64,
@@ -79,7 +81,7 @@ impl ScriptEngine for SmallMemoryEngine {
         self.0.last_run_instructions()
     }
 
-    fn forget(&mut self) {
-        self.0.forget();
+    fn flush_cache(&mut self) {
+        self.0.flush_cache();
     }
 }

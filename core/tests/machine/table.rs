@@ -1,4 +1,5 @@
-//! Every command of the table has a golden script that runs it. `server/tests/node/command_info.rs` compares the entries with real servers.
+//! Checks that every command in the table has a golden script that runs it.
+//! `server/tests/node/command_info.rs` compares the table entries with real servers.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,32 +8,32 @@ use steadfast_core::commands::TABLE;
 use steadfast_core::spec::CommandSpec;
 use steadfast_core::txn::Handler;
 
-use crate::script::{root, split, unroll};
+use crate::script::{expand_repeats, root, split};
 
-/// Commands that never answer anything but an error.
-const ONLY_REFUSE: [&str; 2] = ["FUNCTION|KILL", "SCRIPT|KILL"];
+/// Commands that always return an error.
+const ALWAYS_FAIL: [&str; 2] = ["FUNCTION|KILL", "SCRIPT|KILL"];
 
-/// The path of a command's golden script.
+/// Returns the path of a command's golden script.
 pub fn golden_script(spec: &CommandSpec<Handler>) -> PathBuf {
     let group = TABLE.group_of(spec.name).expect("the command is in the table");
     root().join(format!("{group:?}/{}.golden", spec.name.replace('|', "_")).to_lowercase())
 }
 
-/// A command without a script that it answers, in the file of its name, does not land.
+/// The golden script that is named after a command must run it successfully at least once.
 #[test]
 fn every_command_has_a_script_that_runs_it() {
     let mut missing = Vec::new();
     for spec in TABLE.specs() {
         let path = golden_script(spec);
         let text = fs::read_to_string(&path).unwrap_or_default();
-        let mut answers = text.lines().filter_map(|line| line.split_once(" → "));
-        let runs = |(line, answer): (&str, &str)| {
-            let argv = split(&unroll(line));
+        let mut exchanges = text.lines().filter_map(|line| line.split_once(" → "));
+        let runs = |(line, reply): (&str, &str)| {
+            let argv = split(&expand_repeats(line));
             let found = TABLE.identify(&argv.iter().map(Vec::as_slice).collect::<Vec<_>>());
-            found.is_some_and(|found| found.name == spec.name) && !answer.starts_with("(error)")
+            found.is_some_and(|found| found.name == spec.name) && !reply.starts_with("(error)")
         };
-        let refuses = ONLY_REFUSE.contains(&spec.name) && !text.is_empty();
-        if !answers.any(runs) && !refuses {
+        let always_fails = ALWAYS_FAIL.contains(&spec.name) && !text.is_empty();
+        if !exchanges.any(runs) && !always_fails {
             missing.push(format!("{}: {}", spec.name, path.display()));
         }
     }

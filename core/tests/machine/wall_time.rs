@@ -1,21 +1,22 @@
-//! Clients and files see wall time; TTLs and idle times count in log time, and a step of the offset between them leaves those alone.
+//! Clients and files see wall time. TTLs and idle times use log time, so they are not affected when
+//! the offset between the two changes.
 
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::ReadOutcome;
-use steadfast_core::snapshot::{DumpedPart, Restoring};
+use steadfast_core::snapshot::{DumpedPart, SnapshotDecoder};
 
-use crate::world::{START, World, words};
+use crate::world::{START, World, split_args};
 
 const HOUR: i64 = 3_600_000;
 const OFFSETS: [i64; 2] = [8 * HOUR + 7, -2 * HOUR - 7];
 
-fn step(world: &mut World, wall_offset: i64) {
+fn set_offset(world: &mut World, wall_offset: i64) {
     world.wall_offset = wall_offset;
     world.entry(&[]);
 }
 
-/// A machine whose wall time is `START`, as in every other test, while its log time is not.
+/// Returns a world whose wall time is `START`, as in all other tests, but whose log time is offset.
 fn with_offset(wall_offset: i64) -> World {
     let now = START.saturating_add_signed(-wall_offset);
     let mut world = World { now, wall_offset, ..World::empty() };
@@ -26,17 +27,18 @@ fn with_offset(wall_offset: i64) -> World {
 fn dump(world: &World, key: &str) -> Vec<u8> {
     match world.machine.read(0, &[b"DUMP", key.as_bytes()], UnixMillis(world.now), 0) {
         ReadOutcome::Reply(Reply::Bulk(payload)) => payload.into_owned(),
-        other => panic!("DUMP {key} answered {other:?}"),
+        other => panic!("DUMP {key} returned {other:?}"),
     }
 }
 
 fn restore(world: &mut World, line: &str, payload: Vec<u8>) {
-    let mut command = words(line);
+    let mut command = split_args(line);
     command.insert(3, payload);
-    assert_eq!(world.run(0, &[command]).words(), ["Ok"]);
+    assert_eq!(world.run(0, &[command]).replies(), ["Ok"]);
 }
 
-/// Commands that take or return a date. `$S` and `$MS` are ten minutes after the start, `$NOW` is the start.
+/// Commands that take or return an absolute timestamp. `$S` and `$MS` are ten minutes after the
+/// start, in seconds and milliseconds. `$NOW` is the start.
 const WRITES: &str = "SET a 1 EXAT $S; SET b 1 PXAT $MS; SET c 1; EXPIREAT c $S; SET d 1 EX 5; PEXPIREAT d $MS GT; SET e 1; \
     GETEX e PXAT $MS; MSETEX 1 f 1 EXAT $S; INCREX g PXAT $MS; SET past 1 PXAT $NOW; SET max 1 PXAT 9223372036854775807; \
     PEXPIRE max 9223370336854775808; HSET h a 1 b 1 c 1 d 1 e 1 max 1; HEXPIREAT h $S FIELDS 1 a; HPEXPIREAT h $MS FIELDS 1 b; \
@@ -52,19 +54,19 @@ fn run(world: &mut World, lines: &str) -> Vec<String> {
     let later = START + 600_000;
     let lines = lines.replace("$S", &(later / 1000).to_string()).replace("$MS", &later.to_string());
     let lines = lines.replace("$NOW", &START.to_string());
-    lines.split("; ").map(|line| format!("{line}: {}", world.say(line))).collect()
+    lines.split("; ").map(|line| format!("{line}: {}", world.query(line))).collect()
 }
 
-/// Other tests compare the replies without an offset with Redis.
+/// Other tests compare the replies at offset 0 with Redis.
 #[test]
 fn replies_payloads_and_exports_do_not_show_the_offset() {
     let observe = |wall_offset| {
         let mut world = with_offset(wall_offset);
         let mut replies = run(&mut world, WRITES);
         replies.extend(run(&mut world.restored(100), READS));
-        let mut export = Restoring::dumping();
-        export.feed(&world.snapshot()).expect("it was just written");
-        // The value of a throttle is internal, and counts in log time.
+        let mut export = SnapshotDecoder::for_dump();
+        export.feed(&world.snapshot()).expect("the snapshot should be valid");
+        // A throttle's value is internal and is stored in log time.
         let keys = export.dumped().into_iter().filter(|key| key.key != b"t");
         let keys: Vec<_> = keys.map(|key| (key.key, key.expires_at, key.payload)).collect();
         assert_eq!(keys.len(), 10);
@@ -82,7 +84,8 @@ fn replies_payloads_and_exports_do_not_show_the_offset() {
     }
 }
 
-/// Values that span several sections of a snapshot are exported in parts, by other code than small ones.
+/// Values that span several snapshot sections are exported in parts, by a different code path than
+/// small values.
 #[test]
 fn large_values_are_exported_in_wall_time() {
     let observe = |wall_offset| {
@@ -90,12 +93,12 @@ fn large_values_are_exported_in_wall_time() {
         for n in 1..=400 {
             let at = START + 600_000 + n;
             run(&mut world, &format!("APPEND a {pad}; XADD s {n}-1 f {pad}; HSET h {n} {pad}"));
-            assert_eq!(world.say(&format!("HPEXPIREAT h {at} FIELDS 1 {n}")), "[:1]");
+            assert_eq!(world.query(&format!("HPEXPIREAT h {at} FIELDS 1 {n}")), "[:1]");
         }
         run(&mut world, "XGROUP CREATE s g 0; XREADGROUP GROUP g one COUNT 2 STREAMS s >");
         run(&mut world, "PEXPIREAT a $MS; PEXPIREAT h $MS; PEXPIREAT s $MS");
-        let mut export = Restoring::dumping();
-        export.feed(&world.snapshot()).expect("it was just written");
+        let mut export = SnapshotDecoder::for_dump();
+        export.feed(&world.snapshot()).expect("the snapshot should be valid");
         let (mut deadlines, mut blocks, mut bytes) = (Vec::new(), Vec::new(), Vec::new());
         for dumped in export.dumped() {
             match dumped.part {
@@ -108,11 +111,11 @@ fn large_values_are_exported_in_wall_time() {
                 DumpedPart::Block => blocks.push(dumped.payload),
                 DumpedPart::Deferred(mut value) => {
                     deadlines.push(dumped.expires_at);
-                    assert!(value.put_head(&mut bytes));
+                    assert!(value.put_header(&mut bytes));
                     for block in std::mem::take(&mut blocks) {
                         assert!(value.put_block(&block, &mut bytes));
                     }
-                    value.put_tail(&mut bytes);
+                    value.put_trailer(&mut bytes);
                 }
             }
         }
@@ -126,7 +129,7 @@ fn large_values_are_exported_in_wall_time() {
 }
 
 #[test]
-fn restore_converts_the_dates_in_a_payload() {
+fn restore_converts_timestamps_in_payload() {
     let mut source = with_offset(0);
     run(&mut source, WRITES);
     let observe = |wall_offset| {
@@ -135,7 +138,7 @@ fn restore_converts_the_dates_in_a_payload() {
         for key in ["c", "h", "s"] {
             restore(&mut world, &format!("RESTORE {key} 5000"), dump(&source, key));
         }
-        assert_eq!(world.say("PTTL b"), ":600000");
+        assert_eq!(world.query("PTTL b"), ":600000");
         run(&mut world, READS)
     };
     for offset in OFFSETS {
@@ -144,7 +147,7 @@ fn restore_converts_the_dates_in_a_payload() {
 }
 
 #[test]
-fn a_step_moves_dates_and_leaves_durations_alone() {
+fn offset_change_moves_timestamps_but_not_durations() {
     const DURATIONS: &str = "PTTL a; PTTL lock; HPTTL h FIELDS 1 a; XPENDING s g - + 9; XINFO CONSUMERS s g; CL.THROTTLE t 2 1 10 0; \
         EXISTS gone";
     let mut world = World::new();
@@ -153,10 +156,10 @@ fn a_step_moves_dates_and_leaves_durations_alone() {
     world.now += 10;
     let (durations, digest) = (run(&mut world, DURATIONS), world.machine.digest());
     for offset in OFFSETS {
-        step(&mut world, offset);
+        set_offset(&mut world, offset);
         assert_ne!(world.machine.digest(), digest);
         assert_eq!(run(&mut world, DURATIONS), durations);
-        assert_eq!(world.say("PEXPIRETIME lock"), format!(":{}", START as i64 + 5000 + offset));
+        assert_eq!(world.query("PEXPIRETIME lock"), format!(":{}", START as i64 + 5000 + offset));
     }
 }
 
@@ -167,17 +170,17 @@ fn stream_ids_follow_wall_time_and_never_decrease() {
     for (offset, id) in
         [(0, format!("{START}-0")), (HOUR, format!("{ahead}-0")), (-HOUR, format!("{ahead}-1"))]
     {
-        step(&mut world, offset);
-        assert!(world.say("XADD s * f 1").contains(&id), "{id}");
+        set_offset(&mut world, offset);
+        assert!(world.query("XADD s * f 1").contains(&id), "{id}");
     }
 }
 
-/// The value comes from a server whose time was hours ahead of this log's.
+/// The throttle is imported from a server whose clock was hours ahead of this cluster's log time.
 #[test]
 fn an_imported_throttle_is_bounded_by_its_deadline() {
     let mut source = with_offset(0);
-    source.say("CL.THROTTLE t 2 1 10");
+    source.query("CL.THROTTLE t 2 1 10");
     let mut world = with_offset(8 * HOUR);
     restore(&mut world, "RESTORE t 10000", dump(&source, "t"));
-    assert_eq!(world.say("CL.THROTTLE t 2 1 10"), source.say("CL.THROTTLE t 2 1 10"));
+    assert_eq!(world.query("CL.THROTTLE t 2 1 10"), source.query("CL.THROTTLE t 2 1 10"));
 }

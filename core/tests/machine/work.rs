@@ -1,40 +1,42 @@
-//! No request costs work out of proportion to its size and the data that it names.
+//! Checks that the work of a request is proportional to its size and to the data that it accesses.
 //!
-//! The tests read the machine's work count and never a clock. Some inputs are so large that a quadratic algorithm would not finish.
+//! The tests use the machine's work counter, never a clock. Some inputs are so large that a
+//! quadratic algorithm would not finish.
 
 use proptest::prelude::*;
-use steadfast_core::acl::{Asked, Denied, RuleError, User};
+use steadfast_core::acl::{AclRequest, DenialReason, RuleError, User};
 use steadfast_core::base::glob;
 use steadfast_core::commands::{TABLE, resolve};
 use steadfast_core::entry::push_transaction;
 use steadfast_core::rdb;
-use steadfast_lua::Engine;
+use steadfast_lua::LuaEngine;
 
-use crate::world::{CLIENT, NO_LIMIT, Net, Words, World, words};
+use crate::world::{Argv, CLIENT, NO_LIMIT, TestSandbox, World, split_args};
 
 const TOO_LONG: &str = "-ERR the command would take too long because ";
 const TOO_COMPLEX: &str = "-ERR the pattern is too complex";
-const USED_UP: &str = "-ERR the transaction has used up its budget";
+const BUDGET_EXCEEDED: &str = "-ERR the transaction exceeded its budget";
 
 fn lua_world() -> World {
-    World::with(Net::around(|| Box::new(Engine::new())))
+    World::with(TestSandbox::new(|| Box::new(LuaEngine::new())))
 }
 
-/// ` {prefix}0 {prefix}1 ...`, with `count` arguments.
+/// Returns `count` numbered arguments, each preceded by a space: `{prefix}0`, `{prefix}1` and so
+/// on.
 fn numbered(prefix: &str, count: usize) -> String {
     (0..count).map(|number| format!(" {prefix}{number}")).collect::<Vec<_>>().concat()
 }
 
 /// Applies `command(0)` to `command(count - 1)` in one entry.
 fn run_each(world: &mut World, count: usize, command: impl Fn(usize) -> String) {
-    let commands: Vec<Words> = (0..count).map(|number| words(&command(number))).collect();
-    assert!(world.run(0, &commands).words().iter().all(|reply| !reply.starts_with('-')));
+    let commands: Vec<Argv> = (0..count).map(|number| split_args(&command(number))).collect();
+    assert!(world.run(0, &commands).replies().iter().all(|reply| !reply.starts_with('-')));
 }
 
 /// Returns the reply to a command and the instructions that it cost.
 fn measure(world: &mut World, line: &str) -> (String, u64) {
     let before = world.machine.work_instructions();
-    let reply = world.say(line);
+    let reply = world.query(line);
     (reply, world.machine.work_instructions() - before)
 }
 
@@ -42,12 +44,13 @@ fn measure(world: &mut World, line: &str) -> (String, u64) {
 #[track_caller]
 fn assert_too_long(world: &mut World, line: &str, cause: &str) {
     let revision = world.machine.revision();
-    let reply = world.say(line);
+    let reply = world.query(line);
     assert!(reply.starts_with(TOO_LONG) && reply.contains(cause), "{line:.40}: {reply:.200}");
     assert_eq!(world.machine.revision(), revision, "{line:.40}");
 }
 
-/// Matches by the definition: a star takes any number of bytes. Each other element is matched alone.
+/// A reference matcher: a star matches any number of bytes, and every other element matches one
+/// byte.
 fn matches_by_definition(elements: &[&str], subject: &[u8]) -> bool {
     let mut reachable: Vec<bool> = (0..=subject.len()).map(|length| length == 0).collect();
     for element in elements {
@@ -75,14 +78,14 @@ fn segment() -> impl Strategy<Value = Vec<&'static str>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// All search algorithms of the matcher agree with the definition.
+    /// All of the matcher's search algorithms agree with the reference matcher.
     #[test]
     fn patterns_match_by_the_definition(
         segments in prop::collection::vec(segment(), 1..5),
         subject in prop::collection::vec(prop::sample::select([[b'a'; 20].as_slice(), b"b*"].concat()), 1..120),
         (star_first, star_last) in any::<(bool, bool)>(),
     ) {
-        let stars = |is_there: bool| vec!["*"; usize::from(is_there)];
+        let stars = |is_present: bool| vec!["*"; usize::from(is_present)];
         let elements = [stars(star_first), segments.join(&"*"), stars(star_last)].concat();
         let pattern = elements.concat();
         prop_assert_eq!(glob::matches(pattern.as_bytes(), &subject), matches_by_definition(&elements, &subject), "{}", pattern);
@@ -94,7 +97,7 @@ proptest! {
 fn long_patterns_match_in_linear_time() {
     let mut world = World::new();
     let (key, run) = ("a".repeat(1_000_000), "a".repeat(200_000));
-    world.say(&format!("SET {key} 1"));
+    world.query(&format!("SET {key} 1"));
     let wildcards = format!("*{}b*", "a?".repeat(63));
     for pattern in [
         format!("*{run}b"),
@@ -107,14 +110,14 @@ fn long_patterns_match_in_linear_time() {
         assert!(reply == "[]" && work < 1_000_000, "{pattern:.20}: {reply} after {work}");
     }
     world.run_as(9, &format!("PSUBSCRIBE *{run}b* *{run}*"));
-    assert_eq!(world.say(&format!("PUBLISH {key} message")), ":1");
+    assert_eq!(world.query(&format!("PUBLISH {key} message")), ":1");
 }
 
 /// Patterns that can't be matched in linear time are rejected wherever a client can send one.
 #[test]
 fn complex_patterns_are_rejected() {
     let mut world = World::new();
-    ["HSET h f v", "SADD s m", "ZADD z 1 m"].iter().for_each(|line| drop(world.say(line)));
+    ["HSET h f v", "SADD s m", "ZADD z 1 m"].iter().for_each(|line| drop(world.query(line)));
     for pattern in
         [format!("*{}*", "?".repeat(129)), format!("[{}]", "a".repeat(1023)), "*".repeat(1026)]
     {
@@ -129,7 +132,7 @@ fn complex_patterns_are_rejected() {
             "PUBSUB SHARDCHANNELS",
             "FUNCTION LIST LIBRARYNAME",
         ] {
-            let reply = world.say(&format!("{command} {pattern}"));
+            let reply = world.query(&format!("{command} {pattern}"));
             assert!(reply.starts_with(TOO_COMPLEX), "{command} {pattern:.10}: {reply}");
         }
         for sign in ["~", "&"] {
@@ -149,10 +152,10 @@ fn complex_patterns_are_rejected() {
 #[test]
 fn repeated_keys_are_limited() {
     let mut world = World::new();
-    world.say(&format!("SADD s{}", numbered("member", 5000)));
-    world.say(&format!("ZADD z{}", numbered("1 member", 5000)));
-    world.say(&format!("PFADD p{}", numbered("member", 5000)));
-    world.say("SETRANGE b 100000 x");
+    world.query(&format!("SADD s{}", numbered("member", 5000)));
+    world.query(&format!("ZADD z{}", numbered("1 member", 5000)));
+    world.query(&format!("PFADD p{}", numbered("member", 5000)));
+    world.query("SETRANGE b 100000 x");
     let count = 100_000;
     for (command, key) in [
         ("SUNION", " s"),
@@ -174,16 +177,16 @@ fn repeated_keys_are_limited() {
             "repeats the same keys",
         );
     }
-    assert_eq!(world.say(&format!("ZUNIONSTORE to 10{}", " z".repeat(10))), ":5000");
-    assert_eq!(world.say("ZSCORE to member1"), "Double(10.0)");
+    assert_eq!(world.query(&format!("ZUNIONSTORE to 10{}", " z".repeat(10))), ":5000");
+    assert_eq!(world.query("ZSCORE to member1"), "Double(10.0)");
 }
 
-/// One large operand and many small ones cost their sum, not their product.
+/// With one large operand and many small ones, the cost is the sum of their sizes, not the product.
 #[test]
 fn many_small_operands_cost_their_sum() {
     let mut world = World::new();
-    world.say(&format!("SADD s{}", numbered("m", 5000)));
-    world.say("SETRANGE bits 100000 x");
+    world.query(&format!("SADD s{}", numbered("m", 5000)));
+    world.query("SETRANGE bits 100000 x");
     run_each(&mut world, 2000, |number| format!("SADD s{number} m{number} other"));
     run_each(&mut world, 2000, |number| format!("SET b{number} x"));
     let (sets, strings) = (numbered("s", 2000), numbered("b", 2000));
@@ -196,16 +199,16 @@ fn many_small_operands_cost_their_sum() {
         let (reply, work) = measure(&mut world, &line);
         assert!(reply == expected && work < 2_000_000, "{line:.20}: {reply} after {work}");
     }
-    assert_eq!([world.say("BITCOUNT or"), world.say("BITCOUNT and")], [":8", ":0"]);
-    world.say(&format!("SADD long {}", "m".repeat(4_000_000)));
+    assert_eq!([world.query("BITCOUNT or"), world.query("BITCOUNT and")], [":8", ":0"]);
+    world.query(&format!("SADD long {}", "m".repeat(4_000_000)));
     assert_too_long(&mut world, &format!("SDIFFSTORE to long{sets}"), "long members");
 }
 
-/// Undoing an edit of a long string costs as much as the edit, not as much as the string.
+/// The cost of undoing an edit depends on the size of the edit, not of the string.
 #[test]
 fn undoing_small_edits_is_cheap() {
     let mut world = World::new();
-    world.say("SETRANGE bits 4000000 x");
+    world.query("SETRANGE bits 4000000 x");
     let mut untouched = world.restored(1 << 20);
     let edits =
         (0..300).map(|number| format!("SETBIT bits {} 1;APPEND bits more;", number * 99_991));
@@ -214,23 +217,24 @@ fn undoing_small_edits_is_cheap() {
     assert!(world.script(&script).starts_with("-ERR internal error"));
     let work = world.machine.work_instructions() - before;
     assert!(work < 5_000_000, "{work}");
-    untouched.say("GET nosuch");
+    untouched.query("GET nosuch");
     assert_eq!(world.machine.digest(), untouched.machine.digest());
 }
 
-/// BITFIELD limits the product of its operations and the length of its key.
+/// BITFIELD limits the number of operations multiplied by the key length.
 #[test]
 fn bitfield_limits_operations_on_a_long_key() {
     let line = format!("BITFIELD {}{}", "k".repeat(1_000_000), " INCRBY u8 0 1".repeat(10_000));
     assert_too_long(&mut World::new(), &line, "long key");
 }
 
-/// SORT limits the product of elements and patterns, and of elements and a weight that they share.
+/// SORT limits two products: the number of elements times the size of the patterns, and the number
+/// of elements times the length of a shared weight.
 #[test]
 fn sort_limits_its_patterns() {
     let mut world = World::new();
-    world.say(&format!("RPUSH l{}", " 1".repeat(10_000)));
-    world.say(&format!("SET w1 {}", "0".repeat(100_000)));
+    world.query(&format!("RPUSH l{}", " 1".repeat(10_000)));
+    world.query(&format!("SET w1 {}", "0".repeat(100_000)));
     assert_too_long(
         &mut world,
         &format!("SORT l{} STORE to", " GET x*".repeat(1000)),
@@ -243,10 +247,11 @@ fn sort_limits_its_patterns() {
     );
     assert_too_long(&mut world, "SORT l BY w* STORE to", "same long weight");
     assert_too_long(&mut world, "SORT l BY w* ALPHA STORE to", "same long weight");
-    assert_eq!(world.say("SORT l BY x* GET # GET y* STORE to"), ":20000");
+    assert_eq!(world.query("SORT l BY x* GET # GET y* STORE to"), ":20000");
 }
 
-/// Stream commands limit the product of entries and groups, and of streams and the length of a name.
+/// Stream commands limit two products: entries times consumer groups, and streams times the length
+/// of a name.
 #[test]
 fn streams_limit_their_groups() {
     let mut world = World::new();
@@ -263,13 +268,14 @@ fn streams_limit_their_groups() {
     }
     let (reply, work) = measure(&mut world, &format!("XDELEX q KEEPREF IDS 4000{ids}"));
     assert!(reply.starts_with("[:1 :1") && work < 1_000_000, "{reply:.20} after {work}");
-    world.say("XGROUP CREATE small g $ MKSTREAM");
+    world.query("XGROUP CREATE small g $ MKSTREAM");
     let streams = " small".repeat(1000) + &" >".repeat(1000);
     let line = format!("XREADGROUP GROUP g {} STREAMS{streams}", "c".repeat(1_000_000));
     assert_too_long(&mut world, &line, "long names");
 }
 
-/// A stream payload with one listpack, in which `entries` entries share a field name of 100,000 bytes.
+/// Returns a stream payload with one listpack, in which `entries` entries share a field name of
+/// 100,000 bytes.
 fn payload_with_shared_name(entries: u16) -> Vec<u8> {
     let number = |value: u16| [&[0xF1][..], &value.to_le_bytes(), &[3]].concat();
     let length = |value: usize| [&[0x80][..], &(value as u32).to_be_bytes()].concat();
@@ -283,19 +289,22 @@ fn payload_with_shared_name(entries: u16) -> Vec<u8> {
     let mut payload =
         [&[15, 1, 16][..], &[0; 16], &length(listpack.len()), &listpack, &count, &count, &[0, 0]]
             .concat();
-    rdb::finish(&mut payload, 10);
+    rdb::append_footer(&mut payload, 10);
     payload
 }
 
-/// RESTORE limits how often a short payload makes it process a long field name.
+/// RESTORE limits how many times a short payload can make it process a long field name.
 #[test]
 fn restore_limits_shared_field_names() {
     let mut world = World::new();
     for (entries, expected) in [(100, "Ok"), (3000, "-ERR Bad data format")] {
-        let command =
-            [words("RESTORE q 0"), vec![payload_with_shared_name(entries)], words("REPLACE")]
-                .concat();
-        assert_eq!(world.run(0, &[command]).words(), [expected]);
+        let command = [
+            split_args("RESTORE q 0"),
+            vec![payload_with_shared_name(entries)],
+            split_args("REPLACE"),
+        ]
+        .concat();
+        assert_eq!(world.run(0, &[command]).replies(), [expected]);
     }
 }
 
@@ -303,10 +312,11 @@ fn restore_limits_shared_field_names() {
 #[test]
 fn a_waiter_is_retried_once_for_all_its_keys() {
     let mut world = World::new();
-    let waits = format!("XREAD BLOCK 0 STREAMS{}{}", numbered("q", 1000), " 5".repeat(1000));
-    assert_eq!(world.run_as(9, &waits).blocked.len(), 1);
+    let blocking_read =
+        format!("XREAD BLOCK 0 STREAMS{}{}", numbered("q", 1000), " 5".repeat(1000));
+    assert_eq!(world.run_as(9, &blocking_read).blocked.len(), 1);
     let adds: Vec<_> =
-        (0..1000).map(|number| (0, words(&format!("XADD q{number} 1 f v")))).collect();
+        (0..1000).map(|number| (0, split_args(&format!("XADD q{number} 1 f v")))).collect();
     let before = world.machine.work_instructions();
     world.exec(&[], &adds);
     let work = world.machine.work_instructions() - before;
@@ -314,7 +324,8 @@ fn a_waiter_is_retried_once_for_all_its_keys() {
     assert_eq!(world.run_as(8, "XADD q999 6 f v").served.len(), 1);
 }
 
-/// Many pattern subscriptions limit how many keys one command may notify about, and how long a channel may be.
+/// When there are many pattern subscriptions, a command is limited in how many keys it may send
+/// notifications for, and in the length of its channel name.
 #[test]
 fn many_pattern_subscriptions_limit_one_command() {
     let mut world = World::new();
@@ -325,13 +336,14 @@ fn many_pattern_subscriptions_limit_one_command() {
         "pattern subscriptions",
     );
     let many_keys = format!("MSET{}", numbered("key ", 2000));
-    assert_eq!(world.say(&many_keys), "Ok");
-    world.say("CONFIG SET notify-keyspace-events KEA");
+    assert_eq!(world.query(&many_keys), "Ok");
+    world.query("CONFIG SET notify-keyspace-events KEA");
     assert_too_long(&mut world, &many_keys, "pattern subscriptions");
     assert_eq!(world.run_as(8, "SET x1 v").messages.len(), 1);
 }
 
-/// A user's rules are limited, and so is the product of its patterns and the keys of one command.
+/// The number of rules per user is limited. So is the number of the user's patterns multiplied by
+/// the number of keys in one command.
 #[test]
 fn acl_rules_are_limited() {
     let mut world = World::new();
@@ -340,26 +352,27 @@ fn acl_rules_are_limited() {
         &format!("ACL SETUSER resetchannels u{}", numbered("~k", 100_000)),
         "too many rules",
     );
-    let reply = world.say(&format!("ACL SETUSER resetchannels u{}", numbered("~k", 4097)));
+    let reply = world.query(&format!("ACL SETUSER resetchannels u{}", numbered("~k", 4097)));
     assert!(reply.contains("'~k4096': A user may have at most 4096 rules"), "{reply}");
     assert_eq!(
-        world.say(&format!("ACL SETUSER resetchannels u +@all{}", numbered("~k", 4096))),
+        world.query(&format!("ACL SETUSER resetchannels u +@all{}", numbered("~k", 4096))),
         "Ok"
     );
     let user = world.machine.users().get(b"u").expect("the user was created");
-    for (keys, expected) in [(100, Ok(())), (100_000, Err(Denied::TooMuchWork))] {
+    for (keys, expected) in [(100, Ok(())), (100_000, Err(DenialReason::TooMuchWork))] {
         let argv = [vec![&b"DEL"[..]], vec![&b"k4095"[..]; keys]].concat();
         let spec = resolve(&argv).expect("DEL is a command");
-        assert_eq!(user.check(&Asked::new(spec, &argv)), expected);
+        assert_eq!(user.check(&AclRequest::new(spec, &argv)), expected);
     }
 }
 
-/// Short commands that take long are counted, so that the budget of a script or transaction ends a loop of them.
+/// Short but slow commands are charged, so that the budget of a script or transaction stops a loop
+/// of them.
 #[test]
 fn hidden_loops_are_counted() {
     let mut world = World::new();
-    world.say(&format!("RPUSH l x x{}", numbered("e", 20_000)));
-    world.say(&format!("RPUSH long {}", "e".repeat(2_000_000)));
+    world.query(&format!("RPUSH l x x{}", numbered("e", 20_000)));
+    world.query(&format!("RPUSH long {}", "e".repeat(2_000_000)));
     for line in [
         "LREM l 2 x",
         "LINSERT long AFTER nosuch x",
@@ -372,46 +385,48 @@ fn hidden_loops_are_counted() {
     }
 }
 
-/// Applies a transaction of `calls` without returning its reply, as a node does that is not the client's gateway.
-fn exec_on_another_node(world: &mut World, calls: &[(u16, Words)]) {
+/// Applies a transaction without building its reply, like a node that is not the client's gateway.
+fn exec_on_another_node(world: &mut World, calls: &[(u16, Argv)]) {
     let mut batch = Vec::new();
     push_transaction(&mut batch, CLIENT, NO_LIMIT, &[], calls);
-    world.deaf = true;
-    let parcel = world.parcel(&batch);
-    world.entry(&[parcel]);
-    world.deaf = false;
+    world.muted = true;
+    let proposal = world.proposal(&batch);
+    world.entry(&[proposal]);
+    world.muted = false;
 }
 
-/// Repeats `commands` and an INCR `times` times in a transaction, on the gateway and on a second replica that was restored from a
-/// snapshot. Asserts that both end in the same state. Returns the reply and the number of INCRs that were applied.
-fn repeat_in_transaction(world: &mut World, commands: &[Words], times: usize) -> (String, usize) {
+/// Repeats `commands` and an INCR `times` times in a transaction, on the gateway and on a second
+/// replica that was restored from a snapshot. Asserts that both end in the same state. Returns the
+/// reply and the number of INCRs that were applied.
+fn repeat_in_transaction(world: &mut World, commands: &[Argv], times: usize) -> (String, usize) {
     let mut replica = world.restored(1000);
-    let round = commands.iter().cloned().chain([words("INCR rounds")]);
+    let round = commands.iter().cloned().chain([split_args("INCR rounds")]);
     let calls: Vec<_> =
         round.cycle().take(times * (commands.len() + 1)).map(|command| (0, command)).collect();
     let reply = world.exec(&[], &calls);
     exec_on_another_node(&mut replica, &calls);
     assert_eq!(world.machine.digest(), replica.machine.digest());
     let rounds = world.read("GET rounds").parse().unwrap_or(0);
-    world.say("DEL rounds");
+    world.query("DEL rounds");
     (reply, rounds)
 }
 
-fn eval(body: &str) -> Words {
+fn eval(body: &str) -> Argv {
     vec![b"EVAL".to_vec(), body.into(), b"0".to_vec()]
 }
 
-/// Expensive reads use up their own budget. Only the gateway runs them, so the writes between them must all be applied.
+/// Reads in a transaction have their own budget. Only the gateway runs them, so the writes must all
+/// be applied even if that budget runs out.
 #[test]
 fn reads_of_a_transaction_never_stop_its_writes() {
-    // SCAN is charged for all hash slots, but returns at once in an empty database.
+    // SCAN is charged for all hash slots, but returns immediately in an empty database.
     let mut world = World::new();
     let members = (0..1000).map(|number| format!(" {number}")).collect::<Vec<_>>().concat();
-    world.say(&format!("SADD set{members}"));
+    world.query(&format!("SADD set{members}"));
     let mut replica = world.restored(1000);
-    let mut calls = vec![(1, words("SCAN 0")); 80_000];
-    calls.push((0, words("SPOP set"))); // its seed must not depend on the reads that were refused
-    calls.push((0, words("INCR rounds")));
+    let mut calls = vec![(1, split_args("SCAN 0")); 80_000];
+    calls.push((0, split_args("SPOP set"))); // its seed must not depend on which reads were rejected
+    calls.push((0, split_args("INCR rounds")));
     let reply = world.exec(&[], &calls);
     assert!(
         reply.starts_with("[[0 []]")
@@ -423,23 +438,26 @@ fn reads_of_a_transaction_never_stop_its_writes() {
     assert_eq!(world.machine.digest(), replica.machine.digest());
 }
 
-/// Every replica applies a transaction or rolls it back alike, although each runs short scripts in a different way.
+/// All replicas make the same commit or rollback decision, even if they run short scripts in
+/// different ways.
 #[test]
 fn replicas_agree_on_the_work_of_a_transaction() {
     let mut world = lua_world();
-    // After an error, the gateway's engine runs this script in the interpreter. The restored replica's engine does not.
+    // After an error, the gateway's engine runs this script in the interpreter. The restored
+    // replica's engine does not.
     let short = eval("return redis.call('GET', 'string')");
-    world.say("RPUSH string x");
+    world.query("RPUSH string x");
     world.run(0, std::slice::from_ref(&short));
-    world.say("DEL string");
+    world.query("DEL string");
     let long = eval("redis.call('SELECT', 1) for i = 1, 1000 do redis.call('SCAN', 0) end");
     let commands = [short, long];
     assert_eq!(repeat_in_transaction(&mut world, &commands, 50).1, 50);
     let (reply, rounds) = repeat_in_transaction(&mut world, &commands, 70);
-    assert!(reply.starts_with(USED_UP) && rounds == 0, "{rounds}");
+    assert!(reply.starts_with(BUDGET_EXCEEDED) && rounds == 0, "{rounds}");
 }
 
-/// Each script has its own budget, so the transaction must count the scripts that were stopped and the instructions of the others.
+/// Each script has its own budget, so the transaction must add up the work of all its scripts,
+/// including those that were stopped.
 #[test]
 fn a_transaction_counts_its_scripts() {
     let mut world = lua_world();
@@ -447,17 +465,17 @@ fn a_transaction_counts_its_scripts() {
     assert!(reply == "Nil" && work >= 1_000_000, "{reply} after {work}");
     let stopped = eval("redis.call('SELECT', 1) while true do redis.call('SCAN', 0) end");
     let (reply, rounds) = repeat_in_transaction(&mut world, &[stopped], 100);
-    assert!(reply.starts_with(USED_UP) && rounds == 0, "{rounds}");
+    assert!(reply.starts_with(BUDGET_EXCEEDED) && rounds == 0, "{rounds}");
 }
 
-/// A transaction may do more work the more data it names.
+/// The more data a transaction accesses, the more work it may do.
 #[test]
 fn the_budget_of_a_transaction_grows_with_its_data() {
     let rounds_with = |bytes: usize| {
         let mut world = lua_world();
-        world.say(&format!("SETRANGE data {bytes} x"));
+        world.query(&format!("SETRANGE data {bytes} x"));
         let long = eval("redis.call('SELECT', 1) for i = 1, 1000 do redis.call('SCAN', 0) end");
-        repeat_in_transaction(&mut world, &[long, words("STRLEN data")], 70).1
+        repeat_in_transaction(&mut world, &[long, split_args("STRLEN data")], 70).1
     };
     assert_eq!((rounds_with(1), rounds_with(20_000_000)), (0, 70));
 }

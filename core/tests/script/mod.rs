@@ -1,7 +1,7 @@
-//! What golden scripts are made of: `> COMMAND word…` lines, their words split as redis-cli splits them, and replies
-//! in words. Shared by `golden.rs` (the core) and `differential.rs` (a real Redis), so that one file serves both.
+//! Parses the commands of golden scripts and formats their replies. Shared by `golden.rs`, which
+//! runs the scripts on the state machine, and `differential.rs`, which runs them on a real Redis.
 
-#![allow(dead_code, unreachable_pub)] // each test file uses its own part of this
+#![allow(dead_code, unreachable_pub)] // each test crate uses only part of this module
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,91 +10,94 @@ use steadfast_core::base::number::print_double;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::script::sha1_hex;
 
-/// Where the scripts are, a folder a group of commands.
+/// Returns the directory of the scripts. It has one subdirectory per command group.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts")
 }
 
-/// Every script, in order of path.
+/// Returns the paths of all scripts, sorted.
 pub fn scripts() -> Vec<PathBuf> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for family in fs::read_dir(root()).expect("the scripts are part of the repository").flatten() {
-        let files = fs::read_dir(family.path()).expect("families are folders").flatten();
-        found.extend(
+        let files = fs::read_dir(family.path())
+            .expect("each command group should be a directory")
+            .flatten();
+        paths.extend(
             files
                 .map(|file| file.path())
                 .filter(|path| path.extension().is_some_and(|e| e == "golden")),
         );
     }
-    found.sort();
-    assert!(!found.is_empty());
-    found
+    paths.sort();
+    assert!(!paths.is_empty());
+    paths
 }
 
-/// Splits a line as redis-cli does: blanks part words; `"…"` knows `\n`, `\r`, `\t`, `\\`, `\"` and `\xHH`.
-/// `@x.lua` without quotes is that file, `#x.lua` its SHA-1.
+/// Splits a line into arguments, as redis-cli does. Quoted arguments support the escapes `\n`,
+/// `\r`, `\t`, `\\`, `\"` and `\xHH`. An unquoted `@x.lua` expands to the contents of that file,
+/// and `#x.lua` to its SHA-1.
 pub fn split(line: &str) -> Vec<Vec<u8>> {
-    let (mut words, mut bytes) = (Vec::new(), line.bytes().peekable());
+    let (mut args, mut bytes) = (Vec::new(), line.bytes().peekable());
     loop {
         while bytes.next_if_eq(&b' ').is_some() {}
         if bytes.peek().is_none() {
-            return words;
+            return args;
         }
-        let mut word = Vec::new();
+        let mut arg = Vec::new();
         if bytes.next_if_eq(&b'"').is_some() {
             loop {
-                match bytes.next().expect("a quote is closed") {
+                match bytes.next().expect("unterminated quote") {
                     b'"' => break,
-                    b'\\' => word.push(match bytes.next().expect("an escape is whole") {
+                    b'\\' => arg.push(match bytes.next().expect("incomplete escape") {
                         b'n' => b'\n',
                         b'r' => b'\r',
                         b't' => b'\t',
                         b'x' => {
                             let mut digit = || {
-                                let byte = bytes.next().expect("\\x has two digits");
-                                (byte as char).to_digit(16).expect("\\x has hex digits") as u8
+                                let byte = bytes.next().expect("\\x needs two digits");
+                                (byte as char).to_digit(16).expect("\\x needs hex digits") as u8
                             };
                             digit() << 4 | digit()
                         }
                         other => other,
                     }),
-                    other => word.push(other),
+                    other => arg.push(other),
                 }
             }
         } else {
             while let Some(byte) = bytes.next_if(|byte| *byte != b' ') {
-                word.push(byte);
+                arg.push(byte);
             }
-            word = lua_file(&word).unwrap_or(word);
+            arg = lua_file(&arg).unwrap_or(arg);
         }
-        words.push(word);
+        args.push(arg);
     }
 }
 
-/// What `@x.lua` and `#x.lua` stand for, so that scripts of many lines, and what they are called by, can be read.
-fn lua_file(word: &[u8]) -> Option<Vec<u8>> {
-    let (kind, name) = std::str::from_utf8(word).ok()?.split_at_checked(1)?;
+/// Expands `@x.lua` or `#x.lua`. Returns `None` for any other argument.
+fn lua_file(arg: &[u8]) -> Option<Vec<u8>> {
+    let (kind, name) = std::str::from_utf8(arg).ok()?.split_at_checked(1)?;
     if !["@", "#"].contains(&kind) || Path::new(name).extension() != Some("lua".as_ref()) {
         return None;
     }
-    let body = fs::read(root().join("scripting").join(name)).expect("it stands beside the scripts");
+    let body = fs::read(root().join("scripting").join(name)).expect("failed to read the Lua file");
     Some(if kind == "@" { body } else { sha1_hex(&body).to_vec() })
 }
 
-/// Repeats `{N*x}` as N times x, so that scripts can hold long values.
-pub fn unroll(line: &str) -> String {
+/// Expands each `{*count text}` to `count` copies of `text`, so that scripts can use long values.
+pub fn expand_repeats(line: &str) -> String {
     let (mut out, mut rest) = (String::new(), line);
     while let Some((before, after)) = rest.split_once("{*") {
-        let (inside, behind) = after.split_once('}').expect("{*count text} is closed");
-        let (count, text) = inside.split_once(' ').expect("{*count text} has both");
+        let (inside, tail) = after.split_once('}').expect("unterminated {*count text}");
+        let (count, text) = inside.split_once(' ').expect("{*count text} needs a count and a text");
         out.push_str(before);
-        out.push_str(&text.repeat(count.parse().expect("the count is a number")));
-        rest = behind;
+        out.push_str(&text.repeat(count.parse().expect("the count should be a number")));
+        rest = tail;
     }
     out + rest
 }
 
-/// A bulk string in quotes, as redis-cli shows it; long ones are cut.
+/// Quotes a bulk string as redis-cli does. Long strings are truncated.
 pub fn quote(bytes: &[u8]) -> String {
     if bytes.len() > 120 {
         return format!("{}… {} bytes", quote(&bytes[..20]), bytes.len());
@@ -102,31 +105,31 @@ pub fn quote(bytes: &[u8]) -> String {
     format!("\"{}\"", bytes.escape_ascii())
 }
 
-/// Commands whose answer has an order that is no promise.
+/// Commands whose replies have no guaranteed order.
 const UNORDERED: [&str; 12] = [
     "HGETALL", "HKEYS", "HSCAN", "HVALS", "KEYS", "SCAN", "SDIFF", "SINTER", "SMEMBERS", "SSCAN",
     "SUNION", "ZSCAN",
 ];
-/// Commands that choose by the seed that they run with.
+/// Commands whose replies depend on the random seed.
 const RANDOM: [&str; 5] = ["HRANDFIELD", "RANDOMKEY", "SPOP", "SRANDMEMBER", "ZRANDMEMBER"];
 
 fn is_one_of(names: &[&str], name: &[u8]) -> bool {
-    names.iter().any(|own| name.eq_ignore_ascii_case(own.as_bytes()))
+    names.iter().any(|candidate| name.eq_ignore_ascii_case(candidate.as_bytes()))
 }
 
-/// Whether the order of a command's answer is no promise: it is shown sorted.
+/// Returns whether the command's reply has no guaranteed order. Scripts show such replies sorted.
 pub fn is_unordered(argv: &[Vec<u8>]) -> bool {
     argv.first().is_some_and(|name| is_one_of(&UNORDERED, name) || is_random(name))
 }
 
-/// Whether a command answers by chance, so that to read it twice is not to read the same.
+/// Returns whether the command's reply is random, so that two calls may differ.
 pub fn is_random(name: &[u8]) -> bool {
     is_one_of(&RANDOM, name)
 }
 
-/// A reply, as far as RESP2 tells replies apart.
+/// A reply, with only the distinctions that RESP2 makes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Answer {
+pub enum Resp2Reply {
     Simple(Vec<u8>),
     Error(Vec<u8>),
     Int(i64),
@@ -134,14 +137,14 @@ pub enum Answer {
     Nil,
     NilArray,
     Array(Vec<Self>),
-    /// One after the other, as SUBSCRIBE answers several channels.
+    /// Consecutive replies to one command, such as SUBSCRIBE with several channels.
     Several(Vec<Self>),
 }
 
-impl Answer {
-    /// What the core answers.
-    pub fn of(reply: &Reply<'_>) -> Self {
-        let all = |items: &[Reply<'_>]| items.iter().map(Self::of).collect();
+impl Resp2Reply {
+    /// Converts a reply of the state machine.
+    pub fn from_reply(reply: &Reply<'_>) -> Self {
+        let all = |items: &[Reply<'_>]| items.iter().map(Self::from_reply).collect();
         match reply {
             Reply::Ok => Self::Simple(b"OK".to_vec()),
             Reply::Status(text) => Self::Simple(text.to_vec()),
@@ -159,18 +162,21 @@ impl Answer {
             Reply::Sections(pairs) => Self::Array(
                 pairs
                     .iter()
-                    .map(|(key, it)| Self::Array(vec![Self::of(key), Self::of(it)]))
+                    .map(|(key, it)| Self::Array(vec![Self::from_reply(key), Self::from_reply(it)]))
                     .collect(),
             ),
             Reply::Map(pairs) | Reply::Pairs(pairs) => Self::Array(
-                pairs.iter().flat_map(|(key, value)| [Self::of(key), Self::of(value)]).collect(),
+                pairs
+                    .iter()
+                    .flat_map(|(key, value)| [Self::from_reply(key), Self::from_reply(value)])
+                    .collect(),
             ),
             Reply::Double(number) => Self::Bulk(print_double(*number).into_bytes()),
             Reply::Error(error) => Self::Error(error.text().to_vec()),
         }
     }
 
-    /// In words.
+    /// Formats the reply as it appears in golden scripts.
     pub fn show(&self) -> String {
         match self {
             Self::Simple(text) => String::from_utf8_lossy(text).into_owned(),
@@ -186,7 +192,7 @@ impl Answer {
         }
     }
 
-    /// The same with every array in order.
+    /// Sorts every array in the reply, recursively. A scan's cursor stays first.
     pub fn sorted(self) -> Self {
         let Self::Array(items) = self else { return self };
         let is_scan = matches!(items.as_slice(), [Self::Bulk(_), Self::Array(_)]);

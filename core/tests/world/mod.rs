@@ -1,7 +1,7 @@
-//! A machine with what surrounds it in tests: a gateway that numbers its parcels, a sink that keeps every
-//! outcome, and an interpreter whose scripts are lists of commands, so that only tests that ask for Lua depend on it.
+//! A test harness around a state machine. It has a gateway that numbers proposals, a sink that
+//! records every outcome, and a simple script engine, so that most tests do not depend on Lua.
 
-#![allow(dead_code, unreachable_pub)] // each test file uses its own part of this
+#![allow(dead_code, unreachable_pub)] // each test crate uses only part of this module
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -9,30 +9,32 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::entry::{
-    Part, Watched, encode_bootstrap, encode_entry, encode_parcel, encode_register, push_command,
-    push_transaction,
+    BatchPart, WatchedKey, encode_bootstrap, encode_entry, encode_proposal, encode_register,
+    push_command, push_transaction,
 };
 use steadfast_core::machine::{Applied, Outcome, ReadOutcome, Sink, StateMachine, WatchOutcome};
 use steadfast_core::script::functions::Function;
-use steadfast_core::script::{Callee, ScriptEngine, ScriptFailure, ScriptHost};
-use steadfast_core::state::local::tracking::Touched;
+use steadfast_core::script::{FunctionRef, ScriptEngine, ScriptFailure, ScriptHost};
+use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_core::state::pubsub::Subscriber;
-use steadfast_core::txn::{ScriptMonitor, Surroundings};
+use steadfast_core::txn::{Sandbox, ScriptMonitor};
 
-/// The node whose gateway the tests drive.
+/// The id of the gateway node in the tests.
 pub const NODE: u64 = 1;
-/// The client that all of its requests are of, unless a test says otherwise.
+/// The default client id of requests.
 pub const CLIENT: u64 = 7;
-/// Log time of the bootstrap.
+/// The log time of the bootstrap entry, in milliseconds.
 pub const START: u64 = 1_700_000_000_000;
-/// A `latest` that never comes.
+/// A request deadline that is never reached.
 pub const NO_LIMIT: UnixMillis = UnixMillis(u64::MAX);
 
-/// Commands separated by `;`, words by spaces. `!panic`, `!budget` and `!error` end the script in that way.
+/// A script engine whose scripts are lists of commands, separated by `;`. Arguments are separated
+/// by spaces. `!panic`, `!budget` and `!error` end the script with a panic, an exceeded budget or
+/// an error.
 #[derive(Default)]
-pub struct WordEngine;
+pub struct CommandListEngine;
 
-impl ScriptEngine for WordEngine {
+impl ScriptEngine for CommandListEngine {
     fn check(&mut self, _: &str, _: &[u8], _: &mut dyn ScriptHost) -> Result<(), ReplyError> {
         Ok(())
     }
@@ -51,20 +53,22 @@ impl ScriptEngine for WordEngine {
         let seed = host.seed();
 
         for line in body.split(|&byte| byte == b';') {
-            let words: Vec<&[u8]> =
-                line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
-            assert_eq!(host.seed(), seed, "the seed is the same during one run");
-            match words.first().copied() {
+            let args: Vec<&[u8]> =
+                line.split(u8::is_ascii_whitespace).filter(|arg| !arg.is_empty()).collect();
+            assert_eq!(host.seed(), seed, "the seed must not change during a run");
+            match args.first().copied() {
                 None => {}
-                Some(b"!panic") => panic!("planted"),
+                Some(b"!panic") => panic!("injected"),
                 Some(b"!budget") => {
-                    return Err(ScriptFailure::BudgetExceeded(ReplyError::fixed("ERR budget")));
+                    return Err(ScriptFailure::BudgetExceeded(ReplyError::from_static(
+                        "ERR budget",
+                    )));
                 }
                 Some(b"!error") => {
-                    return Err(ScriptFailure::Error(ReplyError::fixed("ERR planted")));
+                    return Err(ScriptFailure::Error(ReplyError::from_static("ERR injected")));
                 }
                 Some(_) => {
-                    last = host.call(&words).map_err(ScriptFailure::BudgetExceeded)?.reply;
+                    last = host.call(&args).map_err(ScriptFailure::BudgetExceeded)?.reply;
                 }
             }
         }
@@ -77,46 +81,46 @@ impl ScriptEngine for WordEngine {
         _instructions_max: u64,
         _host: &mut dyn ScriptHost,
     ) -> Result<Vec<Function>, ReplyError> {
-        Err(ReplyError::fixed("ERR functions need Lua"))
+        Err(ReplyError::from_static("ERR functions need Lua"))
     }
 
     fn call(
         &mut self,
-        _callee: Callee<'_>,
+        _callee: FunctionRef<'_>,
         _keys: &[&[u8]],
         _argv: &[&[u8]],
         _instructions_max: u64,
         _host: &mut dyn ScriptHost,
     ) -> Result<Reply<'static>, ScriptFailure> {
-        Err(ScriptFailure::Error(ReplyError::fixed("ERR functions need Lua")))
+        Err(ScriptFailure::Error(ReplyError::from_static("ERR functions need Lua")))
     }
 
-    fn forget(&mut self) {}
+    fn flush_cache(&mut self) {}
 }
 
-/// Makes an interpreter.
-pub type MakeEngine = fn() -> Box<dyn ScriptEngine>;
+/// Creates a script engine.
+pub type EngineFactory = fn() -> Box<dyn ScriptEngine>;
 
-/// The net under panics, around an interpreter.
-pub struct Net {
+/// Owns a script engine and catches panics.
+pub struct TestSandbox {
     engine: Box<dyn ScriptEngine>,
-    make: MakeEngine,
+    factory: EngineFactory,
 }
 
-impl Net {
-    pub fn around(make: MakeEngine) -> Self {
-        Self { engine: make(), make }
+impl TestSandbox {
+    pub fn new(factory: EngineFactory) -> Self {
+        Self { engine: factory(), factory }
     }
 }
 
-/// The word engine.
-impl Default for Net {
+/// Uses the engine that runs lists of commands.
+impl Default for TestSandbox {
     fn default() -> Self {
-        Self::around(|| Box::new(WordEngine))
+        Self::new(|| Box::new(CommandListEngine))
     }
 }
 
-impl Surroundings for Net {
+impl Sandbox for TestSandbox {
     fn contain(
         &mut self,
         work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
@@ -125,39 +129,39 @@ impl Surroundings for Net {
     }
 }
 
-/// Every outcome, in words.
+/// A sink that records every outcome as text.
 #[derive(Debug, Default, PartialEq, Eq, Clone)]
-pub struct Heard {
-    pub deaf: bool,
+pub struct Recorded {
+    pub muted: bool,
     pub outcomes: Vec<(u64, u32, String)>,
-    pub passed: Vec<u64>,
-    /// To which client which message went, after how many outcomes.
+    pub applied_proposals: Vec<u64>,
+    /// Delivered messages, as `(client, message, number of outcomes recorded before it)`.
     pub messages: Vec<(u64, String, usize)>,
-    /// Requests that began to wait.
+    /// The sequence numbers and positions of requests that blocked.
     pub blocked: Vec<(u64, u32)>,
-    /// What such were answered later, in order.
+    /// The replies to blocked requests, in order.
     pub served: Vec<(u64, u32, String)>,
-    /// Clients whose subscriptions ended because their gateway was given up.
-    pub cut_off: Vec<u64>,
-    /// Which keys requests have touched, of which client, if the machine was asked to tell.
-    pub touched: Vec<(Option<u64>, Touched)>,
+    /// Clients whose subscriptions ended because their gateway's session expired.
+    pub unsubscribed: Vec<u64>,
+    /// The keys that each request accessed, with its client. Empty unless key tracking is enabled.
+    pub touched: Vec<(Option<u64>, TrackedKeys)>,
 }
 
-fn in_words(outcome: &Outcome<'_>) -> String {
+fn format_outcome(outcome: &Outcome<'_>) -> String {
     match outcome {
         Outcome::Reply(reply) => show(reply),
         Outcome::TooLate => "too late".to_owned(),
-        Outcome::GivenUp => "given up".to_owned(),
+        Outcome::SessionExpired => "session expired".to_owned(),
     }
 }
 
-impl Sink for Heard {
-    fn wants(&self, node: u64, _incarnation: u64) -> bool {
-        node == NODE && !self.deaf
+impl Sink for Recorded {
+    fn is_local_gateway(&self, node: u64, _incarnation: u64) -> bool {
+        node == NODE && !self.muted
     }
 
     fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
-        self.outcomes.push((sequence, position, in_words(&outcome)));
+        self.outcomes.push((sequence, position, format_outcome(&outcome)));
     }
 
     fn blocked(&mut self, sequence: u64, position: u32) {
@@ -165,35 +169,38 @@ impl Sink for Heard {
     }
 
     fn served(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
-        self.served.push((sequence, position, in_words(&outcome)));
+        self.served.push((sequence, position, format_outcome(&outcome)));
     }
 
-    fn cut_off(&mut self, subscriber: Subscriber) {
-        self.cut_off.push(subscriber.client);
+    fn messages_lost(&mut self, subscriber: Subscriber) {
+        self.unsubscribed.push(subscriber.client);
     }
 
     fn message(&mut self, to: Subscriber, message: &Reply<'_>) {
-        assert!(to.node == NODE && !self.deaf, "nobody here wants it");
+        assert!(
+            to.node == NODE && !self.muted,
+            "a message was sent to a subscriber that is not local"
+        );
         self.messages.push((to.client, show(message), self.outcomes.len()));
     }
 
-    fn touched(&mut self, by: Option<u64>, touched: &Touched, _state: &StateMachine) {
-        self.touched.push((by, touched.clone()));
+    fn keys_touched(&mut self, client: Option<u64>, touched: &TrackedKeys, _state: &StateMachine) {
+        self.touched.push((client, touched.clone()));
     }
 
-    fn passed(&mut self, sequence: u64) {
-        self.passed.push(sequence);
-    }
-}
-
-impl Heard {
-    /// The outcomes alone.
-    pub fn words(&self) -> Vec<&str> {
-        self.outcomes.iter().map(|(_, _, words)| words.as_str()).collect()
+    fn proposal_applied(&mut self, sequence: u64) {
+        self.applied_proposals.push(sequence);
     }
 }
 
-/// A reply in words.
+impl Recorded {
+    /// Returns the outcomes without their sequence numbers and positions.
+    pub fn replies(&self) -> Vec<&str> {
+        self.outcomes.iter().map(|(_, _, replies)| replies.as_str()).collect()
+    }
+}
+
+/// Formats a reply as text.
 pub fn show(reply: &Reply<'_>) -> String {
     match reply {
         Reply::Bulk(bytes) if bytes.len() > 64 => {
@@ -223,21 +230,21 @@ fn sum(bytes: &[u8]) -> u64 {
     bytes.iter().fold(7, |sum: u64, &byte| sum.wrapping_mul(31).wrapping_add(u64::from(byte)))
 }
 
-/// A command, as its words.
-pub type Words = Vec<Vec<u8>>;
+/// The name and arguments of a command.
+pub type Argv = Vec<Vec<u8>>;
 
-/// A command from a line.
-pub fn words(line: &str) -> Words {
-    line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
+/// Splits a command line at spaces.
+pub fn split_args(line: &str) -> Argv {
+    line.split(' ').map(|arg| arg.as_bytes().to_vec()).collect()
 }
 
-/// A batch of commands in one database, all of one client.
-pub fn batch(db: u16, commands: &[Words]) -> Vec<u8> {
+/// Encodes a batch of commands from `CLIENT` for one database.
+pub fn batch(db: u16, commands: &[Argv]) -> Vec<u8> {
     batch_of(CLIENT, db, commands)
 }
 
-/// The same of the client of this id.
-pub fn batch_of(client: u64, db: u16, commands: &[Words]) -> Vec<u8> {
+/// Encodes a batch of commands from `client` for one database.
+pub fn batch_of(client: u64, db: u16, commands: &[Argv]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for command in commands {
         let argv: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
@@ -246,33 +253,33 @@ pub fn batch_of(client: u64, db: u16, commands: &[Words]) -> Vec<u8> {
     bytes
 }
 
-/// A state as one piece: equal bytes mean equal state, order included.
+/// Returns a complete snapshot. Equal bytes mean equal state, including the order of keys.
 pub fn snapshot_of(machine: &StateMachine) -> Vec<u8> {
     let mut bytes = Vec::new();
     machine.snapshot(&mut |chunk| bytes.extend(chunk));
     bytes
 }
 
-/// A machine and the gateway that feeds it.
+/// A state machine and the gateway that feeds it.
 pub struct World {
     pub machine: StateMachine,
-    pub net: Net,
+    pub sandbox: TestSandbox,
     pub now: u64,
-    /// Wall time minus log time in the next stamps.
+    /// The offset to put in subsequent stamps: wall time minus log time.
     pub wall_offset: i64,
     pub sequence: u64,
-    pub deaf: bool,
+    pub muted: bool,
 }
 
 impl World {
-    /// After bootstrap and registration.
+    /// Returns a world that is bootstrapped and has a registered gateway.
     pub fn new() -> Self {
-        Self::with(Net::default())
+        Self::with(TestSandbox::default())
     }
 
-    /// The same with an interpreter of the test's choice.
-    pub fn with(net: Net) -> Self {
-        let mut world = Self { net, ..Self::empty() };
+    /// Returns a bootstrapped world that uses the given sandbox.
+    pub fn with(sandbox: TestSandbox) -> Self {
+        let mut world = Self { sandbox, ..Self::empty() };
         world.bootstrap();
         world
     }
@@ -283,123 +290,125 @@ impl World {
         self.entry(&ops);
     }
 
-    /// A machine that has applied nothing.
+    /// Returns a world that has applied no entry.
     pub fn empty() -> Self {
         Self {
             machine: StateMachine::new(),
-            net: Net::default(),
+            sandbox: TestSandbox::default(),
             now: START,
             wall_offset: 0,
             sequence: 0,
-            deaf: false,
+            muted: false,
         }
     }
 
-    /// This world's twin on a machine restored from its snapshot, cut into pieces of `cut` bytes.
-    pub fn restored(&self, cut: usize) -> Self {
+    /// Returns a copy of this world, restored from a snapshot that is read in chunks of the given
+    /// size.
+    pub fn restored(&self, chunk_bytes: usize) -> Self {
         let bytes = self.snapshot();
-        let machine = StateMachine::restore(&mut bytes.chunks(cut)).expect("it was just written");
+        let machine = StateMachine::restore(&mut bytes.chunks(chunk_bytes))
+            .expect("the snapshot should be valid");
         Self {
             machine,
-            net: Net::around(self.net.make),
+            sandbox: TestSandbox::new(self.sandbox.factory),
             now: self.now,
             wall_offset: self.wall_offset,
             sequence: self.sequence,
-            deaf: self.deaf,
+            muted: self.muted,
         }
     }
 
-    /// See `snapshot_of`.
+    /// Returns a complete snapshot of the state machine.
     pub fn snapshot(&self) -> Vec<u8> {
         snapshot_of(&self.machine)
     }
 
-    /// Applies the next entry, stamped now.
-    pub fn entry(&mut self, ops: &[Vec<u8>]) -> Heard {
-        self.stamped(self.now, ops).0
+    /// Applies the next entry, stamped with the current time.
+    pub fn entry(&mut self, ops: &[Vec<u8>]) -> Recorded {
+        self.entry_at(self.now, ops).0
     }
 
     /// Applies the next entry with this stamp time.
-    pub fn stamped(&mut self, time: u64, ops: &[Vec<u8>]) -> (Heard, Applied) {
+    pub fn entry_at(&mut self, time: u64, ops: &[Vec<u8>]) -> (Recorded, Applied) {
         let index = self.machine.applied_index() + 1;
         let wall_offset = WallOffset(self.wall_offset);
         let stamp = Stamp { time: UnixMillis(time), seed: time ^ 0x5eed, wall_offset };
         let payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
-        let mut heard = Heard { deaf: self.deaf, ..Heard::default() };
+        let mut recorded = Recorded { muted: self.muted, ..Recorded::default() };
         let applied = self
             .machine
-            .apply(index, &payload, &mut self.net, &mut heard)
+            .apply(index, &payload, &mut self.sandbox, &mut recorded)
             .expect("the entry is well formed");
         assert_eq!(applied.index, index);
         assert_eq!(self.machine.applied_index(), index);
-        (heard, applied)
+        (recorded, applied)
     }
 
-    /// The next parcel, a whole batch.
-    pub fn parcel(&mut self, bytes: &[u8]) -> Vec<u8> {
+    /// Encodes a complete batch as the next proposal.
+    pub fn proposal(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.sequence += 1;
-        encode_parcel(NODE, 1, self.sequence, Part::Whole, bytes)
+        encode_proposal(NODE, 1, self.sequence, BatchPart::Whole, bytes)
     }
 
     /// Applies commands as one batch in one entry.
-    pub fn run(&mut self, db: u16, commands: &[Words]) -> Heard {
-        let parcel = self.parcel(&batch(db, commands));
-        self.entry(&[parcel])
+    pub fn run(&mut self, db: u16, commands: &[Argv]) -> Recorded {
+        let proposal = self.proposal(&batch(db, commands));
+        self.entry(&[proposal])
     }
 
-    /// Applies one command of a client.
-    pub fn run_as(&mut self, client: u64, line: &str) -> Heard {
-        let parcel = self.parcel(&batch_of(client, 0, &[words(line)]));
-        self.entry(&[parcel])
+    /// Applies one command from `client` in database 0.
+    pub fn run_as(&mut self, client: u64, line: &str) -> Recorded {
+        let proposal = self.proposal(&batch_of(client, 0, &[split_args(line)]));
+        self.entry(&[proposal])
     }
 
-    /// Applies one command in database 0 and answers its reply in words.
-    pub fn say(&mut self, line: &str) -> String {
-        let heard = self.run(0, &[words(line)]);
-        heard.words().first().expect("every request is answered").to_string()
+    /// Applies one command in database 0 and returns its reply as text.
+    pub fn query(&mut self, line: &str) -> String {
+        let recorded = self.run(0, &[split_args(line)]);
+        recorded.replies().first().expect("every request gets a reply").to_string()
     }
 
-    /// Applies a script of the word engine and answers its reply in words.
+    /// Applies an EVAL of `body` and returns its reply as text.
     pub fn script(&mut self, body: &str) -> String {
         let command = vec![b"EVAL".to_vec(), body.as_bytes().to_vec(), b"0".to_vec()];
-        let heard = self.run(0, &[command]);
-        heard.words().first().expect("every request is answered").to_string()
+        let recorded = self.run(0, &[command]);
+        recorded.replies().first().expect("every request gets a reply").to_string()
     }
 
-    /// What WATCH remembers of a key.
-    pub fn watch(&self, key: &str) -> Watched {
+    /// Returns the WATCH token of a key in database 0.
+    pub fn watch(&self, key: &str) -> WatchedKey {
         match self.machine.watch(0, key.as_bytes(), UnixMillis(self.now)) {
             WatchOutcome::Token(token) => token,
-            WatchOutcome::AwaitStamp(_) => panic!("no deadline has passed"),
+            WatchOutcome::AwaitStamp(_) => panic!("unexpected wait for a stamp"),
         }
     }
 
-    /// Whether an EXEC with this precondition runs.
-    pub fn holds(&mut self, token: &Watched) -> bool {
-        match self.exec(std::slice::from_ref(token), &[(0, words("ECHO ran"))]).as_str() {
+    /// Returns whether a transaction that watches `token` runs.
+    pub fn watch_is_valid(&mut self, token: &WatchedKey) -> bool {
+        match self.exec(std::slice::from_ref(token), &[(0, split_args("ECHO ran"))]).as_str() {
             "[ran]" => true,
             "NilArray" => false,
-            other => panic!("an EXEC answered {other}"),
+            other => panic!("EXEC returned {other}"),
         }
     }
 
     /// Applies a transaction.
-    pub fn exec(&mut self, watched: &[Watched], calls: &[(u16, Words)]) -> String {
+    pub fn exec(&mut self, watched: &[WatchedKey], calls: &[(u16, Argv)]) -> String {
         let mut bytes = Vec::new();
         push_transaction(&mut bytes, CLIENT, NO_LIMIT, watched, calls);
-        let parcel = self.parcel(&bytes);
-        let heard = self.entry(&[parcel]);
-        heard.words().first().expect("every request is answered").to_string()
+        let proposal = self.proposal(&bytes);
+        let recorded = self.entry(&[proposal]);
+        recorded.replies().first().expect("every request gets a reply").to_string()
     }
 
-    /// Reads in database 0 with the clock at log time.
+    /// Runs a read in database 0 with the clock at log time.
     pub fn read(&self, line: &str) -> String {
         self.read_at(self.now, line)
     }
 
-    /// Reads in database 0 with the clock at `clock`.
+    /// Runs a read in database 0 with the clock at `clock`.
     pub fn read_at(&self, clock: u64, line: &str) -> String {
-        let command = words(line);
+        let command = split_args(line);
         let argv: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         match self.machine.read(0, &argv, UnixMillis(clock), 42) {
             ReadOutcome::Reply(reply) => show(&reply),

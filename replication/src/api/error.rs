@@ -1,13 +1,14 @@
-//! Why a running node stops. Each message says what failed, what was not lost, and what to do.
+//! Errors that stop a running node. Each message states what failed, what data is safe, and what to
+//! do.
 
 use std::error::Error;
 use std::io;
 
-use crate::membership::bootstrap::removed;
+use crate::membership::bootstrap::removed_message;
 use crate::node::{LostEntries, NodeError, RepeatedDivergence};
-use crate::storage::{Barred, StoreError};
+use crate::storage::{FenceReason, StoreError};
 
-/// Why the driver has stopped.
+/// An error that stops the driver.
 #[derive(Debug, thiserror::Error)]
 pub enum FatalError {
     /// The port for peers cannot be bound.
@@ -20,43 +21,46 @@ pub enum FatalError {
         host: String,
         /// The port in that entry.
         port: u16,
-        /// The system's error.
+        /// The I/O error.
         source: io::Error,
     },
     /// The Raft node cannot start or continue.
     #[error(transparent)]
     Node(#[from] NodeError),
     /// The log writer has failed.
-    #[error("the log can't go on: {0}")]
+    #[error("the write-ahead log failed: {0}")]
     Log(#[source] StoreError),
-    /// The log writer has ended without an error, for example by a panic.
+    /// The log writer has stopped without reporting an error, for example after a panic.
     #[error(
-        "the log writer ended unexpectedly. Every acknowledged write is in the log; start this node again."
+        "the log writer stopped unexpectedly. Every acknowledged write is in the log; restart \
+         this node."
     )]
-    WriterEnded,
+    WriterStopped,
     /// The log writer's queue, which holds this many requests, is full.
     #[error(
-        "the log writer is {0} requests behind, more than can be under way. Every acknowledged write is in the log; start this node \
-         again, and look at its disk if it comes back."
+        "the log writer's queue is full ({0} requests). Every acknowledged write is in the log; \
+         restart this node, and check its disk if this happens again."
     )]
-    WriterBehind(usize),
-    /// Entries that recovery has found cannot be read when they are to be applied.
+    WriterQueueFull(usize),
+    /// Recovered entries cannot be read back for replay.
     #[error(
-        "the log can't be read again: {0}. Nothing was changed; look at the disk, and start this node again."
+        "failed to read the log for replay: {0}. Nothing was changed; check the disk and restart \
+         this node."
     )]
     Replay(#[source] StoreError),
-    /// The event loop cannot load a snapshot (`Intake::RestoreFailed`).
+    /// The event loop cannot load a snapshot (`DriverRequest::RestoreFailed`).
     #[error(transparent)]
     Restore(Box<dyn Error + Send + Sync>),
-    /// The log has lost entries, which the next start fetches from the other voters.
+    /// The log has lost entries. After a restart, the node fetches them from the other voters.
     #[error(
-        "{0}: look at its disk, and start this node again. It will set aside what it has, and get its data back from them."
+        "{0}: check the disk and restart this node. It will quarantine its files and recover its \
+         data from the other nodes."
     )]
     MustRejoin(#[source] LostEntries),
     /// The log has lost entries, and the cluster has too few voters for this node to rejoin.
-    #[error("{0}: replace this node by a new one (steadfast cluster replace).")]
+    #[error("{0}: replace this node with a new one (steadfast cluster replace).")]
     MustBeReplaced(#[source] LostEntries),
-    /// The state has diverged too often.
+    /// The state has diverged too many times.
     #[error(transparent)]
     Diverged(RepeatedDivergence),
     /// The node must not take part in its cluster again.
@@ -64,30 +68,33 @@ pub enum FatalError {
     Fenced(FencedError),
 }
 
-/// Why a data directory must not be used again. The node stops with this error, and so does every later start.
+/// The reason why a data directory must not be used again. The node stops with this error, and
+/// every restart fails with it.
 #[derive(Debug, thiserror::Error)]
 pub enum FencedError {
     /// The node with this id was removed from its cluster.
-    #[error("{text}.", text = removed(*.0))]
+    #[error("{text}.", text = removed_message(*.0))]
     Removed(u64),
-    /// The node with this id has served alone while its cluster continued without it.
+    /// The node with this id has served as a single node while its cluster continued without it.
     #[error(
-        "another node belongs to a cluster in which this node {0} is a member, and of which this directory knows nothing: \
-         it is empty, or an old copy, and has served beside that cluster. The other nodes hold what they acknowledged, this \
-         directory what was written here since. To be a member again: start a new node here with an empty directory, --join and \
-         an id that was never used, and add it with `steadfast cluster replace {0}`. If this directory is the one to keep, \
-         or the only whole one that is left, start this node with --adopt-copy for as long as the others have their old \
+        "a peer lists node {0} as a member of a cluster that this data directory has no record \
+         of. The directory was empty or is an old copy, and this node has served separately from \
+         that cluster. The other nodes have the writes that they acknowledged, and this directory \
+         has the writes made here since. To return to that cluster, start a new node here with an \
+         empty directory, --join and an unused id, and add it with `steadfast cluster replace \
+         {0}`. To keep this directory instead, for example because it is the only intact one, \
+         start this node with --adopt-copy for as long as the other nodes have their old \
          directories."
     )]
-    Outgrown(u64),
+    SplitBrain(u64),
 }
 
 impl FencedError {
-    /// The error for the reason that is stored in a node's identity.
-    pub(crate) const fn new(node_id: u64, reason: Barred) -> Self {
+    /// Creates the error for the reason stored in the node metadata.
+    pub(crate) const fn new(node_id: u64, reason: FenceReason) -> Self {
         match reason {
-            Barred::Removed => Self::Removed(node_id),
-            Barred::Outgrown => Self::Outgrown(node_id),
+            FenceReason::Removed => Self::Removed(node_id),
+            FenceReason::LeftBehind => Self::SplitBrain(node_id),
         }
     }
 }

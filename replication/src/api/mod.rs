@@ -1,7 +1,9 @@
-//! The interface between the event loop, which owns the state machine and the clients, and the driver, which owns Raft, the log and the
-//! peers. It consists of two bounded channels (`Intake` and `Outlet`) and the shared `Status`.
+//! The interface between the event loop, which owns the state machine and the clients, and the
+//! driver, which owns Raft, the log and the peers. It consists of two bounded channels
+//! (`DriverRequest` and `DriverEvent`) and the shared `Status`.
 //!
-//! Neither side waits for the other. The protocol limits the number of messages in flight, so a full channel is a broken invariant.
+//! Neither side waits for the other. The protocol limits the number of messages in flight, so a
+//! full channel is a broken invariant.
 
 mod error;
 mod status;
@@ -16,180 +18,193 @@ use tokio::sync::mpsc;
 pub use error::{FatalError, FencedError};
 pub use status::Status;
 
-use crate::membership::{Goal, Member};
-use crate::storage::{Piece, Reading};
-use crate::types::{Checkpoint, Committed};
+use crate::membership::{LearnerGoal, Member};
+use crate::storage::{SnapshotStream, StateChunk};
+use crate::types::{Checkpoint, CommittedEntry};
 
-/// Capacity of both channels, in messages. Larger than all that the protocol lets be under way at once: the parts of one request
-/// cross together, and those of the largest that may be (1 GiB by default) are some 4,100.
+/// Capacity of both channels, in messages. It exceeds the number of messages that the protocol
+/// allows in flight. That number is large because all parts of a request are sent together, and the
+/// largest request (1 GiB by default) has about 4,100 parts.
 pub const CHANNEL_MESSAGES_MAX: usize = 16 * 1024;
-/// Parcels that the event loop may have handed over and not yet seen applied.
-pub const PARCELS_INFLIGHT_MAX: usize = 64;
-/// Bytes of those parcels, after which the event loop keeps requests to itself.
-pub const PARCELS_INFLIGHT_BYTES_MAX: usize = 16 << 20;
+/// Maximum number of proposals that the event loop has submitted but not yet applied.
+pub const PROPOSALS_INFLIGHT_MAX: usize = 64;
+/// Total size of in-flight proposals at which the event loop stops submitting more.
+pub const PROPOSALS_INFLIGHT_BYTES_MAX: usize = 16 << 20;
 
-/// From the event loop to replication.
+/// A message from the event loop to the driver.
 #[derive(Debug)]
-pub enum Intake {
-    /// A numbered parcel of this gateway: `op` is an encoded parcel op (`steadfast_core::entry`), bound to its number
-    /// for the incarnation's life. Replication keeps it and sends it again until `Applied` says that it was passed.
-    Parcel {
-        /// The number; starts at 1 and has no gaps within an incarnation.
+pub enum DriverRequest {
+    /// Submits a proposal from this gateway. Within an incarnation, a `sequence` always refers to
+    /// the same `op` (see `steadfast_core::entry`). The driver resends the proposal until `Applied`
+    /// reports that it was applied.
+    Proposal {
+        /// Starts at 1 and has no gaps within an incarnation.
         sequence: u64,
         /// The encoded op.
         op: Bytes,
     },
-    /// Wants a read index for everything that was invoked before this message. At most one is under way;
-    /// `round` is never used twice, also not for a retry (replication makes fresh raft contexts of its own).
+    /// Requests a read index for all reads that started before this message. At most one request is
+    /// in flight. `round` is never reused, even for a retry. It is independent of the Raft read
+    /// contexts, which the driver generates.
     Read {
-        /// Name of the round, answered by `Outlet::ReadIndex`.
+        /// Identifies the request in `DriverEvent::ReadIndex`.
         round: u64,
     },
-    /// A deadline has passed by the log clock: the leader proposes a tick. Ignored elsewhere.
+    /// A deadline has passed in log time, so the leader should propose a tick. Other nodes ignore
+    /// this.
     Tick,
-    /// Wants to know which member has how much of the log on its disk. The leader says it; without one, or if a message gets lost, nobody
-    /// does: whoever wants to know asks again.
-    Holders {
-        /// Named in the answer. Numbers rise.
-        question: u64,
+    /// Requests each member's match index from the leader. There is no response if there is no
+    /// leader or a message is lost, so the caller must retry.
+    MatchIndexes {
+        /// An increasing id, echoed in the response.
+        query_id: u64,
     },
-    /// Wants the log synced, up to an entry that was applied: for nodes that answer before they sync.
+    /// Requests a log sync up to an applied entry. Used by nodes that reply to writes before
+    /// syncing them.
     Sync {
-        /// The entry.
+        /// The index of that entry.
         index: u64,
     },
     /// The state machine has applied all entries up to `index`.
     Applied {
         /// Applied index.
         index: u64,
-        /// Highest of this incarnation's sequence numbers that the state machine has passed.
-        passed: u64,
+        /// The highest applied sequence number of this incarnation.
+        applied_sequence: u64,
         /// Whether this node's incarnation is registered in the state.
         registered: bool,
     },
-    /// The state machine has applied an entry at which all nodes compare their states (`is_checkpoint`).
+    /// The state machine has applied an entry at which all nodes compare their states
+    /// (`is_checkpoint`).
     Checkpoint(Checkpoint),
-    /// The state was restored from a snapshot, or from the log as it was found, and knows these gateways.
+    /// The state has been restored from a snapshot or by replaying the log.
     Restored {
-        /// Index of the state.
+        /// The applied index of the state.
         index: u64,
-        /// The last stamp in it.
+        /// The last stamp applied to the state.
         stamp: Stamp,
-        /// What entries mean from there on: the state's semantics level.
+        /// The state's semantics level.
         level: u32,
-        /// (node, incarnation, last parcel passed).
+        /// The registered gateways, as (node, incarnation, last applied sequence number).
         gateways: Vec<(u64, u64, u64)>,
     },
-    /// It could not be: its pieces are no state, or ended too early, as they do where the log ends.
+    /// The snapshot is invalid or truncated. Truncation is expected if the log was closed during
+    /// the restore.
     RestoreFailed {
-        /// Why this node must stop, unless it does already.
-        why: Box<dyn Error + Send + Sync>,
+        /// The error to stop with, unless the node is already stopping.
+        error: Box<dyn Error + Send + Sync>,
     },
-    /// The pieces asked for by `Outlet::TakeSnapshot` are those of the state at `index`.
-    SnapshotBegun {
-        /// Index that the state is at.
+    /// The snapshot requested by `DriverEvent::TakeSnapshot` has started.
+    SnapshotStarted {
+        /// The applied index that the snapshot captures.
         index: u64,
     },
-    /// Take a snapshot, however little log there is.
+    /// Takes a snapshot regardless of the log size.
     Save,
-    /// Wants to read the newest snapshot; answered by `Outlet::SnapshotRead`, in the order of the questions.
+    /// Opens the latest snapshot for reading. The `DriverEvent::SnapshotRead` responses arrive in
+    /// request order.
     ReadSnapshot,
-    /// From now on a node may be silent for so long (`ReplicationConfig::session_time`).
-    SessionTime(Duration),
-    /// If this node leads, another is to lead, and this one goes on. Nothing happens if nobody can.
-    HandOver {
-        /// Who; none for whoever has most of the log.
+    /// Changes the session timeout (`ReplicationConfig::session_time`).
+    SetSessionTimeout(Duration),
+    /// Transfers leadership and keeps this node running. Does nothing if this node is not the
+    /// leader or there is no eligible voter.
+    TransferLeadership {
+        /// The target, or `None` for the most up-to-date voter.
         to: Option<u64>,
     },
-    /// If this node leads: other members.
+    /// Requests a membership change. Only the leader can make one.
     Change {
-        /// Names it in `Status::change_refusals`.
+        /// Identifies the change in `Status::rejected_changes`.
         ticket: u64,
-        /// Which.
+        /// The change to make.
         change: MembershipChange,
     },
-    /// Sync, hand over what can be handed over, stop.
+    /// Transfers leadership if possible, syncs the log and stops.
     Shutdown,
 }
 
-/// What an operator asks of the leader.
+/// A membership change that an operator requests from the leader.
 #[derive(Debug, Clone)]
 pub enum MembershipChange {
-    /// Calls a new node, and adds it once it has said which disk it has.
+    /// Dials a new node, and adds it once it has reported its storage id.
     Add {
-        /// Who it is, and where.
+        /// The node's id and address.
         member: Member,
-        /// What it is to become.
-        goal: Goal,
+        /// The node's target role.
+        goal: LearnerGoal,
     },
-    /// A learner is to become a voter.
+    /// Promotes a learner to a voter.
     Promote {
-        /// Its id.
+        /// The learner's id.
         id: u64,
     },
-    /// A member goes.
+    /// Removes a member.
     Remove {
-        /// Its id.
+        /// The member's id.
         id: u64,
     },
 }
 
-/// A member, as the event loop knows it.
+/// The event loop's view of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KnownMember {
-    /// Its id.
+pub struct MemberInfo {
+    /// The node id.
     pub id: u64,
-    /// Host for peers; empty if nobody has said.
+    /// Host for peers; empty if unknown.
     pub host: String,
     /// Port for peers.
     pub port: u16,
-    /// Whether it is a voter; otherwise it learns.
-    pub votes: bool,
+    /// `true` for a voter, `false` for a learner.
+    pub is_voter: bool,
 }
 
-/// From replication to the event loop.
+/// A message from the driver to the event loop.
 #[derive(Debug)]
-pub enum Outlet {
-    /// Committed entries that are durable here, in order, without gaps.
+pub enum DriverEvent {
+    /// Committed entries that are durable on this node, in order and without gaps.
     Apply {
-        /// The entries. An empty payload is raft's own and only moves the applied index.
-        entries: Vec<Committed>,
+        /// An entry with an empty payload is internal to Raft and only advances the applied index.
+        entries: Vec<CommittedEntry>,
     },
-    /// The state of a snapshot replaces the own one (a start, an install from the leader, or a repair, which may lower the index).
+    /// Replaces the state with a snapshot: at startup, after an install from the leader, or for a
+    /// repair. A repair may lower the applied index.
     Restore {
-        /// Index of the state.
+        /// The snapshot's index.
         index: u64,
-        /// The snapshot's bytes, verified, in order. The last of them are missing if they can't be read any more.
-        pieces: mpsc::Receiver<Bytes>,
+        /// The snapshot's verified bytes, in order. The channel closes early after a read error.
+        chunks: mpsc::Receiver<Bytes>,
     },
-    /// The log was replayed, at a start or after a repair: answer `Intake::Restored`, as after `Restore`.
+    /// Log replay has finished, at startup or after a repair. The event loop responds with
+    /// `DriverRequest::Restored`, as it does after `Restore`.
     Replayed,
-    /// Answer to `Intake::Read`: the state at `index` or later may answer the reads of the round.
+    /// The response to `DriverRequest::Read`. The round's reads may run once `index` is applied.
     ReadIndex {
-        /// The round.
+        /// The round from the request.
         round: u64,
-        /// Commit index, confirmed after the round began: by a quorum, or by a leader's lease.
+        /// A commit index that a quorum or the leader's lease confirmed after the round began.
         index: u64,
     },
-    /// Answer to `Intake::Holders`.
-    Holders {
-        /// What was asked.
-        question: u64,
-        /// Each member, and up to which committed entry its disk has the log at least.
-        holders: Vec<(u64, u64)>,
+    /// The response to `DriverRequest::MatchIndexes`.
+    MatchIndexes {
+        /// The id from the request.
+        query_id: u64,
+        /// Pairs of a member id and a committed index that is durable on that member.
+        match_indexes: Vec<(u64, u64)>,
     },
-    /// Send `Intake::SnapshotBegun`, and the state as it is then into `pieces`, in order, while commands go on. Once `pieces` is closed
-    /// nobody wants it any more; who drops it before the last piece gives it up.
+    /// Requests a snapshot. The event loop sends `DriverRequest::SnapshotStarted`, then streams a
+    /// point-in-time copy of the state into `chunks` while it keeps running commands. Closing
+    /// either end of the channel before the last chunk cancels the snapshot.
     TakeSnapshot {
-        /// Where the state goes.
-        pieces: mpsc::Sender<Piece>,
+        /// The destination of the snapshot data.
+        chunks: mpsc::Sender<StateChunk>,
     },
-    /// Answer to `Intake::ReadSnapshot`; none if there is none, or it can't be read, and another is needed.
-    SnapshotRead(Option<Reading>),
-    /// Role, leader or space changed: look at `Status` again.
+    /// The response to `DriverRequest::ReadSnapshot`. `None` means that there is no readable
+    /// snapshot and a new one must be taken.
+    SnapshotRead(Option<SnapshotStream>),
+    /// The role, the leader or the disk state in `Status` has changed.
     StatusChanged,
     /// This node must stop.
     Fatal(FatalError),
-    /// Answer to `Intake::Shutdown`: the log is synced and closed.
+    /// The response to `DriverRequest::Shutdown`. The log is synced and closed.
     Stopped,
 }

@@ -5,20 +5,20 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, O
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::stamp::WallOffset;
 
-use super::KnownMember;
-use crate::histogram::Durations;
+use super::MemberInfo;
+use crate::histogram::LatencyHistogram;
 use crate::ports::Clock;
 use crate::secret::HOW_TO_PROVIDE;
 use crate::types::{Role, StateHealth};
 
-/// How many refused membership changes are remembered.
-const REFUSALS_KEPT: usize = 32;
+/// Number of rejected membership changes that are remembered.
+const REJECTIONS_MAX: usize = 32;
 
-/// Figures that replication publishes for the event loop. Plain atomics: each stands for itself, but for the lease and the commit index
-/// (see `lease_index`).
+/// Replication status, published for the event loop. The fields are updated independently, except
+/// for the lease and the commit index (see `lease_index`).
 #[derive(Debug, Default)]
 pub struct Status {
     role: AtomicU8,
@@ -36,7 +36,8 @@ pub struct Status {
     repairs: AtomicU64,
     synced_index: AtomicU64,
     saving: AtomicBool,
-    /// Log time minus the local monotonic clock, in microseconds: with it any thread can tell log time without a message.
+    /// Log time minus the local monotonic clock, in microseconds. It lets any thread compute log
+    /// time.
     log_time_offset_us: AtomicI64,
     wall_offset_ms: AtomicI64,
     sole_voter: AtomicBool,
@@ -46,72 +47,74 @@ pub struct Status {
     /// End of the leader's lease on the monotonic clock, in microseconds; 0 without one.
     lease_until_us: AtomicU64,
     disk_full: AtomicBool,
-    /// The last leader that was known.
     last_leader_id: AtomicU64,
     /// The peers to which a link is up.
     connected: Mutex<BTreeSet<u64>>,
     /// Peers that have rejected this node's cluster secret since their link was last up.
     rejecting: Mutex<BTreeSet<u64>>,
-    waiting: Mutex<String>,
-    members: Mutex<(Vec<KnownMember>, Vec<u64>)>,
+    wait_reason: Mutex<String>,
+    members: Mutex<(Vec<MemberInfo>, Vec<u64>)>,
     tickets: AtomicU64,
-    refusals: Mutex<VecDeque<(u64, String)>>,
-    commits: Durations,
-    syncs: OnceLock<Arc<Durations>>,
+    rejections: Mutex<VecDeque<(u64, String)>>,
+    commit_latency: LatencyHistogram,
+    sync_latency: OnceLock<Arc<LatencyHistogram>>,
 }
 
-macro_rules! figures {
+macro_rules! atomic_accessors {
     ($($(#[$doc:meta])* $get:ident, $set:ident;)*) => {
         $($(#[$doc])*
         pub fn $get(&self) -> u64 { self.$get.load(Ordering::Acquire) }
-        /// Publishes it.
+        /// Sets the value that the getter of the same name returns.
         pub fn $set(&self, value: u64) { self.$get.store(value, Ordering::Release); })*
     };
 }
 
 impl Status {
-    figures! {
+    atomic_accessors! {
         /// The leader that this node follows (its own id on the leader), 0 if none is known.
         leader_id, set_leader_id;
-        /// The leader that was known last, for those who ask while there is none; 0 before the first.
+        /// The most recently known leader, even if there is currently no leader; 0 if none has been
+        /// known yet.
         last_leader_id, set_last_leader_id;
         /// Current term.
         term, set_term;
-        /// Commit index known here.
+        /// The local commit index.
         commit_index, set_commit_index;
-        /// Last index of the log here.
+        /// Last index of the local log.
         last_index, set_last_index;
         /// Index of the newest durable snapshot.
         snapshot_index, set_snapshot_index;
-        /// Its bytes.
+        /// Size of the newest durable snapshot, in bytes.
         snapshot_bytes, set_snapshot_bytes;
         /// Bytes of the log since the last snapshot.
         log_bytes, set_log_bytes;
-        /// Wall-clock milliseconds at which it became durable; 0 before the first of this start.
+        /// Unix time in milliseconds at which the last snapshot became durable; 0 if none was saved
+        /// since startup.
         last_save_ms, set_last_save_ms;
-        /// The highest index at which this node and most voters had the same state; 0 if they have not compared since this start.
+        /// The highest index at which this node's state matched that of a majority of voters; 0 if
+        /// no comparison has been made since startup.
         checked_index, set_checked_index;
-        /// How often the state of this node was found to have diverged, since this start.
+        /// Number of times this node's state has diverged since startup.
         divergences, set_divergences;
-        /// How often a diverged state was replaced, since this start.
+        /// Number of times a diverged state has been repaired since startup.
         repairs, set_repairs;
-        /// Up to here the log was synced because somebody asked for it (`Intake::Sync`).
+        /// The index up to which the log was synced for a `DriverRequest::Sync`.
         synced_index, set_synced_index;
     }
 
-    /// How long parcels of this node took from the event loop into the committed log.
-    pub fn commits(&self) -> &Durations {
-        &self.commits
+    /// Returns the latencies from submission to commit of this node's proposals.
+    pub fn commit_latency(&self) -> &LatencyHistogram {
+        &self.commit_latency
     }
 
-    /// How long it took each time to sync the log; none before replication runs.
-    pub fn syncs(&self) -> Option<&Durations> {
-        self.syncs.get().map(|syncs| &**syncs)
+    /// Returns the latencies of log syncs, or `None` before the driver runs.
+    pub fn sync_latency(&self) -> Option<&LatencyHistogram> {
+        self.sync_latency.get().map(|sync_latency| &**sync_latency)
     }
 
-    /// Publishes where the log writer counts that.
-    pub(crate) fn set_syncs(&self, syncs: Arc<Durations>) {
-        let _ = self.syncs.set(syncs); // there is one log for as long as a node runs
+    /// Registers the log writer's histogram of sync latencies.
+    pub(crate) fn set_sync_latency(&self, sync_latency: Arc<LatencyHistogram>) {
+        let _ = self.sync_latency.set(sync_latency); // a running node has only one log
     }
 
     /// Whether a snapshot is being taken.
@@ -119,12 +122,12 @@ impl Status {
         self.saving.load(Ordering::Acquire)
     }
 
-    /// Publishes it.
+    /// Sets whether a snapshot is being taken.
     pub fn set_saving(&self, saving: bool) {
         self.saving.store(saving, Ordering::Release);
     }
 
-    /// The role.
+    /// Returns this node's Raft role.
     pub fn role(&self) -> Role {
         match self.role.load(Ordering::Acquire) {
             2 => Role::Leader,
@@ -153,96 +156,101 @@ impl Status {
         self.state_health.store(health as u8, Ordering::Release);
     }
 
-    /// Whether this node alone is the quorum: then applied state is linearizable without a read index.
+    /// Whether this node is a quorum by itself. If so, reads of the applied state are linearizable
+    /// without a read index.
     pub fn sole_voter(&self) -> bool {
         self.sole_voter.load(Ordering::Acquire)
     }
 
-    /// Publishes it.
+    /// Sets whether this node is a quorum by itself.
     pub fn set_sole_voter(&self, sole: bool) {
         self.sole_voter.store(sole, Ordering::Release);
     }
 
-    /// Whether this node has lost its log, and has not yet got back from the others all that it may have promised.
+    /// Whether this node has lost its log and has not yet recovered all entries that it may have
+    /// acknowledged.
     pub fn is_rejoining(&self) -> bool {
         self.rejoining.load(Ordering::Acquire)
     }
 
-    /// Publishes it.
+    /// Sets whether this node is rejoining.
     pub fn set_rejoining(&self, rejoining: bool) {
         self.rejoining.store(rejoining, Ordering::Release);
     }
 
-    /// How often all that lies on the disk was read again.
+    /// Returns the number of completed scrubs of the data directory.
     pub fn disk_scrub_rounds(&self) -> u64 {
         self.disk_scrub_rounds.load(Ordering::Acquire)
     }
 
-    /// Once more.
+    /// Counts a completed scrub.
     pub fn add_disk_scrub_round(&self) {
         self.disk_scrub_rounds.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// The semantics level that the log has come to; 0 before that is known.
+    /// Returns the log's current semantics level, or 0 if it is not known yet.
     pub fn level(&self) -> u32 {
         self.level.load(Ordering::Acquire)
     }
 
-    /// Publishes it.
+    /// Sets the log's current semantics level.
     pub fn set_level(&self, level: u32) {
         self.level.store(level, Ordering::Release);
     }
 
-    /// The index that a read may be served at without asking anybody: on a leader whose lease holds, its commit index.
+    /// Returns the commit index as a read index if this node is the leader and its lease is valid.
     ///
-    /// The order matters. The lease is loaded first: it was published after the commit index that it stands for, and withdrawn
-    /// before any message that another leader could come from. The clock is read last, so at the moment of the first load
-    /// nobody else could lead, and the commit index loaded since covers all that was acknowledged until then.
+    /// The order of the loads matters. The lease is loaded first. The driver publishes a lease
+    /// after the commit index that it covers, and revokes it before sending any message that could
+    /// elect another leader. The clock is read last. If the lease has not expired by then, there
+    /// was no other leader when the lease was loaded. The commit index, which is loaded in between,
+    /// therefore covers every write acknowledged up to that point.
     pub fn lease_index(&self, clock: &impl Clock) -> Option<u64> {
         let until = self.lease_until_us.load(Ordering::Acquire);
         if until == 0 {
             return None;
         }
         let index = self.commit_index();
-        let holds = is_planted(Canary::LeaseWithoutClock)
+        let is_valid = is_injected(Canary::LeaseWithoutClock)
             || clock.monotonic() < Duration::from_micros(until);
-        holds.then_some(index)
+        is_valid.then_some(index)
     }
 
-    /// Publishes until when the lease holds. The commit index must have been published before.
+    /// Publishes the end of the lease. The commit index must be published first.
     pub fn set_lease(&self, until: Option<Duration>) {
-        // Rounded down: a lease may end early.
+        // Round down, because it is safe for a lease to end early.
         let micros = until.map_or(0, |until| u64::try_from(until.as_micros()).unwrap_or(0));
         self.lease_until_us.store(micros, Ordering::Release);
     }
 
-    /// Whether client writes are refused because the disk has no room beyond the reserve.
+    /// Whether client writes are rejected because the disk has no free space beyond the reserve.
     pub fn disk_full(&self) -> bool {
         self.disk_full.load(Ordering::Acquire)
     }
 
-    /// Publishes it.
+    /// Sets whether the disk is full.
     pub fn set_disk_full(&self, full: bool) {
         self.disk_full.store(full, Ordering::Release);
     }
 
-    /// Log time as this node estimates it now.
+    /// Returns this node's estimate of the current log time, in milliseconds.
     pub fn log_time_ms(&self, clock: &impl Clock) -> u64 {
         self.log_time_ms_at(clock.monotonic())
     }
 
-    /// The same for a moment at which the monotonic clock has been read.
+    /// Returns the estimated log time, in milliseconds, at a given reading of the monotonic clock.
     pub fn log_time_ms_at(&self, monotonic: Duration) -> u64 {
         let offset_us = self.log_time_offset_us.load(Ordering::Acquire);
         (monotonic.as_micros() as u64).saturating_add_signed(offset_us) / 1000
     }
 
-    /// Wall time minus log time, by the committed log.
+    /// Returns wall time minus log time, according to the committed log.
     pub fn wall_offset(&self) -> WallOffset {
         WallOffset(self.wall_offset_ms.load(Ordering::Acquire))
     }
 
-    /// Publishes that log time is `log_time_us` at the moment `monotonic`, and its offset to wall time.
+    /// Publishes the time mapping: log time is `log_time_us` when the monotonic clock reads
+    /// `monotonic`, and wall time differs from log time by `wall_offset`.
     pub fn set_time(&self, monotonic: Duration, log_time_us: u64, wall_offset: WallOffset) {
         let offset_us = (log_time_us as i64).saturating_sub(monotonic.as_micros() as i64);
         self.log_time_offset_us.store(offset_us, Ordering::Release);
@@ -254,7 +262,7 @@ impl Status {
         lock(&self.connected).contains(&peer)
     }
 
-    /// Publishes it.
+    /// Sets whether the link to a peer is up.
     pub fn set_connected(&self, peer: u64, up: bool) {
         if up {
             lock(&self.rejecting).remove(&peer);
@@ -265,17 +273,18 @@ impl Status {
     }
 
     /// Records that a member has rejected this node's cluster secret.
-    pub(crate) fn note_rejected_secret(&self, peer: u64) {
+    pub(crate) fn record_rejected_secret(&self, peer: u64) {
         lock(&self.rejecting).insert(peer);
     }
 
-    /// The reason and the remedy, if this node has no link to a majority and a voter has rejected its secret.
+    /// Returns an explanation and a fix if this node cannot reach a majority and a voter has
+    /// rejected its secret.
     fn secret_problem(&self) -> Option<String> {
         let rejecting = lock(&self.rejecting).clone();
         if rejecting.is_empty() {
             return None;
         }
-        let voters = self.members().into_iter().filter(|member| member.votes);
+        let voters = self.members().into_iter().filter(|member| member.is_voter);
         let (linked, unlinked): (Vec<u64>, Vec<u64>) =
             voters.map(|member| member.id).partition(|id| self.is_connected(*id));
         // This node is among the unlinked voters, and counts towards its own majority.
@@ -291,62 +300,63 @@ impl Status {
         })
     }
 
-    /// Only these are peers now: the others have no link any more.
-    pub fn keep_connected(&self, peers: &BTreeSet<u64>) {
+    /// Marks every node that is not in `peers` as disconnected.
+    pub fn retain_connected(&self, peers: &BTreeSet<u64>) {
         lock(&self.connected).retain(|peer| peers.contains(peer));
     }
 
-    /// Who is a member, in the order of the ids; nobody before the cluster has formed.
-    pub fn members(&self) -> Vec<KnownMember> {
+    /// Returns the members, sorted by id. The list is empty before the cluster has formed.
+    pub fn members(&self) -> Vec<MemberInfo> {
         lock(&self.members).0.clone()
     }
 
-    /// Whether this node was a member once, and is none any more.
+    /// Whether node `id` has been removed from the cluster.
     pub fn is_former_member(&self, id: u64) -> bool {
         lock(&self.members).1.contains(&id)
     }
 
-    /// Publishes both.
-    pub(crate) fn set_members(&self, known: Vec<KnownMember>, former: Vec<u64>) {
+    /// Publishes the current members and the ids of former members.
+    pub(crate) fn set_members(&self, known: Vec<MemberInfo>, former: Vec<u64>) {
         *lock(&self.members) = (known, former);
     }
 
-    /// A number for a change of members that is asked for. Never 0.
+    /// Returns a unique, nonzero ticket for a membership change.
     pub fn next_ticket(&self) -> u64 {
         self.tickets.fetch_add(1, Ordering::AcqRel) + 1
     }
 
-    /// The last changes of members that were not made, by their tickets, and why.
-    pub fn change_refusals(&self) -> Vec<(u64, String)> {
-        lock(&self.refusals).iter().cloned().collect()
+    /// Returns the ticket and the reason of each recently rejected membership change.
+    pub fn rejected_changes(&self) -> Vec<(u64, String)> {
+        lock(&self.rejections).iter().cloned().collect()
     }
 
-    /// Publishes one.
-    pub(crate) fn refuse_change(&self, ticket: u64, why: &str) {
-        let mut refusals = lock(&self.refusals);
-        refusals.push_back((ticket, why.to_owned()));
-        if refusals.len() > REFUSALS_KEPT {
-            refusals.pop_front();
+    /// Records a rejected membership change.
+    pub(crate) fn reject_change(&self, ticket: u64, reason: &str) {
+        let mut rejections = lock(&self.rejections);
+        rejections.push_back((ticket, reason.to_owned()));
+        if rejections.len() > REJECTIONS_MAX {
+            rejections.pop_front();
         }
     }
 
-    /// Why this node cannot serve yet, for people (empty if nothing is amiss).
-    pub fn waiting(&self) -> String {
-        self.secret_problem().unwrap_or_else(|| lock(&self.waiting).clone())
+    /// Returns a human-readable reason why this node cannot serve yet, or an empty string.
+    pub fn wait_reason(&self) -> String {
+        self.secret_problem().unwrap_or_else(|| lock(&self.wait_reason).clone())
     }
 
-    /// Publishes it; answers whether it is another reason than before.
-    pub fn set_waiting(&self, text: &str) -> bool {
-        let mut waiting = lock(&self.waiting);
-        let is_news = *waiting != text;
-        if is_news {
-            text.clone_into(&mut waiting);
+    /// Sets the reason why this node cannot serve yet. Returns whether it changed.
+    pub fn set_wait_reason(&self, text: &str) -> bool {
+        let mut wait_reason = lock(&self.wait_reason);
+        let changed = *wait_reason != text;
+        if changed {
+            text.clone_into(&mut wait_reason);
         }
-        is_news
+        changed
     }
 }
 
-/// Locks a field of `Status`. No update leaves a value half changed, so the value is still valid after a thread has panicked.
+/// Locks a field of `Status`, ignoring poisoning. No update leaves a value partially changed, so
+/// the value is still valid after a thread has panicked.
 fn lock<T>(field: &Mutex<T>) -> MutexGuard<'_, T> {
     field.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -355,11 +365,11 @@ fn lock<T>(field: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    /// A panic of another thread does not make the cluster look empty.
+    /// A panic in another thread must not make the cluster look empty.
     #[test]
-    fn a_poisoned_lock_keeps_its_value() {
+    fn poisoned_lock_keeps_its_value() {
         let status = Status::default();
-        let member = KnownMember { id: 1, host: "one".to_owned(), port: 1, votes: true };
+        let member = MemberInfo { id: 1, host: "one".to_owned(), port: 1, is_voter: true };
         status.set_members(vec![member.clone()], vec![2]);
         let poison = || {
             let _guard = status.members.lock();

@@ -1,67 +1,69 @@
-//! The driver before its node belongs to a cluster: it feeds `Forming` with what peers say, and stores the secret and the result.
+//! Runs the driver until its node belongs to a cluster. Feeds peer reports to `Bootstrapper`, and
+//! stores the cluster secret and the result.
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{Driver, HEARD_FOR, members, open};
-use crate::api::{FatalError, Intake, Status};
-use crate::membership::Roster;
-use crate::membership::bootstrap::{Forming, Record, Verdict};
-use crate::membership::voters::Electorate;
+use super::{Driver, PEER_REPORT_TTL, members, open};
+use crate::api::{DriverRequest, FatalError, Status};
+use crate::membership::MemberList;
+use crate::membership::bootstrap::{BootstrapDecision, BootstrapRecord, Bootstrapper};
+use crate::membership::voters::VoterSet;
 use crate::ports::Net;
 use crate::secret::ClusterSecret;
 use crate::transport::{Links, PeerEvent};
 
 impl Driver {
-    /// Waits for the cluster to form; false if the node is shut down meanwhile.
-    pub(super) async fn form<N: Net>(
+    /// Waits for the cluster to form. Returns `false` if the node is shut down first.
+    pub(super) async fn bootstrap_cluster<N: Net>(
         &mut self,
         links: &mut Links<N>,
         peer_events: &mut mpsc::Receiver<PeerEvent>,
-        intake: &mut mpsc::Receiver<Intake>,
+        requests: &mut mpsc::Receiver<DriverRequest>,
         status: &Status,
     ) -> Result<bool, FatalError> {
         let members = self.config.members.iter().map(|member| member.id).collect();
         let (node_id, joins) = (self.meta.node_id, self.config.joins);
-        let mut forming = Forming::new(node_id, self.meta.storage_id, members, joins);
-        let mut beat = interval(HEARD_FOR);
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut bootstrapper = Bootstrapper::new(node_id, self.meta.storage_id, members, joins);
+        let mut ticker = interval(PEER_REPORT_TTL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             if self.has_secret() {
-                forming.set_has_secret();
-            } else if forming.is_to_generate_secret() {
+                bootstrapper.set_has_secret();
+            } else if bootstrapper.should_generate_secret() {
                 self.store_generated_secret(links, links.generate_secret()).await?;
                 continue;
             }
-            match forming.verdict() {
-                Verdict::Wait(text) => {
-                    if status.set_waiting(&text) {
+            match bootstrapper.decision() {
+                BootstrapDecision::Wait(text) => {
+                    if status.set_wait_reason(&text) {
                         tracing::info!("{text}");
                     }
                 }
-                Verdict::Form(record, told) => {
-                    self.enter_cluster(links, &record, &told).await?;
+                BootstrapDecision::Form(record, peer_list) => {
+                    self.enter_cluster(links, &record, &peer_list).await?;
                     return Ok(true);
                 }
             }
             tokio::select! {
                 biased; // a shutdown does not wait for peers
-                message = intake.recv() => match message {
-                    Some(Intake::Shutdown) | None => return Ok(false),
-                    Some(Intake::SessionTime(time)) => self.config.session_time = time,
+                message = requests.recv() => match message {
+                    Some(DriverRequest::Shutdown) | None => return Ok(false),
+                    Some(DriverRequest::SetSessionTimeout(time)) => self.config.session_time = time,
                     Some(_) => {}
                 },
                 event = peer_events.recv() => match event {
-                    Some(PeerEvent::Heard { peer, heard }) => drop(forming.hear(peer, heard)),
-                    Some(PeerEvent::Claimed { peer, claim, .. }) => forming.hear_claim(peer, claim),
-                    // The first secret stays: a peer may already have formed the cluster with it.
+                    Some(PeerEvent::State { peer, peer_state }) => drop(bootstrapper.record_status(peer, peer_state)),
+                    Some(PeerEvent::Claimed { peer, claim, .. }) => bootstrapper.record_claim(peer, claim),
+                    // Keep the first secret, because a peer may already have formed the cluster
+                    // with it.
                     Some(PeerEvent::SecretReceived(secret)) if !self.has_secret() => {
                         self.store_generated_secret(links, secret).await?;
                     }
                     _ => {}
                 },
-                _ = beat.tick() => drop(forming.age()),
+                _ = ticker.tick() => drop(bootstrapper.end_period()),
             }
         }
     }
@@ -70,8 +72,9 @@ impl Driver {
         !self.config.secret.is_empty() || !self.meta.secret.is_empty()
     }
 
-    /// The secret is durable before it is used. A cluster forms only from nodes that have proven it, so no member that has formed ever
-    /// needs to send it, even if the others crash.
+    /// Persists a generated secret, then starts using it. A cluster forms only from nodes that have
+    /// proven that they know the secret. A member therefore never needs to send the secret after
+    /// bootstrap, even if the other members crash.
     async fn store_generated_secret<N: Net>(
         &mut self,
         links: &Links<N>,
@@ -87,30 +90,34 @@ impl Driver {
     async fn enter_cluster<N: Net>(
         &mut self,
         links: &mut Links<N>,
-        record: &Record,
-        told: &Roster,
+        record: &BootstrapRecord,
+        peer_list: &MemberList,
     ) -> Result<(), FatalError> {
-        let founders = open::founders(record, &self.config.members, told);
-        self.roster = if told.version() > 0 { told.clone() } else { founders.roster.clone() };
-        if told.version() == 0 {
-            self.meta.electorate = Electorate::of(&founders);
+        let initial_members = open::bootstrap_membership(record, &self.config.members, peer_list);
+        self.member_list = if peer_list.version() > 0 {
+            peer_list.clone()
+        } else {
+            initial_members.member_list.clone()
+        };
+        if peer_list.version() == 0 {
+            self.meta.voter_set = VoterSet::from_membership(&initial_members);
         }
-        self.start.membership = founders;
-        (self.meta.formation, self.meta.roster) = (record.encode(), self.roster.encode());
+        self.start.membership = initial_members;
+        (self.meta.formation, self.meta.member_list) = (record.encode(), self.member_list.encode());
         if !self.config.secret.is_empty() {
             self.meta.secret = self.config.secret.clone();
         } else if self.meta.secret.is_empty() {
-            self.meta.secret = links.generate_secret(); // a node that begins alone
+            self.meta.secret = links.generate_secret(); // a single-node cluster
         }
         let secret = self.meta.secret.clone();
-        if is_planted(Canary::ClusterSecretNotStored) {
+        if is_injected(Canary::ClusterSecretNotStored) {
             self.meta.secret = ClusterSecret::default();
         }
         self.save_meta().await?;
         links.set_secret(secret);
         links.set_identity(self.identity());
-        links.dial(members::peers(&self.roster, &self.config.members, self.meta.node_id));
-        tracing::info!("part of a cluster of nodes {:?}", self.roster.ids());
+        links.dial(members::peers(&self.member_list, &self.config.members, self.meta.node_id));
+        tracing::info!("this node is part of a cluster of nodes {:?}", self.member_list.ids());
         Ok(())
     }
 }

@@ -1,32 +1,32 @@
-//! How long parcels of this node's gateway take from here into the committed log. Only measured: nobody goes by it.
+//! Measures how long this gateway's proposals take to commit. Used only for metrics.
 
 use std::collections::VecDeque;
 
 use tokio::time::Instant;
 
-use crate::api::PARCELS_INFLIGHT_MAX;
-use crate::histogram::Durations;
+use crate::api::PROPOSALS_INFLIGHT_MAX;
+use crate::histogram::LatencyHistogram;
 
-/// The parcels that are measured, oldest first. There is room for all that are usually under way; of a large request in many parts some are
-/// left out.
-pub(super) struct Underway(VecDeque<(u64, Instant)>);
+/// Submission times of in-flight proposals, oldest first. The capacity is fixed, so some parts of a
+/// very large request are not measured.
+pub(super) struct CommitLatencyTracker(VecDeque<(u64, Instant)>);
 
-impl Underway {
+impl CommitLatencyTracker {
     pub(super) fn new() -> Self {
-        Self(VecDeque::with_capacity(PARCELS_INFLIGHT_MAX))
+        Self(VecDeque::with_capacity(PROPOSALS_INFLIGHT_MAX))
     }
 
-    /// The event loop has handed one over.
-    pub(super) fn begins(&mut self, sequence: u64) {
-        if self.0.len() < PARCELS_INFLIGHT_MAX {
+    /// Starts timing a proposal.
+    pub(super) fn submitted(&mut self, sequence: u64) {
+        if self.0.len() < PROPOSALS_INFLIGHT_MAX {
             self.0.push_back((sequence, Instant::now()));
         }
     }
 
-    /// All up to this one are committed.
-    pub(super) fn committed(&mut self, sequence: u64, durations: &Durations) {
-        while let Some((_, began)) = self.0.front().filter(|(own, _)| *own <= sequence) {
-            durations.record(began.elapsed());
+    /// Records the latency of all proposals up to and including `sequence`.
+    pub(super) fn committed(&mut self, sequence: u64, histogram: &LatencyHistogram) {
+        while let Some((_, start)) = self.0.front().filter(|(pending, _)| *pending <= sequence) {
+            histogram.record(start.elapsed());
             self.0.pop_front();
         }
     }
@@ -36,18 +36,17 @@ impl Underway {
 mod tests {
     use super::*;
 
-    /// Each is counted once, when it is committed, and the room is never exceeded.
     #[test]
-    fn each_is_counted_once() {
-        let (mut underway, durations) = (Underway::new(), Durations::default());
-        let counted = || durations.counts().iter().sum::<u64>();
-        (1..=100).for_each(|sequence| underway.begins(sequence));
-        underway.committed(0, &durations);
+    fn each_proposal_is_recorded_once() {
+        let (mut tracker, histogram) = (CommitLatencyTracker::new(), LatencyHistogram::default());
+        let counted = || histogram.counts().iter().sum::<u64>();
+        (1..=100).for_each(|sequence| tracker.submitted(sequence));
+        tracker.committed(0, &histogram);
         assert_eq!(counted(), 0);
-        underway.committed(3, &durations);
-        underway.committed(3, &durations);
+        tracker.committed(3, &histogram);
+        tracker.committed(3, &histogram);
         assert_eq!(counted(), 3);
-        underway.committed(100, &durations);
-        assert_eq!(counted(), PARCELS_INFLIGHT_MAX as u64);
+        tracker.committed(100, &histogram);
+        assert_eq!(counted(), PROPOSALS_INFLIGHT_MAX as u64);
     }
 }

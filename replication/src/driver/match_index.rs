@@ -1,36 +1,45 @@
-//! Which member has how much of the log on its disk. Its leader knows, so others ask it. What it says stays true, however late it comes:
-//! only committed entries count, and nobody loses those but by losing a disk.
+//! Queries the leader for the members' match indexes. A delayed response is still correct, because
+//! it covers only committed entries, and a member loses those only if it loses its disk.
 
-use super::Running;
-use crate::api::Outlet;
+use super::RunningDriver;
+use crate::api::DriverEvent;
 use crate::ports::{Clock, Net};
 use crate::types::Role;
-use crate::wire::{Holder, Holders, PeerFrame};
+use crate::wire::{MatchIndex, MatchIndexReply, PeerFrame};
 
-impl<N: Net, C: Clock> Running<N, C> {
-    /// The event loop wants to know.
-    pub(super) fn ask_holders(&mut self, question: u64) {
+impl<N: Net, C: Clock> RunningDriver<N, C> {
+    /// Handles a query from the event loop.
+    pub(super) fn request_match_indexes(&mut self, query_id: u64) {
         let leader = self.node.leader_id();
         if self.node.role() == Role::Leader {
-            self.out(Outlet::Holders { question, holders: self.node.holders() });
+            self.emit(DriverEvent::MatchIndexes {
+                query_id,
+                match_indexes: self.node.match_indexes(),
+            });
         } else if leader != 0 {
-            let frame = PeerFrame { asks_holders: question, ..PeerFrame::default() };
+            let frame = PeerFrame { match_index_query: query_id, ..PeerFrame::default() };
             self.links.send(leader, &frame);
         }
     }
 
-    /// A peer does. It asks again if nobody leads here any more.
-    pub(super) fn tell_holders(&self, to: u64, question: u64) {
+    /// Handles a query from a peer. If this node is not the leader, it sends nothing and the peer
+    /// retries.
+    pub(super) fn send_match_indexes(&self, to: u64, query_id: u64) {
         if self.node.role() == Role::Leader {
-            let members = self.node.holders().into_iter().map(|(id, index)| Holder { id, index });
-            let holders = Some(Holders { question, members: members.collect() });
-            self.links.send(to, &PeerFrame { holders, ..PeerFrame::default() });
+            let members =
+                self.node.match_indexes().into_iter().map(|(id, index)| MatchIndex { id, index });
+            let match_indexes = Some(MatchIndexReply { query_id, members: members.collect() });
+            self.links.send(to, &PeerFrame { match_indexes, ..PeerFrame::default() });
         }
     }
 
-    /// The leader has said it.
-    pub(super) fn take_holders(&mut self, told: Holders) {
-        let holders = told.members.into_iter().map(|Holder { id, index }| (id, index));
-        self.out(Outlet::Holders { question: told.question, holders: holders.collect() });
+    /// Passes the leader's response to the event loop.
+    pub(super) fn handle_match_indexes(&mut self, response: MatchIndexReply) {
+        let match_indexes =
+            response.members.into_iter().map(|MatchIndex { id, index }| (id, index));
+        self.emit(DriverEvent::MatchIndexes {
+            query_id: response.query_id,
+            match_indexes: match_indexes.collect(),
+        });
     }
 }

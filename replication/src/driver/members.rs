@@ -1,158 +1,177 @@
-//! Who is a member, and the links to them: what the log and the peers say of it, and how a new node is found before it is added.
+//! Tracks membership from the log and from peers, keeps the links up to date, and contacts a new
+//! node before it is added.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 
-use super::{ReplicationConfig, Running};
-use crate::api::{FatalError, FencedError, KnownMember, MembershipChange};
-use crate::membership::bootstrap::{Claim, Exclusion, Heard};
-use crate::membership::voters::Electorate;
-use crate::membership::{Change, ChangeError, Goal, Listed, Member, Roster};
+use super::{ReplicationConfig, RunningDriver};
+use crate::api::{FatalError, FencedError, MemberInfo, MembershipChange};
+use crate::membership::bootstrap::{ExclusionReason, PeerClaim, PeerStatus};
+use crate::membership::voters::VoterSet;
+use crate::membership::{ChangeError, LearnerGoal, Member, MemberChange, MemberEntry, MemberList};
 use crate::node::LostEntries;
 use crate::node::io::Input;
 use crate::ports::{Clock, Net};
 use crate::secret::ClusterSecret;
-use crate::storage::{Barred, Damage, LogRequest, Rejoin};
+use crate::storage::{DamagePolicy, FenceReason, LogRequest, RejoinState};
 
-/// Beats for which a new node is called before it is given up.
-const COURTED_BEATS: u32 = 200;
+/// How long to dial a new node before its addition fails.
+const PENDING_MEMBER_TIMEOUT_TICKS: u32 = 200;
 
-/// A node that is to be added, and whose disk is not known yet.
-pub(super) struct Courted {
+/// A node that is being added and has not yet reported its storage id.
+pub(super) struct PendingMember {
     ticket: u64,
     member: Member,
-    goal: Goal,
-    beats: u32,
+    goal: LearnerGoal,
+    ticks_left: u32,
 }
 
-/// Beats between two tries to write the identity down on a full disk.
-const SAVED_AGAIN_BEATS: u32 = 20;
+/// Interval between attempts to save the node metadata on a full disk.
+const META_RETRY_TICKS: u32 = 20;
 
-/// What a voter says of it that this node is no member any more.
+/// A voter's notice that this node has been removed.
 #[derive(PartialEq)]
-struct Removal {
-    /// Who votes, by its log.
+struct RemovalNotice {
+    /// The voters according to the sender's log.
     voters: Vec<u64>,
-    /// Where those of them are whose place it knows.
-    places: Vec<Member>,
+    /// The addresses of those voters, if known to the sender.
+    addresses: Vec<Member>,
 }
 
-/// What this node knows besides its log, and what it has told of it.
+/// The driver's membership state that is not in the log.
 #[derive(Default)]
-pub(super) struct Standing {
-    /// Who is a member by the newest that a peer said: whoever is new in it is listened to.
-    heard: Roster,
-    /// A new node that is asked who it is, before it is added.
-    courted: Option<Courted>,
-    /// Who has said, by its own log, that this node is no member any more.
-    removed_by: BTreeMap<u64, Removal>,
-    /// The error with which the node stops once its identity is durable.
+pub(super) struct MembershipState {
+    /// The newest member list received from a peer. Nodes that appear only in this list are also
+    /// accepted as peers.
+    peer_list: MemberList,
+    pending: Option<PendingMember>,
+    /// The voters whose logs record this node's removal.
+    removed_by: BTreeMap<u64, RemovalNotice>,
+    /// The error to stop with once the node metadata is durable.
     stop_with: Option<FatalError>,
-    /// Identities that are being written.
-    saves: u64,
-    /// Beats after which one that found no room is written again.
-    again: Option<u32>,
-    /// What the event loop was told of who votes.
-    told_voters: Vec<u64>,
-    /// This node began a cluster by itself since it started: another that lists it may be older.
-    has_founded: bool,
-    /// An operator has said that this directory is the one to keep, whatever others know.
+    /// Number of metadata saves in progress.
+    pending_saves: u64,
+    /// Ticks until a save that failed on a full disk is retried.
+    retry_ticks: Option<u32>,
+    /// The voters last published to the event loop.
+    published_voters: Vec<u64>,
+    /// Set if this node bootstrapped a single-node cluster during this run. If another cluster
+    /// lists this node, that cluster may be the original one.
+    bootstrapped_alone: bool,
+    /// Whether the operator has chosen to keep this directory (`--adopt-copy`), regardless of what
+    /// peers report.
     is_adopted: bool,
-    /// The cluster secret from the node's settings; empty if they name none.
+    /// The configured cluster secret; empty if there is none.
     configured_secret: ClusterSecret,
 }
 
-impl Standing {
-    pub(super) fn at_start(config: &ReplicationConfig, is_new: bool) -> Self {
-        let has_founded = is_new && !config.joins && config.members.len() == 1;
+impl MembershipState {
+    pub(super) fn new(config: &ReplicationConfig, is_new: bool) -> Self {
+        let bootstrapped_alone = is_new && !config.joins && config.members.len() == 1;
         let configured_secret = config.secret.clone();
-        Self { has_founded, is_adopted: config.adopt_copy, configured_secret, ..Self::default() }
+        Self {
+            bootstrapped_alone,
+            is_adopted: config.adopt_copy,
+            configured_secret,
+            ..Self::default()
+        }
     }
 }
 
-/// A member, where the flags say that it is, or else where it was told to be.
-fn by_flags(told: Member, members: &[Member]) -> Member {
-    members.iter().find(|member| member.id == told.id).cloned().unwrap_or(told)
+/// Returns the member with its address replaced by the configured address, if there is one.
+fn with_configured_address(reported: Member, members: &[Member]) -> Member {
+    members.iter().find(|member| member.id == reported.id).cloned().unwrap_or(reported)
 }
 
-/// A member, where the flags say that it is, or else where the roster does.
-fn place(id: u64, listed: &Listed, members: &[Member]) -> Member {
-    by_flags(Member { id, host: listed.host.clone(), port: listed.port }, members)
+/// Returns the member with its configured address, or else with the address in the member list.
+fn resolve_member(id: u64, listed: &MemberEntry, members: &[Member]) -> Member {
+    with_configured_address(Member { id, host: listed.host.clone(), port: listed.port }, members)
 }
 
-/// Everybody else whose place is known.
-pub(super) fn peers(roster: &Roster, members: &[Member], own: u64) -> Vec<Member> {
-    let others = roster.iter().filter(|(id, _)| *id != own);
-    let peers = others.map(|(id, listed)| place(id, listed, members));
+/// Returns all other members whose address is known.
+pub(super) fn peers(member_list: &MemberList, members: &[Member], local_id: u64) -> Vec<Member> {
+    let others = member_list.iter().filter(|(id, _)| *id != local_id);
+    let peers = others.map(|(id, listed)| resolve_member(id, listed, members));
     peers.filter(|peer| !peer.host.is_empty()).collect()
 }
 
-impl<N: Net, C: Clock> Running<N, C> {
-    /// A peer has said who it is, and whom it knows.
-    pub(super) fn take_heard(&mut self, peer: u64, heard: Heard) -> Result<(), FatalError> {
-        match heard {
-            Heard::Elsewhere if self.standing.has_founded && self.node.decides_alone() => {
-                return self.outgrow();
-            }
-            Heard::Elsewhere => tracing::warn!(
-                "node {peer} takes this node for a member of its cluster, which is another one; this node goes on. If its cluster is no longer \
-                 needed, stop it; if it is the one that counts, this node has served beside it (docs/membership.md)"
-            ),
-            Heard::Formed { roster, .. } => {
-                if roster.is_newer_than(&self.roster) && roster.is_newer_than(&self.standing.heard)
-                {
-                    self.standing.heard = roster;
-                    self.dial();
-                }
-            }
-            Heard::Excluded { why: Exclusion::Removed, voters, places } => {
-                return self.hear_removal(peer, voters, places);
-            }
-            Heard::Excluded { .. } => {}
-            Heard::Forming(storage_id) => {
-                if let Some(courted) =
-                    self.standing.courted.take_if(|courted| courted.member.id == peer)
-                {
-                    let Courted { ticket, member: Member { id, host, port }, goal, .. } = courted;
-                    let listed = Listed { storage_id, host, port, goal };
-                    self.step(Input::Change { ticket, change: Change::Add { id, listed } });
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Handles a peer that has not proven the cluster secret.
-    pub(super) fn take_claim(
+impl<N: Net, C: Clock> RunningDriver<N, C> {
+    /// Handles the cluster state that a peer reported in a handshake.
+    pub(super) fn handle_peer_state(
         &mut self,
         peer: u64,
-        claim: &Claim,
-        was_dialled: bool,
+        peer_state: PeerStatus,
     ) -> Result<(), FatalError> {
-        let is_new_node = |new: &mut Courted| was_dialled && new.member.id == peer;
-        if let Some(new) = self.standing.courted.take_if(is_new_node) {
-            self.refuse_change(new.ticket, &ChangeError::NoSecret { node: new.member });
-            self.dial();
-            return Ok(());
-        }
-        if was_dialled && matches!(claim, Claim::InCluster { .. }) {
-            self.status.note_rejected_secret(peer);
-        }
-        // A node that lost a generated secret with its disk cannot verify the members of its old cluster, and must not serve beside them.
-        let may_have_lost_its_disk = self.standing.has_founded
-            && self.standing.configured_secret.is_empty()
-            && self.roster.version() == 0;
-        if may_have_lost_its_disk && *claim == (Claim::InCluster { lists_this_node: true }) {
-            return self.outgrow();
+        match peer_state {
+            PeerStatus::OtherCluster
+                if self.member_state.bootstrapped_alone && self.node.commits_alone() =>
+            {
+                return self.fence_split_brain();
+            }
+            PeerStatus::OtherCluster => tracing::warn!(
+                "node {peer} lists this node as a member of a different cluster; this node keeps \
+                 running. If that cluster is no longer needed, stop it. If it is the one to keep, \
+                 this node has served separately from it (docs/membership.md)"
+            ),
+            PeerStatus::Formed { member_list, .. } => {
+                if member_list.is_newer_than(&self.member_list)
+                    && member_list.is_newer_than(&self.member_state.peer_list)
+                {
+                    self.member_state.peer_list = member_list;
+                    self.update_links();
+                }
+            }
+            PeerStatus::Excluded { reason: ExclusionReason::Removed, voters, addresses } => {
+                return self.handle_removal_notice(peer, voters, addresses);
+            }
+            PeerStatus::Excluded { .. } => {}
+            PeerStatus::Forming(storage_id) => {
+                if let Some(pending) =
+                    self.member_state.pending.take_if(|new_member| new_member.member.id == peer)
+                {
+                    let PendingMember { ticket, member: Member { id, host, port }, goal, .. } =
+                        pending;
+                    let info = MemberEntry { storage_id, host, port, goal };
+                    self.step(Input::Change { ticket, change: MemberChange::Add { id, info } });
+                }
+            }
         }
         Ok(())
     }
 
-    /// Replaces the stored secret by the configured one, which a member has just accepted. A wrong one is therefore never stored.
+    /// Handles a peer that has not proven that it knows the cluster secret.
+    pub(super) fn handle_claim(
+        &mut self,
+        peer: u64,
+        claim: &PeerClaim,
+        was_dialled: bool,
+    ) -> Result<(), FatalError> {
+        let is_new_node = |new: &mut PendingMember| was_dialled && new.member.id == peer;
+        if let Some(new) = self.member_state.pending.take_if(is_new_node) {
+            self.reject_change(new.ticket, &ChangeError::NoSecret { node: new.member });
+            self.update_links();
+            return Ok(());
+        }
+        if was_dialled && matches!(claim, PeerClaim::InCluster { .. }) {
+            self.status.record_rejected_secret(peer);
+        }
+        // If this node lost its disk, it also lost the generated secret and cannot authenticate the
+        // members of its old cluster. It must not keep serving separately from them.
+        let may_have_lost_its_disk = self.member_state.bootstrapped_alone
+            && self.member_state.configured_secret.is_empty()
+            && self.member_list.version() == 0;
+        if may_have_lost_its_disk && *claim == (PeerClaim::InCluster { lists_this_node: true }) {
+            return self.fence_split_brain();
+        }
+        Ok(())
+    }
+
+    /// Replaces the stored secret with the configured secret. This is called only after a member
+    /// has accepted the configured secret, so a wrong secret is never stored.
     pub(super) fn store_configured_secret(&mut self) -> Result<(), FatalError> {
-        let configured = &self.standing.configured_secret;
+        let configured = &self.member_state.configured_secret;
         if configured.is_empty() || *configured == self.meta.secret || self.log.is_closed() {
             return Ok(());
         }
@@ -160,216 +179,242 @@ impl<N: Net, C: Clock> Running<N, C> {
         self.save_meta(false)
     }
 
-    /// A voter says that this node is no member any more, and that its own log knows that for ever. The word of most of them is needed:
-    /// whichever majority of them lives on, one of it knows then, and the others can do without this node's vote. Who is not known here is
-    /// asked where the voter says: all that this node knows may leave, one after the other, before most of them could say it.
-    fn hear_removal(
+    /// Handles a voter's notice that this node's removal is final in the voter's log.
+    ///
+    /// The node is fenced only after a majority of voters have sent a notice. Any future majority
+    /// then includes a node that has the removal, so this node's vote is no longer needed. Voters
+    /// that this node does not know yet are dialled at the addresses in the notice, because all the
+    /// voters that it knows may leave before a majority has confirmed the removal.
+    fn handle_removal_notice(
         &mut self,
         peer: u64,
         voters: Vec<u64>,
-        places: Vec<Member>,
+        voter_addresses: Vec<Member>,
     ) -> Result<(), FatalError> {
         if !voters.contains(&peer) {
             return Ok(());
         }
-        let places = places.into_iter().filter(|place| voters.contains(&place.id)).collect();
-        let removal = Removal { voters, places };
-        let is_news = self.standing.removed_by.get(&peer) != Some(&removal);
-        self.standing.removed_by.insert(peer, removal);
-        let says = |voter: &&u64| self.standing.removed_by.contains_key(voter);
-        let is_settled = |Removal { voters, .. }: &Removal| {
-            voters.iter().filter(says).count() * 2 > voters.len()
+        let addresses =
+            voter_addresses.into_iter().filter(|address| voters.contains(&address.id)).collect();
+        let removal = RemovalNotice { voters, addresses };
+        let changed = self.member_state.removed_by.get(&peer) != Some(&removal);
+        self.member_state.removed_by.insert(peer, removal);
+        let has_confirmed = |voter: &&u64| self.member_state.removed_by.contains_key(voter);
+        let has_majority = |RemovalNotice { voters, .. }: &RemovalNotice| {
+            voters.iter().filter(has_confirmed).count() * 2 > voters.len()
         };
-        if self.standing.removed_by.values().any(is_settled) {
-            return self.bar(Barred::Removed);
+        if self.member_state.removed_by.values().any(has_majority) {
+            return self.fence(FenceReason::Removed);
         }
-        if is_news {
-            self.dial();
+        if changed {
+            self.update_links();
         }
         Ok(())
     }
 
-    /// The node stops for ever. That is written down first, for later starts, when nobody may be left to say so.
-    pub(super) fn bar(&mut self, why: Barred) -> Result<(), FatalError> {
-        if self.meta.barred.is_none() {
-            if why == Barred::Removed {
-                coverage::reached(Mark::RemovedNodeTold);
+    /// Stops the node permanently. The reason is persisted first, because after a restart there may
+    /// be no peer left to report it again.
+    pub(super) fn fence(&mut self, reason: FenceReason) -> Result<(), FatalError> {
+        if self.meta.fenced.is_none() {
+            if reason == FenceReason::Removed {
+                coverage::reached(Mark::RemovedNodeNotified);
             }
-            self.meta.barred = Some(why);
+            self.meta.fenced = Some(reason);
             return self.save_meta(true);
         }
         Ok(())
     }
 
-    /// A cluster goes on without this node, which served beside it.
-    fn outgrow(&mut self) -> Result<(), FatalError> {
-        if self.standing.is_adopted { Ok(()) } else { self.bar(Barred::Outgrown) }
+    /// Fences this node because it has served separately from its cluster, unless the directory was
+    /// adopted.
+    fn fence_split_brain(&mut self) -> Result<(), FatalError> {
+        if self.member_state.is_adopted { Ok(()) } else { self.fence(FenceReason::LeftBehind) }
     }
 
-    /// The log lacks what this node has confirmed. The next start sets it aside, if the others can make it good.
-    pub(super) fn lose_log(&mut self, lost: LostEntries) -> Result<(), FatalError> {
-        if super::open::damage(&self.meta) == Damage::Refused {
+    /// Stops the node because its log lacks acknowledged entries. If the other voters can restore
+    /// them, the log is quarantined at the next startup.
+    pub(super) fn handle_lost_log(&mut self, lost: LostEntries) -> Result<(), FatalError> {
+        if super::open::damage_policy(&self.meta) == DamagePolicy::Reject {
             return Err(FatalError::MustBeReplaced(lost));
         }
-        self.meta.rejoin = Rejoin::Due;
+        self.meta.rejoin = RejoinState::Required;
         self.stop_after_saving_meta(FatalError::MustRejoin(lost))
     }
 
-    /// Stops the node with this error as soon as its identity is durable.
+    /// Stops the node with `error` as soon as its metadata is durable.
     pub(super) fn stop_after_saving_meta(&mut self, error: FatalError) -> Result<(), FatalError> {
-        self.standing.stop_with = Some(error);
+        self.member_state.stop_with = Some(error);
         self.save_meta(true)
     }
 
-    /// Writes the identity down. What decides how the next start begins is vital: the node must not go on, or end, as if it were written.
-    pub(super) fn save_meta(&mut self, vital: bool) -> Result<(), FatalError> {
-        self.standing.saves += 1;
-        self.log.ask(LogRequest::SaveMeta { meta: self.meta.clone(), vital })
+    /// Saves the node metadata. Set `must_sync` for changes that affect the next startup, so that a
+    /// failed save is fatal.
+    pub(super) fn save_meta(&mut self, must_sync: bool) -> Result<(), FatalError> {
+        self.member_state.pending_saves += 1;
+        self.log.submit(LogRequest::SaveMeta { meta: self.meta.clone(), must_sync })
     }
 
-    /// An identity that was not vital found no room. It is needed when the log is lost, so it must not stay behind for long.
-    pub(super) fn meta_without_room(&mut self) {
-        self.standing.saves = self.standing.saves.saturating_sub(1);
-        self.standing.again = Some(SAVED_AGAIN_BEATS);
+    /// Schedules a retry of an optional metadata save that failed because the disk was full. A
+    /// rejoin relies on the metadata, so the stored copy must not stay stale for long.
+    pub(super) fn meta_save_deferred(&mut self) {
+        self.member_state.pending_saves = self.member_state.pending_saves.saturating_sub(1);
+        self.member_state.retry_ticks = Some(META_RETRY_TICKS);
     }
 
-    /// One more beat.
-    pub(super) fn save_meta_again(&mut self) -> Result<(), FatalError> {
-        self.standing.again = self.standing.again.map(|beats| beats.saturating_sub(1));
-        match self.standing.again.take_if(|beats| *beats == 0) {
+    /// Advances the retry timer by one tick, and saves the metadata when the timer expires.
+    pub(super) fn retry_meta_save(&mut self) -> Result<(), FatalError> {
+        self.member_state.retry_ticks =
+            self.member_state.retry_ticks.map(|ticks_left| ticks_left.saturating_sub(1));
+        match self.member_state.retry_ticks.take_if(|ticks_left| *ticks_left == 0) {
             Some(_) => self.save_meta(false),
             None => Ok(()),
         }
     }
 
-    /// An identity is on the disk.
+    /// Handles the completion of a metadata save.
     pub(super) fn meta_saved(&mut self) -> Result<(), FatalError> {
-        self.standing.saves = self.standing.saves.saturating_sub(1);
-        if self.standing.saves == 0
-            && let Some(error) = self.standing.stop_with.take()
+        self.member_state.pending_saves = self.member_state.pending_saves.saturating_sub(1);
+        if self.member_state.pending_saves == 0
+            && let Some(error) = self.member_state.stop_with.take()
         {
             return Err(error);
         }
-        match self.meta.barred {
-            Some(why) if self.standing.saves == 0 => {
-                Err(FatalError::Fenced(FencedError::new(self.meta.node_id, why)))
+        match self.meta.fenced {
+            Some(reason) if self.member_state.pending_saves == 0 => {
+                Err(FatalError::Fenced(FencedError::new(self.meta.node_id, reason)))
             }
             _ => {
-                if self.standing.saves == 0 && self.meta.rejoin == Rejoin::Needless {
-                    self.step(Input::RejoinEnded);
+                if self.member_state.pending_saves == 0
+                    && self.meta.rejoin == RejoinState::NotNeeded
+                {
+                    self.step(Input::RejoinPersisted);
                 }
                 Ok(())
             }
         }
     }
 
-    /// What the log has made of the members counts from now on.
-    pub(super) fn note_members(&mut self) -> Result<(), FatalError> {
-        if self.node.is_outgrown_by(&self.standing.heard) {
-            self.outgrow()?;
+    /// Applies membership changes from the log to the metadata, the links and the status.
+    pub(super) fn sync_members(&mut self) -> Result<(), FatalError> {
+        if self.node.is_rollback_revealed_by(&self.member_state.peer_list) {
+            self.fence_split_brain()?;
         }
-        let settled = self.node.settled_membership();
-        let is_newer = settled.roster.is_newer_than(&self.roster);
-        let is_own = settled.roster.version() == self.roster.version();
-        let votes_anew = (is_newer || is_own) && !self.meta.electorate.is_of(settled);
-        if votes_anew {
-            self.meta.electorate = Electorate::of(settled);
+        let durable = self.node.durable_membership();
+        let is_newer = durable.member_list.is_newer_than(&self.member_list);
+        let is_same_version = durable.member_list.version() == self.member_list.version();
+        let voters_changed = (is_newer || is_same_version) && !self.meta.voter_set.matches(durable);
+        if voters_changed {
+            self.meta.voter_set = VoterSet::from_membership(durable);
         }
         if is_newer {
-            self.roster = settled.roster.clone();
-            self.meta.roster = self.roster.encode();
-            self.standing.courted.take_if(|courted| self.roster.get(courted.member.id).is_some());
+            self.member_list = durable.member_list.clone();
+            self.meta.member_list = self.member_list.encode();
+            self.member_state
+                .pending
+                .take_if(|pending| self.member_list.get(pending.member.id).is_some());
             self.save_meta(false)?;
-            self.dial();
-            self.tell_members();
-            if is_planted(Canary::EndsByItsOwnLog) && self.roster.is_gone(self.meta.node_id) {
-                return self.bar(Barred::Removed);
+            self.update_links();
+            self.publish_members();
+            if is_injected(Canary::ExitsBeforeRemovalConfirmed)
+                && self.member_list.is_removed(self.meta.node_id)
+            {
+                return self.fence(FenceReason::Removed);
             }
             return Ok(());
         }
-        // A change that was told when this node joined has reached its log.
-        if self.standing.told_voters != settled.voters {
-            self.tell_members();
+        // The local log has caught up with the member list received when this node joined.
+        if self.member_state.published_voters != durable.voters {
+            self.publish_members();
         }
-        if votes_anew {
+        if voters_changed {
             self.save_meta(false)?;
         }
         Ok(())
     }
 
-    fn dial(&mut self) {
-        let own = self.meta.node_id;
-        let mut dialled = peers(&self.roster, &self.members, own);
-        let heard = peers(&self.standing.heard, &self.members, own);
-        let courted = self.standing.courted.iter().map(|courted| courted.member.clone());
-        let referred = self.standing.removed_by.values().flat_map(|removal| &removal.places);
-        let referred = referred.map(|told| by_flags(told.clone(), &self.members));
-        for new in heard.into_iter().chain(courted).chain(referred) {
+    fn update_links(&mut self) {
+        let local_id = self.meta.node_id;
+        let mut dialled = peers(&self.member_list, &self.members, local_id);
+        let peer_list = peers(&self.member_state.peer_list, &self.members, local_id);
+        let pending = self.member_state.pending.iter().map(|new_member| new_member.member.clone());
+        let referred = self.member_state.removed_by.values().flat_map(|removal| &removal.addresses);
+        let referred =
+            referred.map(|reported| with_configured_address(reported.clone(), &self.members));
+        for new in peer_list.into_iter().chain(pending).chain(referred) {
             let is_known = dialled.iter().any(|peer| peer.id == new.id);
-            if !is_known && new.id != own && !self.roster.is_gone(new.id) {
+            if !is_known && new.id != local_id && !self.member_list.is_removed(new.id) {
                 dialled.push(new);
             }
         }
         let ids: BTreeSet<u64> = dialled.iter().map(|peer| peer.id).collect();
-        self.status.keep_connected(&ids);
+        self.status.retain_connected(&ids);
         self.links.dial(dialled);
     }
 
-    /// Tells the event loop who the members are, and the links what to tell peers of it.
-    pub(super) fn tell_members(&mut self) {
-        let own = self.meta.node_id;
-        let settled = self.node.settled_membership();
-        let voters = &settled.voters;
-        let known = self.roster.iter().map(|(id, listed)| {
-            let Member { id, host, port } = place(id, listed, &self.members);
-            let votes = voters.contains(&id) || id == own && voters.is_empty();
-            KnownMember { id, host, port, votes }
+    /// Publishes the membership to the event loop and to the transport, which uses it in
+    /// handshakes.
+    pub(super) fn publish_members(&mut self) {
+        let local_id = self.meta.node_id;
+        let durable = self.node.durable_membership();
+        let voters = &durable.voters;
+        let known = self.member_list.iter().map(|(id, listed)| {
+            let Member { id, host, port } = resolve_member(id, listed, &self.members);
+            let is_voter = voters.contains(&id) || id == local_id && voters.is_empty();
+            MemberInfo { id, host, port, is_voter }
         });
-        self.status.set_members(known.collect(), self.roster.former().collect());
-        // What it was told when it joined it has from others' logs.
-        let is_own = settled.roster.version() == self.roster.version();
-        let vouched = if is_own { voters.clone() } else { Vec::new() };
-        self.links.set_roster(self.roster.clone(), vouched);
-        self.standing.told_voters.clone_from(voters);
+        self.status.set_members(known.collect(), self.member_list.former_ids().collect());
+        // Report voters to peers only if they come from the local log, not from the list received
+        // when joining.
+        let is_same_version = durable.member_list.version() == self.member_list.version();
+        let confirmed_voters = if is_same_version { voters.clone() } else { Vec::new() };
+        self.links.set_member_list(self.member_list.clone(), confirmed_voters);
+        self.member_state.published_voters.clone_from(voters);
     }
 
-    /// An operator wants other members. A new one is called first: its disk has to be known.
-    pub(super) fn take_change(&mut self, ticket: u64, change: MembershipChange) {
+    /// Handles an operator's membership change. A new node is dialled first to learn its storage
+    /// id.
+    pub(super) fn handle_change(&mut self, ticket: u64, change: MembershipChange) {
         let change = match change {
-            MembershipChange::Promote { id } => Change::Promote { id },
-            MembershipChange::Remove { id } => Change::Remove { id },
-            // Nobody is called who was a member once: the node says what is wrong with that.
+            MembershipChange::Promote { id } => MemberChange::Promote { id },
+            MembershipChange::Remove { id } => MemberChange::Remove { id },
+            // Do not dial a former member. `Node` rejects the change with the proper error.
             MembershipChange::Add { member: Member { id, host, port }, goal }
-                if self.roster.is_gone(id) =>
+                if self.member_list.is_removed(id) =>
             {
-                Change::Add { id, listed: Listed { storage_id: 0, host, port, goal } }
+                MemberChange::Add { id, info: MemberEntry { storage_id: 0, host, port, goal } }
             }
             MembershipChange::Add { member, goal } => {
-                if let Some(earlier) = self.standing.courted.take() {
-                    self.refuse_change(earlier.ticket, &ChangeError::Superseded);
+                if let Some(earlier) = self.member_state.pending.take() {
+                    self.reject_change(earlier.ticket, &ChangeError::Superseded);
                 }
-                self.standing.courted =
-                    Some(Courted { ticket, member, goal, beats: COURTED_BEATS });
-                return self.dial();
+                self.member_state.pending = Some(PendingMember {
+                    ticket,
+                    member,
+                    goal,
+                    ticks_left: PENDING_MEMBER_TIMEOUT_TICKS,
+                });
+                return self.update_links();
             }
         };
         self.step(Input::Change { ticket, change });
     }
 
-    /// Gives a new node up that does not answer.
-    pub(super) fn court_on(&mut self) {
-        let Some(courted) = &mut self.standing.courted else { return };
-        courted.beats -= 1;
-        if let Some(courted) = self.standing.courted.take_if(|courted| courted.beats == 0) {
-            self.refuse_change(courted.ticket, &ChangeError::Unreachable { node: courted.member });
-            self.dial();
+    /// Advances the pending member's timer, and rejects its addition on timeout.
+    pub(super) fn tick_pending_member(&mut self) {
+        let Some(pending) = &mut self.member_state.pending else { return };
+        pending.ticks_left -= 1;
+        if let Some(pending) =
+            self.member_state.pending.take_if(|new_member| new_member.ticks_left == 0)
+        {
+            self.reject_change(pending.ticket, &ChangeError::Unreachable { node: pending.member });
+            self.update_links();
         }
     }
 
-    /// Logs that a membership change was refused, and publishes the reason for the operator who asked.
-    pub(super) fn refuse_change(&self, ticket: u64, error: &ChangeError) {
+    /// Logs a rejected membership change and publishes the reason for the operator.
+    pub(super) fn reject_change(&self, ticket: u64, error: &ChangeError) {
         let text = format!("{error}. Nothing was changed.");
-        tracing::warn!("a change of members is refused: {text}");
-        self.status.refuse_change(ticket, &text);
+        tracing::warn!("membership change rejected: {text}");
+        self.status.reject_change(ticket, &text);
     }
 }

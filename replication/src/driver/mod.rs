@@ -1,13 +1,19 @@
-//! The async loop that owns the `Node` and does its I/O. Each turn it takes all waiting inputs from the log writer, the event loop and the
-//! peers, steps the node, publishes the `Status`, and then carries out the node's outputs. It never waits for the event loop.
+//! The async loop that owns the `Node` and does its I/O. Each iteration takes the pending inputs
+//! from the log writer, the event loop and the peers, steps the node, publishes the `Status`, and
+//! then executes the node's outputs. The driver never waits for the event loop.
 //!
-//! The status is published before any message leaves that relies on it: the commit index first, then the lease.
+//! The driver publishes the status (first the commit index, then the lease) before it sends any
+//! message that relies on it.
 //!
-//! * `open` recovers a data directory and draws a new incarnation, which is synced before it is used. Its upper half counts starts and its
-//!   lower half is random, so that an old copy of a directory never reuses one.
-//! * `bootstrap` runs until the node belongs to a cluster. After that, `members` keeps the links and the stored identity up to date.
-//! * `outbound` orders the messages to the event loop, and `wal_queue` those to the log writer.
-//! * `divergence`, `match_index` and `commit_latency` report the state's health, the members' progress and the time to commit.
+//! * `open` recovers a data directory and generates a new incarnation, which is synced before it is
+//!   used. The incarnation's upper half counts restarts and its lower half is random, so an old
+//!   copy of a directory never reuses an incarnation.
+//! * `bootstrap` runs until the node belongs to a cluster. After that, `members` keeps the links
+//!   and the stored node metadata up to date.
+//! * `outbound` orders the messages to the event loop, and `wal_queue` orders the requests to the
+//!   log writer.
+//! * `divergence`, `match_index` and `commit_latency` report the state's health, the members'
+//!   progress and the commit latency.
 
 mod bootstrap;
 mod commit_latency;
@@ -27,214 +33,236 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-pub use open::{OpenError, Opened, Writer, open};
+pub use open::{LogWriterTask, OpenError, RecoveredNode, open};
 
-use commit_latency::Underway;
-use members::Standing;
-use outbound::Outbound;
-use wal_queue::LogLink;
+use commit_latency::CommitLatencyTracker;
+use members::MembershipState;
+use outbound::EventQueue;
+use wal_queue::WalQueue;
 
-use crate::api::{FatalError, Intake, Outlet, Status};
-use crate::histogram::Durations;
-use crate::membership::bootstrap::Record;
-use crate::membership::{Member, Roster};
+use crate::api::{DriverEvent, DriverRequest, FatalError, Status};
+use crate::histogram::LatencyHistogram;
+use crate::membership::bootstrap::BootstrapRecord;
+use crate::membership::{Member, MemberList};
 use crate::node::io::{Input, Output};
-use crate::node::{Node, NodeConfig, NodeStart};
+use crate::node::{InitialState, Node, NodeConfig};
 use crate::ports::{Clock, Net};
-use crate::secret::{ClusterSecret, Random};
+use crate::secret::{ClusterSecret, SecureRng};
 use crate::storage::{
-    Entries, LogConfig, LogDone, LogRequest, NodeMeta, PIECES_MAX, Piece, Reading, Rejoin,
+    CHUNKS_MAX, EntryBatches, LogConfig, LogEvent, LogRequest, NodeMeta, RejoinState,
+    SnapshotStream, StateChunk,
 };
-use crate::transport::{Admission, Identity, Links, PeerEvent};
-use crate::types::{PARCEL_BYTES_MAX, Role};
+use crate::transport::{Admission, Links, NodeIdentity, PeerEvent};
+use crate::types::{PROPOSAL_BYTES_MAX, Role};
 use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, StateDigest};
 
-/// What a forming peer said counts for one to two of these; nodes greet each other more often, also where one does not answer at first.
-const HEARD_FOR: Duration = Duration::from_secs(2);
+/// A bootstrapping peer's report expires after one to two of these intervals. Handshakes are
+/// retried at a shorter interval, even if a peer is unresponsive.
+const PEER_REPORT_TTL: Duration = Duration::from_secs(2);
 const PEER_EVENTS_MAX: usize = 1024;
-/// Inputs taken in one turn at the most, so that outputs are not held up without end.
-const TURN_INPUTS_MAX: usize = 1024;
-/// Ops that travel in one frame, so that heartbeats do not queue behind a whole backlog.
-const FORWARD_BYTES_MAX: usize = PARCEL_BYTES_MAX;
+/// Maximum inputs per iteration, so that outputs are not delayed indefinitely.
+const ITERATION_INPUTS_MAX: usize = 1024;
+/// Maximum bytes of forwarded ops per frame, so that heartbeats do not queue behind a large
+/// backlog.
+const FORWARD_BYTES_MAX: usize = PROPOSAL_BYTES_MAX;
 
-/// Settings of replication.
+/// Replication settings.
 #[derive(Debug, Clone)]
-#[allow(clippy::struct_excessive_bools)] // each is a setting of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent settings
 pub struct ReplicationConfig {
-    /// Own id; 1 for a node on its own.
+    /// This node's id; 1 for a standalone node.
     pub node_id: u64,
-    /// All members as the cluster is formed, the own entry included; empty for a node on its own, which no peer can reach. Later on the log
-    /// says who is a member, and this where those are that it names.
+    /// The initial members, including this node. Empty for a standalone node, which does not listen
+    /// for peers. After bootstrap, the log determines the membership, and this list only overrides
+    /// addresses.
     pub members: Vec<Member>,
-    /// Whether a node with an empty directory waits to be added to a cluster, and forms none.
+    /// Whether a node with an empty directory waits to be added to a cluster instead of
+    /// bootstrapping one.
     pub joins: bool,
-    /// The configured cluster secret. If it is empty, the node uses the stored one, which is generated when the cluster forms.
+    /// The configured cluster secret. If it is empty, the node uses the stored one, which is
+    /// generated when the cluster forms.
     pub secret: ClusterSecret,
-    /// Where clients find this node, `host:port`; empty to say nothing. All nodes learn it.
+    /// The `host:port` announced to clients; empty for none. It is replicated to all nodes.
     pub announced: String,
-    /// The log.
+    /// Settings of the write-ahead log.
     pub log: LogConfig,
-    /// Whether a member of a cluster of several may start from a copy of its data directory.
+    /// Whether a member of a multi-node cluster may start from a copy of its data directory.
     pub adopt_copy: bool,
     /// Bytes of log after which a snapshot is taken.
     pub snapshot_log_bytes: u64,
-    /// Whether it is taken only after as many as the last one has, if those are more and the disk has room for them.
+    /// Whether `snapshot_log_bytes` grows to the size of the last snapshot, provided that the disk
+    /// has enough free space.
     pub snapshot_log_grows: bool,
-    /// Bytes of entries kept behind a snapshot for slow followers.
+    /// Bytes of entries retained before the snapshot index, for slow followers.
     pub tail_bytes: u64,
-    /// Bytes of applied entries that one of several nodes keeps in memory at the most, for others that lack them: more are read from
-    /// the disk. A log that grows has a bound of its own.
+    /// Maximum bytes of applied entries that a member of a multi-node cluster keeps in memory for
+    /// lagging followers. Older entries are read from disk. With `snapshot_log_grows`, a separate
+    /// limit applies.
     pub held_bytes: u64,
-    /// Length of a tick.
+    /// The tick interval.
     pub tick: Duration,
     /// Ticks in the election timeout, see `NodeConfig`.
     pub election_ticks: usize,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: usize,
-    /// Whether a leader answers reads by itself while its lease holds.
+    /// Whether the leader serves reads without a quorum round while its lease is valid.
     pub lease_reads: bool,
-    /// Silence of a node after which the leader has the state give up what that node's clients wait for, and are subscribed to.
+    /// How long a node may be silent before the leader expires its session, which cancels its
+    /// clients' blocking commands and subscriptions.
     pub session_time: Duration,
-    /// The encoded settings of the first entry, if this node bootstraps the cluster.
+    /// The encoded settings to put in the first log entry, if this node bootstraps the cluster.
     pub settings: Vec<u8>,
-    /// The encoded ACL users of that entry.
+    /// The encoded ACL users to put in the first log entry.
     pub users: Vec<u8>,
-    /// The highest semantics level that this release knows.
+    /// The highest semantics level that this release supports.
     pub level: u32,
-    /// All that is drawn comes from it.
+    /// The seed for all pseudo-random choices.
     pub seed: u64,
 }
 
-/// The driver, to be run inside a `LocalSet`.
+/// The Raft driver. It must run inside a `LocalSet`.
 pub struct Driver {
     config: ReplicationConfig,
     meta: NodeMeta,
-    random: Random,
-    /// Who is a member, by what is written down.
-    roster: Roster,
-    start: NodeStart,
-    /// The state of the newest snapshot, and what of the log behind it is applied without raft.
+    random: SecureRng,
+    /// The member list recovered from disk.
+    member_list: MemberList,
+    start: InitialState,
+    /// The chunks of the latest snapshot. `replay` holds the subsequent entries, which are applied
+    /// without Raft.
     restore: Option<mpsc::Receiver<Bytes>>,
-    replay: Option<Entries>,
-    /// The gateways that the log knows: (node, incarnation).
+    replay: Option<EntryBatches>,
+    /// The gateways found in the log, as (node, incarnation).
     incarnations: Vec<(u64, u64)>,
     log: mpsc::Sender<LogRequest>,
-    log_done: mpsc::Receiver<LogDone>,
-    /// Where the log writer counts how long it syncs.
-    syncs: Arc<Durations>,
+    log_done: mpsc::Receiver<LogEvent>,
+    /// The log writer's histogram of sync latencies.
+    syncs: Arc<LatencyHistogram>,
 }
 
-/// The driver while it runs.
-struct Running<N: Net, C: Clock> {
+/// The driver's state after bootstrap.
+struct RunningDriver<N: Net, C: Clock> {
     node: Node,
     meta: NodeMeta,
-    /// Where the flags say that members are.
+    /// Member addresses from the configuration.
     members: Vec<Member>,
-    /// Who is a member, as far as the log here makes it known for ever, or as this node was told when it joined.
-    roster: Roster,
-    standing: Standing,
+    /// The latest member list that is final in the local log, or else the one received when this
+    /// node joined.
+    member_list: MemberList,
+    member_state: MembershipState,
     links: Links<N>,
     clock: C,
-    log: LogLink,
-    outbound: Outbound,
+    log: WalQueue,
+    outbound: EventQueue,
     status: Arc<Status>,
-    underway: Underway,
-    /// Announcements of snapshots that are being read from disk, by receiver.
-    announced: BTreeMap<u64, RaftMessage>,
-    /// Where the event loop's pieces of the own state come out, until they are saved.
-    pieces: Option<mpsc::Receiver<Piece>>,
-    /// Beats that are left for handing leadership over before the log is closed.
-    leaving: Option<usize>,
-    /// Beats that it may take: an election takes no longer.
-    hand_over_beats: usize,
-    ended: bool,
+    commit_latency: CommitLatencyTracker,
+    /// Raft snapshot messages that are waiting for the snapshot file to be opened, keyed by
+    /// recipient.
+    snapshot_messages: BTreeMap<u64, RaftMessage>,
+    /// Receives the event loop's snapshot chunks. Held here until it is passed to the log writer.
+    chunks: Option<mpsc::Receiver<StateChunk>>,
+    /// During shutdown, the ticks left for the leadership transfer before the log is closed.
+    shutdown_ticks_left: Option<usize>,
+    /// The timeout of the leadership transfer at shutdown. It equals the election timeout.
+    transfer_timeout_ticks: usize,
+    stopped: bool,
 }
 
 impl Driver {
-    /// Runs the node until it is shut down or must stop.
+    /// Runs the node until it is shut down or a fatal error occurs.
     pub async fn run<N: Net, C: Clock>(
         self,
         net: N,
         clock: C,
-        mut intake: mpsc::Receiver<Intake>,
-        outlet: mpsc::Sender<Outlet>,
+        mut requests: mpsc::Receiver<DriverRequest>,
+        event_sender: mpsc::Sender<DriverEvent>,
         status: Arc<Status>,
     ) {
-        let fatal = outlet.clone();
-        if let Err(error) = self.run_to_end(net, clock, &mut intake, outlet, status).await {
-            // The event loop may be gone: then there is nobody to tell.
-            let _ = fatal.send(Outlet::Fatal(error)).await;
+        let fatal = event_sender.clone();
+        if let Err(error) =
+            self.run_until_stopped(net, clock, &mut requests, event_sender, status).await
+        {
+            // This fails only if the event loop has already stopped.
+            let _ = fatal.send(DriverEvent::Fatal(error)).await;
         }
     }
 
-    async fn run_to_end<N: Net, C: Clock>(
+    async fn run_until_stopped<N: Net, C: Clock>(
         mut self,
         net: N,
         clock: C,
-        intake: &mut mpsc::Receiver<Intake>,
-        outlet: mpsc::Sender<Outlet>,
+        requests: &mut mpsc::Receiver<DriverRequest>,
+        event_sender: mpsc::Sender<DriverEvent>,
         status: Arc<Status>,
     ) -> Result<(), FatalError> {
         let (events, mut peer_events) = mpsc::channel(PEER_EVENTS_MAX);
         let mut links = self.start_links(net, clock.clone(), events.clone()).await?;
-        // Before the first peer is heard: an older copy of a member must not get a word in while the log is being applied.
-        links.learn(self.incarnations.iter().copied());
+        // Do this before handling any peer, so that an old copy of a member is rejected even during
+        // log replay.
+        links.record_incarnations(self.incarnations.iter().copied());
         let is_new = self.meta.formation.is_empty();
-        let standing = Standing::at_start(&self.config, is_new);
-        if is_new && !self.form(&mut links, &mut peer_events, intake, &status).await? {
+        let member_state = MembershipState::new(&self.config, is_new);
+        if is_new
+            && !self.bootstrap_cluster(&mut links, &mut peer_events, requests, &status).await?
+        {
             drop(self.log.send(LogRequest::Close).await);
-            drop(outlet.send(Outlet::Stopped).await);
+            drop(event_sender.send(DriverEvent::Stopped).await);
             return Ok(());
         }
-        let _ = status.set_waiting(""); // that it waits no more is no news worth a line
-        status.set_syncs(Arc::clone(&self.syncs));
+        let _ = status.set_wait_reason(""); // not worth a log line
+        status.set_sync_latency(Arc::clone(&self.syncs));
         let node_config = self.node_config();
         let restored_index = self.start.snapshot.as_ref().map_or(0, |meta| meta.index);
         let node = Node::new(node_config, self.start)?;
-        let mut running = Running {
+        let mut running = RunningDriver {
             node,
             meta: self.meta,
             members: self.config.members,
-            roster: self.roster,
-            standing,
+            member_list: self.member_list,
+            member_state,
             links,
             clock,
-            log: LogLink::new(self.log),
-            outbound: Outbound::new(outlet),
+            log: WalQueue::new(self.log),
+            outbound: EventQueue::new(event_sender),
             status,
-            underway: Underway::new(),
-            announced: BTreeMap::new(),
-            pieces: None,
-            leaving: None,
-            hand_over_beats: self.config.election_ticks,
-            ended: false,
+            commit_latency: CommitLatencyTracker::new(),
+            snapshot_messages: BTreeMap::new(),
+            chunks: None,
+            shutdown_ticks_left: None,
+            transfer_timeout_ticks: self.config.election_ticks,
+            stopped: false,
         };
-        let state = self.restore.map(|pieces| (restored_index, pieces));
+        let state = self.restore.map(|chunks| (restored_index, chunks));
         running.outbound.begin(state, self.replay);
-        let mut beat = interval(self.config.tick);
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut sources =
-            Sources { log_done: self.log_done, intake, peer_events, beat, _events: events };
-        running.tell_members();
-        running.turn()?; // a node on its own leads at once
-        while !running.ended {
+        let mut ticker = interval(self.config.tick);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut sources = InputSources {
+            log_done: self.log_done,
+            requests,
+            peer_events,
+            ticker,
+            _events: events,
+        };
+        running.publish_members();
+        running.finish_iteration()?; // a sole voter becomes the leader immediately
+        while !running.stopped {
             let first = sources.next().await;
-            running.take(first)?;
+            running.handle_input(first)?;
             let mut taken = 1;
             while let Some(event) = sources.try_next() {
-                running.take(event)?;
+                running.handle_input(event)?;
                 taken += 1;
-                if taken >= TURN_INPUTS_MAX {
+                if taken >= ITERATION_INPUTS_MAX {
                     break;
                 }
             }
-            if sources.beat_is_due() {
-                running.take(Event::Beat)?;
+            if sources.tick_is_due() {
+                running.handle_input(DriverInput::Tick)?;
             }
-            running.turn()?;
-            running.leave()?;
+            running.finish_iteration()?;
+            running.continue_shutdown()?;
         }
-        running.outbound.end().await;
+        running.outbound.finish().await;
         Ok(())
     }
 
@@ -242,7 +270,7 @@ impl Driver {
         NodeConfig {
             node_id: self.meta.node_id,
             incarnation: self.meta.incarnation,
-            announced: self.config.announced.clone(),
+            announced_address: self.config.announced.clone(),
             election_ticks: self.config.election_ticks,
             heartbeat_ticks: self.config.heartbeat_ticks,
             tick: self.config.tick,
@@ -251,8 +279,8 @@ impl Driver {
             settings: self.config.settings.clone(),
             users: self.config.users.clone(),
             level: self.config.level,
-            rejoins: open::known(&self.meta),
-            lost_to: self.meta.lost_to,
+            rejoin: open::rejoin_info(&self.meta),
+            winning_checkpoint: self.meta.diverged_from,
             snapshot_log_bytes: self.config.snapshot_log_bytes,
             snapshot_log_grows: self.config.snapshot_log_grows,
             tail_bytes: self.config.tail_bytes,
@@ -261,15 +289,15 @@ impl Driver {
         }
     }
 
-    fn identity(&self) -> Identity {
-        Identity {
+    fn identity(&self) -> NodeIdentity {
+        NodeIdentity {
             node_id: self.meta.node_id,
             incarnation: self.meta.incarnation,
             storage_id: self.meta.storage_id,
-            record: Record::decode(&self.meta.formation),
-            roster: self.roster.clone(),
-            heard: Roster::default(),
-            voters: Vec::new(), // its log says them, once it is followed
+            record: BootstrapRecord::decode(&self.meta.formation),
+            member_list: self.member_list.clone(),
+            peer_list: MemberList::default(),
+            voters: Vec::new(), // filled in later from the log
             level: self.config.level,
             level_reached: 0,
         }
@@ -281,12 +309,15 @@ impl Driver {
         clock: impl Clock,
         events: mpsc::Sender<PeerEvent>,
     ) -> Result<Links<N>, FatalError> {
-        let own = self.config.members.iter().find(|member| member.id == self.meta.node_id);
+        let local = self.config.members.iter().find(|member| member.id == self.meta.node_id);
         let mut listener = None;
-        if let Some(own) = own {
-            let bound = net.bind(&own.host, own.port).await;
-            let failed =
-                |source| FatalError::Listen { host: own.host.clone(), port: own.port, source };
+        if let Some(this_node) = local {
+            let bound = net.bind(&this_node.host, this_node.port).await;
+            let failed = |source| FatalError::Listen {
+                host: this_node.host.clone(),
+                port: this_node.port,
+                source,
+            };
             listener = Some(bound.map_err(failed)?);
         }
         let ReplicationConfig { members, joins, secret, .. } = &self.config;
@@ -294,111 +325,119 @@ impl Driver {
         let admission = Admission::new(members.clone(), *joins, secret, &self.meta.secret, random);
         let mut links = Links::start(net, clock, self.identity(), admission, listener, events);
         links.dial(if self.meta.formation.is_empty() {
-            // Who waits to be added is called by those that add it.
+            // A joining node dials no peer. The leader that adds it dials it.
             let others = self.config.members.iter().filter(|member| member.id != self.meta.node_id);
             others.filter(|_| !self.config.joins).cloned().collect()
         } else {
-            members::peers(&self.roster, &self.config.members, self.meta.node_id)
+            members::peers(&self.member_list, &self.config.members, self.meta.node_id)
         });
         Ok(links)
     }
 
-    /// Makes the identity durable before anything relies on it.
+    /// Saves the node metadata and waits until it is durable.
     async fn save_meta(&mut self) -> Result<(), FatalError> {
-        // A writer that has ended says why in its last report.
-        let _ = self.log.send(LogRequest::SaveMeta { meta: self.meta.clone(), vital: true }).await;
+        // If the writer has stopped, the error arrives in its last message.
+        let _ =
+            self.log.send(LogRequest::SaveMeta { meta: self.meta.clone(), must_sync: true }).await;
         loop {
             match self.log_done.recv().await {
-                Some(LogDone::MetaSaved) => return Ok(()),
-                Some(LogDone::Fatal(error)) => return Err(FatalError::Log(error)),
+                Some(LogEvent::MetaSaved) => return Ok(()),
+                Some(LogEvent::Fatal(error)) => return Err(FatalError::Log(error)),
                 Some(_) => {}
-                None => return Err(FatalError::WriterEnded),
+                None => return Err(FatalError::WriterStopped),
             }
         }
     }
 }
 
-/// Where inputs come from.
-struct Sources<'a> {
-    log_done: mpsc::Receiver<LogDone>,
-    intake: &'a mut mpsc::Receiver<Intake>,
+/// The channels and the timer that feed the driver.
+struct InputSources<'a> {
+    log_done: mpsc::Receiver<LogEvent>,
+    requests: &'a mut mpsc::Receiver<DriverRequest>,
     peer_events: mpsc::Receiver<PeerEvent>,
-    beat: Interval,
+    ticker: Interval,
     /// Keeps the channel open for a node without peers.
     _events: mpsc::Sender<PeerEvent>,
 }
 
-#[allow(clippy::large_enum_variant)] // one of them lives at a time, on the stack
-enum Event {
-    Log(Option<LogDone>),
-    Intake(Option<Intake>),
+#[allow(clippy::large_enum_variant)] // only one value exists at a time, on the stack
+enum DriverInput {
+    Log(Option<LogEvent>),
+    Request(Option<DriverRequest>),
     Peer(PeerEvent),
-    Beat,
+    Tick,
 }
 
-impl Sources<'_> {
-    async fn next(&mut self) -> Event {
+impl InputSources<'_> {
+    async fn next(&mut self) -> DriverInput {
         tokio::select! {
-            biased; // the disk first: it lets answers go; ticks last, see `beat_is_due`
-            done = self.log_done.recv() => Event::Log(done),
-            message = self.intake.recv() => Event::Intake(message),
-            Some(event) = self.peer_events.recv() => Event::Peer(event),
-            _ = self.beat.tick() => Event::Beat,
+            // the log writer first, because it unblocks replies; ticks last, see `tick_is_due`
+            biased;
+            done = self.log_done.recv() => DriverInput::Log(done),
+            message = self.requests.recv() => DriverInput::Request(message),
+            Some(event) = self.peer_events.recv() => DriverInput::Peer(event),
+            _ = self.ticker.tick() => DriverInput::Tick,
         }
     }
 
-    /// Whether a tick is due while other inputs keep coming: under load something else is always ready first, and a node
-    /// without ticks neither sends heartbeats nor asks again. It comes after what was queued, so that a node that was
-    /// held up hears its leader before it counts the silence.
-    fn beat_is_due(&mut self) -> bool {
-        let mut context = Context::from_waker(Waker::noop()); // `next` registers the real one before it sleeps
-        self.beat.poll_tick(&mut context).is_ready()
+    /// Polls the ticker without waiting. Under load, `next` always finds another input ready first,
+    /// and without ticks the node would send no heartbeats or retries. Call this after draining the
+    /// queues, so that a node that has stalled handles its leader's messages before it advances its
+    /// election timer.
+    fn tick_is_due(&mut self) -> bool {
+        // `next` registers the real waker before it sleeps
+        let mut context = Context::from_waker(Waker::noop());
+        self.ticker.poll_tick(&mut context).is_ready()
     }
 
-    fn try_next(&mut self) -> Option<Event> {
+    fn try_next(&mut self) -> Option<DriverInput> {
         if let Ok(done) = self.log_done.try_recv() {
-            return Some(Event::Log(Some(done)));
+            return Some(DriverInput::Log(Some(done)));
         }
-        if let Ok(message) = self.intake.try_recv() {
-            return Some(Event::Intake(Some(message)));
+        if let Ok(message) = self.requests.try_recv() {
+            return Some(DriverInput::Request(Some(message)));
         }
-        self.peer_events.try_recv().ok().map(Event::Peer)
+        self.peer_events.try_recv().ok().map(DriverInput::Peer)
     }
 }
 
-impl<N: Net, C: Clock> Running<N, C> {
+impl<N: Net, C: Clock> RunningDriver<N, C> {
     fn step(&mut self, input: Input) {
         self.node.step(self.clock.monotonic(), self.clock.wall_us(), input);
     }
 
-    fn take(&mut self, event: Event) -> Result<(), FatalError> {
+    fn handle_input(&mut self, event: DriverInput) -> Result<(), FatalError> {
         match event {
-            Event::Beat => {
+            DriverInput::Tick => {
                 self.log.send_hint()?;
                 self.step(Input::Tick);
-                self.court_on();
-                self.save_meta_again()?;
-                if let Some(beats) = &mut self.leaving {
-                    *beats = beats.saturating_sub(1);
-                    self.step(Input::HandOver { to: None }); // at first nobody may have been heard of lately
+                self.tick_pending_member();
+                self.retry_meta_save()?;
+                if let Some(ticks) = &mut self.shutdown_ticks_left {
+                    *ticks = ticks.saturating_sub(1);
+                    // retry, because no follower may have been active enough at the last attempt
+                    self.step(Input::TransferLeadership { to: None });
                 }
             }
-            Event::Peer(event) => return self.take_peer(event),
-            Event::Intake(message) => return self.take_intake(message),
-            Event::Log(done) => return self.take_log(done),
+            DriverInput::Peer(event) => return self.handle_peer_event(event),
+            DriverInput::Request(message) => return self.handle_request(message),
+            DriverInput::Log(done) => return self.handle_log_event(done),
         }
         Ok(())
     }
 
-    fn take_peer(&mut self, event: PeerEvent) -> Result<(), FatalError> {
+    fn handle_peer_event(&mut self, event: PeerEvent) -> Result<(), FatalError> {
         match event {
-            PeerEvent::Heard { peer, heard } => return self.take_heard(peer, heard),
-            // What it had to write down now would not be written any more.
+            PeerEvent::State { peer, peer_state } => {
+                return self.handle_peer_state(peer, peer_state);
+            }
+            // The log is closed, so nothing that the frame requires could be persisted.
             PeerEvent::Frame { .. } if self.log.is_closed() => {}
             PeerEvent::Frame { from, frame } => {
-                let word = frame.word();
+                let time_sample = frame.time_sample();
                 if let Some(reading) = frame.clock_reading() {
-                    self.step(Input::PeerClock { from, reading }); // before the vote that may make this node lead
+                    // must precede the vote in this frame, which may elect this node
+                    self.step(Input::PeerClock { from, reading });
                 }
                 if !frame.ops.is_empty() {
                     self.step(Input::Forwarded { from, ops: frame.ops });
@@ -406,27 +445,27 @@ impl<N: Net, C: Clock> Running<N, C> {
                 if let Some(report) = frame.checkpoint.and_then(StateDigest::report) {
                     self.step(Input::PeerState { from, report });
                 }
-                if frame.rejoins > 0 {
-                    self.step(Input::RejoinAsked { from, incarnation: frame.rejoins });
+                if frame.rejoin_incarnation > 0 {
+                    self.step(Input::RejoinRequest { from, incarnation: frame.rejoin_incarnation });
                 }
-                if frame.asks_holders > 0 {
-                    self.tell_holders(from, frame.asks_holders);
+                if frame.match_index_query > 0 {
+                    self.send_match_indexes(from, frame.match_index_query);
                 }
-                if let Some(holders) = frame.holders {
-                    self.take_holders(holders);
+                if let Some(reply) = frame.match_indexes {
+                    self.handle_match_indexes(reply);
                 }
-                if let Some(word) = frame.rejoin_word {
-                    self.step(Input::RejoinTold { from, word });
+                if let Some(rejoin_reply) = frame.rejoin_reply {
+                    self.step(Input::RejoinReply { from, message: rejoin_reply });
                 }
                 if let Some(message) = frame.raft {
-                    self.step(Input::Peer { message, word });
+                    self.step(Input::Peer { message, time_sample });
                 }
             }
-            PeerEvent::Greeted { peer, incarnation, level } => {
+            PeerEvent::Handshake { peer, incarnation, level } => {
                 self.step(Input::PeerLevel { peer, incarnation, level });
             }
             PeerEvent::Claimed { peer, claim, was_dialled } => {
-                return self.take_claim(peer, &claim, was_dialled);
+                return self.handle_claim(peer, &claim, was_dialled);
             }
             PeerEvent::SecretReceived(_) => {}
             PeerEvent::Up { peer } => {
@@ -437,7 +476,9 @@ impl<N: Net, C: Clock> Running<N, C> {
                 self.status.set_connected(peer, false);
                 self.step(Input::Unreachable { peer });
             }
-            PeerEvent::SnapshotComes(arrival) => self.log.ask(LogRequest::Receive(arrival))?,
+            PeerEvent::SnapshotIncoming(arrival) => {
+                self.log.submit(LogRequest::Receive(arrival))?
+            }
             PeerEvent::SnapshotReceived { message, meta, received } => {
                 self.step(Input::SnapshotReceived { message, meta, received });
             }
@@ -448,179 +489,186 @@ impl<N: Net, C: Clock> Running<N, C> {
         Ok(())
     }
 
-    fn take_intake(&mut self, message: Option<Intake>) -> Result<(), FatalError> {
+    fn handle_request(&mut self, message: Option<DriverRequest>) -> Result<(), FatalError> {
         match message {
-            Some(Intake::Parcel { sequence, op }) => {
-                self.underway.begins(sequence);
-                self.step(Input::Parcel { sequence, op });
+            Some(DriverRequest::Proposal { sequence, op }) => {
+                self.commit_latency.submitted(sequence);
+                self.step(Input::Proposal { sequence, op });
             }
-            Some(Intake::Read { round }) => self.step(Input::Read { round }),
-            Some(Intake::Tick) => self.step(Input::TickWanted),
-            Some(Intake::Holders { question }) => self.ask_holders(question),
-            Some(Intake::Sync { index }) => self.log.ask(LogRequest::Sync { index })?,
-            Some(Intake::Applied { index, passed, registered }) => {
-                self.outbound.has_applied(index);
-                self.step(Input::Applied { index, passed, registered });
+            Some(DriverRequest::Read { round }) => self.step(Input::Read { round }),
+            Some(DriverRequest::Tick) => self.step(Input::TickRequested),
+            Some(DriverRequest::MatchIndexes { query_id }) => self.request_match_indexes(query_id),
+            Some(DriverRequest::Sync { index }) => self.log.submit(LogRequest::Sync { index })?,
+            Some(DriverRequest::Applied { index, applied_sequence, registered }) => {
+                self.outbound.set_applied(index);
+                self.step(Input::Applied { index, applied_sequence, registered });
             }
-            Some(Intake::Checkpoint(own)) => self.step(Input::Checkpoint(own)),
-            Some(Intake::Restored { index, stamp, level, gateways }) => {
-                // Also if more is to come before the node goes by it: an older copy of a member must not get a word in.
-                self.links
-                    .learn(gateways.iter().map(|(node, incarnation, _)| (*node, *incarnation)));
+            Some(DriverRequest::Checkpoint(checkpoint)) => self.step(Input::Checkpoint(checkpoint)),
+            Some(DriverRequest::Restored { index, stamp, level, gateways }) => {
+                // Record these now, even if replay continues, so that an old copy of a member is
+                // rejected.
+                self.links.record_incarnations(
+                    gateways.iter().map(|(node, incarnation, _)| (*node, *incarnation)),
+                );
                 self.step(Input::Restored { index, stamp, level, gateways });
-                self.links.learn(self.node.incarnations());
+                self.links.record_incarnations(self.node.incarnations());
             }
-            // Where the log was closed it has ended for that.
-            Some(Intake::RestoreFailed { why }) if !self.log.is_closed() => {
-                return Err(FatalError::Restore(why));
+            // A failure is expected if the log was closed during the restore.
+            Some(DriverRequest::RestoreFailed { error: reason }) if !self.log.is_closed() => {
+                return Err(FatalError::Restore(reason));
             }
-            Some(Intake::RestoreFailed { .. }) => {}
-            Some(Intake::SnapshotBegun { index }) => self.step(Input::SnapshotBegun { index }),
-            Some(Intake::Save) => self.step(Input::SnapshotAsked),
-            Some(Intake::ReadSnapshot) => {
-                self.log.ask(LogRequest::LoadSnapshot { to: self.meta.node_id })?;
+            Some(DriverRequest::RestoreFailed { .. }) => {}
+            Some(DriverRequest::SnapshotStarted { index }) => {
+                self.step(Input::SnapshotStarted { index })
             }
-            Some(Intake::SessionTime(time)) => self.step(Input::SessionTime(time)),
-            Some(Intake::HandOver { to }) => self.step(Input::HandOver { to }),
-            Some(Intake::Change { ticket, change }) => self.take_change(ticket, change),
-            Some(Intake::Shutdown) => {
-                // Otherwise the others would wait for a whole election timeout before they miss it.
-                self.step(Input::HandOver { to: None });
-                self.leaving = Some(self.hand_over_beats);
+            Some(DriverRequest::Save) => self.step(Input::SnapshotRequested),
+            Some(DriverRequest::ReadSnapshot) => {
+                self.log.submit(LogRequest::LoadSnapshot { to: self.meta.node_id })?;
             }
-            None => self.ended = true,
+            Some(DriverRequest::SetSessionTimeout(time)) => self.step(Input::SessionTime(time)),
+            Some(DriverRequest::TransferLeadership { to }) => {
+                self.step(Input::TransferLeadership { to })
+            }
+            Some(DriverRequest::Change { ticket, change }) => self.handle_change(ticket, change),
+            Some(DriverRequest::Shutdown) => {
+                // Without a transfer, the other nodes would wait for a full election timeout.
+                self.step(Input::TransferLeadership { to: None });
+                self.shutdown_ticks_left = Some(self.transfer_timeout_ticks);
+            }
+            None => self.stopped = true,
         }
         Ok(())
     }
 
-    /// Closes the log once leadership is another's, or nobody took it in time.
-    fn leave(&mut self) -> Result<(), FatalError> {
+    /// During shutdown, closes the log once leadership has been transferred or the transfer has
+    /// timed out.
+    fn continue_shutdown(&mut self) -> Result<(), FatalError> {
         let alone = self.node.is_sole_leader();
-        let Some(beats) = self.leaving else { return Ok(()) };
-        if !self.log.is_closed() && (alone || beats == 0 || self.node.role() != Role::Leader) {
-            self.log.ask(LogRequest::Close)?;
+        let Some(ticks) = self.shutdown_ticks_left else { return Ok(()) };
+        if !self.log.is_closed() && (alone || ticks == 0 || self.node.role() != Role::Leader) {
+            self.log.submit(LogRequest::Close)?;
         }
         Ok(())
     }
 
-    fn take_log(&mut self, done: Option<LogDone>) -> Result<(), FatalError> {
+    fn handle_log_event(&mut self, done: Option<LogEvent>) -> Result<(), FatalError> {
         match done {
-            Some(LogDone::Appended { number }) => self.step(Input::Persisted { number }),
-            Some(LogDone::Installed { number, meta, pieces }) => {
-                self.out(Outlet::Restore { index: meta.index, pieces });
+            Some(LogEvent::Appended { number }) => self.step(Input::Persisted { number }),
+            Some(LogEvent::Installed { number, meta, chunks }) => {
+                self.emit(DriverEvent::Restore { index: meta.index, chunks });
                 self.step(Input::Persisted { number });
             }
-            Some(LogDone::SnapshotsReplaced(snapshot)) => self.snapshots_replaced(snapshot),
-            Some(LogDone::NoSpace) => self.space(true),
-            Some(LogDone::SpaceReturned) => self.space(false),
-            Some(LogDone::SnapshotSaved { meta, compacted_to, free_bytes }) => {
+            Some(LogEvent::SnapshotsReplaced(snapshot)) => self.snapshots_replaced(snapshot),
+            Some(LogEvent::NoSpace) => self.set_disk_full(true),
+            Some(LogEvent::SpaceAvailable) => self.set_disk_full(false),
+            Some(LogEvent::SnapshotSaved { meta, compacted_to, free_bytes }) => {
                 self.step(Input::FreeBytes(free_bytes));
                 self.status.set_last_save_ms(self.clock.wall_ms());
                 self.step(Input::SnapshotSaved { meta, compacted_to });
             }
-            Some(LogDone::SnapshotFailed { why }) => {
-                tracing::error!(
-                    "a snapshot could not be saved ({why}); the log goes on without it"
-                );
+            Some(LogEvent::SnapshotFailed { error: reason }) => {
+                tracing::error!("failed to save a snapshot, keeping the log: {reason}");
                 self.step(Input::SnapshotFailed);
             }
-            Some(LogDone::SnapshotAbandoned) => self.step(Input::SnapshotAbandoned),
-            Some(LogDone::SnapshotLoading { to, snapshot }) if to == self.meta.node_id => {
-                self.out(Outlet::SnapshotRead(snapshot));
+            Some(LogEvent::SnapshotAbandoned) => self.step(Input::SnapshotAbandoned),
+            Some(LogEvent::SnapshotLoading { to, snapshot }) if to == self.meta.node_id => {
+                self.emit(DriverEvent::SnapshotRead(snapshot));
             }
-            Some(LogDone::SnapshotLoading { to, snapshot }) => self.send_snapshot(to, snapshot),
-            Some(LogDone::SnapshotUnreadable) => self.step(Input::SnapshotUnreadable),
-            Some(LogDone::EntriesRead { first, entries }) => {
+            Some(LogEvent::SnapshotLoading { to, snapshot }) => self.send_snapshot(to, snapshot),
+            Some(LogEvent::SnapshotUnreadable) => self.step(Input::SnapshotUnreadable),
+            Some(LogEvent::EntriesRead { first, entries }) => {
                 self.step(Input::EntriesRead { first, entries });
             }
-            Some(LogDone::Scrubbed { wants_snapshot }) => {
+            Some(LogEvent::Scrubbed { needs_snapshot }) => {
                 self.status.add_disk_scrub_round();
-                if wants_snapshot {
-                    self.step(Input::SnapshotAsked);
+                if needs_snapshot {
+                    self.step(Input::SnapshotRequested);
                 }
             }
-            Some(LogDone::Synced { index }) => {
+            Some(LogEvent::Synced { index }) => {
                 self.status.set_synced_index(index);
-                self.out(Outlet::StatusChanged);
+                self.emit(DriverEvent::StatusChanged);
             }
-            Some(LogDone::MetaSaved) => return self.meta_saved(),
-            Some(LogDone::MetaWithoutRoom) => self.meta_without_room(),
-            Some(LogDone::Fatal(error)) => return Err(FatalError::Log(error)),
-            Some(LogDone::Closed) | None if self.log.is_closed() => {
-                self.out(Outlet::Stopped);
-                self.ended = true;
+            Some(LogEvent::MetaSaved) => return self.meta_saved(),
+            Some(LogEvent::MetaNoSpace) => self.meta_save_deferred(),
+            Some(LogEvent::Fatal(error)) => return Err(FatalError::Log(error)),
+            Some(LogEvent::Closed) | None if self.log.is_closed() => {
+                self.emit(DriverEvent::Stopped);
+                self.stopped = true;
             }
-            Some(LogDone::Closed) | None => return Err(FatalError::WriterEnded),
+            Some(LogEvent::Closed) | None => return Err(FatalError::WriterStopped),
         }
         Ok(())
     }
 
-    fn space(&mut self, none: bool) {
-        if none {
+    fn set_disk_full(&mut self, is_full: bool) {
+        if is_full {
             tracing::error!(
-                "the disk is full: writes are refused until there is room again; reads go on"
+                "the disk is full: writes are rejected until space is freed; reads are still \
+                 served"
             );
         } else {
-            tracing::info!("the disk has room again: writes are taken");
+            tracing::info!("the disk has free space again: accepting writes");
         }
-        self.status.set_disk_full(none);
-        self.step(Input::NoSpace(none));
-        self.out(Outlet::StatusChanged);
+        self.status.set_disk_full(is_full);
+        self.step(Input::NoSpace(is_full));
+        self.emit(DriverEvent::StatusChanged);
     }
 
-    fn send_snapshot(&mut self, to: u64, snapshot: Option<Reading>) {
-        let Some(mut message) = self.announced.remove(&to) else { return };
-        let Some(reading) = snapshot else {
+    fn send_snapshot(&mut self, to: u64, snapshot: Option<SnapshotStream>) {
+        let Some(mut message) = self.snapshot_messages.remove(&to) else { return };
+        let Some(stream) = snapshot else {
             self.step(Input::SnapshotUnreadable);
             return self.step(Input::SnapshotSent { to, arrived: false });
         };
-        // The newest on disk may be newer than the one that raft announced.
-        if let Some(announced) = &mut message.snapshot {
-            announced.metadata = Some(SnapshotMetadata::from_meta(&reading.meta));
+        // The latest snapshot on disk may be newer than the one in Raft's message.
+        if let Some(snapshot) = &mut message.snapshot {
+            snapshot.metadata = Some(SnapshotMetadata::from_meta(&stream.meta));
         }
         let to = message.to;
-        if self.node.lost_to().is_some() || !self.links.send_snapshot(message, reading) {
+        if self.node.winning_checkpoint().is_some() || !self.links.send_snapshot(message, stream) {
             self.step(Input::SnapshotSent { to, arrived: false });
         }
     }
 
-    /// Ends a turn: lets the node form entries and readies, publishes figures, carries out what the node wants.
-    fn turn(&mut self) -> Result<(), FatalError> {
-        self.node.turn(self.clock.monotonic(), self.clock.wall_us());
+    /// Lets the node build entries and process its ready state, publishes the status, and executes
+    /// the node's outputs.
+    fn finish_iteration(&mut self) -> Result<(), FatalError> {
+        self.node.flush(self.clock.monotonic(), self.clock.wall_us());
         self.publish_rejoin();
-        self.note_divergence()?;
-        self.underway.committed(self.node.committed_parcel(), self.status.commits());
+        self.update_divergence()?;
+        self.commit_latency.committed(self.node.committed_sequence(), self.status.commit_latency());
         if self.publish() {
-            self.out(Outlet::StatusChanged);
+            self.emit(DriverEvent::StatusChanged);
         }
-        self.note_members()?;
+        self.sync_members()?;
         while let Some(output) = self.node.poll() {
-            self.carry_out(output)?;
+            self.execute_output(output)?;
         }
         self.outbound.flush()
     }
 
-    /// Says what a node waits for that has lost its log.
+    /// Publishes and logs what a rejoining node is waiting for.
     fn publish_rejoin(&self) {
         if !self.node.is_rejoining() && !self.status.is_rejoining() {
             return;
         }
-        let waits_for = self.node.rejoin_waits_for();
-        if self.status.set_waiting(&waits_for) && !waits_for.is_empty() {
-            tracing::warn!("{waits_for}");
+        let reason = self.node.rejoin_status();
+        if self.status.set_wait_reason(&reason) && !reason.is_empty() {
+            tracing::warn!("{reason}");
         }
     }
 
-    /// Publishes figures; answers whether somebody may have waited for the change.
+    /// Updates `Status`. Returns whether the role, the leader or the sole-voter flag has changed.
     fn publish(&self) -> bool {
         let (node, status) = (&self.node, &self.status);
         let changed = node.role() != status.role()
             || node.leader_id() != status.leader_id()
             || node.is_sole_leader() != status.sole_voter();
-        assert!(node.term() >= status.term(), "the published term never falls");
+        assert!(node.term() >= status.term(), "the published term never decreases");
         assert!(
             node.commit_index() >= status.commit_index(),
-            "the published commit index never falls"
+            "the published commit index never decreases"
         );
         status.set_role(node.role());
         status.set_leader_id(node.leader_id());
@@ -629,8 +677,13 @@ impl<N: Net, C: Clock> Running<N, C> {
         }
         status.set_term(node.term());
         status.set_commit_index(node.commit_index());
-        // The snapshot of a repair is needed although the log is past it.
-        self.links.has_come_to(if node.lost_to().is_some() { 0 } else { node.commit_index() });
+        // During a repair, the node must accept a snapshot even if its commit index is already
+        // higher.
+        self.links.set_commit_index(if node.winning_checkpoint().is_some() {
+            0
+        } else {
+            node.commit_index()
+        });
         status.set_last_index(node.last_index());
         status.set_snapshot_index(node.snapshot_index());
         status.set_snapshot_bytes(node.snapshot_bytes());
@@ -647,69 +700,80 @@ impl<N: Net, C: Clock> Running<N, C> {
         let now = self.clock.monotonic();
         status.set_time(now, node.log_time_us(now), node.wall_offset());
         if changed && node.role() == Role::Leader {
-            tracing::info!("node {} leads in term {}", self.meta.node_id, node.term());
+            tracing::info!("node {} is the leader in term {}", self.meta.node_id, node.term());
         }
         changed
     }
 
-    fn carry_out(&mut self, output: Output) -> Result<(), FatalError> {
+    fn execute_output(&mut self, output: Output) -> Result<(), FatalError> {
         match output {
-            Output::Persist { number, entries, hard_state, vital } => {
-                self.log.ask(LogRequest::Append { number, entries, hard_state, vital })?;
+            Output::Persist { number, entries, hard_state, must_sync } => {
+                self.log.submit(LogRequest::Append { number, entries, hard_state, must_sync })?;
             }
-            Output::Hint { number, hard_state } => self.log.hold_hint(number, hard_state),
-            Output::Discard { received } => self.log.ask(LogRequest::Discard { received })?,
+            Output::CommitHint { number, hard_state } => self.log.defer_hint(number, hard_state),
+            Output::DiscardSnapshot { received } => {
+                self.log.submit(LogRequest::Discard { received })?
+            }
             Output::Install { number, meta, received, hard_state } => {
                 self.outbound.end_replay();
-                self.log.ask(LogRequest::Install { number, meta, received, hard_state })?;
+                self.log.submit(LogRequest::Install { number, meta, received, hard_state })?;
             }
-            Output::Send { message, word } => {
-                self.links.send(message.to, &PeerFrame::of_raft(message, word, &self.clock));
+            Output::Send { message, time_sample } => {
+                self.links
+                    .send(message.to, &PeerFrame::from_raft(message, time_sample, &self.clock));
             }
-            // On a slow link, copies of proposals that are still queued would delay the new ones.
+            // On a slow link, resending proposals that are still queued would delay new proposals.
             Output::Forward { to, is_repeat: true, .. } if self.links.has_queued_ops(to) => {}
             Output::Forward { to, ops, .. } => self.forward(to, ops),
             Output::SendSnapshot { message } => {
                 let to = message.to;
-                self.announced.insert(to, message);
-                self.log.ask(LogRequest::LoadSnapshot { to })?;
+                self.snapshot_messages.insert(to, message);
+                self.log.submit(LogRequest::LoadSnapshot { to })?;
             }
-            Output::ReadEntries { range } => self.log.ask(LogRequest::ReadEntries { range })?,
+            Output::ReadEntries { range } => self.log.submit(LogRequest::ReadEntries { range })?,
             Output::Apply { entries } => {
-                self.links.learn(self.node.incarnations()); // these entries may have raised them
-                self.out(Outlet::Apply { entries });
+                // these entries may register newer incarnations
+                self.links.record_incarnations(self.node.incarnations());
+                self.emit(DriverEvent::Apply { entries });
             }
-            Output::ReadIndex { round, index } => self.out(Outlet::ReadIndex { round, index }),
+            Output::ReadIndex { round, index } => {
+                self.emit(DriverEvent::ReadIndex { round, index })
+            }
             Output::TakeSnapshot => {
-                let (pieces, received) = mpsc::channel(PIECES_MAX);
-                self.pieces = Some(received);
-                self.out(Outlet::TakeSnapshot { pieces });
+                let (chunks, received) = mpsc::channel(CHUNKS_MAX);
+                self.chunks = Some(received);
+                self.emit(DriverEvent::TakeSnapshot { chunks });
             }
-            Output::AbandonSnapshot => self.pieces = None,
+            Output::AbandonSnapshot => self.chunks = None,
             Output::SaveSnapshot { meta, compact_to } => {
-                if let Some(pieces) = self.pieces.take() {
-                    self.log.ask(LogRequest::SaveSnapshot { meta, pieces, compact_to })?;
+                if let Some(chunks) = self.chunks.take() {
+                    self.log.submit(LogRequest::SaveSnapshot { meta, chunks, compact_to })?;
                 }
             }
-            Output::ChangeRefused { ticket, why } => self.refuse_change(ticket, &why),
-            Output::Tell { to, report } => self.send_report(to, report),
+            Output::ChangeRejected { ticket, error: reason } => self.reject_change(ticket, &reason),
+            Output::SendStateReport { to, report } => self.send_report(to, report),
             Output::ReplaceSnapshots { meta, received } => {
-                self.log.ask(LogRequest::ReplaceSnapshots { meta, received })?;
+                self.log.submit(LogRequest::ReplaceSnapshots { meta, received })?;
             }
-            Output::Replayed => self.out(Outlet::Replayed),
-            Output::AskRejoin => {
-                let frame = PeerFrame { rejoins: self.meta.incarnation, ..PeerFrame::default() };
+            Output::Replayed => self.emit(DriverEvent::Replayed),
+            Output::SendRejoinRequest => {
+                let frame =
+                    PeerFrame { rejoin_incarnation: self.meta.incarnation, ..PeerFrame::default() };
                 self.links.send_all(&frame);
             }
-            Output::TellRejoin { to, word } => {
-                self.links.send(to, &PeerFrame { rejoin_word: Some(word), ..PeerFrame::default() });
+            Output::SendRejoinReply { to, message } => {
+                self.links
+                    .send(to, &PeerFrame { rejoin_reply: Some(message), ..PeerFrame::default() });
             }
             Output::Rejoined => {
-                tracing::info!("all data is back from the other nodes: this node votes again");
-                self.meta.rejoin = Rejoin::Needless;
+                tracing::info!(
+                    "rejoin complete: all data was recovered from the other nodes, and this node \
+                     votes again"
+                );
+                self.meta.rejoin = RejoinState::NotNeeded;
                 self.save_meta(true)?;
             }
-            Output::LogLost(lost) => return self.lose_log(lost),
+            Output::LogLost(lost) => return self.handle_lost_log(lost),
             Output::RepeatedDivergence(error) => {
                 return self.stop_after_saving_meta(FatalError::Diverged(error));
             }
@@ -718,7 +782,7 @@ impl<N: Net, C: Clock> Running<N, C> {
         Ok(())
     }
 
-    /// Sends ops in frames of a bounded size, in order.
+    /// Forwards ops in order, in frames of at most `FORWARD_BYTES_MAX` bytes.
     fn forward(&self, to: u64, ops: Vec<Bytes>) {
         let mut ops = ops.into_iter().peekable();
         while ops.peek().is_some() {
@@ -733,7 +797,7 @@ impl<N: Net, C: Clock> Running<N, C> {
         }
     }
 
-    fn out(&mut self, message: Outlet) {
+    fn emit(&mut self, message: DriverEvent) {
         self.outbound.push(message);
     }
 }

@@ -1,27 +1,27 @@
-//! From a data directory to a driver and a log writer that are ready to run.
+//! Recovers a data directory and builds the driver and the log writer.
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 
 use super::wal_queue::LOG_MESSAGES_MAX;
 use super::{Driver, ReplicationConfig};
 use crate::api::FencedError;
-use crate::membership::bootstrap::Record;
-use crate::membership::voters::Electorate;
-use crate::membership::{Goal, Member, Membership, Roster};
-use crate::node::dedup::Sessions;
-use crate::node::io::Known;
-use crate::node::{NodeStart, Replayed};
+use crate::membership::bootstrap::BootstrapRecord;
+use crate::membership::voters::VoterSet;
+use crate::membership::{LearnerGoal, Member, MemberList, Membership};
+use crate::node::dedup::GatewaySessions;
+use crate::node::io::KnownVoters;
+use crate::node::{InitialState, ReplayedEntries};
 use crate::ports::Disk;
-use crate::secret::{ClusterSecret, Random};
+use crate::secret::{ClusterSecret, SecureRng};
 use crate::storage::{
-    self, Barred, Copies, Damage, Entries, LogDone, LogRequest, LogStore, NodeMeta, Recovered,
-    Rejoin, StoreError, WorkerLink, Workers, write_loop,
+    self, CopyPolicy, DamagePolicy, EntryBatches, FenceReason, LogEvent, LogRequest, LogStore,
+    NodeMeta, Recovered, RejoinState, StorageWorkers, StoreError, WorkerHandle, write_loop,
 };
 use crate::types::{HardState, LogEntry, SnapshotMeta, stamp_of};
 
-/// Why a node cannot start.
+/// An error that prevents a node from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The data directory cannot be used.
@@ -39,20 +39,21 @@ pub enum OpenError {
     },
     /// The data directory belongs to another cluster.
     #[error(
-        "this data directory belongs to the cluster of nodes {stored:?}, but the flags name {configured:?}. Nothing was changed. Start \
-         with the cluster's own --cluster, or choose another --dir. To let a node on its own grow, start it with a --cluster that names \
-         it alone, and add the others with `steadfast cluster add`."
+        "this data directory belongs to the cluster of nodes {stored:?}, but the configuration \
+         lists {configured:?}. Nothing was changed. Use that cluster's --cluster, or choose \
+         another --dir. To grow a single node into a cluster, start it with a --cluster that \
+         lists only itself, and add the others with `steadfast cluster add`."
     )]
     OtherCluster {
-        /// The members by the data directory.
+        /// The members stored in the data directory.
         stored: Vec<u64>,
-        /// The members by the settings.
+        /// The members in the configuration.
         configured: Vec<u64>,
     },
-    /// The node's identity passes its checksum, but its members cannot be decoded.
+    /// The node metadata passes its checksum, but its member list cannot be decoded.
     #[error(
-        "the file `meta` in the data directory lists the members in a format that this release does not know. Nothing was changed. \
-         Start the release that wrote this directory."
+        "the file `meta` in the data directory lists the members in a format that this release \
+         does not support. Nothing was changed. Start the release that wrote this directory."
     )]
     UnknownMembers,
     /// The node must not take part in its cluster again.
@@ -60,121 +61,133 @@ pub enum OpenError {
     Fenced(FencedError),
 }
 
-/// What an operator can do about a damaged directory. Other errors of the store give their own advice.
+/// Returns advice for a damaged directory. Other storage errors include their own advice.
 fn advice_on_damage(error: &StoreError) -> String {
     if !matches!(error, StoreError::Damaged { .. }) {
         return String::new();
     }
     format!(
-        ". This node does not start, so that it can't serve or vote on less than it promised; no file was changed. \
-         If this is one of several nodes, the others hold the data: replace this node by a new one with an empty \
-         directory (steadfast cluster replace). If it is alone, restore a backup of the directory: empty it, unpack the \
-         backup, and wait until `tar` has ended. To salvage the readable data instead, run this and then start the \
-         node from NEW_DIR: {}",
+        ". This node does not start, because it may have lost acknowledged data; no file was \
+         changed. In a multi-node cluster, the other nodes have the data: replace this node with \
+         a new one that has an empty directory (steadfast cluster replace). For a single node, \
+         restore a backup: empty the directory, unpack the backup, and wait for `tar` to finish. \
+         To salvage the readable data instead, run this and then start the node from NEW_DIR: {}",
         error.salvage_command().unwrap_or_else(|| storage::salvage_command("DIR"))
     )
 }
 
 /// A recovered data directory.
-pub struct Opened<D: Disk> {
+pub struct RecoveredNode<D: Disk> {
     config: ReplicationConfig,
     store: LogStore<D>,
     meta: NodeMeta,
-    random: Random,
+    random: SecureRng,
     hard_state: HardState,
     snapshot: Option<SnapshotMeta>,
-    /// What raft is not told of, before `entries`.
-    replayed: Option<(Replayed, Entries)>,
+    /// The entries before `entries`, which are replayed without Raft.
+    replayed: Option<(ReplayedEntries, EntryBatches)>,
     entries: Vec<LogEntry>,
-    /// The gateways that the log knows: (node, incarnation).
+    /// The gateways found in the log, as (node, incarnation).
     incarnations: Vec<(u64, u64)>,
 }
 
-/// What must be known of a log before it is applied.
+/// Information that is needed from the log before it is applied.
 #[derive(Default)]
-struct Logged {
-    sessions: Sessions,
+struct LogSummary {
+    sessions: GatewaySessions,
     /// The highest stamp, in milliseconds.
     stamp_ms: u64,
 }
 
-/// The log writer, to be run wherever `fdatasync` may block.
-pub struct Writer<D: Disk> {
+/// The log writer. It must run on a thread where `fdatasync` may block.
+pub struct LogWriterTask<D: Disk> {
     store: LogStore<D>,
-    worker: WorkerLink<D::File>,
+    worker: WorkerHandle<D::File>,
     requests: mpsc::Receiver<LogRequest>,
-    done: mpsc::Sender<LogDone>,
+    done: mpsc::Sender<LogEvent>,
 }
 
-/// Recovers a data directory and draws a new incarnation, synced before it is used.
+/// Recovers a data directory and generates a new incarnation, which is synced before it is used.
 ///
 /// # Errors
 /// See `OpenError`.
-pub async fn open<D: Disk>(config: ReplicationConfig, disk: D) -> Result<Opened<D>, OpenError> {
-    // Before anything is changed, as the message says.
+pub async fn open<D: Disk>(
+    config: ReplicationConfig,
+    disk: D,
+) -> Result<RecoveredNode<D>, OpenError> {
+    // Run these checks before modifying the directory, because their error messages state that
+    // nothing was changed.
     let mut log = config.log;
-    if let Some(meta) = storage::identity(&disk).map_err(refused)? {
+    if let Some(meta) = storage::read_meta(&disk).map_err(store_error)? {
         check_owner(&config, &meta)?;
-        log.copies = copies(&config, &meta);
-        log.damage = damage(&meta);
-        // One of several may have to lead before all is applied; where memory is short there is no room for that.
-        let holds_log = meta.is_one_of_several() && config.held_bytes == u64::MAX;
-        log.held_bytes = if holds_log { u64::MAX } else { 0 };
+        log.copies = copy_policy(&config, &meta);
+        log.damage = damage_policy(&meta);
+        // A member of a multi-node cluster may become the leader before replay ends, so it keeps
+        // the log in memory unless memory is limited.
+        let holds_log = meta.has_peers() && config.held_bytes == u64::MAX;
+        log.cached_entry_bytes = if holds_log { u64::MAX } else { 0 };
     }
-    log.holds_state = false;
-    let (drawn, entropy) = (disk.draw_id(), disk.draw_id());
-    let (mut store, mut recovered) = storage::open(disk, log).await.map_err(refused)?;
-    if is_planted(Canary::RecoverySkipped) {
+    log.keep_snapshot_in_memory = false;
+    let (random_id, entropy) = (disk.random_id(), disk.random_id());
+    let (mut store, mut recovered) = storage::open(disk, log).await.map_err(store_error)?;
+    if is_injected(Canary::RecoverySkipped) {
         recovered = Recovered { meta: recovered.meta, ..Recovered::default() };
     }
     recovered.notes.iter().for_each(|note| tracing::warn!("{note}"));
     let mut meta = if let Some(meta) = recovered.meta {
         meta
     } else {
-        // Whoever knows it can speak in this node's name, so it must not follow from what clients are told: the cluster's id
-        // tells the seed.
+        // Anyone who knows the storage id can impersonate this node. The id should therefore not be
+        // derived from the seed, which clients can infer from the cluster id.
         let from_seed =
             || (u128::from(config.seed) << 64) | u128::from(config.seed.rotate_left(17) ^ 0xA5A5);
-        let storage_id = drawn.unwrap_or_else(from_seed);
+        let storage_id = random_id.unwrap_or_else(from_seed);
         NodeMeta { node_id: config.node_id, storage_id: storage_id.max(1), ..NodeMeta::default() }
     };
-    meta.node_id = config.node_id; // `check_owner` allows another id until the node belongs to a cluster
-    meta.barred.take_if(|why| is_lifted(&config, *why));
-    let (is_new, kept) = (meta.incarnation == 0, is_planted(Canary::IncarnationKept));
+    // `check_owner` allows the id to change until the node belongs to a cluster
+    meta.node_id = config.node_id;
+    meta.fenced.take_if(|reason| is_fence_lifted(&config, *reason));
+    let (is_new, kept) = (meta.incarnation == 0, is_injected(Canary::IncarnationReused));
     if is_new || !kept {
         meta.incarnation = next_incarnation(meta.incarnation, config.seed);
     }
-    // Where others may reach it, one of them may know it with another disk: it listens first, like any node that forms a cluster.
+    // Only a standalone node forms its cluster here. Peers may know a networked node from before it
+    // lost its disk, so such a node must go through bootstrap.
     if config.members.is_empty() && !config.joins && meta.formation.is_empty() {
-        let record = Record::alone(meta.node_id, meta.storage_id);
+        let record = BootstrapRecord::single_node(meta.node_id, meta.storage_id);
         meta.formation = record.encode();
-        let founders = founders(&record, &config.members, &Roster::default());
-        (meta.roster, meta.electorate) = (founders.roster.encode(), Electorate::of(&founders));
+        let initial_membership =
+            bootstrap_membership(&record, &config.members, &MemberList::default());
+        (meta.member_list, meta.voter_set) = (
+            initial_membership.member_list.encode(),
+            VoterSet::from_membership(&initial_membership),
+        );
     }
-    let random = Random::new(entropy, config.seed, meta.incarnation);
+    let random = SecureRng::new(entropy, config.seed, meta.incarnation);
     update_secret(&mut meta, &config, &random);
-    if is_new || !is_planted(Canary::IncarnationNotSaved) {
-        store.save_meta(meta.clone()).await.map_err(refused)?;
+    if is_new || !is_injected(Canary::IncarnationNotSaved) {
+        store.save_meta(meta.clone()).await.map_err(store_error)?;
     }
-    store.keep_reserve().await.map_err(refused)?;
+    store.refill_reserve().await.map_err(store_error)?;
     let Recovered { hard_state, snapshot, span, entries, .. } = recovered;
     let snapshot = snapshot.map(|(meta, _)| meta);
-    let mut logged = Logged::default();
-    // A node alone has no peer to judge, and leads only when its state has told it the time.
-    if meta.is_one_of_several() {
-        for piece in store.entries(&span).map_err(refused)? {
-            logged.follow(&piece.map_err(refused)?);
+    let mut summary = LogSummary::default();
+    // A single node does not need the summary. It has no peers to validate, and it becomes the
+    // leader only after its restored state has supplied the log time.
+    if meta.has_peers() {
+        for chunk in store.entries(&span).map_err(store_error)? {
+            summary.observe(&chunk.map_err(store_error)?);
         }
     }
     let replayed = span.last().map(|last| {
         let (terms, bytes) = (span.terms().clone(), span.bytes());
-        let replayed = Replayed { last, terms, bytes, stamp_ms: logged.stamp_ms };
+        let replayed = ReplayedEntries { last, terms, bytes, stamp_ms: summary.stamp_ms };
         Ok((replayed, store.entries(&span)?))
     });
-    let replayed = replayed.transpose().map_err(refused)?;
-    logged.follow(&entries);
-    let incarnations = logged.sessions.incarnations().collect();
-    Ok(Opened {
+    let replayed = replayed.transpose().map_err(store_error)?;
+    summary.observe(&entries);
+    let incarnations = summary.sessions.incarnations().collect();
+    Ok(RecoveredNode {
         config,
         store,
         meta,
@@ -187,76 +200,81 @@ pub async fn open<D: Disk>(config: ReplicationConfig, disk: D) -> Result<Opened<
     })
 }
 
-/// Gives a node that belongs to a cluster a stored secret, also a single or recovered one, so that it can grow. A member of several stores
-/// a configured secret only after a peer has accepted it.
-fn update_secret(meta: &mut NodeMeta, config: &ReplicationConfig, random: &Random) {
+/// Ensures that every member has a stored secret, so that even a single or recovered node can later
+/// be expanded into a cluster. A member of a multi-node cluster stores a configured secret only
+/// after a peer has accepted it.
+fn update_secret(meta: &mut NodeMeta, config: &ReplicationConfig, random: &SecureRng) {
     if meta.formation.is_empty() {
         return;
     }
-    if !config.secret.is_empty() && !meta.is_one_of_several() {
+    if !config.secret.is_empty() && !meta.has_peers() {
         meta.secret = config.secret.clone();
     } else if meta.secret.is_empty() {
         meta.secret = ClusterSecret::generate(random);
     }
 }
 
-impl Logged {
-    fn follow(&mut self, entries: &[LogEntry]) {
+impl LogSummary {
+    fn observe(&mut self, entries: &[LogEntry]) {
         for entry in entries {
-            self.sessions.follow(&entry.payload);
+            self.sessions.observe_entry(&entry.payload);
             self.stamp_ms =
                 self.stamp_ms.max(stamp_of(&entry.payload).map_or(0, |stamp| stamp.time.0));
         }
     }
 }
 
-/// The data directory can't be used.
-fn refused(error: StoreError) -> OpenError {
+/// Wraps a storage error and records its coverage mark.
+fn store_error(error: StoreError) -> OpenError {
     coverage::reached(match &error {
         StoreError::Damaged { .. } => Mark::StartRefusedDamaged,
         StoreError::Io { .. } => Mark::StartRefusedByDisk,
-        StoreError::Copied { .. } | StoreError::Mixed { .. } | StoreError::Displaced { .. } => {
-            Mark::StartRefusedCopy
-        }
+        StoreError::Copied { .. }
+        | StoreError::PartialRestore { .. }
+        | StoreError::FilesReplaced { .. } => Mark::StartRefusedCopy,
     });
     OpenError::Store(error)
 }
 
-/// What a node promised to others holds for it, not for a copy of its directory; a node alone promised nothing to anybody but its clients,
-/// who restore a backup because they want it back as it was.
-fn copies(config: &ReplicationConfig, meta: &NodeMeta) -> Copies {
-    let is_refused =
-        meta.is_one_of_several() && !config.adopt_copy && !is_planted(Canary::CopyTaken);
-    if is_refused { Copies::Refused } else { Copies::Taken }
+/// Returns whether the node may start from a copy of its directory. A copy may lack votes and
+/// entries that the node has acknowledged to peers. A single node has no peers, so restoring its
+/// backup is safe.
+fn copy_policy(config: &ReplicationConfig, meta: &NodeMeta) -> CopyPolicy {
+    let reject = meta.has_peers() && !config.adopt_copy && !is_injected(Canary::CopyAccepted);
+    if reject { CopyPolicy::Reject } else { CopyPolicy::Adopt }
 }
 
-/// The data of one of three voters or more is with the others, who can do without it until it is made good. Of two the other could not.
-pub(super) fn damage(meta: &NodeMeta) -> Damage {
-    let is_with_others = meta.electorate.can_spare_one() || meta.rejoin != Rejoin::Needless;
-    if is_with_others { Damage::SetAside } else { Damage::Refused }
+/// Returns how to handle a damaged log. With three or more voters, the other voters have the data
+/// and keep a quorum during the repair. With only two, the remaining voter is not a quorum.
+pub(super) fn damage_policy(meta: &NodeMeta) -> DamagePolicy {
+    let is_recoverable =
+        meta.voter_set.tolerates_one_failure() || meta.rejoin != RejoinState::NotNeeded;
+    if is_recoverable { DamagePolicy::Quarantine } else { DamagePolicy::Reject }
 }
 
-/// What is left of what a node knew that has lost its log; none if it has not.
-pub(super) fn known(meta: &NodeMeta) -> Option<Known> {
-    let roster = roster_of(meta);
-    let coming = roster.iter().filter(|(_, listed)| listed.goal != Goal::Learner);
-    let coming = coming.map(|(id, _)| id).collect();
-    let electorate = meta.electorate.clone();
-    (meta.rejoin != Rejoin::Needless).then_some(Known { electorate, coming })
+/// Returns the membership that a node remembers after losing its log, or `None` if it is not
+/// rejoining.
+pub(super) fn rejoin_info(meta: &NodeMeta) -> Option<KnownVoters> {
+    let member_list = member_list_of(meta);
+    let future_voters =
+        member_list.iter().filter(|(_, listed)| listed.goal != LearnerGoal::Learner);
+    let prospective = future_voters.map(|(id, _)| id).collect();
+    let voter_set = meta.voter_set.clone();
+    (meta.rejoin != RejoinState::NotNeeded).then_some(KnownVoters { voter_set, prospective })
 }
 
-/// Starts are counted in the upper half; the lower half is drawn, so that a node started from an older copy of its directory
-/// never speaks under a number that it has used.
+/// Returns the next incarnation. The upper half counts restarts. The lower half is random, so a
+/// node started from an older copy of its directory never reuses an incarnation.
 fn next_incarnation(last: u64, seed: u64) -> u64 {
     (((last >> 32) + 1) << 32) | (seed & 0xFFFF_FFFF)
 }
 
-/// An operator may know that the other cluster is the one that is not to count.
-fn is_lifted(config: &ReplicationConfig, why: Barred) -> bool {
-    why == Barred::Outgrown && config.adopt_copy
+/// Whether the operator has overridden a split-brain fence with `--adopt-copy`.
+fn is_fence_lifted(config: &ReplicationConfig, reason: FenceReason) -> bool {
+    reason == FenceReason::LeftBehind && config.adopt_copy
 }
 
-/// Whether the flags fit what the data directory says.
+/// Checks that the configuration matches the data directory.
 fn check_owner(config: &ReplicationConfig, meta: &NodeMeta) -> Result<(), OpenError> {
     if meta.formation.is_empty() {
         return Ok(());
@@ -264,52 +282,64 @@ fn check_owner(config: &ReplicationConfig, meta: &NodeMeta) -> Result<(), OpenEr
     if meta.node_id != config.node_id {
         return Err(OpenError::OtherNode { stored: meta.node_id, configured: config.node_id });
     }
-    // Read as empty, the members would make a member of several nodes act as if it were alone.
-    let has_bad_roster = !meta.roster.is_empty() && Roster::decode(&meta.roster).is_none();
-    if has_bad_roster || Record::decode(&meta.formation).is_none() {
+    // Treating the list as empty would make a member of a multi-node cluster act as a single node.
+    let has_bad_member_list =
+        !meta.member_list.is_empty() && MemberList::decode(&meta.member_list).is_none();
+    if has_bad_member_list || BootstrapRecord::decode(&meta.formation).is_none() {
         return Err(OpenError::UnknownMembers);
     }
-    let roster = roster_of(meta);
-    if let Some(why) = meta.barred.filter(|why| !is_lifted(config, *why)) {
-        return Err(OpenError::Fenced(FencedError::new(meta.node_id, why)));
+    let member_list = member_list_of(meta);
+    if let Some(reason) = meta.fenced.filter(|fence_reason| !is_fence_lifted(config, *fence_reason))
+    {
+        return Err(OpenError::Fenced(FencedError::new(meta.node_id, reason)));
     }
     let others = |ids: Vec<u64>| ids.into_iter().filter(|id| *id != meta.node_id);
-    let mut named: Vec<u64> =
+    let mut configured_ids: Vec<u64> =
         others(config.members.iter().map(|member| member.id).collect()).collect();
-    named.sort_unstable();
-    let known: Vec<u64> = others(roster.ids()).collect();
-    // Once members have changed, the flags say where they were in the beginning at the most; the log knows who they are.
-    let changed = roster.version() > 0 && !config.members.is_empty();
-    if named != known && !changed && !named.iter().any(|id| known.contains(id)) {
-        let with_own = |ids: &[u64]| {
+    configured_ids.sort_unstable();
+    let stored_ids: Vec<u64> = others(member_list.ids()).collect();
+    // After a membership change, the configured list may be outdated and only the log is
+    // authoritative.
+    let changed = member_list.version() > 0 && !config.members.is_empty();
+    if configured_ids != stored_ids
+        && !changed
+        && !configured_ids.iter().any(|id| stored_ids.contains(id))
+    {
+        let with_local_id = |ids: &[u64]| {
             let mut ids = [ids, &[meta.node_id]].concat();
             ids.sort_unstable();
             ids
         };
-        let (stored, configured) = (with_own(&known), with_own(&named));
+        let (stored, configured) = (with_local_id(&stored_ids), with_local_id(&configured_ids));
         return Err(OpenError::OtherCluster { stored, configured });
     }
-    if named != known {
+    if configured_ids != stored_ids {
         tracing::warn!(
-            "--cluster names the nodes {named:?} besides this one, but the members are {known:?} by what this node knows: these count"
+            "--cluster lists the peers {configured_ids:?}, but the stored member list has \
+             {stored_ids:?}; using the stored list"
         );
     }
     Ok(())
 }
 
-/// The member list in a node's identity. It is empty before the cluster has formed; `check_owner` rejects one that cannot be decoded.
-fn roster_of(meta: &NodeMeta) -> Roster {
-    Roster::decode(&meta.roster).unwrap_or_default()
+/// Returns the member list in the node metadata. It is empty before the cluster has formed.
+/// `check_owner` rejects a list that cannot be decoded.
+fn member_list_of(meta: &NodeMeta) -> MemberList {
+    MemberList::decode(&meta.member_list).unwrap_or_default()
 }
 
-/// The members as the cluster was formed.
-pub(super) fn founders(record: &Record, members: &[Member], told: &Roster) -> Membership {
-    let roster = Roster::founding(record, members, told);
-    Membership { roster, ..Membership::of_voters(&record.voters()) }
+/// Returns the membership with which the cluster was bootstrapped.
+pub(super) fn bootstrap_membership(
+    record: &BootstrapRecord,
+    members: &[Member],
+    stored_list: &MemberList,
+) -> Membership {
+    let member_list = MemberList::initial(record, members, stored_list);
+    Membership { member_list, ..Membership::with_voters(&record.voters()) }
 }
 
-impl<D: Disk> Opened<D> {
-    /// This start's incarnation.
+impl<D: Disk> RecoveredNode<D> {
+    /// Returns the incarnation of this run.
     pub fn incarnation(&self) -> u64 {
         self.meta.incarnation
     }
@@ -319,36 +349,40 @@ impl<D: Disk> Opened<D> {
         self.meta.node_id
     }
 
-    /// The loops to run. The workers block for longer than the log writer, so each wants a thread even where the others share one.
-    pub fn into_parts(mut self) -> (Workers<D>, Writer<D>, Driver) {
-        let (worker, link) = self.store.worker();
+    /// Returns the loops to run. The workers block for longer than the log writer, so each needs
+    /// its own thread even if the other loops share one.
+    pub fn into_parts(mut self) -> (StorageWorkers<D>, LogWriterTask<D>, Driver) {
+        let (worker, link) = self.store.create_workers();
         let (log, requests) = mpsc::channel(LOG_MESSAGES_MAX);
         let (done, log_done) = mpsc::channel(LOG_MESSAGES_MAX);
         let snapshot = self.snapshot;
-        // If it can't be opened any more, nothing comes, and the event loop says so.
+        // If the snapshot cannot be opened, the channel is closed and the event loop reports the
+        // failure.
         let restore = |_| self.store.restore(&link).unwrap_or_else(|| mpsc::channel(1).1);
         let restore = snapshot.as_ref().map(restore);
-        let told = roster_of(&self.meta);
+        let stored_list = member_list_of(&self.meta);
         let mut membership = snapshot.as_ref().map_or_else(
             || {
-                let record = Record::decode(&self.meta.formation).unwrap_or_default();
-                founders(&record, &self.config.members, &told)
+                let record = BootstrapRecord::decode(&self.meta.formation).unwrap_or_default();
+                bootstrap_membership(&record, &self.config.members, &stored_list)
             },
             |meta| meta.membership.clone(),
         );
-        membership.roster.fill_addresses(&self.config.members); // nodes that join learn them from the member list
-        let listed = &membership.roster;
-        let roster = if listed.is_newer_than(&told) { listed.clone() } else { told };
+        // joining nodes learn the addresses from the member list
+        membership.member_list.fill_addresses(&self.config.members);
+        let listed = &membership.member_list;
+        let member_list =
+            if listed.is_newer_than(&stored_list) { listed.clone() } else { stored_list };
         let (replayed, replay) = self.replayed.unzip();
         let (hard_state, entries) = (self.hard_state, self.entries);
-        let start = NodeStart { hard_state, membership, snapshot, replayed, entries };
+        let start = InitialState { hard_state, membership, snapshot, replayed, entries };
         let (config, meta) = (self.config, self.meta);
-        let syncs = self.store.syncs();
+        let syncs = self.store.sync_durations();
         let driver = Driver {
             config,
             meta,
             random: self.random,
-            roster,
+            member_list,
             start,
             restore,
             replay,
@@ -357,12 +391,12 @@ impl<D: Disk> Opened<D> {
             log_done,
             syncs,
         };
-        (worker, Writer { store: self.store, worker: link, requests, done }, driver)
+        (worker, LogWriterTask { store: self.store, worker: link, requests, done }, driver)
     }
 }
 
-impl<D: Disk> Writer<D> {
-    /// Runs until the driver closes it.
+impl<D: Disk> LogWriterTask<D> {
+    /// Runs until the driver closes the log.
     pub async fn run(self) {
         write_loop(self.store, self.worker, self.requests, self.done).await;
     }
@@ -371,36 +405,36 @@ impl<D: Disk> Writer<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::Listed;
+    use crate::membership::MemberEntry;
 
     fn meta(voters: &[u64], outgoing: &[u64]) -> NodeMeta {
         let (voters, outgoing) = (voters.to_vec(), outgoing.to_vec());
-        let electorate = Electorate { version: 9, voters, outgoing };
+        let voter_set = VoterSet { version: 9, voters, outgoing };
         let member = |id: u64| Member { id, host: format!("node-{id}"), port: 7000 };
-        let record = Record::alone(1, 5);
+        let record = BootstrapRecord::single_node(1, 5);
         let members: Vec<Member> = (1..=3).map(member).collect();
-        let listed = |id| Listed { storage_id: id, ..Listed::default() };
-        let news = (1..=3).map(|id| (id, listed(id.into()))).collect();
-        let founding = Roster::founding(&record, &members, &Roster::default());
-        let roster = founding.after(9, news, &[1, 2, 3]).encode();
-        NodeMeta { node_id: 1, roster, electorate, ..NodeMeta::default() }
+        let listed = |id| MemberEntry { storage_id: id, ..MemberEntry::default() };
+        let changes = (1..=3).map(|id| (id, listed(id.into()))).collect();
+        let initial_list = MemberList::initial(&record, &members, &MemberList::default());
+        let member_list = initial_list.with_change(9, changes, &[1, 2, 3]).encode();
+        NodeMeta { node_id: 1, member_list, voter_set, ..NodeMeta::default() }
     }
 
-    /// Whoever is on the way to voting is none of those with whom the data surely is.
+    /// A learner that is about to be promoted is not guaranteed to have the data.
     #[test]
-    fn damage_is_set_aside_where_the_others_can_make_it_good() {
-        for (voters, outgoing, damaged) in [
-            (&[1, 2, 3][..], &[][..], Damage::SetAside),
-            (&[1], &[], Damage::Refused),
-            (&[1, 2], &[], Damage::Refused),
-            (&[1, 2, 3], &[1, 2], Damage::Refused),
-            (&[1, 2, 4], &[1, 2, 3], Damage::SetAside),
-            (&[], &[], Damage::Refused),
+    fn damage_is_quarantined_only_if_peers_can_repair_it() {
+        for (voters, outgoing, expected) in [
+            (&[1, 2, 3][..], &[][..], DamagePolicy::Quarantine),
+            (&[1], &[], DamagePolicy::Reject),
+            (&[1, 2], &[], DamagePolicy::Reject),
+            (&[1, 2, 3], &[1, 2], DamagePolicy::Reject),
+            (&[1, 2, 4], &[1, 2, 3], DamagePolicy::Quarantine),
+            (&[], &[], DamagePolicy::Reject),
         ] {
-            assert_eq!(damage(&meta(voters, outgoing)), damaged, "{voters:?} {outgoing:?}");
+            assert_eq!(damage_policy(&meta(voters, outgoing)), expected, "{voters:?} {outgoing:?}");
         }
-        let meta = NodeMeta { rejoin: Rejoin::UnderWay, ..meta(&[1, 2], &[]) };
-        let known = known(&meta).expect("its log is lost");
-        assert_eq!((known.electorate, known.coming), (meta.electorate, [1, 2, 3].into()));
+        let meta = NodeMeta { rejoin: RejoinState::InProgress, ..meta(&[1, 2], &[]) };
+        let info = rejoin_info(&meta).expect("the node is rejoining");
+        assert_eq!((info.voter_set, info.prospective), (meta.voter_set, [1, 2, 3].into()));
     }
 }

@@ -1,5 +1,6 @@
-//! What goes to the event loop, in its order: the state as it was found on the disk, the entries behind it that need no raft, and then what
-//! raft hands out. The log's entries are read as the event loop applies them: all of them would need more memory than there may be.
+//! Orders the messages to the event loop: first the snapshot on disk, then the entries that are
+//! replayed without Raft, then Raft's output. Entries are read only as fast as they are applied,
+//! because the log may not fit in memory.
 
 use std::collections::VecDeque;
 
@@ -7,73 +8,76 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-use crate::api::{FatalError, Outlet};
-use crate::storage::Entries;
-use crate::types::Committed;
+use crate::api::{DriverEvent, FatalError};
+use crate::storage::EntryBatches;
+use crate::types::CommittedEntry;
 
 /// The driver's end of the channel to the event loop.
-pub(super) struct Outbound {
-    outlet: mpsc::Sender<Outlet>,
-    /// Found the outlet full: the event loop is busy, and will say when it has gone on.
-    unsent: Option<Outlet>,
-    replay: Option<Replay>,
-    backlog: VecDeque<Outlet>,
-    /// The index of the state once the event loop has handled all messages so far.
+pub(super) struct EventQueue {
+    events: mpsc::Sender<DriverEvent>,
+    /// A message that did not fit in the channel. It is retried after the event loop reports
+    /// progress.
+    unsent: Option<DriverEvent>,
+    replay: Option<LogReplay>,
+    backlog: VecDeque<DriverEvent>,
+    /// The index that the state will have once the event loop has handled all messages sent so far.
     delivered: u64,
 }
 
-/// The log from the newest snapshot on, as far as it is applied without raft.
-struct Replay {
-    entries: Entries,
-    /// The last entry of the piece that was read last, and of the one before it.
+/// Progress through the entries after the latest snapshot that are applied without Raft.
+struct LogReplay {
+    entries: EntryBatches,
+    /// The last index of the most recently read chunk. `previous_read` is the last index of the
+    /// preceding chunk.
     read: u64,
-    read_before: u64,
-    /// The last that is applied.
+    previous_read: u64,
+    /// The applied index.
     applied: u64,
 }
 
-impl Outbound {
-    pub(super) fn new(outlet: mpsc::Sender<Outlet>) -> Self {
-        Self { outlet, unsent: None, replay: None, backlog: VecDeque::new(), delivered: 0 }
+impl EventQueue {
+    pub(super) fn new(events: mpsc::Sender<DriverEvent>) -> Self {
+        Self { events, unsent: None, replay: None, backlog: VecDeque::new(), delivered: 0 }
     }
 
-    /// Begins with what was found on the disk.
+    /// Queues the snapshot and the entries recovered from disk.
     pub(super) fn begin(
         &mut self,
         state: Option<(u64, mpsc::Receiver<Bytes>)>,
-        entries: Option<Entries>,
+        entries: Option<EntryBatches>,
     ) {
         self.delivered = state.as_ref().map_or(0, |(index, _)| *index);
-        self.unsent = state.map(|(index, pieces)| Outlet::Restore { index, pieces });
+        self.unsent = state.map(|(index, chunks)| DriverEvent::Restore { index, chunks });
         self.replay =
-            entries.map(|entries| Replay { entries, read: 0, read_before: 0, applied: 0 });
+            entries.map(|entries| LogReplay { entries, read: 0, previous_read: 0, applied: 0 });
     }
 
-    pub(super) fn push(&mut self, message: Outlet) {
+    pub(super) fn push(&mut self, message: DriverEvent) {
         self.backlog.push_back(message);
     }
 
-    /// The state machine has come so far.
-    pub(super) fn has_applied(&mut self, index: u64) {
+    /// Records the state machine's applied index.
+    pub(super) fn set_applied(&mut self, index: u64) {
         if let Some(replay) = &mut self.replay {
             replay.applied = index;
         }
     }
 
-    /// The log is not read on, and nothing is applied that would have followed: a leader's snapshot takes its place, or the node ends.
+    /// Cancels the replay and drops the entries queued after it. Called when a snapshot is
+    /// installed or the node stops.
     pub(super) fn end_replay(&mut self) {
         if self.replay.take().is_some() {
-            self.backlog.retain(|message| !matches!(message, Outlet::Apply { .. }));
+            self.backlog.retain(|message| !matches!(message, DriverEvent::Apply { .. }));
         }
     }
 
-    /// Hands over what there is room for.
+    /// Sends messages until the channel is full.
     ///
     /// # Errors
-    /// The log can't be read again.
+    /// Fails if the log cannot be read for replay.
     pub(super) fn flush(&mut self) -> Result<(), FatalError> {
-        while let Some(message) = self.next()? {
-            if let Err(TrySendError::Full(message)) = self.outlet.try_send(message) {
+        while let Some(message) = self.next_event()? {
+            if let Err(TrySendError::Full(message)) = self.events.try_send(message) {
                 self.unsent = Some(message);
                 break;
             }
@@ -81,15 +85,15 @@ impl Outbound {
         Ok(())
     }
 
-    fn next(&mut self) -> Result<Option<Outlet>, FatalError> {
+    fn next_event(&mut self) -> Result<Option<DriverEvent>, FatalError> {
         if let Some(message) = self.unsent.take() {
             return Ok(Some(message));
         }
-        let message = self.next_new()?;
+        let message = self.next_queued()?;
         match &message {
-            // The snapshot of a repair may lower the index.
-            Some(Outlet::Restore { index, .. }) => self.delivered = *index,
-            Some(Outlet::Apply { entries }) => {
+            // A repair snapshot may lower the index.
+            Some(DriverEvent::Restore { index, .. }) => self.delivered = *index,
+            Some(DriverEvent::Apply { entries }) => {
                 for entry in entries {
                     self.delivered += 1;
                     assert_eq!(
@@ -103,33 +107,33 @@ impl Outbound {
         Ok(message)
     }
 
-    fn next_new(&mut self) -> Result<Option<Outlet>, FatalError> {
+    fn next_queued(&mut self) -> Result<Option<DriverEvent>, FatalError> {
         let Some(replay) = &mut self.replay else { return Ok(self.backlog.pop_front()) };
-        // One piece is applied while the next one waits.
-        if replay.applied < replay.read_before {
+        // Read at most one chunk ahead of the one being applied.
+        if replay.applied < replay.previous_read {
             return Ok(None);
         }
-        let Some(piece) = replay.entries.next() else {
+        let Some(chunk) = replay.entries.next() else {
             self.replay = None;
-            return Ok(Some(Outlet::Replayed));
+            return Ok(Some(DriverEvent::Replayed));
         };
-        let piece = piece.map_err(FatalError::Replay)?;
-        replay.read_before = replay.read;
-        replay.read = piece.last().map_or(replay.read, |last| last.index);
-        let committed = piece.into_iter().map(|entry| Committed {
+        let batch = chunk.map_err(FatalError::Replay)?;
+        replay.previous_read = replay.read;
+        replay.read = batch.last().map_or(replay.read, |last| last.index);
+        let committed = batch.into_iter().map(|entry| CommittedEntry {
             index: entry.index,
             term: entry.term,
             payload: entry.payload,
         });
-        Ok(Some(Outlet::Apply { entries: committed.collect() }))
+        Ok(Some(DriverEvent::Apply { entries: committed.collect() }))
     }
 
-    /// The last words matter: what is still held back goes out before the end.
-    pub(super) async fn end(mut self) {
+    /// Sends all remaining messages, waiting for channel capacity if necessary.
+    pub(super) async fn finish(mut self) {
         self.end_replay();
         for message in self.unsent.into_iter().chain(self.backlog) {
-            if self.outlet.send(message).await.is_err() {
-                break; // the event loop ended first
+            if self.events.send(message).await.is_err() {
+                break; // the event loop has already stopped
             }
         }
     }
@@ -143,67 +147,68 @@ mod tests {
     use super::*;
     use crate::types::LogEntry;
 
-    /// Ten pieces of one entry, the first of which is entry 5, and how many were read.
-    fn log() -> (Entries, Arc<AtomicU64>) {
+    /// Returns ten one-entry chunks starting at index 5, and a counter of the chunks read.
+    fn log() -> (EntryBatches, Arc<AtomicU64>) {
         let read = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&read);
-        let pieces = (5..15).map(move |index| {
+        let chunks = (5..15).map(move |index| {
             count.fetch_add(1, Ordering::Relaxed);
             Ok(vec![LogEntry { index, term: 1, kind: 0, payload: Bytes::new() }])
         });
-        (Box::new(pieces), read)
+        (Box::new(chunks), read)
     }
 
-    fn applies(index: u64) -> Outlet {
-        Outlet::Apply { entries: vec![Committed { index, term: 1, payload: Bytes::new() }] }
+    fn apply_event(index: u64) -> DriverEvent {
+        DriverEvent::Apply {
+            entries: vec![CommittedEntry { index, term: 1, payload: Bytes::new() }],
+        }
     }
 
-    /// What was handed over, in short.
-    fn taken(outlet: &mut mpsc::Receiver<Outlet>) -> Vec<String> {
-        let tell = |message| match message {
-            Outlet::Apply { entries } => {
+    /// Returns a short description of each message in the channel.
+    fn drain(events: &mut mpsc::Receiver<DriverEvent>) -> Vec<String> {
+        let describe = |message| match message {
+            DriverEvent::Apply { entries } => {
                 entries.iter().map(|entry| entry.index).sum::<u64>().to_string()
             }
-            Outlet::Restore { index, .. } => format!("state {index}"),
-            Outlet::Replayed => "replayed".to_owned(),
+            DriverEvent::Restore { index, .. } => format!("state {index}"),
+            DriverEvent::Replayed => "replayed".to_owned(),
             _ => "other".to_owned(),
         };
-        std::iter::from_fn(|| outlet.try_recv().ok().map(tell)).collect()
+        std::iter::from_fn(|| events.try_recv().ok().map(describe)).collect()
     }
 
-    /// The log is read no faster than it is applied, and what raft hands out comes behind it.
+    /// Raft's output must follow the replayed entries.
     #[test]
-    fn the_log_comes_as_it_is_applied() {
-        let (sender, mut outlet) = mpsc::channel(100);
-        let mut outbound = Outbound::new(sender);
+    fn log_is_read_no_faster_than_it_is_applied() {
+        let (sender, mut events) = mpsc::channel(100);
+        let mut queue = EventQueue::new(sender);
         let (entries, read) = log();
-        outbound.begin(Some((4, mpsc::channel(1).1)), Some(entries));
-        outbound.push(applies(15));
-        outbound.flush().expect("it can be read");
-        assert_eq!(taken(&mut outlet), ["state 4", "5", "6"]);
+        queue.begin(Some((4, mpsc::channel(1).1)), Some(entries));
+        queue.push(apply_event(15));
+        queue.flush().expect("the log is readable");
+        assert_eq!(drain(&mut events), ["state 4", "5", "6"]);
         for applied in 4..14 {
-            outbound.has_applied(applied);
-            outbound.flush().expect("it can be read");
+            queue.set_applied(applied);
+            queue.flush().expect("the log is readable");
             assert!(read.load(Ordering::Relaxed) <= applied.max(5) - 2);
         }
-        let told = ["7", "8", "9", "10", "11", "12", "13", "14", "replayed", "15"];
-        assert_eq!(taken(&mut outlet), told);
+        let expected = ["7", "8", "9", "10", "11", "12", "13", "14", "replayed", "15"];
+        assert_eq!(drain(&mut events), expected);
     }
 
-    /// A leader's snapshot takes the place of what was not applied yet, and of what would have followed.
     #[test]
-    fn a_snapshot_takes_the_place_of_the_log() {
-        let (sender, mut outlet) = mpsc::channel(1);
-        let mut outbound = Outbound::new(sender);
-        outbound.begin(Some((4, mpsc::channel(1).1)), Some(log().0));
-        outbound.push(applies(15));
-        outbound.flush().expect("it can be read");
-        outbound.end_replay();
-        outbound.push(Outlet::Restore { index: 20, pieces: mpsc::channel(1).1 });
+    fn snapshot_cancels_replay() {
+        let (sender, mut events) = mpsc::channel(1);
+        let mut queue = EventQueue::new(sender);
+        queue.begin(Some((4, mpsc::channel(1).1)), Some(log().0));
+        queue.push(apply_event(15));
+        queue.flush().expect("the log is readable");
+        queue.end_replay();
+        queue.push(DriverEvent::Restore { index: 20, chunks: mpsc::channel(1).1 });
         let mut all = Vec::new();
         for _ in 0..3 {
-            all.extend(taken(&mut outlet));
-            outbound.flush().expect("it can be read");
+            all.extend(drain(&mut events));
+            queue.flush().expect("the log is readable");
         }
         assert_eq!(all, ["state 4", "5", "state 20"]);
     }

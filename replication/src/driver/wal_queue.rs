@@ -1,5 +1,7 @@
-//! What goes to the log writer, in its order. A commit index that has moved by itself wakes nobody: it waits for the next request, or for
-//! the next tick. The log would not write it any sooner than with its next record, and all that a crash can take is a hint.
+//! Orders the requests to the log writer. An update that changes only the commit index is deferred
+//! until the next request or tick, so that it does not wake the writer. The writer would not
+//! persist it before the next record anyway. The stored commit index is only a hint, so losing it
+//! in a crash is safe.
 
 use tokio::sync::mpsc::{self, error::TrySendError};
 
@@ -7,44 +9,44 @@ use crate::api::FatalError;
 use crate::storage::LogRequest;
 use crate::types::HardState;
 
-/// Messages between driver and log writer at the most.
+/// Capacity of the channels between the driver and the log writer.
 pub(super) const LOG_MESSAGES_MAX: usize = 16 * 1024;
 
-/// See the file's head.
-pub(super) struct LogLink {
+/// The driver's end of the channel to the log writer.
+pub(super) struct WalQueue {
     requests: mpsc::Sender<LogRequest>,
-    /// The newest that the writer does not know, and its number.
+    /// The latest deferred hard state and its request number.
     hint: Option<(u64, HardState)>,
     is_closed: bool,
 }
 
-impl LogLink {
+impl WalQueue {
     pub(super) const fn new(requests: mpsc::Sender<LogRequest>) -> Self {
         Self { requests, hint: None, is_closed: false }
     }
 
-    /// Whether the writer was told to close: what comes now was promised to nobody, and is dropped.
+    /// Whether `Close` has been sent. Later requests are dropped and never acknowledged.
     pub(super) const fn is_closed(&self) -> bool {
         self.is_closed
     }
 
-    /// See `Output::Hint`.
-    pub(super) const fn hold_hint(&mut self, number: u64, hard_state: HardState) {
+    /// Defers a commit index update. See `Output::CommitHint`.
+    pub(super) const fn defer_hint(&mut self, number: u64, hard_state: HardState) {
         self.hint = Some((number, hard_state));
     }
 
-    /// Hands over the hint that waits, if one does. Errors as of `ask`.
+    /// Sends the deferred hint, if any. Fails if the writer's queue is full.
     pub(super) fn send_hint(&mut self) -> Result<(), FatalError> {
         let Some((number, hard_state)) = self.hint.take() else { return Ok(()) };
         let (entries, hard_state) = (Vec::new(), Some(hard_state));
-        self.send(LogRequest::Append { number, entries, hard_state, vital: false })
+        self.send(LogRequest::Append { number, entries, hard_state, must_sync: false })
     }
 
-    /// Hands over a request, and does not wait.
+    /// Sends the deferred hint and then `request`, without blocking.
     ///
     /// # Errors
-    /// The writer's queue is full.
-    pub(super) fn ask(&mut self, request: LogRequest) -> Result<(), FatalError> {
+    /// Fails if the writer's queue is full.
+    pub(super) fn submit(&mut self, request: LogRequest) -> Result<(), FatalError> {
         self.send_hint()?;
         self.send(request)
     }
@@ -55,9 +57,9 @@ impl LogLink {
         }
         self.is_closed = matches!(request, LogRequest::Close);
         match self.requests.try_send(request) {
-            // An ended writer says why in its last report, or by the end of its reports.
+            // A stopped writer is detected through its last message or its closed response channel.
             Ok(()) | Err(TrySendError::Closed(_)) => Ok(()),
-            Err(TrySendError::Full(_)) => Err(FatalError::WriterBehind(LOG_MESSAGES_MAX)),
+            Err(TrySendError::Full(_)) => Err(FatalError::WriterQueueFull(LOG_MESSAGES_MAX)),
         }
     }
 }
@@ -66,29 +68,29 @@ impl LogLink {
 mod tests {
     use super::*;
 
-    /// Of hints that follow each other the last one is handed over, once, and before what came behind it; nothing is behind the close.
+    /// Only the latest hint is sent, once, before the next request. Nothing is sent after `Close`.
     #[test]
     fn hints_wait_for_the_next_request() {
         let (requests, mut received) = mpsc::channel(8);
-        let mut link = LogLink::new(requests);
-        let mut taken = || {
-            let tell = |request| match request {
+        let mut queue = WalQueue::new(requests);
+        let mut drain = || {
+            let describe = |request| match request {
                 LogRequest::Append { hard_state: Some(state), .. } => state.commit.to_string(),
                 other => format!("{other:?}"),
             };
-            std::iter::from_fn(|| received.try_recv().ok().map(tell)).collect::<Vec<_>>()
+            std::iter::from_fn(|| received.try_recv().ok().map(describe)).collect::<Vec<_>>()
         };
         let at = |commit| HardState { term: 1, vote: 1, commit };
-        link.hold_hint(1, at(1));
-        link.hold_hint(2, at(2));
-        assert_eq!(taken(), [""; 0]);
-        link.send_hint().expect("there is room");
-        link.send_hint().expect("there is room");
-        assert_eq!(taken(), ["2"]);
-        link.hold_hint(3, at(3));
-        link.ask(LogRequest::Close).expect("there is room");
-        link.hold_hint(4, at(4));
-        link.ask(LogRequest::Sync { index: 4 }).expect("there is room");
-        assert_eq!(taken(), ["3", "Close"]);
+        queue.defer_hint(1, at(1));
+        queue.defer_hint(2, at(2));
+        assert_eq!(drain(), [""; 0]);
+        queue.send_hint().expect("the queue has capacity");
+        queue.send_hint().expect("the queue has capacity");
+        assert_eq!(drain(), ["2"]);
+        queue.defer_hint(3, at(3));
+        queue.submit(LogRequest::Close).expect("the queue has capacity");
+        queue.defer_hint(4, at(4));
+        queue.submit(LogRequest::Sync { index: 4 }).expect("the queue has capacity");
+        assert_eq!(drain(), ["3", "Close"]);
     }
 }

@@ -1,47 +1,53 @@
-//! How a cluster forms exactly once.
+//! Bootstraps a cluster exactly once.
 //!
-//! Each disk has a storage id, drawn when it was first used. A node that has never been part of a cluster is *forming*: it forms
-//! once it has heard from every initial member and all of them were forming too; then it writes down who they were, storage ids
-//! and all. Whoever hears of that record and finds its own storage id in it joins by the same record. Whoever finds another
-//! storage id in its own place knows that its disk is not the one that joined: it never forms and never votes.
+//! Each disk gets a random storage id on first use. A node that has never been part of a cluster is
+//! *forming*. It forms the cluster once every initial member has reported that it is also forming,
+//! and then persists a record of the members and their storage ids. A node that receives this
+//! record and finds its own storage id in it joins with the same record. If the record lists a
+//! different storage id for its node id, the node's disk has been replaced since bootstrap. Such a
+//! node never forms a cluster and never votes.
 //!
-//! A peer counts as heard only if it has proven the cluster secret and has the same list. Without a configured secret, the member with the
-//! lowest id generates one as soon as all others have said that they have the same list and no secret either.
+//! A peer's status counts only if the peer has proven that it knows the cluster secret, and if it
+//! has the same initial member list. If no secret is configured, the member with the lowest id
+//! generates one. It first waits until all other members have reported that they have the same list
+//! and no secret.
 
 use std::collections::BTreeMap;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 
-use super::{Member, Roster};
+use super::{Member, MemberList};
 use crate::secret::HOW_TO_PROVIDE;
 
-/// Part of the message of a node that has lost its disk, by which `steadfast cluster status` recognizes such a node.
-pub const DISK_IS_LOST: &str = "this disk is empty or was replaced";
+/// Part of the status message of a node that has lost its disk. `steadfast cluster status` looks
+/// for this text.
+pub const LOST_DISK_MESSAGE: &str = "this disk is empty or was replaced";
 
-/// The record of a formed cluster: storage id by node id.
+/// The initial members of a cluster: a map from node id to storage id.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Record {
+pub struct BootstrapRecord {
     members: BTreeMap<u64, u128>,
 }
 
-impl Record {
-    /// A node on its own.
-    pub fn alone(node_id: u64, storage_id: u128) -> Self {
+impl BootstrapRecord {
+    /// Creates the record of a single-node cluster.
+    pub fn single_node(node_id: u64, storage_id: u128) -> Self {
         Self { members: BTreeMap::from([(node_id, storage_id)]) }
     }
 
-    /// Node ids, sorted.
+    /// Returns the node ids in ascending order.
     pub fn voters(&self) -> Vec<u64> {
         self.members.keys().copied().collect()
     }
 
-    /// The storage id with which a node joined.
+    /// Returns the storage id that a node had at bootstrap.
     pub fn storage_of(&self, node_id: u64) -> Option<u128> {
         self.members.get(&node_id).copied()
     }
 
-    /// Names the cluster at handshakes: equal records, equal id. Never 0.
+    /// Returns the id that identifies the cluster in handshakes. Equal records have equal ids. The
+    /// id is never 0.
     pub fn id(&self) -> u64 {
         let hash = self.encode().chunks(8).fold(0x5F5F_F0F0_u64, |hash, chunk| {
             let mut word = [0; 8];
@@ -51,7 +57,7 @@ impl Record {
         hash | 1
     }
 
-    /// `(node u64 · storage id u128)*`, sorted by node.
+    /// Encodes the record as `(node u64 · storage id u128)*`, sorted by node id.
     pub fn encode(&self) -> Vec<u8> {
         let pairs = self.members.iter();
         pairs
@@ -59,7 +65,7 @@ impl Record {
             .collect()
     }
 
-    /// None if the bytes are no record.
+    /// Decodes a record. Returns `None` if the bytes are malformed or empty.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut members = BTreeMap::new();
         for pair in bytes.chunks(24) {
@@ -71,317 +77,355 @@ impl Record {
     }
 }
 
-/// What a forming node hears of a peer.
+/// The status of an authenticated peer, as seen by a forming node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Heard {
-    /// It is forming as well, with this storage id.
+pub enum PeerStatus {
+    /// The peer is also forming, and has this storage id.
     Forming(u128),
-    /// It belongs to a cluster.
+    /// The peer belongs to a cluster.
     Formed {
-        /// How that was formed.
-        record: Record,
-        /// Who is a member, as far as the peer knows.
-        roster: Roster,
+        /// The bootstrap record of that cluster.
+        record: BootstrapRecord,
+        /// The peer's current member list.
+        member_list: MemberList,
     },
-    /// It belongs to another cluster than this node, and knows it as a member with another disk.
-    Elsewhere,
-    /// It belongs to a cluster that does not take this node for a member.
+    /// The peer belongs to a different cluster, in which this node's id is registered with a
+    /// different disk.
+    OtherCluster,
+    /// The peer belongs to a cluster that does not accept this node as a member.
     Excluded {
-        /// Why.
-        why: Exclusion,
-        /// The voters of that cluster, as far as the peer knows them for ever.
+        /// The reason for the rejection.
+        reason: ExclusionReason,
+        /// The voters of that cluster, according to the peer's durable membership.
         voters: Vec<u64>,
-        /// Where they are, if this node was removed: they may all have come after it was cut off.
-        places: Vec<Member>,
+        /// The voters' addresses, if this node was removed. This node may not know any of the
+        /// voters, since they may all have been added after it lost contact.
+        addresses: Vec<Member>,
     },
 }
 
-/// What a peer says about itself in a handshake that does not count as hearing it. A claim can delay a cluster, but never form one.
+/// A peer's unverified statement in a handshake. A claim can delay bootstrap but never completes
+/// it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Claim {
-    /// It is forming with the same list, and has no secret yet.
+pub enum PeerClaim {
+    /// The peer is forming with the same list and has no secret yet.
     AwaitsSecret,
-    /// It is forming with the same list, and will send this node the generated secret that has this hash.
+    /// The peer is forming with the same list and will send this node the generated secret.
+    /// Contains the hash of the secret.
     OffersSecret(Vec<u8>),
-    /// It is forming, and the two nodes have no secret in common.
+    /// The peer is forming, but the two nodes do not share a secret.
     OtherSecret,
-    /// It is forming with another list. The message shows both lists.
+    /// The peer is forming with a different list. The message shows both lists.
     OtherList(String),
-    /// It belongs to a cluster whose secret this node does not have.
+    /// The peer belongs to a cluster whose secret this node does not have.
     InCluster {
         /// Whether that cluster has a member with this node's id.
         lists_this_node: bool,
     },
 }
 
-/// Why a cluster does not take a node for a member.
+/// The reason why a cluster does not accept a node as a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
-pub enum Exclusion {
-    /// It knows the id with another disk.
+pub enum ExclusionReason {
+    /// The node id is registered with a different disk.
     Replaced = 1,
-    /// It does not know the id.
+    /// The node id is unknown.
     Unknown = 2,
-    /// The id was a member once, and was removed.
+    /// The node was removed from the cluster.
     Removed = 3,
 }
 
-/// What came of it.
+/// The next step for a forming node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Verdict {
-    /// Go on listening; a sentence for people.
+pub enum BootstrapDecision {
+    /// Keep waiting. Contains a human-readable explanation.
     Wait(String),
-    /// Write this down, synced, then start raft: how the cluster was formed, and who is a member as a peer told. A roster without anybody
-    /// says that this node forms it.
-    Form(Record, Roster),
+    /// Persist and sync the bootstrap record and the member list from a peer, then start Raft. An
+    /// empty member list means that this node is forming the cluster itself.
+    Form(BootstrapRecord, MemberList),
 }
 
-/// What a node says that is no member any more.
-pub(crate) fn removed(node_id: u64) -> String {
+/// Returns the message that a removed node reports.
+pub(crate) fn removed_message(node_id: u64) -> String {
     format!(
-        "node {node_id} was removed from its cluster, which holds all that was acknowledged, and is not needed any more. Its data directory \
-         can go, but not while it is still started here: without --join it would begin a cluster of its own. To run a node here again, \
-         start one with an empty directory, --join and an id that was never used, and add it with `steadfast cluster add`"
+        "node {node_id} was removed from its cluster and is no longer needed; the cluster has all \
+         acknowledged writes. Stop restarting this node before you delete its data directory, \
+         because without --join it would form a new cluster. To run a node here again, start it \
+         with an empty directory, --join and an id that was never used, then add it with \
+         `steadfast cluster add`"
     )
 }
 
-/// A node that has not joined.
+/// The bootstrap state of a node that has not joined a cluster yet.
 #[derive(Clone, Debug)]
-pub struct Forming {
+pub struct Bootstrapper {
     node_id: u64,
     storage_id: u128,
     members: Vec<u64>,
-    /// Whether it waits to be added to a cluster, and forms none.
-    joins: bool,
-    /// What each peer said last, and whether that was in the age before this one.
-    heard: BTreeMap<u64, (Heard, bool)>,
-    /// Each peer's last claim, and whether that was in the age before this one.
-    claims: BTreeMap<u64, (Claim, bool)>,
+    /// Whether the node waits to be added to a cluster instead of forming one.
+    is_joining: bool,
+    /// Each peer's last status, and whether it was received in the previous period.
+    statuses: BTreeMap<u64, (PeerStatus, bool)>,
+    /// Each peer's last claim, and whether it was received in the previous period.
+    claims: BTreeMap<u64, (PeerClaim, bool)>,
     has_secret: bool,
-    /// Ages that began without anything heard.
-    quiet_ages: u32,
+    /// The number of consecutive periods that began with no peer status or claim on record.
+    quiet_periods: u32,
 }
 
-/// Claims of nodes outside the list are dropped beyond this number, because an unauthenticated peer can give any id.
+/// Once this many claims are stored, claims from nodes outside the member list are dropped. The
+/// limit is needed because an unauthenticated peer can claim any id.
 const CLAIMS_MAX: usize = 64;
-const LISTS_THIS_NODE: Claim = Claim::InCluster { lists_this_node: true };
+const LISTS_THIS_NODE: PeerClaim = PeerClaim::InCluster { lists_this_node: true };
 
-/// A whole age of silence lies between two.
-const QUIET_AGES: u32 = 2;
+/// The first period may be partial, so two are needed to guarantee one full period of silence.
+const QUIET_PERIODS: u32 = 2;
 
-impl Forming {
-    /// `members` are the ids of the initial list, the own one included. A node that `joins` forms no cluster, and listens to anybody's.
-    pub fn new(node_id: u64, storage_id: u128, mut members: Vec<u64>, joins: bool) -> Self {
+impl Bootstrapper {
+    /// Creates the bootstrap state. `members` holds the ids of the initial members, including this
+    /// node. If `is_joining` is set, the node never forms a cluster and accepts a status from any
+    /// peer.
+    pub fn new(node_id: u64, storage_id: u128, mut members: Vec<u64>, is_joining: bool) -> Self {
         members.sort_unstable();
-        let (heard, claims) = (BTreeMap::new(), BTreeMap::new());
+        let (statuses, claims) = (BTreeMap::new(), BTreeMap::new());
         Self {
             node_id,
             storage_id,
             members,
-            joins,
-            heard,
+            is_joining,
+            statuses,
             claims,
             has_secret: false,
-            quiet_ages: 0,
+            quiet_periods: 0,
         }
     }
 
-    /// Notes that this node has a secret, configured or generated.
+    /// Records that this node has a secret, either configured or generated.
     pub fn set_has_secret(&mut self) {
         self.has_secret = true;
     }
 
-    /// Whether this node is the one to generate the secret for several nodes, and all others wait for it.
-    pub fn is_to_generate_secret(&self) -> bool {
-        let awaits = |peer| matches!(self.claims.get(peer), Some((Claim::AwaitsSecret, _)));
+    /// Returns whether this node must generate the cluster secret: it has the lowest id, and all
+    /// other initial members are waiting for the secret.
+    pub fn should_generate_secret(&self) -> bool {
+        let awaits = |peer| matches!(self.claims.get(peer), Some((PeerClaim::AwaitsSecret, _)));
         let [first, others @ ..] = &self.members[..] else { return false };
         *first == self.node_id
             && !others.is_empty()
             && others.iter().all(awaits)
-            && self.other_list().is_none()
+            && self.list_mismatch().is_none()
     }
 
-    /// Notes the claim of a peer that does not count as heard.
-    pub fn hear_claim(&mut self, peer: u64, claim: Claim) {
-        let has_room = self.claims.len() < CLAIMS_MAX || self.claims.contains_key(&peer);
-        if peer != self.node_id && (has_room || self.members.contains(&peer)) {
+    /// Records a peer's unverified claim.
+    pub fn record_claim(&mut self, peer: u64, claim: PeerClaim) {
+        let has_capacity = self.claims.len() < CLAIMS_MAX || self.claims.contains_key(&peer);
+        if peer != self.node_id && (has_capacity || self.members.contains(&peer)) {
             self.claims.insert(peer, (claim, false));
-            self.quiet_ages = 0;
+            self.quiet_periods = 0;
         }
     }
 
-    /// A peer said what it is.
-    pub fn hear(&mut self, peer: u64, heard: Heard) -> Verdict {
+    /// Records a peer's status and returns the next step.
+    pub fn record_status(&mut self, peer: u64, status: PeerStatus) -> BootstrapDecision {
         self.claims.remove(&peer);
-        let is_of_a_cluster = !matches!(heard, Heard::Forming(_));
-        let counts =
-            self.joins || self.members.contains(&peer) || self.founds_alone() && is_of_a_cluster;
+        let is_in_cluster = !matches!(status, PeerStatus::Forming(_));
+        let counts = self.is_joining
+            || self.members.contains(&peer)
+            || self.is_sole_initial_member() && is_in_cluster;
         if counts && peer != self.node_id {
-            self.heard.insert(peer, (heard, false));
-            self.quiet_ages = 0;
+            self.statuses.insert(peer, (status, false));
+            self.quiet_periods = 0;
         }
-        self.verdict()
+        self.decision()
     }
 
-    /// An age has passed: what was said before it and not since counts no more. A peer that was forming then may have formed
-    /// a cluster, and may have lost its disk, since.
-    pub fn age(&mut self) -> Verdict {
-        // What keeps a lone founder waiting holds until an operator has looked: the others may be away for a moment only.
-        if !self.founds_alone() {
-            self.heard.retain(|_, (_, old)| !std::mem::replace(old, true));
+    /// Ends a period and drops reports that were not renewed during it. Such reports are stale: the
+    /// peer may since have formed a cluster or lost its disk.
+    pub fn end_period(&mut self) -> BootstrapDecision {
+        // A sole initial member never expires the reports that block its bootstrap, because the
+        // peers may be only briefly unreachable. An operator has to intervene.
+        if !self.is_sole_initial_member() {
+            self.statuses.retain(|_, (_, old)| !std::mem::replace(old, true));
         }
-        let founds_alone = self.founds_alone();
+        let is_sole_initial_member = self.is_sole_initial_member();
         self.claims.retain(|_, (claim, old)| {
-            founds_alone && *claim == LISTS_THIS_NODE || !std::mem::replace(old, true)
+            is_sole_initial_member && *claim == LISTS_THIS_NODE || !std::mem::replace(old, true)
         });
-        if self.heard.is_empty() && self.claims.is_empty() {
-            self.quiet_ages = self.quiet_ages.saturating_add(1);
+        if self.statuses.is_empty() && self.claims.is_empty() {
+            self.quiet_periods = self.quiet_periods.saturating_add(1);
         }
-        self.verdict()
+        self.decision()
     }
 
-    /// Whether no other node is needed to form the cluster. It may have grown since, and the disk may have been lost: its members call.
-    fn founds_alone(&self) -> bool {
-        !self.joins && self.members == [self.node_id]
+    /// Returns whether this node is the only initial member, and so can form the cluster without
+    /// peers. The cluster may nevertheless exist already: it may have grown before this node lost
+    /// its disk. In that case the other members will connect to this node.
+    fn is_sole_initial_member(&self) -> bool {
+        !self.is_joining && self.members == [self.node_id]
     }
 
-    /// What is known so far leads to this.
-    pub fn verdict(&self) -> Verdict {
-        // A cluster that knows this node with another disk counts first: whatever others say, this disk did not join it.
-        let weight = |heard: &Heard| match heard {
-            Heard::Forming(_) | Heard::Elsewhere => 0,
-            Heard::Excluded { why: Exclusion::Unknown, .. } => 1,
-            Heard::Formed { roster, .. } if self.is_replaced(roster) => 3,
-            Heard::Formed { .. } => 2,
-            Heard::Excluded { .. } => 3,
+    /// Returns the next step, based on the reports received so far.
+    pub fn decision(&self) -> BootstrapDecision {
+        // A report that this node is registered with another disk takes precedence, because it
+        // proves that this disk never joined that cluster.
+        let weight = |status: &PeerStatus| match status {
+            PeerStatus::Forming(_) | PeerStatus::OtherCluster => 0,
+            PeerStatus::Excluded { reason: ExclusionReason::Unknown, .. } => 1,
+            PeerStatus::Formed { member_list, .. } if self.is_replaced(member_list) => 3,
+            PeerStatus::Formed { .. } => 2,
+            PeerStatus::Excluded { .. } => 3,
         };
-        let first = self.heard.iter().max_by_key(|(_, (heard, _))| weight(heard));
+        let first = self.statuses.iter().max_by_key(|(_, (status, _))| weight(status));
         match first {
-            Some((peer, (Heard::Formed { record, roster }, _))) => {
-                return self.join(*peer, record, roster);
+            Some((peer, (PeerStatus::Formed { record, member_list }, _))) => {
+                return self.join(*peer, record, member_list);
             }
-            Some((peer, (Heard::Excluded { why: Exclusion::Unknown, voters, .. }, _))) => {
-                let text = self.shut_out(*peer, Exclusion::Unknown);
-                return Verdict::Wait(format!("{text}. That cluster has the voters {voters:?}"));
+            Some((
+                peer,
+                (PeerStatus::Excluded { reason: ExclusionReason::Unknown, voters, .. }, _),
+            )) => {
+                let text = self.exclusion_message(*peer, ExclusionReason::Unknown);
+                return BootstrapDecision::Wait(format!(
+                    "{text}. That cluster has the voters {voters:?}"
+                ));
             }
-            Some((peer, (Heard::Excluded { why, .. }, _))) => {
-                return Verdict::Wait(self.shut_out(*peer, *why));
+            Some((peer, (PeerStatus::Excluded { reason, .. }, _))) => {
+                return BootstrapDecision::Wait(self.exclusion_message(*peer, *reason));
             }
             _ => {}
         }
-        if let Some(text) = self.other_list() {
-            return Verdict::Wait(text.to_owned());
+        if let Some(text) = self.list_mismatch() {
+            return BootstrapDecision::Wait(text.to_owned());
         }
-        if self.joins {
-            return Verdict::Wait(
-                self.secret_problem().unwrap_or_else(|| self.waits_to_be_added()),
+        if self.is_joining {
+            return BootstrapDecision::Wait(
+                self.secret_problem().unwrap_or_else(|| self.not_added_message()),
             );
         }
         self.form_with_all()
     }
 
-    /// Forms the cluster if all initial members have been heard.
-    fn form_with_all(&self) -> Verdict {
-        let has_listened = self.quiet_ages >= QUIET_AGES || is_planted(Canary::FoundsUnheard);
-        if self.founds_alone() && !has_listened {
-            let listens = "this node has an empty disk, and listens for a moment whether a cluster knows it before it begins one of its own";
-            return Verdict::Wait(self.secret_problem().unwrap_or_else(|| listens.to_owned()));
+    /// Forms the cluster if all initial members have reported that they are forming.
+    fn form_with_all(&self) -> BootstrapDecision {
+        let has_listened =
+            self.quiet_periods >= QUIET_PERIODS || is_injected(Canary::BootstrapWithoutWaiting);
+        if self.is_sole_initial_member() && !has_listened {
+            let listens = "this node has an empty disk, so it listens briefly for an existing cluster \
+                 before it forms a new one";
+            return BootstrapDecision::Wait(
+                self.secret_problem().unwrap_or_else(|| listens.to_owned()),
+            );
         }
         let mut members = BTreeMap::from([(self.node_id, self.storage_id)]);
-        for (peer, (heard, _)) in &self.heard {
-            if let Heard::Forming(storage_id) = heard {
+        for (peer, (status, _)) in &self.statuses {
+            if let PeerStatus::Forming(storage_id) = status {
                 members.insert(*peer, *storage_id);
             }
         }
         let majority = members.len() * 2 > self.members.len();
-        if members.len() == self.members.len() || majority && is_planted(Canary::FormsByMajority) {
-            return Verdict::Form(Record { members }, Roster::default());
+        if members.len() == self.members.len()
+            || majority && is_injected(Canary::BootstrapByMajority)
+        {
+            return BootstrapDecision::Form(BootstrapRecord { members }, MemberList::default());
         }
         let is_missing = |id: &&u64| !members.contains_key(id) && !self.claims.contains_key(id);
         let missing: Vec<String> =
             self.members.iter().filter(is_missing).map(u64::to_string).collect();
-        Verdict::Wait(match self.secret_problem() {
+        BootstrapDecision::Wait(match self.secret_problem() {
             Some(text) => text,
             None if missing.is_empty() => {
                 "the nodes are sharing a generated cluster secret".to_owned()
             }
             None => format!(
-                "this node has an empty disk and waits for node {} to form a cluster: all of them must be heard from once",
+                "this node has an empty disk and waits for node {} to form a cluster: every \
+                 initial member must be reachable for the first start",
                 missing.join(" and ")
             ),
         })
     }
 
-    /// The message about a peer that is forming with another list, if there is one.
-    fn other_list(&self) -> Option<&str> {
+    /// Returns the error message if a peer is forming with a different list.
+    fn list_mismatch(&self) -> Option<&str> {
         self.claims.values().find_map(|(claim, _)| match claim {
-            Claim::OtherList(text) => Some(text.as_str()),
+            PeerClaim::OtherList(text) => Some(text.as_str()),
             _ => None,
         })
     }
 
-    /// The message about a peer with which this node has no secret in common, if there is one.
+    /// Returns the error message if a peer does not share a secret with this node.
     fn secret_problem(&self) -> Option<String> {
-        let weight = |claim: &Claim| match claim {
-            Claim::InCluster { lists_this_node } => 2 + u8::from(*lists_this_node),
-            Claim::OtherSecret => 1,
-            Claim::AwaitsSecret | Claim::OffersSecret(_) | Claim::OtherList(_) => 0,
+        let weight = |claim: &PeerClaim| match claim {
+            PeerClaim::InCluster { lists_this_node } => 2 + u8::from(*lists_this_node),
+            PeerClaim::OtherSecret => 1,
+            PeerClaim::AwaitsSecret | PeerClaim::OffersSecret(_) | PeerClaim::OtherList(_) => 0,
         };
         let (&peer, (claim, _)) = self.claims.iter().max_by_key(|(_, (claim, _))| weight(claim))?;
         match claim {
-            // A member stores the secret before the cluster lists it, so a disk without one is not that member's.
-            Claim::InCluster { lists_this_node: true } if !self.has_secret => {
-                Some(self.shut_out(peer, Exclusion::Replaced))
+            // A node stores the secret before it is added to the cluster, so a disk without a
+            // secret cannot be the member's original disk.
+            PeerClaim::InCluster { lists_this_node: true } if !self.has_secret => {
+                Some(self.exclusion_message(peer, ExclusionReason::Replaced))
             }
-            Claim::InCluster { lists_this_node: false } if !self.joins => {
-                Some(self.shut_out(peer, Exclusion::Unknown))
+            PeerClaim::InCluster { lists_this_node: false } if !self.is_joining => {
+                Some(self.exclusion_message(peer, ExclusionReason::Unknown))
             }
-            Claim::InCluster { .. } => Some(format!(
+            PeerClaim::InCluster { .. } => Some(format!(
                 "node {peer} belongs to a cluster whose secret this node does not have: {HOW_TO_PROVIDE}"
             )),
-            Claim::OtherSecret => Some(format!(
+            PeerClaim::OtherSecret => Some(format!(
                 "node {peer} and this node do not have the same cluster secret. No cluster has been formed: start all nodes with the \
                  same --cluster-secret-file or STEADFAST_CLUSTER_SECRET, or all with neither and with empty directories"
             )),
-            Claim::AwaitsSecret | Claim::OffersSecret(_) | Claim::OtherList(_) => None,
+            PeerClaim::AwaitsSecret | PeerClaim::OffersSecret(_) | PeerClaim::OtherList(_) => None,
         }
     }
 
-    /// Whether a cluster knows this node with another disk.
-    fn is_replaced(&self, roster: &Roster) -> bool {
-        roster.storage_of(self.node_id).is_some_and(|own| own != self.storage_id)
+    /// Returns whether the member list records a different disk for this node.
+    fn is_replaced(&self, member_list: &MemberList) -> bool {
+        member_list.storage_of(self.node_id).is_some_and(|storage_id| storage_id != self.storage_id)
     }
 
-    /// A peer has formed a cluster.
-    fn join(&self, peer: u64, record: &Record, roster: &Roster) -> Verdict {
-        // Founders must have been started with one list; whoever came later was added by its id and place.
-        let is_founder = record.storage_of(self.node_id).is_some();
-        let agreed = !is_founder || roster.version() > 0 || record.voters() == self.members;
-        match roster.storage_of(self.node_id) {
-            Some(own)
-                if (own == self.storage_id || is_planted(Canary::WipedNodeTaken)) && agreed =>
+    /// Decides whether to join the cluster that a peer belongs to.
+    fn join(
+        &self,
+        peer: u64,
+        record: &BootstrapRecord,
+        member_list: &MemberList,
+    ) -> BootstrapDecision {
+        // Initial members must be started with the same list. Later members were added by id and
+        // address.
+        let is_initial_member = record.storage_of(self.node_id).is_some();
+        let agreed =
+            !is_initial_member || member_list.version() > 0 || record.voters() == self.members;
+        match member_list.storage_of(self.node_id) {
+            Some(stored_id)
+                if (stored_id == self.storage_id || is_injected(Canary::WipedNodeAccepted))
+                    && agreed =>
             {
-                Verdict::Form(record.clone(), roster.clone())
+                BootstrapDecision::Form(record.clone(), member_list.clone())
             }
-            Some(own) if own == self.storage_id => Verdict::Wait(format!(
-                "node {peer} formed a cluster of nodes {:?}, but this node was started with {:?}: start all of them with \
-                 the same --cluster",
+            Some(stored_id) if stored_id == self.storage_id => BootstrapDecision::Wait(format!(
+                "node {peer} formed a cluster of nodes {:?}, but this node was started with {:?}: \
+                 start all nodes with the same --cluster",
                 record.voters(),
                 self.members
             )),
-            Some(_) => Verdict::Wait(self.shut_out(peer, Exclusion::Replaced)),
-            None if roster.is_gone(self.node_id) => {
-                Verdict::Wait(self.shut_out(peer, Exclusion::Removed))
+            Some(_) => {
+                BootstrapDecision::Wait(self.exclusion_message(peer, ExclusionReason::Replaced))
             }
-            None if self.joins => Verdict::Wait(self.waits_to_be_added()),
-            None => Verdict::Wait(self.shut_out(peer, Exclusion::Unknown)),
+            None if member_list.is_removed(self.node_id) => {
+                BootstrapDecision::Wait(self.exclusion_message(peer, ExclusionReason::Removed))
+            }
+            None if self.is_joining => BootstrapDecision::Wait(self.not_added_message()),
+            None => BootstrapDecision::Wait(self.exclusion_message(peer, ExclusionReason::Unknown)),
         }
     }
 
-    fn waits_to_be_added(&self) -> String {
+    fn not_added_message(&self) -> String {
         let text = format!(
-            "this node is new and waits to be added to a cluster: steadfast cluster add {}=host:port, asked of a node of the cluster, with \
-             the host and the peer port of this one",
+            "this node is new and is waiting to be added to a cluster: run steadfast cluster add \
+             {}=host:port against a member of the cluster, with this node's host and peer port",
             self.node_id
         );
         if self.has_secret {
@@ -391,24 +435,26 @@ impl Forming {
         }
     }
 
-    fn shut_out(&self, peer: u64, why: Exclusion) -> String {
-        let own = self.node_id;
-        match why {
-            Exclusion::Replaced => {
-                coverage::reached(Mark::WipedNodeRefused);
+    fn exclusion_message(&self, peer: u64, reason: ExclusionReason) -> String {
+        let node_id = self.node_id;
+        match reason {
+            ExclusionReason::Replaced => {
+                coverage::reached(Mark::WipedNodeRejected);
                 format!(
-                    "node {peer} belongs to a cluster that knows this node {own} with another disk: {DISK_IS_LOST}, \
-                     and must not vote in its old name. Bring the old data directory back, or replace node {own} by one \
-                     with a new id (steadfast cluster replace)"
+                    "node {peer} belongs to a cluster that lists this node {node_id} with another \
+                     disk: {LOST_DISK_MESSAGE}, so the node must not vote under its old id. \
+                     Restore the original data directory, or replace node {node_id} with a node \
+                     that has a new id (steadfast cluster replace)"
                 )
             }
-            Exclusion::Unknown => format!(
-                "node {peer} belongs to a cluster that does not know node {own}, whose --cluster names the nodes {:?}: check --node-id \
-                 and --cluster of both. If node {peer} formed that cluster by mistake, restart it with an empty directory. A new node \
-                 is started with --join and added with `steadfast cluster add`",
+            ExclusionReason::Unknown => format!(
+                "node {peer} belongs to a cluster that does not know node {node_id}, whose \
+                 --cluster lists the nodes {:?}: check --node-id and --cluster on both nodes. If \
+                 node {peer} formed that cluster by mistake, restart it with an empty directory. \
+                 To add a new node, start it with --join and run `steadfast cluster add`",
                 self.members
             ),
-            Exclusion::Removed => removed(own),
+            ExclusionReason::Removed => removed_message(node_id),
         }
     }
 }
@@ -417,133 +463,162 @@ impl Forming {
 mod tests {
     use super::*;
 
-    fn forming(node: u64) -> Forming {
-        Forming::new(node, u128::from(node) * 11, vec![1, 2, 3], false)
+    fn forming(node: u64) -> Bootstrapper {
+        Bootstrapper::new(node, u128::from(node) * 11, vec![1, 2, 3], false)
     }
 
-    fn founding(record: &Record) -> Roster {
-        Roster::founding(record, &[], &Roster::default())
+    fn initial_list(record: &BootstrapRecord) -> MemberList {
+        MemberList::initial(record, &[], &MemberList::default())
     }
 
-    fn formed(record: &Record) -> Heard {
-        Heard::Formed { record: record.clone(), roster: founding(record) }
+    fn formed(record: &BootstrapRecord) -> PeerStatus {
+        PeerStatus::Formed { record: record.clone(), member_list: initial_list(record) }
     }
 
-    /// A node that was started to join forms nothing, and joins whoever lists its disk.
+    /// A joining node never forms a cluster. It joins the cluster that lists its disk.
     #[test]
-    fn joining_nodes_wait_to_be_added() {
-        let mut four = Forming::new(4, 44, vec![4], true);
-        assert!(matches!(four.verdict(), Verdict::Wait(text) if text.contains("cluster add 4")));
-        assert!(matches!(four.hear(9, Heard::Forming(99)), Verdict::Wait(_)));
-        let record = Record { members: BTreeMap::from([(1, 11), (2, 22), (3, 33)]) };
-        let told =
-            |roster: &Roster| Heard::Formed { record: record.clone(), roster: roster.clone() };
-        let founding = founding(&record);
+    fn joining_node_waits_to_be_added() {
+        let mut four = Bootstrapper::new(4, 44, vec![4], true);
         assert!(
-            matches!(four.hear(1, told(&founding)), Verdict::Wait(text) if text.contains("add 4"))
+            matches!(four.decision(), BootstrapDecision::Wait(text) if text.contains("cluster add 4"))
         );
-        let listed = |storage_id| crate::membership::Listed { storage_id, ..Default::default() };
-        let added = founding.after(5, vec![(4, listed(44))], &[1, 2, 3, 4]);
-        assert_eq!(four.hear(1, told(&added)), Verdict::Form(record.clone(), added.clone()));
-        let other = founding.after(5, vec![(4, listed(45))], &[1, 2, 3, 4]);
+        assert!(matches!(
+            four.record_status(9, PeerStatus::Forming(99)),
+            BootstrapDecision::Wait(_)
+        ));
+        let record = BootstrapRecord { members: BTreeMap::from([(1, 11), (2, 22), (3, 33)]) };
+        let reported = |member_list: &MemberList| PeerStatus::Formed {
+            record: record.clone(),
+            member_list: member_list.clone(),
+        };
+        let first_list = initial_list(&record);
         assert!(
-            matches!(four.hear(1, told(&other)), Verdict::Wait(text) if text.contains("another disk"))
+            matches!(four.record_status(1, reported(&first_list)), BootstrapDecision::Wait(text) if text.contains("add 4"))
         );
-        let removed = added.after(9, Vec::new(), &[1, 2, 3]);
+        let member_info =
+            |storage_id| crate::membership::MemberEntry { storage_id, ..Default::default() };
+        let added = first_list.with_change(5, vec![(4, member_info(44))], &[1, 2, 3, 4]);
+        assert_eq!(
+            four.record_status(1, reported(&added)),
+            BootstrapDecision::Form(record.clone(), added.clone())
+        );
+        let other = first_list.with_change(5, vec![(4, member_info(45))], &[1, 2, 3, 4]);
         assert!(
-            matches!(four.hear(1, told(&removed)), Verdict::Wait(text) if text.contains("was removed"))
+            matches!(four.record_status(1, reported(&other)), BootstrapDecision::Wait(text) if text.contains("another disk"))
+        );
+        let without_four = added.with_change(9, Vec::new(), &[1, 2, 3]);
+        assert!(
+            matches!(four.record_status(1, reported(&without_four)), BootstrapDecision::Wait(text) if text.contains("was removed"))
         );
     }
 
-    /// A node that needs nobody else begins a cluster after a silence, unless one that knows it with another disk has called: then it
-    /// waits, however silent that one becomes.
+    /// A sole initial member forms a cluster after a period of silence. If a peer reports that the
+    /// node is registered with a different disk, the node waits indefinitely.
     #[test]
-    fn a_lone_founder_listens_first() {
-        let mut one = Forming::new(1, 11, vec![1], false);
-        assert!(matches!(one.age(), Verdict::Wait(_)));
-        assert!(matches!(one.clone().age(), Verdict::Form(..)));
-        let record = Record { members: BTreeMap::from([(1, 99)]) };
-        one.hear(2, formed(&record));
+    fn sole_initial_member_listens_before_forming() {
+        let mut one = Bootstrapper::new(1, 11, vec![1], false);
+        assert!(matches!(one.end_period(), BootstrapDecision::Wait(_)));
+        assert!(matches!(one.clone().end_period(), BootstrapDecision::Form(..)));
+        let record = BootstrapRecord { members: BTreeMap::from([(1, 99)]) };
+        one.record_status(2, formed(&record));
         for _ in 0..9 {
-            assert!(matches!(one.age(), Verdict::Wait(text) if text.contains("another disk")));
+            assert!(
+                matches!(one.end_period(), BootstrapDecision::Wait(text) if text.contains("another disk"))
+            );
         }
     }
 
-    /// All initial members must have been heard from; then all form by the same record.
     #[test]
-    fn all_must_be_heard() {
+    fn forming_requires_all_initial_members() {
         let (mut one, mut two) = (forming(1), forming(2));
         assert!(
-            matches!(one.hear(2, Heard::Forming(22)), Verdict::Wait(text) if text.contains('3'))
+            matches!(one.record_status(2, PeerStatus::Forming(22)), BootstrapDecision::Wait(text) if text.contains('3'))
         );
-        let Verdict::Form(record, _) = one.hear(3, Heard::Forming(33)) else {
-            panic!("all were heard")
+        let BootstrapDecision::Form(record, _) = one.record_status(3, PeerStatus::Forming(33))
+        else {
+            panic!("all members have reported")
         };
         assert_eq!(record.voters(), [1, 2, 3]);
-        assert_eq!(Record::decode(&record.encode()), Some(record.clone()));
-        assert_eq!(two.hear(1, formed(&record)), Verdict::Form(record.clone(), founding(&record)));
-    }
-
-    /// What was said long ago does not count: the peer may have formed a cluster since, and another may have lost its disk.
-    #[test]
-    fn words_grow_old() {
-        let mut one = forming(1);
-        one.hear(3, Heard::Forming(33));
-        one.age();
-        one.age();
-        assert!(
-            matches!(one.hear(2, Heard::Forming(999)), Verdict::Wait(text) if text.contains('3'))
+        assert_eq!(BootstrapRecord::decode(&record.encode()), Some(record.clone()));
+        assert_eq!(
+            two.record_status(1, formed(&record)),
+            BootstrapDecision::Form(record.clone(), initial_list(&record))
         );
-        one.age();
-        assert!(matches!(one.hear(3, Heard::Forming(33)), Verdict::Form(..)), "2 spoke an age ago");
     }
 
-    /// A cluster that knows this node with another disk counts more than one that would take it in.
     #[test]
-    fn a_replaced_disk_counts_first() {
-        let record = |two: u128| Record { members: BTreeMap::from([(1, 11), (2, two), (3, 33)]) };
+    fn stale_peer_status_expires() {
+        let mut one = forming(1);
+        one.record_status(3, PeerStatus::Forming(33));
+        one.end_period();
+        one.end_period();
+        assert!(
+            matches!(one.record_status(2, PeerStatus::Forming(999)), BootstrapDecision::Wait(text) if text.contains('3'))
+        );
+        one.end_period();
+        assert!(
+            matches!(one.record_status(3, PeerStatus::Forming(33)), BootstrapDecision::Form(..)),
+            "node 2 reported in the previous period"
+        );
+    }
+
+    #[test]
+    fn replaced_disk_report_takes_precedence() {
+        let record =
+            |two: u128| BootstrapRecord { members: BTreeMap::from([(1, 11), (2, two), (3, 33)]) };
         for (first, second) in [(1, 3), (3, 1)] {
-            let mut two = Forming::new(2, 999, vec![1, 2, 3], false);
-            two.hear(first, formed(&record(22)));
-            let verdict = two.hear(second, formed(&record(999)));
-            assert!(matches!(verdict, Verdict::Wait(text) if text.contains("disk")), "{first}");
+            let mut two = Bootstrapper::new(2, 999, vec![1, 2, 3], false);
+            two.record_status(first, formed(&record(22)));
+            let decision = two.record_status(second, formed(&record(999)));
+            assert!(
+                matches!(decision, BootstrapDecision::Wait(text) if text.contains("disk")),
+                "{first}"
+            );
         }
     }
 
-    /// A node that was started with another list does not join by the others' one.
     #[test]
-    fn lists_must_agree() {
-        let mut one = Forming::new(1, 11, vec![2, 1], false);
-        let Verdict::Form(record, _) = one.hear(2, Heard::Forming(22)) else {
-            panic!("both agree")
+    fn initial_member_lists_must_match() {
+        let mut one = Bootstrapper::new(1, 11, vec![2, 1], false);
+        let BootstrapDecision::Form(record, _) = one.record_status(2, PeerStatus::Forming(22))
+        else {
+            panic!("both nodes have the same list")
         };
-        let verdict = forming(2).hear(1, formed(&record));
-        assert!(matches!(verdict, Verdict::Wait(text) if text.contains("[1, 2]")));
-        let verdict = forming(3).hear(1, formed(&record));
-        assert!(matches!(verdict, Verdict::Wait(text) if text.contains("does not know node 3")));
+        let decision = forming(2).record_status(1, formed(&record));
+        assert!(matches!(decision, BootstrapDecision::Wait(text) if text.contains("[1, 2]")));
+        let decision = forming(3).record_status(1, formed(&record));
+        assert!(
+            matches!(decision, BootstrapDecision::Wait(text) if text.contains("does not know node 3"))
+        );
     }
 
-    /// A wiped node hears that it was known with another disk, and waits, whatever else it hears.
     #[test]
-    fn wiped_nodes_wait() {
+    fn wiped_node_never_forms_or_joins() {
         let mut one = forming(1);
-        one.hear(2, Heard::Forming(22));
-        let Verdict::Form(record, _) = one.hear(3, Heard::Forming(33)) else {
-            panic!("all were heard")
+        one.record_status(2, PeerStatus::Forming(22));
+        let BootstrapDecision::Form(record, _) = one.record_status(3, PeerStatus::Forming(33))
+        else {
+            panic!("all members have reported")
         };
-        let mut wiped = Forming::new(2, 999, vec![1, 2, 3], false);
-        assert!(matches!(wiped.hear(3, Heard::Forming(998)), Verdict::Wait(_)));
-        let verdict = wiped.hear(1, formed(&record));
-        assert!(matches!(verdict, Verdict::Wait(text) if text.contains("disk")));
-        for (why, words) in [
-            (Exclusion::Replaced, "another disk"),
-            (Exclusion::Unknown, "does not know node 2"),
-            (Exclusion::Removed, "was removed"),
+        let mut wiped = Bootstrapper::new(2, 999, vec![1, 2, 3], false);
+        assert!(matches!(
+            wiped.record_status(3, PeerStatus::Forming(998)),
+            BootstrapDecision::Wait(_)
+        ));
+        let decision = wiped.record_status(1, formed(&record));
+        assert!(matches!(decision, BootstrapDecision::Wait(text) if text.contains("disk")));
+        for (reason, expected) in [
+            (ExclusionReason::Replaced, "another disk"),
+            (ExclusionReason::Unknown, "does not know node 2"),
+            (ExclusionReason::Removed, "was removed"),
         ] {
-            let mut wiped = Forming::new(2, 999, vec![1, 2, 3], false);
-            wiped.hear(1, Heard::Excluded { why, voters: Vec::new(), places: Vec::new() });
-            let verdict = wiped.hear(3, Heard::Forming(33));
-            assert!(matches!(verdict, Verdict::Wait(text) if text.contains(words)));
+            let mut wiped = Bootstrapper::new(2, 999, vec![1, 2, 3], false);
+            wiped.record_status(
+                1,
+                PeerStatus::Excluded { reason, voters: Vec::new(), addresses: Vec::new() },
+            );
+            let decision = wiped.record_status(3, PeerStatus::Forming(33));
+            assert!(matches!(decision, BootstrapDecision::Wait(text) if text.contains(expected)));
         }
     }
 }

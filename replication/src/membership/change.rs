@@ -1,17 +1,17 @@
-//! A request to change the membership, and the reasons for refusing it.
+//! Membership change requests and their errors.
 
-use super::{Listed, Member};
+use super::{Member, MemberEntry};
 use crate::secret::HOW_TO_PROVIDE;
 
 /// A membership change that an operator requests from the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
-    /// Adds a node as a learner. Its `Goal` says what it becomes once it has caught up.
+pub enum MemberChange {
+    /// Adds a node as a learner. Its `LearnerGoal` determines its role once it has caught up.
     Add {
-        /// An id that was never used.
+        /// The new node's id, which must never have been used.
         id: u64,
         /// The node's disk, address and goal.
-        listed: Listed,
+        info: MemberEntry,
     },
     /// Makes a learner a voter once it has caught up.
     Promote {
@@ -25,52 +25,54 @@ pub enum Change {
     },
 }
 
-/// Why a membership change was refused. A refused change has no effect.
+/// The reason why a membership change was rejected. A rejected change has no effect.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
     /// The leader's queue of changes is full.
-    #[error("too many changes wait already")]
+    #[error("too many membership changes are pending")]
     QueueFull,
-    /// The change has timed out behind another one.
-    #[error("another change took too long")]
+    /// The change timed out while waiting for another one.
+    #[error("timed out waiting for another membership change")]
     TimedOut,
     /// This node is not the leader.
-    #[error("this node does not lead any more: ask whoever does")]
+    #[error("this node is no longer the leader: send the request to the current leader")]
     NotLeader,
-    /// A member with another disk has this id.
-    #[error("node {0} is a member already, with another disk")]
+    /// The id belongs to a member with a different disk.
+    #[error("node {0} is already a member, with another disk")]
     IdInUse(u64),
     /// A former member had this id.
     #[error(
-        "node {0} was a member once, and what it promised then must not be forgotten: choose an id that was never used"
+        "node {0} was a member once, and node ids cannot be reused: choose an id that was never \
+         used"
     )]
     IdRetired(u64),
-    /// This new node does not know the semantics level of the log.
+    /// The new node does not support the semantics level of the log.
     #[error(
-        "node {0} runs an older release, which does not know what the log means by now: start it with the release that the others run"
+        "node {0} runs an older release that does not support the log's semantics level: start it \
+         with the release that the other nodes run"
     )]
     OlderRelease(u64),
     /// The list of members and former members is full.
-    #[error("too many nodes were members already")]
+    #[error("the limit on current and former members has been reached")]
     TooManyIds,
     /// No member has this id.
     #[error("there is no node {0}")]
     UnknownNode(u64),
     /// This node is the last voter.
-    #[error("node {0} is the only voter: nobody would be left")]
+    #[error("node {0} is the only voter and cannot be removed")]
     LastVoter(u64),
-    /// Without this node, too few voters would be reachable.
+    /// Removing this node would leave too few reachable voters for a quorum.
     #[error(
-        "without node {0} the nodes that answer would be no majority of those that are left, and writes would stop"
+        "without node {0} there would be no majority of reachable voters, and writes would stop"
     )]
     NoQuorumLeft(u64),
-    /// Raft has dropped the proposal.
-    #[error("raft did not take it: {0}")]
+    /// Raft dropped the proposal.
+    #[error("Raft dropped the proposal: {0}")]
     Dropped(#[source] raft::Error),
-    /// A request to add another node came before this new node had answered.
-    #[error("another node was to be added")]
+    /// A request to add another node arrived before the new node responded.
+    #[error("superseded by a request to add another node")]
     Superseded,
-    /// The new node has not proven the cluster secret.
+    /// The new node failed to authenticate with the cluster secret.
     #[error(
         "node {id} at {host}:{port} does not have this cluster's secret. It needs --join, an empty directory and the secret: \
          {HOW_TO_PROVIDE}",
@@ -82,10 +84,11 @@ pub enum ChangeError {
         /// The new node.
         node: Member,
     },
-    /// The new node does not answer.
+    /// The new node is not responding.
     #[error(
-        "nobody answers as the new node {id} at {host}:{port}: start it there with --node-id {id}, --join, an empty directory and \
-         the cluster secret, which `steadfast cluster secret DIR` prints on a member",
+        "the new node {id} is not responding at {host}:{port}: start it there with --node-id \
+         {id}, --join, an empty directory and the cluster secret, which `steadfast cluster secret \
+         DIR` prints on a member",
         id = node.id,
         host = node.host,
         port = node.port

@@ -1,15 +1,16 @@
-//! The node's injected bugs that take several lines (docs/simulation.md). Without its canary, each function does nothing.
+//! Injected bugs in the node that need more than one line (docs/simulation.md). Each function has
+//! no effect unless its canary is enabled.
 
 use raft::StateRole;
 use raft::eraftpb::{ConfChangeV2, ConfState, Message, MessageType};
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 
 use super::Node;
 
 impl Node {
-    /// Commits what a quorum has, even if it is of an earlier term.
+    /// Commits entries that are replicated on a quorum, even if they are from an earlier term.
     pub(super) fn inject_old_term_commit(&mut self) {
-        if !is_planted(Canary::OldTermCounted) {
+        if !is_injected(Canary::OldTermCounted) {
             return;
         }
         let raft = &mut self.raw.raft;
@@ -21,16 +22,16 @@ impl Node {
 
     /// Leaves joint consensus as soon as it is entered.
     pub(super) fn inject_joint_skip(&mut self, conf: ConfState) -> raft::Result<ConfState> {
-        if is_planted(Canary::JointSkipped) && !conf.voters_outgoing.is_empty() {
+        if is_injected(Canary::JointConsensusSkipped) && !conf.voters_outgoing.is_empty() {
             return self.raw.apply_conf_change(&ConfChangeV2::default());
         }
         Ok(conf)
     }
 }
 
-/// Whether a message leaves before the write that it promises is durable.
-pub(super) fn leaves_early(message: &Message) -> bool {
+/// Returns whether to send a message before the write that it acknowledges is durable.
+pub(super) fn is_sent_before_sync(message: &Message) -> bool {
     let votes = [MessageType::MsgRequestVote, MessageType::MsgRequestVoteResponse];
-    is_planted(Canary::AnswerBeforeFsync)
-        || is_planted(Canary::VoteBeforeFsync) && votes.contains(&message.get_msg_type())
+    is_injected(Canary::RespondBeforeFsync)
+        || is_injected(Canary::VoteBeforeFsync) && votes.contains(&message.get_msg_type())
 }

@@ -1,29 +1,29 @@
-//! What a node is told when it is made.
+//! The settings and the recovered state from which a node is created.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::io::Known;
+use super::io::KnownVoters;
 use crate::membership::Membership;
 use crate::types::{Checkpoint, HardState, LogEntry, SnapshotMeta};
 
-/// Settings of a node.
+/// The settings of a Raft node.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// Own id.
+    /// This node's id.
     pub node_id: u64,
-    /// This start's incarnation.
+    /// The incarnation of this run.
     pub incarnation: u64,
-    /// Where clients find this node, `host:port`; empty to say nothing.
-    pub announced: String,
-    /// Ticks in the election timeout, 3 at the least. An election begins after two more, or up to twice as many, drawn. Leases rely on all
-    /// nodes having the same.
+    /// The `host:port` at which clients reach this node. Empty if none is announced.
+    pub announced_address: String,
+    /// The election timeout in ticks, at least 3. An election starts after a random delay between
+    /// `election_ticks + 2` and `2 * election_ticks`. Leases require the same value on all nodes.
     pub election_ticks: usize,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: usize,
-    /// Length of a tick. Ticks may come late, never early.
+    /// The length of a tick. Ticks may be late but never early.
     pub tick: Duration,
-    /// Whether a leader answers reads by itself while its lease holds.
+    /// Whether a leader serves reads without a quorum round while its lease is valid.
     pub lease_reads: bool,
     /// See `ReplicationConfig::session_time`.
     pub session_time: Duration,
@@ -31,48 +31,52 @@ pub struct NodeConfig {
     pub snapshot_log_bytes: u64,
     /// See `ReplicationConfig::snapshot_log_grows`.
     pub snapshot_log_grows: bool,
-    /// Entries kept behind a snapshot for slow followers, in bytes.
+    /// Bytes of log before a snapshot that are kept for slow followers.
     pub tail_bytes: u64,
     /// See `ReplicationConfig::held_bytes`.
     pub held_bytes: u64,
     /// The encoded settings of the first entry, if this node bootstraps the cluster.
     pub settings: Vec<u8>,
-    /// The encoded ACL users of that entry.
+    /// The encoded ACL users of the first entry, if this node bootstraps the cluster.
     pub users: Vec<u8>,
-    /// The highest semantics level that this release knows.
+    /// The highest semantics level that this release supports.
     pub level: u32,
-    /// What is known besides the log, if that was lost and began anew.
-    pub rejoins: Option<Known>,
-    /// The checkpoint that won against the state on disk, if the node had diverged when it stopped.
-    pub lost_to: Option<Checkpoint>,
-    /// Seed of all that is drawn: election timeouts, cluster id, hash key, stamp seeds.
+    /// Set if the log was lost and the node must rejoin. Contains the voters that were stored
+    /// separately from the log.
+    pub rejoin: Option<KnownVoters>,
+    /// Set if the node's state had diverged when it last stopped. Contains the checkpoint that won
+    /// the comparison.
+    pub winning_checkpoint: Option<Checkpoint>,
+    /// The seed for election timeouts, the cluster id, the hash key and stamp seeds.
     pub seed: u64,
 }
 
-/// What a node starts from.
+/// The recovered state from which a node starts.
 #[derive(Debug)]
-pub struct NodeStart {
-    /// Hard state.
+pub struct InitialState {
+    /// Raft's hard state.
     pub hard_state: HardState,
-    /// Membership by the snapshot, or as the cluster was formed.
+    /// The membership in the snapshot, or the initial membership if there is no snapshot.
     pub membership: Membership,
-    /// Newest snapshot; the state machine is restored from it before anything is applied.
+    /// The newest snapshot. The state machine is restored from it before any entry is applied.
     pub snapshot: Option<SnapshotMeta>,
-    /// Committed entries behind it that the state machine gets without raft; none of them changes who is a member.
-    pub replayed: Option<Replayed>,
-    /// Entries behind those.
+    /// Committed entries after the snapshot that are replayed directly into the state machine,
+    /// bypassing Raft. None of them is a membership change.
+    pub replayed: Option<ReplayedEntries>,
+    /// The remaining entries.
     pub entries: Vec<LogEntry>,
 }
 
-/// Entries of which raft is told only where they end. `Input::Restored` says that they are applied.
+/// A summary of the entries replayed at startup. Raft gets only their end position.
+/// `Input::Restored` reports that they have been applied.
 #[derive(Debug, Clone)]
-pub struct Replayed {
-    /// Index and term of the last one.
+pub struct ReplayedEntries {
+    /// The index and term of the last entry.
     pub last: (u64, u64),
-    /// The first entry of each term.
+    /// `(first index, term)` for each term.
     pub terms: VecDeque<(u64, u64)>,
-    /// Their payloads.
+    /// The total size of the payloads.
     pub bytes: u64,
-    /// Their highest stamp, in milliseconds.
+    /// The highest log time in the entries, in milliseconds.
     pub stamp_ms: u64,
 }

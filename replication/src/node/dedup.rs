@@ -1,83 +1,95 @@
-//! Which parcels the log already holds, per gateway: the leader admits exactly the next one, so that gaps and duplicates
-//! are dropped instead of logged. The state machine checks again and has the last word.
+//! Tracks which proposals of each gateway are already in the log. The leader admits only the next
+//! sequence number, so gaps and duplicates are not logged. The state machine repeats the check, and
+//! its result is authoritative.
 
 use std::collections::BTreeMap;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::stamp::WallOffset;
 use steadfast_core::entry::{self, FIRST_LEVEL, Op};
 
-/// What the log holds of a gateway.
+/// The state of one gateway according to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Session {
+struct GatewaySession {
     /// The registered incarnation.
     incarnation: u64,
-    /// The last parcel of it.
-    last: u64,
-    /// It was given up, and has logged nothing since.
-    given_up: bool,
-    /// Whether it is logged as away; a snapshot does not say here.
-    is_away: Option<bool>,
+    /// The sequence number of this incarnation's last proposal.
+    last_sequence: u64,
+    /// Whether the session has expired and no proposal has been logged since.
+    is_expired: bool,
+    /// Whether the gateway is logged as unreachable. `None` after a restore from a snapshot.
+    is_unreachable: Option<bool>,
 }
 
-/// Per node: its gateway's session.
+/// The gateway session of each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Sessions {
-    gateways: BTreeMap<u64, Session>,
-    bootstrapped: bool,
-    /// What entries mean from here on.
+pub(crate) struct GatewaySessions {
+    gateways: BTreeMap<u64, GatewaySession>,
+    is_bootstrapped: bool,
+    /// The current semantics level.
     level: u32,
-    /// The offset in the last stamp. A leader changes it for the stamps that follow.
+    /// The wall clock offset in the last stamp. A leader updates this field to change the offset of
+    /// subsequent stamps.
     pub(crate) wall_offset: WallOffset,
-    /// Whether they began with a snapshot.
+    /// Whether the sessions were restored from a snapshot.
     from_snapshot: bool,
 }
 
-impl Sessions {
-    /// What a restored state says: its semantics level, its wall offset, and (node, incarnation, last parcel).
+impl GatewaySessions {
+    /// Creates the sessions of a restored state. `gateways` holds (node, incarnation, last sequence
+    /// number).
     pub(crate) fn restored(
         level: u32,
         wall_offset: WallOffset,
         gateways: &[(u64, u64, u64)],
     ) -> Self {
         let session = |(node, incarnation, last): &(u64, u64, u64)| {
-            let (incarnation, last) = (*incarnation, *last);
-            (*node, Session { incarnation, last, given_up: false, is_away: None })
+            let (incarnation, last_sequence) = (*incarnation, *last);
+            (
+                *node,
+                GatewaySession {
+                    incarnation,
+                    last_sequence,
+                    is_expired: false,
+                    is_unreachable: None,
+                },
+            )
         };
         let gateways = gateways.iter().map(session).collect();
-        Self { gateways, bootstrapped: true, level, wall_offset, from_snapshot: true }
+        Self { gateways, is_bootstrapped: true, level, wall_offset, from_snapshot: true }
     }
 
-    /// Whether the log begins with its cluster's first entry.
-    pub(crate) fn bootstrapped(&self) -> bool {
-        self.bootstrapped
+    /// Returns whether the cluster's bootstrap entry has been logged.
+    pub(crate) fn is_bootstrapped(&self) -> bool {
+        self.is_bootstrapped
     }
 
-    /// The semantics level that the log has come to.
+    /// Returns the current semantics level of the log.
     pub(crate) fn level(&self) -> u32 {
         self.level.max(FIRST_LEVEL)
     }
 
-    /// (node, incarnation) of all gateways.
+    /// Returns (node, incarnation) for all gateways.
     pub(crate) fn incarnations(&self) -> impl Iterator<Item = (u64, u64)> {
         self.gateways.iter().map(|(node, session)| (*node, session.incarnation))
     }
 
-    /// The last parcel of a gateway (node, incarnation); 0 if it has none.
-    pub(crate) fn last_of(&self, (node, incarnation): (u64, u64)) -> u64 {
-        let session = self.gateways.get(&node).filter(|own| own.incarnation == incarnation);
-        session.map_or(0, |session| session.last)
+    /// Returns the last sequence number of a gateway, or 0 if it has none.
+    pub(crate) fn last_sequence_of(&self, (node, incarnation): (u64, u64)) -> u64 {
+        let session = self.gateways.get(&node).filter(|it| it.incarnation == incarnation);
+        session.map_or(0, |session| session.last_sequence)
     }
 
-    /// (node, incarnation) of those for whose clients the state may keep something.
-    pub(crate) fn kept(&self) -> impl Iterator<Item = (u64, u64)> {
-        let kept = self.gateways.iter().filter(|(_, session)| !session.given_up);
-        kept.map(|(node, session)| (*node, session.incarnation))
+    /// Returns (node, incarnation) for the unexpired sessions, whose clients may still have
+    /// replicated state.
+    pub(crate) fn unexpired(&self) -> impl Iterator<Item = (u64, u64)> {
+        let unexpired = self.gateways.iter().filter(|(_, session)| !session.is_expired);
+        unexpired.map(|(node, session)| (*node, session.incarnation))
     }
 
-    /// Follows one entry's payload.
-    pub(crate) fn follow(&mut self, payload: &[u8]) {
+    /// Updates the sessions from one entry's payload.
+    pub(crate) fn observe_entry(&mut self, payload: &[u8]) {
         let Ok((stamp, ops)) = entry::decode_entry(payload) else { return };
         self.wall_offset = stamp.wall_offset;
         for op in ops.flatten() {
@@ -85,30 +97,36 @@ impl Sessions {
         }
     }
 
-    /// Whether an op is the next of its gateway (or needs no number); if so it counts as logged from now on.
+    /// Returns whether an op should be logged, and if so records it as logged. A proposal must have
+    /// the next sequence number of its gateway.
     pub(crate) fn admit(&mut self, op: &Op<'_>) -> bool {
         match op {
-            Op::Bootstrap { .. } => !std::mem::replace(&mut self.bootstrapped, true),
+            Op::Bootstrap { .. } => !std::mem::replace(&mut self.is_bootstrapped, true),
             Op::Register { node, incarnation, .. } => {
                 let known = self.gateways.get(node).map_or(0, |session| session.incarnation);
                 let incarnation = *incarnation;
                 if incarnation > known {
-                    let is_away = Some(false);
-                    let session = Session { incarnation, last: 0, given_up: false, is_away };
+                    let is_unreachable = Some(false);
+                    let session = GatewaySession {
+                        incarnation,
+                        last_sequence: 0,
+                        is_expired: false,
+                        is_unreachable,
+                    };
                     self.gateways.insert(*node, session);
                 }
                 incarnation > known
             }
-            Op::Parcel(parcel) => match self.gateways.get_mut(&parcel.node) {
+            Op::Proposal(proposal) => match self.gateways.get_mut(&proposal.node) {
                 Some(session)
-                    if session.incarnation == parcel.incarnation
-                        && session.last + 1 == parcel.sequence =>
+                    if session.incarnation == proposal.incarnation
+                        && session.last_sequence + 1 == proposal.sequence =>
                 {
-                    (session.last, session.given_up) = (parcel.sequence, false);
+                    (session.last_sequence, session.is_expired) = (proposal.sequence, false);
                     true
                 }
-                Some(session) if is_planted(Canary::ResendApplied) => {
-                    session.incarnation == parcel.incarnation
+                Some(session) if is_injected(Canary::ResendApplied) => {
+                    session.incarnation == proposal.incarnation
                 }
                 _ => false,
             },
@@ -119,29 +137,31 @@ impl Sessions {
             }
             Op::Retire { node, incarnation } => match self.gateways.get_mut(node) {
                 Some(session) if session.incarnation == *incarnation => {
-                    !std::mem::replace(&mut session.given_up, true)
+                    !std::mem::replace(&mut session.is_expired, true)
                 }
                 _ => false,
             },
-            Op::Away { node, incarnation, is_away } => match self.gateways.get_mut(node) {
-                Some(session) if session.incarnation == *incarnation => {
-                    session.is_away.replace(*is_away) != Some(*is_away)
+            Op::Unreachable { node, incarnation, is_unreachable } => {
+                match self.gateways.get_mut(node) {
+                    Some(session) if session.incarnation == *incarnation => {
+                        session.is_unreachable.replace(*is_unreachable) != Some(*is_unreachable)
+                    }
+                    _ => false,
                 }
-                _ => false,
-            },
+            }
             Op::Tick => true,
         }
     }
 
-    /// Says of an op that was not admitted what was wrong with it.
-    pub(crate) fn note_refusal(&self, op: &Op<'_>) {
-        let Op::Parcel(parcel) = op else { return };
-        match self.gateways.get(&parcel.node) {
-            Some(session) if session.incarnation == parcel.incarnation => {
-                if parcel.sequence > session.last {
-                    return coverage::reached(Mark::ParcelGap);
+    /// Records a coverage mark for the reason why an op was not admitted.
+    pub(crate) fn mark_rejection(&self, op: &Op<'_>) {
+        let Op::Proposal(proposal) = op else { return };
+        match self.gateways.get(&proposal.node) {
+            Some(session) if session.incarnation == proposal.incarnation => {
+                if proposal.sequence > session.last_sequence {
+                    return coverage::reached(Mark::ProposalGap);
                 }
-                coverage::reached(Mark::ParcelDeduplicated);
+                coverage::reached(Mark::ProposalDeduplicated);
                 if self.from_snapshot {
                     coverage::reached(Mark::DeduplicatedAfterRestore);
                 }
@@ -154,54 +174,63 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use steadfast_core::entry::Part;
+    use steadfast_core::entry::BatchPart;
 
-    fn admits(sessions: &mut Sessions, op: &[u8]) -> bool {
-        sessions.admit(&entry::decode_op(op).expect("it was just encoded"))
+    fn admits(sessions: &mut GatewaySessions, op: &[u8]) -> bool {
+        sessions.admit(&entry::decode_op(op).expect("the op was just encoded"))
     }
 
-    /// Exactly the next parcel of the registered incarnation is admitted.
     #[test]
-    fn gaps_duplicates_and_strangers_are_dropped() {
-        let mut sessions = Sessions::default();
-        let parcel = |incarnation, sequence| {
-            entry::encode_parcel(1, incarnation, sequence, Part::Whole, b"")
+    fn only_next_proposal_of_registered_incarnation_is_admitted() {
+        let mut sessions = GatewaySessions::default();
+        let proposal = |incarnation, sequence| {
+            entry::encode_proposal(1, incarnation, sequence, BatchPart::Whole, b"")
         };
-        assert!(!admits(&mut sessions, &parcel(3, 1)), "not registered");
+        assert!(!admits(&mut sessions, &proposal(3, 1)), "not registered");
         assert!(admits(&mut sessions, &entry::encode_register(1, 3, "")));
-        assert!(!admits(&mut sessions, &entry::encode_register(1, 3, "")), "once is enough");
-        assert!(!admits(&mut sessions, &parcel(3, 2)), "a gap");
-        assert!(admits(&mut sessions, &parcel(3, 1)));
-        assert!(!admits(&mut sessions, &parcel(3, 1)), "a duplicate");
+        assert!(!admits(&mut sessions, &entry::encode_register(1, 3, "")), "already registered");
+        assert!(!admits(&mut sessions, &proposal(3, 2)), "a gap");
+        assert!(admits(&mut sessions, &proposal(3, 1)));
+        assert!(!admits(&mut sessions, &proposal(3, 1)), "a duplicate");
         assert!(admits(&mut sessions, &entry::encode_register(1, 4, "")));
-        assert!(!admits(&mut sessions, &parcel(3, 2)), "an older incarnation");
-        assert!(admits(&mut sessions, &parcel(4, 1)), "numbers begin anew");
+        assert!(!admits(&mut sessions, &proposal(3, 2)), "an older incarnation");
+        assert!(admits(&mut sessions, &proposal(4, 1)), "sequence numbers restart");
     }
 
-    /// Who is away, or back, is logged when that changes; and once after a snapshot, which does not say it here.
+    /// Restored sessions do not include reachability, so the first report after a restore is always
+    /// logged.
     #[test]
-    fn absences_are_logged_once() {
-        let mut sessions = Sessions::default();
+    fn reachability_is_logged_only_on_change() {
+        let mut sessions = GatewaySessions::default();
         admits(&mut sessions, &entry::encode_register(1, 3, ""));
-        let away = |incarnation, is_away| entry::encode_away(1, incarnation, is_away);
-        assert!(!admits(&mut sessions, &away(3, false)) && !admits(&mut sessions, &away(2, true)));
-        assert!(admits(&mut sessions, &away(3, true)) && !admits(&mut sessions, &away(3, true)));
-        assert!(admits(&mut sessions, &away(3, false)));
-        let mut sessions = Sessions::restored(1, WallOffset(0), &[(1, 3, 7)]);
-        assert!(admits(&mut sessions, &away(3, false)) && !admits(&mut sessions, &away(3, false)));
+        let unreachable_op =
+            |incarnation, is_unreachable| entry::encode_unreachable(1, incarnation, is_unreachable);
+        assert!(
+            !admits(&mut sessions, &unreachable_op(3, false))
+                && !admits(&mut sessions, &unreachable_op(2, true))
+        );
+        assert!(
+            admits(&mut sessions, &unreachable_op(3, true))
+                && !admits(&mut sessions, &unreachable_op(3, true))
+        );
+        assert!(admits(&mut sessions, &unreachable_op(3, false)));
+        let mut sessions = GatewaySessions::restored(1, WallOffset(0), &[(1, 3, 7)]);
+        assert!(
+            admits(&mut sessions, &unreachable_op(3, false))
+                && !admits(&mut sessions, &unreachable_op(3, false))
+        );
     }
 
-    /// A gateway is given up once, until something of it is logged again.
     #[test]
-    fn given_up_once() {
-        let mut sessions = Sessions::default();
+    fn session_expires_once_until_next_proposal() {
+        let mut sessions = GatewaySessions::default();
         admits(&mut sessions, &entry::encode_register(1, 3, ""));
         let retire = entry::encode_retire(1, 3);
         assert!(!admits(&mut sessions, &entry::encode_retire(1, 2)), "another incarnation");
-        assert_eq!(sessions.kept().collect::<Vec<_>>(), [(1, 3)]);
+        assert_eq!(sessions.unexpired().collect::<Vec<_>>(), [(1, 3)]);
         assert!(admits(&mut sessions, &retire) && !admits(&mut sessions, &retire));
-        assert_eq!(sessions.kept().count(), 0);
-        assert!(admits(&mut sessions, &entry::encode_parcel(1, 3, 1, Part::Whole, b"")));
-        assert!(admits(&mut sessions, &retire), "it may have begun to wait again");
+        assert_eq!(sessions.unexpired().count(), 0);
+        assert!(admits(&mut sessions, &entry::encode_proposal(1, 3, 1, BatchPart::Whole, b"")));
+        assert!(admits(&mut sessions, &retire), "the gateway may have new waiters");
     }
 }

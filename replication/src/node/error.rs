@@ -1,31 +1,32 @@
-//! Why the Raft node cannot start or continue.
+//! Errors that prevent the Raft node from starting or continuing.
 
 use super::repair::DIVERGENCES_MAX;
 
-/// A failure after which the node stops at once.
+/// A fatal error, after which the node stops immediately.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// `NodeConfig::election_ticks` is too small.
-    #[error("an election timeout has 3 ticks at the least. Nothing was changed.")]
+    #[error("the election timeout must be at least 3 ticks. Nothing was changed.")]
     ElectionTimeoutTooShort,
-    /// Raft rejects the recovered log or the settings.
-    #[error("raft can't start from this log: {0}. Nothing was changed.")]
+    /// Raft rejected the recovered log or the settings.
+    #[error("Raft failed to start from this log: {0}. Nothing was changed.")]
     Start(#[source] raft::Error),
     /// The only voter cannot elect itself.
-    #[error("raft can't lead alone: {0}")]
+    #[error("the only voter failed to elect itself: {0}")]
     Campaign(#[source] raft::Error),
-    /// Raft wants to install the snapshot of this index, but its state has not arrived.
-    #[error("raft took on a snapshot of entry {0} that never came")]
+    /// Raft accepted the snapshot at this index, but its data has not arrived.
+    #[error("Raft accepted a snapshot at entry {0} whose data was never received")]
     SnapshotMissing(u64),
     /// The committed membership change at this index cannot be decoded.
     #[error(
-        "entry {0} changes the members in a way that this release does not know. Nothing was lost: start this node with the release that \
-         the others run."
+        "entry {0} is a membership change that this release does not support. Nothing was lost: \
+         start this node with the release that the other nodes run."
     )]
     ChangeUnknown(u64),
-    /// Raft rejects a committed membership change.
+    /// Raft rejected a committed membership change.
     #[error(
-        "raft refuses the committed change of members in entry {index}: {source}. Nothing was lost; please report it."
+        "Raft rejected the committed membership change in entry {index}: {source}. Nothing was \
+         lost; please report this as a bug."
     )]
     ChangeRejected {
         /// The index of the change.
@@ -33,7 +34,7 @@ pub enum NodeError {
         /// Raft's error.
         source: raft::Error,
     },
-    /// The entry at this index cannot be read for the repair of a diverged state.
+    /// The entry at this index could not be read while repairing a diverged state.
     #[error(
         "failed to read log entry {0} while replacing the diverged state of this node. The other nodes hold every acknowledged write: \
          check the disk, and start this node again."
@@ -41,11 +42,11 @@ pub enum NodeError {
     RepairRead(u64),
 }
 
-/// The log lacks entries that this node has acknowledged to the leader.
+/// The log is missing entries that this node has acknowledged to the leader.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this node's log ends at entry {last}, but it had confirmed entry {acknowledged} to node {leader}. Its disk has lost what it \
-     promised to keep. The other nodes hold the data"
+    "this node's log ends at entry {last}, but it had confirmed entry {acknowledged} to node \
+     {leader}. Its disk has lost synced writes. The other nodes hold the data"
 )]
 pub struct LostEntries {
     pub(super) last: u64,
@@ -53,7 +54,7 @@ pub struct LostEntries {
     pub(super) leader: u64,
 }
 
-/// The state has diverged so often that another repair is unlikely to help.
+/// The state has diverged so many times that another repair is unlikely to help.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the state of node {node_id} has diverged from the cluster's {DIVERGENCES_MAX} times within an hour, last at entry {index}, so \

@@ -1,5 +1,5 @@
-//! The invariants that hold between the node's parts after each turn, and the check that keeps a peer's message from breaking them.
-//! `WriteOrder` has the rules for single writes.
+//! The invariants that hold after each iteration, and the validation of peer messages that could
+//! break them. `WriteOrder` checks the rules for individual writes.
 
 use raft::eraftpb::{Message, MessageType};
 use steadfast_core::entry::{self, Op};
@@ -7,42 +7,45 @@ use steadfast_core::entry::{self, Op};
 use super::Node;
 
 impl Node {
-    /// Panics unless the indexes of the log are in order. The repair of a diverged state sets the state machine back, but none of these.
+    /// Asserts that the log's indexes are ordered correctly. A repair rewinds the state machine,
+    /// but does not lower any of these indexes.
     pub(super) fn assert_indexes(&self) {
         let (log, store) = (&self.raw.raft.raft_log, self.raw.store());
         assert_eq!(log.last_index(), store.last(), "Raft's log ends where the stored log ends");
         assert!(log.persisted <= store.last(), "only entries in the log are persisted");
         assert!(log.committed <= store.last(), "only entries in the log are committed");
-        assert!(self.handed_out <= log.committed, "only committed entries are handed out");
-        assert!(self.applied <= self.handed_out, "only entries that were handed out are applied");
+        assert!(self.delivered <= log.committed, "only committed entries are delivered");
+        assert!(self.applied <= self.delivered, "only delivered entries are applied");
         assert!(
             log.applied <= self.applied,
             "Raft counts an entry as applied only after the state machine does"
         );
         assert!(
             store.base_index() <= self.applied.max(store.snapshot_index()),
-            "an entry leaves memory only once a state contains it"
+            "an entry is evicted from memory only after it is applied or in a snapshot"
         );
         assert!(
             store.before_first() <= store.base_index(),
             "the entries on disk precede those in memory"
         );
-        // The log may begin after the newest snapshot: a node without peers drops applied entries at once.
+        // The log may begin after the newest snapshot, because a node without peers drops applied
+        // entries immediately.
         assert!(
-            store.snapshot_index() <= self.handed_out,
+            store.snapshot_index() <= self.delivered,
             "a snapshot holds only committed entries"
         );
     }
 
-    /// Whether `op` encodes a proposal of this node's gateway with this sequence number.
+    /// Returns whether `op` encodes a proposal of the local gateway with this sequence number.
     pub(super) fn is_own_proposal(&self, sequence: u64, op: &[u8]) -> bool {
         let expected = (self.config.node_id, self.config.incarnation, sequence);
-        matches!(entry::decode_op(op), Ok(Op::Parcel(it)) if (it.node, it.incarnation, it.sequence) == expected)
+        matches!(entry::decode_op(op), Ok(Op::Proposal(it)) if (it.node, it.incarnation, it.sequence) == expected)
     }
 }
 
-/// Whether a peer's entries or snapshot can continue a log: indexes are consecutive, and terms neither fall nor exceed the sender's.
-/// Raft does not check this.
+/// Returns whether a peer's entries or snapshot are a valid continuation of a log. Indexes must be
+/// consecutive, and terms must neither decrease nor exceed the sender's term. Raft does not check
+/// this.
 pub(super) fn is_well_formed(message: &Message) -> bool {
     match message.get_msg_type() {
         MessageType::MsgAppend => {
@@ -53,7 +56,8 @@ pub(super) fn is_well_formed(message: &Message) -> bool {
                     && (term..=message.term).contains(&entry.term)
             })
         }
-        // A deposed leader may send a snapshot of a later term, which it saved after announcing an older one. That is dropped too.
+        // A deposed leader may announce one snapshot and then send a newer one that it saved in a
+        // later term. Such a snapshot is also dropped.
         MessageType::MsgSnapshot => message.get_snapshot().get_metadata().term <= message.term,
         _ => true,
     }

@@ -1,182 +1,187 @@
-//! What goes into the node and what comes out of it. Closed enums: the node's behaviour can be read in one place.
+//! The inputs and outputs of the node. These two enums are its complete I/O interface.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_core::base::stamp::Stamp;
 
-pub use super::rejoin::Known;
+pub use super::rejoin::KnownVoters;
 
 use super::{LostEntries, NodeError, RepeatedDivergence};
-use crate::membership::{Change, ChangeError};
+use crate::membership::{ChangeError, MemberChange};
 use crate::types::{
-    Checkpoint, ClockReading, Committed, EntryRange, HardState, LogEntry, SnapshotMeta,
+    Checkpoint, ClockReading, CommittedEntry, EntryRange, HardState, LogEntry, SnapshotMeta,
     StateReport, TimeSample,
 };
 use crate::wire::{RaftMessage, RejoinReply};
 
-/// What happens to a node.
+/// An event that the driver passes to the node.
 #[derive(Debug)]
 pub enum Input {
     /// One tick interval has passed.
     Tick,
-    /// A raft message of a peer, with log time if it leads or answers a candidate.
+    /// A Raft message from a peer. It carries log time if the peer is the leader or is replying to
+    /// a candidate.
     Peer {
         /// The message.
         message: RaftMessage,
-        /// Log time at the sender, if it said.
-        word: Option<TimeSample>,
+        /// The sender's log time, if included.
+        time_sample: Option<TimeSample>,
     },
     /// A peer has reported its wall clock.
     PeerClock {
         /// The peer.
         from: u64,
-        /// What its clock showed.
+        /// The clock reading.
         reading: ClockReading,
     },
-    /// Ops of a peer's gateway, for the leader.
+    /// Ops that a peer's gateway has forwarded to the leader.
     Forwarded {
         /// The peer.
         from: u64,
-        /// Encoded ops.
+        /// The encoded ops.
         ops: Vec<Bytes>,
     },
-    /// A parcel of the own gateway.
-    Parcel {
-        /// Its number.
+    /// A proposal from the local gateway.
+    Proposal {
+        /// The sequence number.
         sequence: u64,
         /// The encoded op.
         op: Bytes,
     },
-    /// The own gateway wants a read index.
+    /// The local gateway requests a read index.
     Read {
-        /// Name of the round.
+        /// The id of the read round.
         round: u64,
     },
-    /// A key is due by the log clock.
-    TickWanted,
+    /// Requests an entry that advances log time, because a key is due to expire.
+    TickRequested,
     /// The state machine has applied up to `index`.
     Applied {
-        /// Applied index.
+        /// The applied index.
         index: u64,
-        /// Last own parcel passed.
-        passed: u64,
-        /// Whether the own incarnation is registered.
+        /// The sequence number of the last applied local proposal.
+        applied_sequence: u64,
+        /// Whether this node's incarnation is registered.
         registered: bool,
     },
-    /// The state machine has this digest at that index.
+    /// The state machine has reached a checkpoint.
     Checkpoint(Checkpoint),
-    /// A peer reports on its state.
+    /// A state report from a peer.
     PeerState {
         /// The peer.
         from: u64,
         /// The report.
         report: StateReport,
     },
-    /// The result of `Output::ReplaceSnapshots`: the snapshot that the state machine loads now, or none if the disk had no room.
+    /// The result of `Output::ReplaceSnapshots`: the snapshot that the state machine is loading, or
+    /// `None` if the disk is full.
     SnapshotsReplaced(Option<SnapshotMeta>),
-    /// A peer's release knows semantics levels up to this one.
+    /// A peer has reported the highest semantics level that its release supports.
     PeerLevel {
         /// The peer.
         peer: u64,
-        /// Its incarnation: what an earlier one said comes late, perhaps.
+        /// The peer's incarnation, used to ignore late reports from an earlier one.
         incarnation: u64,
         /// The level.
         level: u32,
     },
-    /// The state machine was restored from a snapshot and knows these gateways: (node, incarnation, last parcel).
+    /// The state machine was restored from a snapshot.
     Restored {
-        /// Index of the snapshot.
+        /// The index of the snapshot.
         index: u64,
-        /// The last stamp in it.
+        /// The last stamp in the snapshot.
         stamp: Stamp,
-        /// What entries mean from there on.
+        /// The semantics level at that index.
         level: u32,
-        /// The gateways.
+        /// (node, incarnation, last sequence number) for each gateway.
         gateways: Vec<(u64, u64, u64)>,
     },
-    /// Everything up to this number is durable: as told by `Persist`, or by `Install` for what came before it.
+    /// All writes up to this number are durable. The number comes from `Persist` or `Install`.
     Persisted {
-        /// The number.
+        /// The write number.
         number: u64,
     },
-    /// The log has no room (true) or has room again (false).
+    /// `true` when the log's disk becomes full, and `false` when it has free space again.
     NoSpace(bool),
-    /// The disk has so many bytes free, now that a snapshot is saved.
+    /// The free disk space in bytes, measured after a snapshot was saved.
     FreeBytes(u64),
-    /// From now on a node may be silent for so long.
+    /// Sets how long a node may be unreachable before its session expires.
     SessionTime(Duration),
-    /// This node is about to stop, or was asked to step down: if it leads, another is to lead.
-    HandOver {
-        /// Who; none for whoever has most of the log.
+    /// Transfers leadership if this node is the leader. Sent before shutdown or at an operator's
+    /// request.
+    TransferLeadership {
+        /// The target, or `None` for the voter with the longest log.
         to: Option<u64>,
     },
-    /// The own state is being encoded as it was at this index.
-    SnapshotBegun {
-        /// Applied index of the state.
+    /// The local state at this index is being encoded.
+    SnapshotStarted {
+        /// The applied index of the state.
         index: u64,
     },
-    /// The own snapshot came to nothing, and nobody is to blame: the state was replaced while it was encoded.
+    /// The local snapshot was cancelled because the state was replaced during encoding. This is not
+    /// an error.
     SnapshotAbandoned,
-    /// The own snapshot is durable.
+    /// The local snapshot is durable.
     SnapshotSaved {
-        /// What it is.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// Segments hold nothing below any more.
+        /// The index up to which entries were deleted from disk.
         compacted_to: u64,
     },
-    /// The own snapshot could not be saved.
+    /// The local snapshot could not be saved.
     SnapshotFailed,
-    /// What `ReadEntries` asked for: its first entries, or none if they can't be read.
+    /// The result of `ReadEntries`: a prefix of the requested range, or no entries if the read
+    /// failed.
     EntriesRead {
-        /// As asked.
+        /// The first index of the requested range.
         first: u64,
         /// The entries.
         entries: Vec<LogEntry>,
     },
-    /// Somebody wants a snapshot, however little log there is.
-    SnapshotAsked,
-    /// The own newest snapshot can't be read: another is needed, however little log there is.
+    /// A snapshot was requested, regardless of the log's size.
+    SnapshotRequested,
+    /// The newest local snapshot is unreadable. A new one is needed regardless of the log's size.
     SnapshotUnreadable,
-    /// A snapshot came from the leader, verified, with the message that announced it.
+    /// A snapshot from the leader has been received and verified.
     SnapshotReceived {
-        /// The message.
+        /// The Raft message that came with the snapshot.
         message: RaftMessage,
-        /// What it is.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// The number under which the log has its state.
+        /// The id under which the received data is stored.
         received: u64,
     },
-    /// A snapshot was sent to a peer, or could not be.
+    /// A snapshot transfer to a peer has ended.
     SnapshotSent {
         /// The peer.
         to: u64,
-        /// Whether it arrived.
+        /// Whether the transfer succeeded.
         arrived: bool,
     },
-    /// An operator wants other members.
+    /// An operator requests a membership change.
     Change {
-        /// By which he hears of it if it is refused.
+        /// The request's id, which is returned in `ChangeRejected`.
         ticket: u64,
-        /// What he wants.
-        change: Change,
+        /// The requested change.
+        change: MemberChange,
     },
-    /// A peer has lost its log, and asks in this start of it what it needs to know.
-    RejoinAsked {
+    /// A peer has lost its log and requests the information that it needs to rejoin.
+    RejoinRequest {
         /// The peer.
         from: u64,
-        /// Its incarnation.
+        /// The peer's incarnation.
         incarnation: u64,
     },
-    /// A peer has answered to that.
-    RejoinTold {
+    /// A peer has replied to this node's rejoin request.
+    RejoinReply {
         /// The peer.
         from: u64,
-        /// What it says.
-        word: RejoinReply,
+        /// The reply.
+        message: RejoinReply,
     },
-    /// The identity says that this node has all again.
-    RejoinEnded,
+    /// The node metadata file now records that this node has finished rejoining.
+    RejoinPersisted,
     /// The link to a peer is down.
     Unreachable {
         /// The peer.
@@ -184,57 +189,59 @@ pub enum Input {
     },
 }
 
-/// What the driver must do, in this order.
+/// An action for the driver. Outputs must be executed in order.
 #[derive(Debug)]
 pub enum Output {
-    /// Append to the log; report `Persisted` when it is durable.
+    /// Append to the log, and report `Persisted` when the write is durable.
     Persist {
-        /// The number to report.
+        /// The write number to report.
         number: u64,
-        /// Entries.
+        /// The entries to append.
         entries: Vec<LogEntry>,
-        /// Hard state, if it changed.
+        /// The hard state, if it changed.
         hard_state: Option<HardState>,
-        /// Whether the commit index in it must not be lost.
-        vital: bool,
+        /// Whether the commit index in the hard state must be synced.
+        must_sync: bool,
     },
-    /// Only the commit index has moved. Nothing waits for it: it may reach the log later, but before whatever comes behind it.
-    Hint {
-        /// As of a `Persist`. It may be reported, and need not be.
+    /// Only the commit index has changed. Nothing waits for this write, so it may be delayed, but
+    /// it must not be reordered with later writes.
+    CommitHint {
+        /// The write number, as in `Persist`. Reporting it is optional.
         number: u64,
-        /// With the term and the vote that are durable.
+        /// The hard state, whose term and vote are already durable.
         hard_state: HardState,
     },
-    /// Make a received snapshot durable, hand it to the state machine, report `Persisted`.
+    /// Make a received snapshot durable, pass it to the state machine, and report `Persisted`.
     Install {
-        /// The number to report. Entries behind the snapshot have one of their own.
+        /// The write number to report. Entries after the snapshot have a separate number.
         number: u64,
-        /// What it is.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// The number under which the log has its state.
+        /// The id under which the received data is stored.
         received: u64,
-        /// Hard state, if it changed.
+        /// The hard state, if it changed.
         hard_state: Option<HardState>,
     },
-    /// Remove a received snapshot that raft has not taken on.
-    Discard {
-        /// The number of its state.
+    /// Delete a received snapshot that will not be installed.
+    DiscardSnapshot {
+        /// The id under which the received data is stored.
         received: u64,
     },
-    /// Send a raft message to a peer.
+    /// Send a Raft message to a peer.
     Send {
-        /// The message (its receiver is in it).
+        /// The message, which includes its recipient.
         message: RaftMessage,
-        /// Log time, if this node leads or answers a candidate and knows it.
-        word: Option<TimeSample>,
+        /// A sample of log time. Included if log time is known, and this node is either the leader
+        /// or replying to a candidate.
+        time_sample: Option<TimeSample>,
     },
-    /// Send ops of the own gateway to the leader.
+    /// Send ops of the local gateway to the leader.
     Forward {
         /// The leader.
         to: u64,
-        /// Encoded ops.
+        /// The encoded ops.
         ops: Vec<Bytes>,
-        /// Whether they were sent to this leader before.
+        /// Whether these ops were already sent to this leader.
         is_repeat: bool,
     },
     /// Send the newest snapshot to a peer, with this message.
@@ -242,15 +249,16 @@ pub enum Output {
         /// The message.
         message: RaftMessage,
     },
-    /// Read entries again that a peer lacks, as many as is worth it; report `EntriesRead`.
+    /// Read entries from disk for a lagging peer or a repair, and report `EntriesRead`. A prefix of
+    /// the range is enough.
     ReadEntries {
-        /// Which.
+        /// The entries to read.
         range: EntryRange,
     },
     /// Committed entries for the state machine.
     Apply {
         /// The entries.
-        entries: Vec<Committed>,
+        entries: Vec<CommittedEntry>,
     },
     /// The read index of a round.
     ReadIndex {
@@ -261,52 +269,55 @@ pub enum Output {
     },
     /// Ask the event loop to encode the state.
     TakeSnapshot,
-    /// It encodes a state that is of no use any more.
+    /// Cancel the encoding of a state that is obsolete.
     AbandonSnapshot,
-    /// Save the state that it encodes.
+    /// Save the state that the event loop is encoding.
     SaveSnapshot {
-        /// Index, term, membership.
+        /// The snapshot's index, term and membership.
         meta: SnapshotMeta,
         /// Entries above this index are kept for followers.
         compact_to: u64,
     },
-    /// What an operator wanted is not done.
-    ChangeRefused {
-        /// His ticket.
+    /// A requested membership change was rejected.
+    ChangeRejected {
+        /// The ticket of the request.
         ticket: u64,
-        /// Why the change was refused.
-        why: ChangeError,
+        /// The reason for the rejection.
+        error: ChangeError,
     },
-    /// Tell a peer the own state at an index.
-    Tell {
+    /// Send a state report to a peer.
+    SendStateReport {
         /// The peer.
         to: u64,
         /// The report.
         report: StateReport,
     },
-    /// Make a received snapshot the only one on disk and keep the log; hand it to the state machine, and report `SnapshotsReplaced`.
+    /// Replace all snapshots on disk with a received one, keeping the log. Then pass the snapshot
+    /// to the state machine and report `SnapshotsReplaced`.
     ReplaceSnapshots {
         /// The snapshot.
         meta: SnapshotMeta,
-        /// The number under which the log has its state.
+        /// The id under which the received data is stored.
         received: u64,
     },
-    /// The state machine has been sent all entries after the snapshot of a repair: have it report `Restored`.
+    /// All entries after a repair snapshot have been sent to the state machine. Ask the state
+    /// machine to report `Restored`.
     Replayed,
-    /// Ask all peers: this node has lost its log.
-    AskRejoin,
-    /// Answer one that has.
-    TellRejoin {
+    /// Send a rejoin request to all peers, because this node has lost its log.
+    SendRejoinRequest,
+    /// Reply to a peer's rejoin request.
+    SendRejoinReply {
         /// The peer.
         to: u64,
-        /// What it has to know.
-        word: RejoinReply,
+        /// The reply.
+        message: RejoinReply,
     },
-    /// This node has all again: write that down, and report `RejoinEnded`.
+    /// Record on disk that this node has finished rejoining, and report `RejoinPersisted`.
     Rejoined,
-    /// The log lacks what this node has confirmed: it must stop.
+    /// The log is missing entries that this node has acknowledged. The node must stop.
     LogLost(LostEntries),
-    /// The state has diverged too often: store `Node::lost_to`, then stop.
+    /// The state has diverged too many times. Persist the checkpoint from
+    /// `Node::winning_checkpoint`, then stop.
     RepeatedDivergence(RepeatedDivergence),
     /// The node must stop.
     Fatal(NodeError),

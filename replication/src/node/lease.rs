@@ -1,137 +1,146 @@
-//! The leader's lease, and the voters' side of it. While it holds, no other node can lead, so the leader's commit index covers
-//! every write that was acknowledged anywhere, and reads need no round to a quorum (Raft thesis, section 6.4).
+//! The leader lease. While it is valid, no other node can become leader, so the leader's commit
+//! index covers every acknowledged write and reads need no quorum round (Raft thesis, section 6.4).
 //!
-//! The contract between the two sides: whoever answers a leader's round gives no vote to anybody else, and does not stand itself,
-//! for the minimum election timeout from the moment at which it took the round. The leader counts from the moment at which it
-//! sent the round, and less of that time, because clocks run at different rates. Both count on clocks that go on while a machine
-//! is suspended, and neither counts ticks. The leader counts itself among those who answered and does not abstain: to vote for another
-//! it has to step down, and its lease is withdrawn before that vote leaves (`driver`). Handing leadership over is exempt: a message
-//! that tells a peer to stand may arrive at any time, so a leader that has sent one has no lease for the rest of its term.
+//! After acknowledging a leader's round, a voter neither votes for another node nor campaigns until
+//! the minimum election timeout has passed. The voter measures this time from when it received the
+//! round. The leader measures from when it sent the round, and uses a shorter duration to allow for
+//! clock drift. Both sides use clocks that keep running while a machine is suspended, and neither
+//! counts ticks.
+//!
+//! The leader counts itself in the quorum but does not withhold its vote. To vote for another node
+//! it must step down, and the driver withdraws the lease before that vote is sent.
+//!
+//! Voters do not withhold their votes during a leadership transfer. The `MsgTimeoutNow` that starts
+//! a transfer may arrive arbitrarily late, so a leader that has sent one gives up its lease for the
+//! rest of its term.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 
-/// The share of the election timeout that is left off: the clocks of two nodes may run apart by so much. A clock that is being slewed
-/// to where it should be runs a twelfth too fast or too slow (chrony's `maxslewrate`), another one the other way.
+/// The lease is shorter than the election timeout by `1 / DRIFT_DIVISOR`, to allow for clock drift.
+/// A clock that is being slewed can run fast or slow by 1/12 (chrony's `maxslewrate`), and two
+/// clocks can be slewed in opposite directions.
 const DRIFT_DIVISOR: u32 = 5;
 
-/// The leader's side.
+/// The leader's side of the lease.
 #[derive(Debug)]
 pub(crate) struct Lease {
-    /// How long a round holds; nothing if reads always ask a quorum.
+    /// How long a confirmed round is valid. Zero if leases are disabled.
     length: Duration,
-    /// The term in which this node leads.
+    /// The term in which this node is the leader.
     term: Option<u64>,
-    /// Rounds that were sent: number and moment. Numbers rise.
+    /// The number and send time of each unconfirmed round, in ascending order.
     sent: VecDeque<(u64, Duration)>,
     until: Option<Duration>,
-    /// A peer was told to stand in this term.
-    given_up: bool,
+    /// Whether a `MsgTimeoutNow` was sent in this term.
+    is_revoked: bool,
 }
 
 impl Lease {
-    /// A lease that goes by this minimum election timeout, or none.
-    pub(crate) fn new(election_timeout: Duration, is_wanted: bool) -> Self {
+    /// Creates a lease for the given minimum election timeout. A disabled lease is never valid.
+    pub(crate) fn new(election_timeout: Duration, is_enabled: bool) -> Self {
         let length = election_timeout.saturating_sub(election_timeout / DRIFT_DIVISOR);
-        let length = if is_planted(Canary::LeaseTooLong) { length * 3 } else { length };
-        let length = if is_wanted { length } else { Duration::ZERO };
-        Self { length, term: None, sent: VecDeque::new(), until: None, given_up: false }
+        let length = if is_injected(Canary::LeaseTooLong) { length * 3 } else { length };
+        let length = if is_enabled { length } else { Duration::ZERO };
+        Self { length, term: None, sent: VecDeque::new(), until: None, is_revoked: false }
     }
 
-    /// This node leads in `term`.
-    pub(crate) fn lead(&mut self, now: Duration, term: u64) {
+    /// Records that this node is the leader in `term`.
+    pub(crate) fn begin_term(&mut self, now: Duration, term: u64) {
         if self.term == Some(term) {
             return;
         }
         self.end();
         self.term = Some(term);
-        if is_planted(Canary::LeaseAtElection) {
+        if is_injected(Canary::LeaseAtElection) {
             self.until = Some(now + self.length);
         }
     }
 
-    /// It does not lead any more.
+    /// Records that this node is no longer the leader.
     pub(crate) fn end(&mut self) {
-        (self.term, self.until, self.given_up) = (None, None, false);
+        (self.term, self.until, self.is_revoked) = (None, None, false);
         self.sent.clear();
     }
 
-    /// A round is about to be sent to all peers.
-    pub(crate) fn send(&mut self, now: Duration, round: u64) {
+    /// Records a round that is about to be sent to all peers.
+    pub(crate) fn record_round(&mut self, now: Duration, round: u64) {
         if self.term.is_some() {
             self.sent.push_back((round, now));
         }
     }
 
-    /// A quorum has answered the round, in this term. Those before it need no answer any more.
+    /// Extends the lease after a quorum has acknowledged `round` in this term. Earlier rounds are
+    /// discarded.
     pub(crate) fn confirm(&mut self, now: Duration, round: u64) {
-        let answered = self.sent.partition_point(|(other, _)| *other <= round);
-        let Some((_, mut at)) = self.sent.drain(..answered).next_back() else { return };
-        if is_planted(Canary::LeaseFromAnswer) {
+        let confirmed = self.sent.partition_point(|(other, _)| *other <= round);
+        let Some((_, mut at)) = self.sent.drain(..confirmed).next_back() else { return };
+        if is_injected(Canary::LeaseStartsAtResponse) {
             at = now;
         }
-        if !self.given_up && !self.length.is_zero() {
+        if !self.is_revoked && !self.length.is_zero() {
             self.until = self.until.max(Some(at + self.length));
         }
     }
 
-    /// A peer is told to stand for leader. Only a new term brings a lease again.
-    pub(crate) fn give_up(&mut self) {
-        if is_planted(Canary::LeaseInTransfer) {
+    /// Revokes the lease for the rest of the term, because a peer is being told to campaign.
+    pub(crate) fn revoke(&mut self) {
+        if is_injected(Canary::LeaseInTransfer) {
             return;
         }
         if self.until.is_some() {
-            coverage::reached(Mark::LeaseGivenUp);
+            coverage::reached(Mark::LeaseReleased);
             tracing::info!(
-                "a peer was told to lead: reads ask a quorum until it does, or for the rest of this term"
+                "transferring leadership: reads need a quorum round until the transfer completes \
+                 or this term ends"
             );
         }
-        (self.until, self.given_up) = (None, true);
+        (self.until, self.is_revoked) = (None, true);
     }
 
-    /// The moment at which it ends, if there is one that has not been given up.
+    /// Returns the expiry time, or `None` if there is no lease or it was revoked.
     pub(crate) fn until(&self) -> Option<Duration> {
         self.until
     }
 
-    /// Whether it holds.
-    pub(crate) fn holds(&self, now: Duration) -> bool {
+    pub(crate) fn is_valid(&self, now: Duration) -> bool {
         self.until.is_some_and(|until| now < until)
     }
 }
 
-/// The voters' side: until when this node neither votes for anybody nor stands itself.
+/// The voter's side of the lease: the period in which this node neither votes nor campaigns.
 #[derive(Debug)]
-pub(crate) struct Abstention {
+pub(crate) struct VoteHold {
     election_timeout: Duration,
-    /// What an earlier start may have promised is not known here: the first step begins with a full timeout.
+    /// The end of the hold, or `None` before the first step. The first step starts a full timeout,
+    /// because the node may have acknowledged a leader before it restarted.
     until: Option<Duration>,
 }
 
-impl Abstention {
-    /// A node that has promised nothing yet if it `is_new`.
+impl VoteHold {
+    /// If `is_new` is set, the node has never acknowledged a leader and may vote immediately.
     pub(crate) fn new(election_timeout: Duration, is_new: bool) -> Self {
-        // A vote that is forgotten does no harm within a term's usual life if nobody votes just after a start.
-        let hidden = is_planted(Canary::VoteNotVital);
-        let free = is_new || is_planted(Canary::VoteAfterStart) || hidden;
-        Self { election_timeout, until: free.then_some(Duration::ZERO) }
+        // The hold after startup would mask the injected bug that loses a vote.
+        let would_mask_bug = is_injected(Canary::VoteNotPersisted);
+        let skips_hold = is_new || is_injected(Canary::VoteAfterStart) || would_mask_bug;
+        Self { election_timeout, until: skips_hold.then_some(Duration::ZERO) }
     }
 
-    /// The node takes a step.
+    /// Starts the initial hold at the node's first step.
     pub(crate) fn step(&mut self, now: Duration) {
         self.until.get_or_insert(now + self.election_timeout);
     }
 
-    /// A message of a leader is taken, which may be answered.
-    pub(crate) fn heard_leader(&mut self, now: Duration) {
+    /// Extends the hold when a message arrives from the leader, since this node may acknowledge it.
+    pub(crate) fn extend(&mut self, now: Duration) {
         self.until = self.until.max(Some(now + self.election_timeout));
     }
 
-    /// Whether a vote would break what was promised.
-    pub(crate) fn binds(&self, now: Duration) -> bool {
+    /// Returns whether this node must withhold its vote.
+    pub(crate) fn is_active(&self, now: Duration) -> bool {
         self.until.is_none_or(|until| now < until)
     }
 }
@@ -144,88 +153,82 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    fn leading() -> Lease {
+    fn leader_lease() -> Lease {
         let mut lease = Lease::new(at(1000), true);
-        lease.lead(at(0), 7);
+        lease.begin_term(at(0), 7);
         lease
     }
 
-    /// It runs from when the round was sent, not from when it was answered, and for less than voters abstain.
     #[test]
-    fn it_runs_from_the_sending() {
-        let mut lease = leading();
-        assert!(!lease.holds(at(0)), "an election is no round");
-        lease.send(at(100), 1);
-        lease.send(at(300), 2);
+    fn lease_starts_when_round_is_sent() {
+        let mut lease = leader_lease();
+        assert!(!lease.is_valid(at(0)), "an election does not grant a lease");
+        lease.record_round(at(100), 1);
+        lease.record_round(at(300), 2);
         lease.confirm(at(500), 1);
         assert_eq!(lease.until(), Some(at(900)));
         lease.confirm(at(600), 2);
-        assert!(lease.holds(at(1099)) && !lease.holds(at(1100)));
+        assert!(lease.is_valid(at(1099)) && !lease.is_valid(at(1100)));
         lease.confirm(at(700), 2);
         assert_eq!(lease.until(), Some(at(1100)), "a round counts once");
     }
 
-    /// An answer to a later round answers those before it; theirs, when they come, change nothing.
     #[test]
-    fn later_answers_stand_for_earlier_ones() {
-        let mut lease = leading();
-        (1..=3).for_each(|round| lease.send(at(round * 100), round));
+    fn later_round_confirms_earlier_rounds() {
+        let mut lease = leader_lease();
+        (1..=3).for_each(|round| lease.record_round(at(round * 100), round));
         lease.confirm(at(350), 3);
         lease.confirm(at(360), 1);
         assert_eq!(lease.until(), Some(at(1100)));
     }
 
-    /// Once a peer was told to stand there is none for the rest of the term, however that ended; the next term has one again.
     #[test]
-    fn handing_over_ends_it_for_the_term() {
-        let mut lease = leading();
-        lease.send(at(100), 1);
-        lease.give_up();
+    fn transfer_revokes_lease_for_rest_of_term() {
+        let mut lease = leader_lease();
+        lease.record_round(at(100), 1);
+        lease.revoke();
         lease.confirm(at(150), 1);
-        lease.send(at(5000), 2);
+        lease.record_round(at(5000), 2);
         lease.confirm(at(5010), 2);
-        lease.lead(at(5020), 7);
+        lease.begin_term(at(5020), 7);
         assert_eq!(lease.until(), None);
-        lease.lead(at(6000), 9);
-        lease.send(at(6000), 3);
+        lease.begin_term(at(6000), 9);
+        lease.record_round(at(6000), 3);
         lease.confirm(at(6010), 3);
-        assert!(lease.holds(at(6500)));
+        assert!(lease.is_valid(at(6500)));
         lease.end();
         assert_eq!(lease.until(), None);
     }
 
-    /// Rounds of an earlier term do not count in a later one.
     #[test]
-    fn a_new_term_begins_without_one() {
-        let mut lease = leading();
-        lease.send(at(100), 1);
-        lease.lead(at(200), 8);
+    fn new_term_starts_without_lease() {
+        let mut lease = leader_lease();
+        lease.record_round(at(100), 1);
+        lease.begin_term(at(200), 8);
         lease.confirm(at(210), 1);
         assert_eq!(lease.until(), None);
     }
 
-    /// Those who want no lease have none.
     #[test]
-    fn it_can_be_switched_off() {
+    fn disabled_lease_is_never_valid() {
         let mut lease = Lease::new(at(1000), false);
-        lease.lead(at(0), 1);
-        lease.send(at(0), 1);
+        lease.begin_term(at(0), 1);
+        lease.record_round(at(0), 1);
         lease.confirm(at(0), 1);
         assert_eq!(lease.until(), None);
     }
 
-    /// Voters abstain after their start, for they may have answered a leader before it, and after each word of a leader.
     #[test]
-    fn voters_abstain() {
-        let mut abstention = Abstention::new(at(1000), false);
-        assert!(abstention.binds(at(0)));
-        abstention.step(at(500));
-        abstention.step(at(1400));
-        assert!(abstention.binds(at(1499)) && !abstention.binds(at(1500)));
-        abstention.heard_leader(at(2000));
-        assert!(abstention.binds(at(2999)) && !abstention.binds(at(3000)));
-        let mut new = Abstention::new(at(1000), true);
+    fn votes_are_held_after_startup_and_leader_contact() {
+        let mut hold = VoteHold::new(at(1000), false);
+        assert!(hold.is_active(at(0)));
+        hold.step(at(500));
+        hold.step(at(1400));
+        assert!(hold.is_active(at(1499)) && !hold.is_active(at(1500)));
+        hold.extend(at(2000));
+        assert!(hold.is_active(at(2999)) && !hold.is_active(at(3000)));
+        let mut new = VoteHold::new(at(1000), true);
         new.step(at(0));
-        assert!(!new.binds(at(0)), "it has promised nothing to anybody");
+        assert!(!new.is_active(at(0)), "a new node has acknowledged no leader");
     }
 }

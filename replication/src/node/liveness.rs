@@ -1,66 +1,80 @@
-//! Gateways that have fallen silent. What their clients wait for would be handed to nobody, and who publishes would count them: the leader
-//! logs that they are away, and later that they are given up. One that lives all the same is told by its own apply, and goes on with its
-//! numbers.
+//! Detects unreachable gateways. Without this, their blocked clients would consume values that they
+//! never receive, and their subscribers would still be counted. The leader logs that a gateway is
+//! unreachable, and later that its session has expired. If the gateway is still alive, it detects
+//! the expiry when it applies that entry, and continues with its next sequence number.
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::entry;
 
 use super::Node;
 
 impl Node {
-    /// When this node begins to lead, when a link breaks and at each tick: says in the log whose gateways are away, and who is back.
-    pub(super) fn note_absences(&mut self) {
+    /// Logs which gateways have become unreachable or reachable again. Runs on election, on a
+    /// disconnect and at each tick.
+    pub(super) fn log_reachability(&mut self) {
         let Some(admitted) = &self.admitted else { return };
         let all: Vec<(u64, u64)> = admitted.incarnations().collect();
         for (node, incarnation) in all {
-            let is_away = !self.hears(node, incarnation);
-            if is_planted(if is_away { Canary::AwayUntold } else { Canary::BackUntold }) {
+            let is_unreachable = !self.is_reachable(node, incarnation);
+            if is_injected(if is_unreachable {
+                Canary::UnreachableNotLogged
+            } else {
+                Canary::ReachableNotLogged
+            }) {
                 continue;
             }
-            let op = entry::encode_away(node, incarnation, is_away);
-            self.gather(self.config.node_id, Bytes::from(op));
+            let op = entry::encode_unreachable(node, incarnation, is_unreachable);
+            self.admit_op(self.config.node_id, Bytes::from(op));
         }
     }
 
-    /// Whether this start of a node is in touch: its link holds, and it has answered within an election timeout, as whoever follows does. A
-    /// later start answers for itself alone: those who waited on the one before are gone.
+    /// Returns whether this incarnation of a node is connected and has responded within an election
+    /// timeout. A later incarnation does not count, because the earlier incarnation's clients are
+    /// gone.
     ///
-    /// Who has not answered yet counts from when this node began to lead; but the leader before, from when it was last heard. It is likely
-    /// dead, and what is pushed first after a failover would go to those who waited there.
-    fn hears(&self, node: u64, incarnation: u64) -> bool {
+    /// If a node has not responded yet, its timeout starts when this node became leader. For the
+    /// previous leader, it starts at that leader's last message instead. The previous leader has
+    /// probably failed, and the first pushes after a failover would otherwise go to its waiters.
+    fn is_reachable(&self, node: u64, incarnation: u64) -> bool {
         if node == self.config.node_id {
             return incarnation == self.config.incarnation;
         }
-        let (followed, followed_at) = self.changes.followed;
-        let since = if node == followed { Some(followed_at) } else { self.leads_since };
-        let last = self.changes.answered.get(&node).copied().or(since);
-        let patience = self.config.election_ticks as u64;
-        let start = self.peer_levels.get(&node).map(|(start, _)| *start);
-        last.is_some_and(|at| at + patience >= self.ticks) && start == Some(incarnation)
+        let (previous_leader, previous_leader_seen_at) = self.changes.last_leader;
+        let since =
+            if node == previous_leader { Some(previous_leader_seen_at) } else { self.leader_since };
+        let last = self.changes.last_response.get(&node).copied().or(since);
+        let timeout = self.config.election_ticks as u64;
+        let peer_incarnation =
+            self.peer_levels.get(&node).map(|(connected_incarnation, _)| *connected_incarnation);
+        last.is_some_and(|at| at + timeout >= self.ticks) && peer_incarnation == Some(incarnation)
     }
 
-    /// A leader's part, at each tick. It knows of silence only since it leads.
-    pub(super) fn give_up_silent(&mut self) {
-        self.note_absences();
-        let (Some(admitted), Some(since)) = (&self.admitted, self.leads_since) else { return };
+    /// Expires the sessions of silent gateways. Runs on the leader at each tick. Silence before
+    /// this node became leader does not count.
+    pub(super) fn expire_sessions(&mut self) {
+        self.log_reachability();
+        let (Some(admitted), Some(since)) = (&self.admitted, self.leader_since) else { return };
         let ticks =
             self.config.session_time.as_nanos().div_ceil(self.config.tick.as_nanos().max(1));
-        let patience = u64::try_from(ticks).unwrap_or(u64::MAX);
-        let own = self.config.node_id;
+        let timeout = u64::try_from(ticks).unwrap_or(u64::MAX);
+        let own_id = self.config.node_id;
         let is_silent = |(node, _): &(u64, u64)| {
-            let heard = self.heard.get(node).copied().unwrap_or(0).max(since);
-            *node != own && self.ticks - heard > patience
+            let last_active = self.last_active.get(node).copied().unwrap_or(0).max(since);
+            *node != own_id && self.ticks - last_active > timeout
         };
-        let silent: Vec<(u64, u64)> = admitted.kept().filter(is_silent).collect();
+        let silent: Vec<(u64, u64)> = admitted.unexpired().filter(is_silent).collect();
         for (node, incarnation) in silent {
-            if is_planted(Canary::SilentKept) {
+            if is_injected(Canary::SessionNeverExpires) {
                 continue;
             }
-            coverage::reached(Mark::GatewayGivenUp);
-            tracing::info!("node {node} is silent: what its clients wait for is given up");
-            self.gather(own, Bytes::from(entry::encode_retire(node, incarnation)));
+            coverage::reached(Mark::GatewaySessionExpired);
+            tracing::info!(
+                "the session of unreachable node {node} has expired: cancelling its clients' \
+                 blocking commands"
+            );
+            self.admit_op(own_id, Bytes::from(entry::encode_retire(node, incarnation)));
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Raft logs with `slog`; what matters of it goes to `tracing`.
+//! Forwards Raft's `slog` output to `tracing`. Debug and trace records are dropped.
 
 use slog::{Drain, Level, Logger, Never, OwnedKVList, Record};
 
-struct Bridge;
+struct TracingDrain;
 
-impl Drain for Bridge {
+impl Drain for TracingDrain {
     type Ok = ();
     type Err = Never;
 
@@ -19,7 +19,7 @@ impl Drain for Bridge {
     }
 }
 
-/// The logger that raft is given.
+/// Returns the logger for Raft.
 pub(crate) fn logger() -> Logger {
-    Logger::root(Bridge, slog::o!())
+    Logger::root(TracingDrain, slog::o!())
 }

@@ -1,83 +1,93 @@
-//! Membership: who comes and goes, one change at a time (Raft thesis, chapter 4).
+//! Membership changes, one at a time (Raft thesis, chapter 4).
 //!
-//! A new node is a learner first. The leader makes it a voter once it has confirmed within an election timeout what was committed when
-//! that began (thesis 4.2.1); several changes at once, as where one node takes another's place, go through joint consensus. A change
-//! counts from the entry on that commits it, on every node at that entry. Raft may forget to end joint consensus where leaders change
-//! meanwhile, so whoever leads ends it.
+//! A new node starts as a learner. The leader promotes it once it completes a catch-up round within
+//! an election timeout (section 4.2.1). A change that affects several members, such as replacing a
+//! node, uses joint consensus. A change takes effect when its entry is committed, at the same index
+//! on every node. Raft may fail to leave joint consensus automatically after a leader change, so
+//! the current leader proposes the exit explicitly.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft::StateRole;
 use raft::eraftpb::{self, ConfChangeTransition, ConfChangeType};
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::io::Output;
 use super::ready::is_change;
 use super::{Node, NodeError};
-use crate::membership::{self, Change, ChangeError, Goal, Listed, Membership, Roster};
+use crate::membership::{
+    self, ChangeError, LearnerGoal, MemberChange, MemberEntry, MemberList, Membership,
+};
 use crate::wire::{ConfChange, ConfChangeSingle};
 
-type Single = (ConfChangeType, u64);
+type SingleChange = (ConfChangeType, u64);
 
-/// What was asked for, and waits until it can be begun.
-struct Wish {
+/// A requested change that has not started yet.
+struct PendingChange {
     ticket: u64,
-    change: Change,
-    /// Tick at which it was asked for.
+    change: MemberChange,
+    /// The tick at which the change was requested.
     since: u64,
 }
 
-/// What is under way.
+/// The state of pending and running membership changes.
 #[derive(Default)]
-pub(super) struct Changes {
-    /// What operators want.
-    wishes: VecDeque<Wish>,
-    /// Tick at which a peer last answered this node as the leader of its term.
-    pub(super) answered: BTreeMap<u64, u64>,
-    /// The leader that this node followed last, and the tick at which it last heard it.
-    pub(super) followed: (u64, u64),
-    /// Committed entries behind one that takes this node out while it leads, that one first.
-    pub(super) held_back: Vec<eraftpb::Entry>,
-    /// Of each learner that answers: the commit index that it is to confirm, and since when.
-    rounds: BTreeMap<u64, (u64, u64)>,
-    /// Whom leadership was last offered to because this node is to go, and the tick from which it may be offered again.
-    offered_to: u64,
-    offer_from: u64,
+pub(super) struct ChangeTracker {
+    /// Changes requested by operators, oldest first.
+    pending: VecDeque<PendingChange>,
+    /// The tick at which each peer last responded to this leader in its current term.
+    pub(super) last_response: BTreeMap<u64, u64>,
+    /// `(id, tick of its last message)` of the last leader that this node followed.
+    pub(super) last_leader: (u64, u64),
+    /// A committed entry that removes this node while it is the leader, followed by all later
+    /// committed entries.
+    pub(super) deferred_entries: Vec<eraftpb::Entry>,
+    /// For each responsive learner: the commit index that it must reach, and the tick at which the
+    /// round started.
+    catch_up_rounds: BTreeMap<u64, (u64, u64)>,
+    /// The target of the last leadership transfer that this node attempted in order to step down.
+    transfer_target: u64,
+    next_transfer_at: u64,
 }
 
-impl Changes {
-    /// What only leaders keep is forgotten.
-    pub(super) fn end_leading(&mut self) {
-        self.answered.clear();
-        self.rounds.clear();
+impl ChangeTracker {
+    pub(super) fn clear_leader_state(&mut self) {
+        self.last_response.clear();
+        self.catch_up_rounds.clear();
     }
 }
 
-/// Wishes that wait at once, and for how many election timeouts.
-const WISHES_MAX: usize = 16;
-const WISH_TIMEOUTS: u64 = 10;
+/// The maximum number of pending changes, and how long each may wait, in election timeouts.
+const PENDING_CHANGES_MAX: usize = 16;
+const PENDING_CHANGE_TIMEOUTS: u64 = 10;
 
 impl Node {
-    /// Whether these nodes are a majority of the voters, and of the outgoing voters during a joint configuration.
+    /// Returns whether these nodes are a majority of the voters, and also of the outgoing voters
+    /// during joint consensus.
     pub(super) fn is_quorum(&self, ids: &[u64]) -> bool {
         self.raw.raft.prs().has_quorum(&ids.iter().copied().collect())
     }
 
-    /// Who is a member by the committed log.
+    /// Returns the membership according to the committed log.
     pub fn membership(&self) -> &Membership {
         self.raw.store().membership()
     }
 
-    /// The same, as far as it is known for ever: a node that fell back behind a change might need those that are no members any more, so
-    /// nobody is told before that he is none.
-    pub fn settled_membership(&self) -> &Membership {
-        let settled = if is_planted(Canary::ChangeUnsettled) { u64::MAX } else { self.settled };
-        self.raw.store().membership_at(settled)
+    /// Returns the latest membership that would survive a crash of this node. A peer is notified of
+    /// its removal only once the removal is durable, because a node that reverts to an earlier
+    /// membership may need the peer again.
+    pub fn durable_membership(&self) -> &Membership {
+        let durable_index = if is_injected(Canary::RemovalSentEarly) {
+            u64::MAX
+        } else {
+            self.durable_change_index
+        };
+        self.raw.store().membership_at(durable_index)
     }
 
-    pub(super) fn is_alone(&self) -> bool {
-        self.membership().is_alone(self.config.node_id) && !self.is_rejoining()
+    pub(super) fn is_single_node(&self) -> bool {
+        self.membership().is_sole_member(self.config.node_id) && !self.is_rejoining()
     }
 
     pub(super) fn is_sole_voter(&self) -> bool {
@@ -85,106 +95,119 @@ impl Node {
         membership.voters == [self.config.node_id] && !membership.is_joint()
     }
 
-    /// Takes an operator's wish, to be begun at one of the next ticks.
-    pub(super) fn wish(&mut self, ticket: u64, change: Change) {
-        if self.changes.wishes.len() >= WISHES_MAX {
-            return self.refuse(ticket, ChangeError::QueueFull);
+    /// Queues an operator's change, to be started at a later tick.
+    pub(super) fn request_change(&mut self, ticket: u64, change: MemberChange) {
+        if self.changes.pending.len() >= PENDING_CHANGES_MAX {
+            return self.reject_change(ticket, ChangeError::QueueFull);
         }
         let since = self.ticks;
-        self.changes.wishes.push_back(Wish { ticket, change, since });
+        self.changes.pending.push_back(PendingChange { ticket, change, since });
     }
 
-    fn refuse(&mut self, ticket: u64, why: ChangeError) {
-        self.outputs.push_back(Output::ChangeRefused { ticket, why });
+    fn reject_change(&mut self, ticket: u64, error: ChangeError) {
+        self.outputs.push_back(Output::ChangeRejected { ticket, error });
     }
 
-    /// Refuses what can't be begun any more.
-    fn drop_late_wishes(&mut self, leads: bool) {
-        let oldest = self.ticks.saturating_sub(self.config.election_ticks as u64 * WISH_TIMEOUTS);
-        while self.changes.wishes.front().is_some_and(|wish| !leads || wish.since < oldest) {
-            let Some(late) = self.changes.wishes.pop_front() else { return };
-            let why = if leads { ChangeError::TimedOut } else { ChangeError::NotLeader };
-            self.refuse(late.ticket, why);
+    /// Rejects changes that have timed out, or all pending changes if this node is not the leader.
+    fn reject_stale_changes(&mut self, is_leader: bool) {
+        let oldest =
+            self.ticks.saturating_sub(self.config.election_ticks as u64 * PENDING_CHANGE_TIMEOUTS);
+        while self
+            .changes
+            .pending
+            .front()
+            .is_some_and(|request| !is_leader || request.since < oldest)
+        {
+            let Some(stale) = self.changes.pending.pop_front() else { return };
+            let error = if is_leader { ChangeError::TimedOut } else { ChangeError::NotLeader };
+            self.reject_change(stale.ticket, error);
         }
     }
 
-    /// Begins with the oldest wish, unless it has to wait.
-    fn grant_oldest(&mut self) {
-        let Some(wish) = self.changes.wishes.pop_front() else { return };
-        match self.grant(&wish) {
+    /// Starts the oldest pending change, unless it must wait.
+    fn start_oldest_change(&mut self) {
+        let Some(request) = self.changes.pending.pop_front() else { return };
+        match self.start_change(&request) {
             Ok(true) => {}
-            Ok(false) => self.changes.wishes.push_front(wish),
-            Err(why) => self.refuse(wish.ticket, why),
+            Ok(false) => self.changes.pending.push_front(request),
+            Err(error) => self.reject_change(request.ticket, error),
         }
     }
 
-    /// Whether a wish was begun or is fulfilled. An error says why it can't be.
-    fn grant(&mut self, wish: &Wish) -> Result<bool, ChangeError> {
-        let Membership { voters, learners, roster, .. } = self.membership();
-        match &wish.change {
-            Change::Add { id, listed } => match roster.storage_of(*id) {
-                Some(storage) if storage == listed.storage_id => Ok(true),
+    /// Starts a change. Returns true if it was proposed or is already in effect, and false if it
+    /// must wait.
+    fn start_change(&mut self, request: &PendingChange) -> Result<bool, ChangeError> {
+        let Membership { voters, learners, member_list, .. } = self.membership();
+        match &request.change {
+            MemberChange::Add { id, info } => match member_list.storage_of(*id) {
+                Some(storage) if storage == info.storage_id => Ok(true),
                 Some(_) => Err(ChangeError::IdInUse(*id)),
-                None if roster.is_gone(*id) => Err(ChangeError::IdRetired(*id)),
-                None if !self.knows_level(*id) => Err(ChangeError::OlderRelease(*id)),
-                None if !roster.has_room() => Err(ChangeError::TooManyIds),
+                None if member_list.is_removed(*id) => Err(ChangeError::IdRetired(*id)),
+                None if !self.supports_level(*id) => Err(ChangeError::OlderRelease(*id)),
+                None if !member_list.has_capacity() => Err(ChangeError::TooManyIds),
                 None => {
-                    let learns = (ConfChangeType::AddLearnerNode, *id);
-                    self.propose_change(&[learns], &[(*id, listed.clone())])?;
+                    let add_learner = (ConfChangeType::AddLearnerNode, *id);
+                    self.propose_change(&[add_learner], &[(*id, info.clone())])?;
                     Ok(true)
                 }
             },
-            Change::Promote { id } if voters.contains(id) => Ok(true),
-            Change::Promote { id } => match roster.get(*id).filter(|_| learners.contains(id)) {
-                None => Err(ChangeError::UnknownNode(*id)),
-                Some(listed) => {
-                    let news = Listed { goal: Goal::Voter, ..listed.clone() };
-                    let learns = (ConfChangeType::AddLearnerNode, *id);
-                    self.propose_change(&[learns], &[(*id, news)])?;
-                    Ok(true)
+            MemberChange::Promote { id } if voters.contains(id) => Ok(true),
+            MemberChange::Promote { id } => {
+                match member_list.get(*id).filter(|_| learners.contains(id)) {
+                    None => Err(ChangeError::UnknownNode(*id)),
+                    Some(info) => {
+                        let updated = MemberEntry { goal: LearnerGoal::Voter, ..info.clone() };
+                        let add_learner = (ConfChangeType::AddLearnerNode, *id);
+                        self.propose_change(&[add_learner], &[(*id, updated)])?;
+                        Ok(true)
+                    }
                 }
-            },
-            Change::Remove { id } if roster.is_gone(*id) => Ok(true),
-            Change::Remove { id } => self.remove(*id, wish.since),
+            }
+            MemberChange::Remove { id } if member_list.is_removed(*id) => Ok(true),
+            MemberChange::Remove { id } => self.remove_member(*id, request.since),
         }
     }
 
-    /// A member goes, if most of those that stay have answered since it was asked for. A leader has another one lead first.
-    fn remove(&mut self, id: u64, since: u64) -> Result<bool, ChangeError> {
+    /// Removes a member if a majority of the remaining voters have responded since the request. A
+    /// leader that is to be removed transfers its leadership first.
+    fn remove_member(&mut self, id: u64, since: u64) -> Result<bool, ChangeError> {
         if !self.membership().ids().contains(&id) {
             return Err(ChangeError::UnknownNode(id));
         }
-        let (own, asked) = (self.config.node_id, since + self.config.heartbeat_ticks as u64);
-        let left: Vec<u64> =
+        let (own_id, probe_tick) =
+            (self.config.node_id, since + self.config.heartbeat_ticks as u64);
+        let remaining: Vec<u64> =
             self.membership().voters.iter().copied().filter(|other| *other != id).collect();
-        // One that gets a lost log back answers and writes, but votes for nobody: without this leader nobody could lead.
-        let answers = |other: &&u64| {
-            **other == own
-                || self.changes.answered.get(other).is_some_and(|at| *at > asked)
-                    && !self.has_peer_lost_its_log(**other)
+        // A rejoining node responds and appends entries, but does not vote, so it could not help
+        // elect another leader.
+        let is_responsive = |other: &&u64| {
+            **other == own_id
+                || self.changes.last_response.get(other).is_some_and(|at| *at > probe_tick)
+                    && !self.is_peer_rejoining(**other)
         };
-        if left.is_empty() {
+        if remaining.is_empty() {
             return Err(ChangeError::LastVoter(id));
         }
-        if left.iter().filter(answers).count() * 2 <= left.len() {
-            if self.ticks <= asked + self.config.election_ticks as u64 {
+        if remaining.iter().filter(is_responsive).count() * 2 <= remaining.len() {
+            if self.ticks <= probe_tick + self.config.election_ticks as u64 {
                 return Ok(false);
             }
             return Err(ChangeError::NoQuorumLeft(id));
         }
-        if id == own {
-            self.step_aside(); // and whoever asked has to ask that one
+        if id == own_id {
+            self.transfer_to_successor(); // The request must be sent again to the new leader.
             return Ok(false);
         }
         self.propose_change(&[(ConfChangeType::RemoveNode, id)], &[])?;
         Ok(true)
     }
 
-    /// A leader's part, at each tick: ends joint consensus, and makes voters of learners that have caught up.
-    pub(super) fn steer_membership(&mut self) {
-        let leads = self.raw.raft.state == StateRole::Leader;
-        self.drop_late_wishes(leads);
-        if !leads || self.is_change_under_way() {
+    /// Leaves joint consensus, starts pending changes and promotes learners that have caught up.
+    /// Runs at each tick.
+    pub(super) fn tick_membership(&mut self) {
+        let is_leader = self.raw.raft.state == StateRole::Leader;
+        self.reject_stale_changes(is_leader);
+        if !is_leader || self.is_change_in_progress() {
             return;
         }
         if self.membership().is_joint() {
@@ -193,112 +216,121 @@ impl Node {
             }
             return;
         }
-        self.grant_oldest();
-        if self.is_change_under_way() {
+        self.start_oldest_change();
+        if self.is_change_in_progress() {
             return;
         }
-        let in_time = self.learners_in_time();
-        let (changes, leaves_itself) = self.due_changes(&in_time);
+        let caught_up = self.caught_up_learners();
+        let (changes, replaces_leader) = self.due_changes(&caught_up);
         if !changes.is_empty() {
             if self.propose_change(&changes, &[]).is_ok() {
                 coverage::reached(Mark::LearnerPromoted);
             }
-        } else if leaves_itself {
-            self.step_aside(); // whoever leads next takes it out
+        } else if replaces_leader {
+            self.transfer_to_successor(); // The next leader removes this node.
         }
     }
 
-    /// Learners that have confirmed in time what they were to confirm. Those that did not get another round, with what is committed now.
-    fn learners_in_time(&mut self) -> BTreeSet<u64> {
+    /// Returns the learners that completed their catch-up round in time. A learner that completed
+    /// it too late starts a new round at the current commit index.
+    fn caught_up_learners(&mut self) -> BTreeSet<u64> {
         let (committed, now) = (self.commit_index(), self.ticks);
         let learners = &self.raw.store().membership().learners;
         let changes = &mut self.changes;
-        changes.rounds.retain(|id, _| learners.contains(id));
-        let mut in_time = BTreeSet::new();
-        for id in learners.iter().filter(|id| changes.answered.contains_key(id)) {
-            let (target, since) = changes.rounds.entry(*id).or_insert((committed, now));
+        changes.catch_up_rounds.retain(|id, _| learners.contains(id));
+        let mut caught_up = BTreeSet::new();
+        for id in learners.iter().filter(|id| changes.last_response.contains_key(id)) {
+            let (target, since) = changes.catch_up_rounds.entry(*id).or_insert((committed, now));
             let matched = self.raw.raft.prs().get(*id).map_or(0, |progress| progress.matched);
             if matched >= *target && now <= *since + self.config.election_ticks as u64 {
-                in_time.insert(*id);
+                caught_up.insert(*id);
             } else if matched >= *target {
                 (*target, *since) = (committed, now);
             }
         }
-        in_time
+        caught_up
     }
 
-    /// What learners that have caught up are due to become, and whether that leaves this node to be replaced, which another leader has to
-    /// do. A node that is the only voter has nobody to hand over to before the one that replaces it votes.
-    fn due_changes(&self, in_time: &BTreeSet<u64>) -> (Vec<Single>, bool) {
-        let Membership { voters, learners, roster, .. } = self.membership();
-        let own = self.config.node_id;
-        let (mut changes, mut gone, mut leaves_itself) = (Vec::new(), Vec::new(), false);
-        for (id, listed) in roster.iter() {
+    /// Returns the promotions and removals that are due, and a flag that is set if this leader is
+    /// being replaced. A leader cannot replace itself, so it must transfer leadership first. If it
+    /// is the sole voter, it promotes its replacement in order to have a transfer target.
+    fn due_changes(&self, caught_up: &BTreeSet<u64>) -> (Vec<SingleChange>, bool) {
+        let Membership { voters, learners, member_list, .. } = self.membership();
+        let own_id = self.config.node_id;
+        let (mut changes, mut removed, mut replaces_leader) = (Vec::new(), Vec::new(), false);
+        for (id, info) in member_list.iter() {
             let is_learner = learners.contains(&id);
-            let waits = listed.goal == Goal::Learner || !in_time.contains(&id);
+            let waits = info.goal == LearnerGoal::Learner || !caught_up.contains(&id);
             if is_learner && waits {
                 continue;
             }
-            let replaced = match listed.goal {
-                Goal::Replacement(other) => {
-                    Some(other).filter(|other| roster.get(*other).is_some())
+            let replaced = match info.goal {
+                LearnerGoal::Replacement(other) => {
+                    Some(other).filter(|other| member_list.get(*other).is_some())
                 }
-                Goal::Voter | Goal::Learner => None,
+                LearnerGoal::Voter | LearnerGoal::Learner => None,
             };
-            if replaced == Some(own) && voters.len() > 1 {
-                leaves_itself = true;
+            if replaced == Some(own_id) && voters.len() > 1 {
+                replaces_leader = true;
                 continue;
             }
             if is_learner {
                 changes.push((ConfChangeType::AddNode, id));
             }
-            if let Some(other) = replaced.filter(|other| *other != own && !gone.contains(other)) {
+            if let Some(other) =
+                replaced.filter(|other| *other != own_id && !removed.contains(other))
+            {
                 changes.push((ConfChangeType::RemoveNode, other));
-                gone.push(other);
+                removed.push(other);
             }
         }
-        (changes, leaves_itself)
+        (changes, replaces_leader)
     }
 
-    /// Has another node lead that is not itself to be replaced, if there is one. Who did not take it is not asked again at once: a node
-    /// that restores a snapshot can't lead, and while leadership is offered nothing is written.
-    pub(super) fn step_aside(&mut self) {
-        if self.ticks < self.changes.offer_from || self.raw.raft.lead_transferee.is_some() {
+    /// Transfers leadership, preferably to a node that is not being replaced. After a failed
+    /// transfer, backs off and then prefers a different target. The target may be unable to become
+    /// leader because it is restoring a snapshot, and each attempt blocks writes.
+    pub(super) fn transfer_to_successor(&mut self) {
+        if self.ticks < self.changes.next_transfer_at || self.raw.raft.lead_transferee.is_some() {
             return;
         }
         let replaced = |id: &u64| {
-            let roster = &self.membership().roster;
-            roster.iter().any(|(_, listed)| listed.goal == Goal::Replacement(*id))
+            let member_list = &self.membership().member_list;
+            member_list.iter().any(|(_, info)| info.goal == LearnerGoal::Replacement(*id))
         };
-        let last = self.changes.offered_to;
+        let last = self.changes.transfer_target;
         let to = self.successor(|id| (!replaced(&id), id != last));
         if let Some(id) = to {
-            self.changes.offered_to = id;
-            self.changes.offer_from = self.ticks + 2 * self.config.election_ticks as u64;
-            self.hand_over(Some(id));
+            self.changes.transfer_target = id;
+            self.changes.next_transfer_at = self.ticks + 2 * self.config.election_ticks as u64;
+            self.transfer_leadership(Some(id));
         }
     }
 
-    /// Whether a change is in the log and not yet applied here, or leadership is being handed over.
-    fn is_change_under_way(&self) -> bool {
+    /// Returns whether an unapplied change or a leadership transfer is in progress.
+    fn is_change_in_progress(&self) -> bool {
         let raft = &self.raw.raft;
         raft.has_pending_conf() || raft.lead_transferee.is_some() || self.admitted.is_none()
     }
 
-    /// Puts a change into the log; nothing else may be under way.
+    /// Proposes a change. No other change may be in progress.
     fn propose_change(
         &mut self,
-        changes: &[Single],
-        news: &[(u64, Listed)],
+        changes: &[SingleChange],
+        updates: &[(u64, MemberEntry)],
     ) -> Result<(), ChangeError> {
-        // Of several changes each moves a majority a little; only together with the old voters' one do they overlap in any case.
+        // When several members change at once, the old and new majorities might not overlap, so
+        // joint consensus is required.
         let transition = match changes.len() {
             0 | 1 => ConfChangeTransition::Auto,
             _ => ConfChangeTransition::Explicit,
         };
-        let context = if news.is_empty() { Vec::new() } else { membership::encode_news(news) };
-        let single =
-            |(kind, id): &Single| ConfChangeSingle { change_type: *kind as i32, node_id: *id };
+        let context =
+            if updates.is_empty() { Vec::new() } else { membership::encode_updates(updates) };
+        let single = |(kind, id): &SingleChange| ConfChangeSingle {
+            change_type: *kind as i32,
+            node_id: *id,
+        };
         let change = ConfChange {
             transition: transition as i32,
             changes: changes.iter().map(single).collect(),
@@ -308,32 +340,33 @@ impl Node {
         self.raw.propose_conf_change(Vec::new(), change).map_err(ChangeError::Dropped)
     }
 
-    /// Whether a change takes this very node out while it leads. Raft can't bear that, and the others must learn first that the change is
-    /// committed: what is committed from there on is held back until another leads.
+    /// Returns whether an entry removes this node while it is the leader. Raft does not handle that
+    /// case, and the other nodes must first learn that the change is committed. The entry and all
+    /// later ones are therefore deferred until this node steps down.
     pub(super) fn removes_leader(&self, entry: &eraftpb::Entry) -> bool {
         if self.raw.raft.state != StateRole::Leader
             || !is_change(entry)
-            || is_planted(Canary::RemovedLeaderStays)
+            || is_injected(Canary::RemovedLeaderStays)
         {
             return false;
         }
-        let (own, membership) = (self.config.node_id, self.membership());
+        let (own_id, membership) = (self.config.node_id, self.membership());
         if membership.is_joint() {
-            return !membership.voters.contains(&own); // and this ends it
+            return !membership.voters.contains(&own_id); // This entry leaves joint consensus.
         }
         let removes = |single: &ConfChangeSingle| {
-            single.node_id == own && single.change_type == ConfChangeType::RemoveNode as i32
+            single.node_id == own_id && single.change_type == ConfChangeType::RemoveNode as i32
         };
         let change = ConfChange::from_bytes(entry.data.clone());
         change.is_some_and(|change| change.changes.len() == 1 && change.changes.iter().any(removes))
     }
 
-    /// A committed change counts from here on.
+    /// Applies a committed membership change.
     pub(super) fn apply_change(&mut self, entry: &eraftpb::Entry) -> Result<(), NodeError> {
-        let broken = || NodeError::ChangeUnknown(entry.index);
-        let change = ConfChange::from_bytes(entry.data.clone()).ok_or_else(broken)?;
-        let news = membership::decode_news(&change.context).ok_or_else(broken)?;
-        let change = change.to_raft().ok_or_else(broken)?;
+        let undecodable = || NodeError::ChangeUnknown(entry.index);
+        let change = ConfChange::from_bytes(entry.data.clone()).ok_or_else(undecodable)?;
+        let updates = membership::decode_updates(&change.context).ok_or_else(undecodable)?;
+        let change = change.to_raft().ok_or_else(undecodable)?;
         let conf =
             self.raw.apply_conf_change(&change).and_then(|conf| self.inject_joint_skip(conf));
         let conf =
@@ -348,12 +381,13 @@ impl Node {
             learners: sorted(&conf.learners),
             outgoing: sorted(&conf.voters_outgoing),
             learners_next: sorted(&conf.learners_next),
-            roster: Roster::default(),
+            member_list: MemberList::default(),
         };
         let ids = membership.ids();
-        membership.roster = self.membership().roster.after(entry.index, news, &ids);
+        membership.member_list =
+            self.membership().member_list.with_change(entry.index, updates, &ids);
         tracing::info!(
-            "entry {} changed the members: voters {:?}, learners {:?}",
+            "entry {} changed the membership: voters {:?}, learners {:?}",
             entry.index,
             membership.voters,
             membership.learners

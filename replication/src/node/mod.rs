@@ -1,15 +1,20 @@
-//! Raft without I/O. The driver feeds a `Node` with `Input`s, ends each batch with `turn`, and carries out the `Output`s in order. The node
-//! has no clock, no thread and no randomness but its seed. Writing and sending may overlap, but a promise (an acknowledged append, a
-//! vote) is put out only after the `Persisted` that covers it.
+//! Raft without I/O. The driver feeds a `Node` with `Input`s, ends each batch with `flush`, and
+//! executes the `Output`s in order. The node has no clock or thread, and its only randomness is its
+//! seed. Writing and sending may overlap, but a vote or an append acknowledgement is emitted only
+//! after the `Persisted` that covers it.
 //!
-//! * The log: `ready` turns Raft's output into ours, `raft_log` is the log as Raft sees it, and `compaction` decides on snapshots.
-//! * Proposals: `outbox` resends a proposal, with the same number and bytes, until it is applied. On the leader, `dedup` drops gaps and
-//!   duplicates. `liveness` logs which gateways are unreachable, and later that their sessions have expired.
+//! * The log: `ready` converts Raft's output to `Output`s, `raft_log` is the log as Raft sees it,
+//!   and `compaction` decides on snapshots.
+//! * Proposals: `outbox` resends a proposal, with the same number and bytes, until it is applied.
+//!   On the leader, `dedup` drops gaps and duplicates. `liveness` logs which gateways are
+//!   unreachable, and later that their sessions have expired.
 //! * Reads: `reads` gets read indexes, from a quorum or from the leader's `lease`.
 //! * Time: `time` keeps log time (`log_clock`) and the offset to wall time (`wall_clocks`).
-//! * The cluster: `membership` changes it, `transfer` moves the leadership, and `level` raises the semantics level after an upgrade.
-//! * Failures: `digest_check` compares the replicas' states, `repair` replaces a diverged state, and `rejoin` recovers from a lost log.
-//! * Checks: `invariants` has the assertions; `marks` and `canaries` serve the simulator.
+//! * The cluster: `membership` adds and removes members, `transfer` transfers leadership, and
+//!   `level` raises the semantics level after an upgrade.
+//! * Failures: `digest_check` compares the replicas' states, `repair` replaces a diverged state,
+//!   and `rejoin` recovers from a lost log.
+//! * Checks: `invariants` has the assertions; `marks` and `canaries` are used by the simulator.
 
 mod canaries;
 mod compaction;
@@ -42,190 +47,199 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use raft::{CAMPAIGN_TRANSFER, Config, RawNode, ReadOnlyOption, StateRole};
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
-use steadfast_core::entry::{self, Op, Part};
+use steadfast_core::entry::{self, BatchPart, Op};
 
-pub use config::{NodeConfig, NodeStart, Replayed};
+pub use config::{InitialState, NodeConfig, ReplayedEntries};
 pub use error::{LostEntries, NodeError, RepeatedDivergence};
 
-use dedup::Sessions;
+use dedup::GatewaySessions;
 use digest_check::Checkpoints;
 use io::{Input, Output};
-use lease::{Abstention, Lease};
+use lease::{Lease, VoteHold};
 use log_clock::LogClock;
-use membership::Changes;
+use membership::ChangeTracker;
 use outbox::Outbox;
 use raft_log::LogView;
 use reads::ReadRound;
 use rejoin::Rejoining;
 use wall_clocks::WallClocks;
 
-use crate::membership::Roster;
-use crate::types::{PARCEL_BYTES_MAX, Role, SnapshotMeta, TimeSample, WriteOrder};
+use crate::membership::MemberList;
+use crate::types::{PROPOSAL_BYTES_MAX, Role, SnapshotMeta, TimeSample, WriteOrder};
 use crate::wire::RaftMessage;
 
-/// Largest entry that the leader forms of several parcels, and largest raft message of several entries.
-const ENTRY_BYTES_MAX: usize = PARCEL_BYTES_MAX;
-const MESSAGE_BYTES_MAX: u64 = PARCEL_BYTES_MAX as u64;
+/// The size limits for an entry that batches several proposals, and for a Raft message that batches
+/// several entries.
+const ENTRY_BYTES_MAX: usize = PROPOSAL_BYTES_MAX;
+const MESSAGE_BYTES_MAX: u64 = PROPOSAL_BYTES_MAX as u64;
 const COMMITTED_BYTES_MAX: u64 = 16 << 20;
 const INFLIGHT_MESSAGES_MIN: usize = 8;
 const INFLIGHT_MESSAGES_MAX: usize = 256;
-/// Readies that may wait for the disk; beyond them what peers send is dropped, as a network may.
+/// The maximum number of readies waiting for the disk. At this limit, peer messages other than
+/// heartbeats are dropped.
 const UNPERSISTED_MAX: usize = 4096;
 
-/// A Raft node, with the proposals and reads of its own gateway.
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+/// A Raft node, with the proposals and reads of its local gateway.
+#[allow(clippy::struct_excessive_bools)] // The flags are independent.
 pub struct Node {
     raw: RawNode<LogView>,
     config: NodeConfig,
     outputs: VecDeque<Output>,
     clock: LogClock,
     wall_clocks: WallClocks,
-    /// Sessions by the committed entries; none until a restored state has told them.
-    committed: Option<Sessions>,
-    /// Sessions by the whole log, while leading.
-    admitted: Option<Sessions>,
+    /// The sessions according to the committed entries. `None` until the state has been restored.
+    committed: Option<GatewaySessions>,
+    /// The sessions according to the whole log. Set only on the leader.
+    admitted: Option<GatewaySessions>,
     /// Admitted ops that go into the next entry.
-    gathered: Vec<Bytes>,
+    pending_ops: Vec<Bytes>,
     outbox: Outbox,
     read: ReadRound,
     lease: Lease,
-    abstention: Abstention,
+    vote_hold: VoteHold,
     /// Readies that are not durable yet, oldest first.
-    unpersisted: VecDeque<Unpersisted>,
+    unpersisted: VecDeque<UnpersistedReady>,
     /// Checks the writes that this node requests.
     writes: WriteOrder,
-    /// The term that is on the disk, and the vote in it.
+    /// The term and vote that are on disk.
     durable_vote: (u64, u64),
-    /// A snapshot from the leader that raft has taken on and that waits for its ready.
+    /// A snapshot from the leader that Raft has accepted but not yet returned in a ready.
     received: Option<(SnapshotMeta, u64)>,
     applied: u64,
-    /// Index of the last entry that went out in `Apply`, or of the snapshot installed after it.
-    handed_out: u64,
+    /// The index of the last entry emitted in `Apply`, or of a snapshot installed after it.
+    delivered: u64,
     ticks: u64,
-    /// Tick at which each member was last heard: raft counted it as active, which it forgets of all of them from time to time, or it sent
-    /// something new for the log.
-    heard: BTreeMap<u64, u64>,
-    /// Tick at which this node began to lead, while it does.
-    leads_since: Option<u64>,
-    tick_wanted: bool,
+    /// The last tick at which each member was active, meaning that Raft flagged it as active or an
+    /// op from it was admitted. Raft's own flags are not enough, because they are reset
+    /// periodically.
+    last_active: BTreeMap<u64, u64>,
+    /// The tick at which this node became leader, if it is the leader.
+    leader_since: Option<u64>,
+    tick_requested: bool,
     no_space: bool,
     disk_lag: transfer::DiskLag,
-    /// What the disk had free when the last snapshot was saved; 0 before the first of this start.
+    /// The free disk space when the last snapshot was saved, or 0 if none was saved since startup.
     free_bytes: u64,
     taking_snapshot: bool,
-    /// The newest one can't be read.
-    snapshot_wanted: bool,
-    /// Tick before which no snapshot is asked for: the last one could not be saved.
-    snapshot_from: u64,
-    /// Bytes of log since the last snapshot, and how many of them the one that is being written will cover.
+    /// Whether a snapshot is needed regardless of the log's size.
+    snapshot_requested: bool,
+    /// The earliest tick for the next snapshot, after a failed one.
+    snapshot_retry_at: u64,
+    /// Bytes of log since the last snapshot, and how many of them the snapshot in progress will
+    /// cover.
     log_bytes: u64,
     log_bytes_covered: u64,
     proposals: u64,
-    changes: Changes,
+    changes: ChangeTracker,
     checkpoints: Checkpoints,
     repair: repair::Repair,
-    /// Its log was lost, and it has not got back all that it may have promised.
+    /// Set after the log was lost, until this node has recovered every entry that it may have
+    /// acknowledged.
     rejoining: Option<Rejoining>,
-    /// It has all, and that is being written down.
+    /// Set when the rejoin is complete, while its completion is being persisted.
     rejoined: bool,
-    /// Peers that have lost their logs, and for which of their starts, in which term, this node has forgotten what it believed of them.
-    forgotten: BTreeMap<u64, (u64, u64)>,
-    /// The highest semantics level that each connected peer's release knows, and in which incarnation it said so.
+    /// For each peer that lost its log: the `(term, peer incarnation)` in which its progress was
+    /// last reset.
+    progress_resets: BTreeMap<u64, (u64, u64)>,
+    /// The incarnation and the highest supported semantics level of each connected peer.
     peer_levels: BTreeMap<u64, (u64, u32)>,
-    /// Tick at which each of them last asked: it does so until it has all.
+    /// The tick of each peer's last rejoin request. A peer repeats the request until it has caught
+    /// up.
     rejoining_peers: BTreeMap<u64, u64>,
-    /// Up to this entry what changed the members is known for ever, also after a crash.
-    settled: u64,
-    /// The node has said that it must stop.
-    ended: bool,
+    /// The commit of every membership change up to this index is recorded on disk.
+    durable_change_index: u64,
+    /// Whether the node has emitted an output that stops it.
+    is_stopped: bool,
 }
 
-struct Unpersisted {
+struct UnpersistedReady {
     number: u64,
-    /// The last ready behind it that has nothing to write: it waits for this one.
+    /// Later readies that have nothing to write wait for this one. This is the number of the last
+    /// of them.
     through: u64,
-    /// Tick at which it was put out.
+    /// The tick at which the ready was emitted.
     since: u64,
-    /// Whether the log was asked to write something for it.
-    written: bool,
+    /// Whether the ready requested a write.
+    has_write: bool,
     messages: Vec<eraftpb::Message>,
-    /// The last change of members that it makes known for ever.
-    settles: u64,
+    /// The index of the last membership change whose commit this ready makes durable.
+    change_index: u64,
     /// The hard state's term and vote, if it was written.
     voted: Option<(u64, u64)>,
 }
 
 impl Node {
-    /// A node that starts from what its log holds.
+    /// Creates a node from its recovered state.
     ///
     /// # Errors
     /// The settings are invalid, or Raft finds the log inconsistent.
-    pub fn new(config: NodeConfig, start: NodeStart) -> Result<Self, NodeError> {
+    pub fn new(config: NodeConfig, start: InitialState) -> Result<Self, NodeError> {
         let snapshot_base = start.snapshot.as_ref().map_or((0, 0), |meta| (meta.index, meta.term));
         let base = start.replayed.as_ref().map_or(snapshot_base, |replayed| replayed.last);
-        let clock = time::log_clock_of(&start);
-        let committed = (base.0 == 0).then(Sessions::default);
+        let clock = time::initial_log_clock(&start);
+        let committed = (base.0 == 0).then(GatewaySessions::default);
         if config.election_ticks < 3 {
             return Err(NodeError::ElectionTimeoutTooShort);
         }
         let election_timeout = config.tick * config.election_ticks as u32;
-        // What it answers a leader it does in a term that is on its disk by then.
+        // A node persists a term before it responds to that term's leader, so a node in term 0 has
+        // never responded to a leader.
         let hard_state = start.hard_state;
-        let abstention = Abstention::new(election_timeout, hard_state.term == 0);
+        let vote_hold = VoteHold::new(election_timeout, hard_state.term == 0);
         let replayed_bytes = start.replayed.as_ref().map_or(0, |replayed| replayed.bytes);
-        let NodeStart { membership, snapshot, replayed, entries, .. } = start;
+        let InitialState { membership, snapshot, replayed, entries, .. } = start;
         let view = LogView::new(hard_state, membership, snapshot, replayed, entries);
         let raft_config = raft_config(&config, base.0);
         let log_bytes = view.bytes() + replayed_bytes;
         let writes = WriteOrder::new(view.last(), hard_state);
         let raw = RawNode::new(&raft_config, view, &logging::logger()).map_err(NodeError::Start)?;
-        let lost = config.rejoins.clone().filter(|_| !is_planted(Canary::LostLogVotes));
+        let lost = config.rejoin.clone().filter(|_| !is_injected(Canary::LostLogVotes));
         let rejoining = lost.map(|known| Rejoining::new(config.node_id, config.incarnation, known));
         let mut node = Self {
             raw,
             read: ReadRound::new(config.node_id, config.incarnation),
             lease: Lease::new(election_timeout, config.lease_reads),
-            repair: repair::Repair::new(config.lost_to),
+            repair: repair::Repair::new(config.winning_checkpoint),
             config,
             outputs: VecDeque::new(),
             clock,
             wall_clocks: WallClocks::default(),
             committed,
             admitted: None,
-            gathered: Vec::new(),
+            pending_ops: Vec::new(),
             outbox: Outbox::default(),
-            abstention,
+            vote_hold,
             unpersisted: VecDeque::new(),
             writes,
             durable_vote: (hard_state.term, hard_state.vote),
             received: None,
             applied: base.0,
-            handed_out: base.0,
+            delivered: base.0,
             ticks: 0,
-            heard: BTreeMap::new(),
-            leads_since: None,
-            tick_wanted: false,
+            last_active: BTreeMap::new(),
+            leader_since: None,
+            tick_requested: false,
             no_space: false,
             disk_lag: transfer::DiskLag::default(),
             free_bytes: 0,
             taking_snapshot: false,
-            snapshot_wanted: false,
-            snapshot_from: 0,
+            snapshot_requested: false,
+            snapshot_retry_at: 0,
             log_bytes,
             log_bytes_covered: 0,
             proposals: 0,
-            changes: Changes::default(),
+            changes: ChangeTracker::default(),
             checkpoints: Checkpoints::default(),
             rejoining,
             rejoined: false,
-            forgotten: BTreeMap::new(),
+            progress_resets: BTreeMap::new(),
             rejoining_peers: BTreeMap::new(),
             peer_levels: BTreeMap::new(),
-            settled: base.0,
-            ended: false,
+            durable_change_index: base.0,
+            is_stopped: false,
         };
         if node.is_sole_voter() && !node.is_rejoining() {
             node.raw.campaign().map_err(NodeError::Campaign)?;
@@ -233,9 +247,9 @@ impl Node {
         Ok(node)
     }
 
-    // ---- what the driver publishes -----------------------------------------------------------------------------
+    // ---- status for the driver ----
 
-    /// The role.
+    /// Returns this node's role.
     pub fn role(&self) -> Role {
         match self.raw.raft.state {
             StateRole::Leader => Role::Leader,
@@ -245,219 +259,239 @@ impl Node {
         }
     }
 
-    /// The leader that this node follows, 0 if none. Raft forgets a silent one where a node stands for leader itself. Who may not, as a
-    /// learner, follows nobody either once any voter would have stood.
+    /// Returns the current leader's id, or 0 if there is none. Raft clears a silent leader only
+    /// when the node campaigns. A node that cannot campaign, such as a learner, reports no leader
+    /// after the longest election timeout.
     pub fn leader_id(&self) -> u64 {
         let raft = &self.raw.raft;
         let is_silent = raft.election_elapsed + 2 >= self.config.election_ticks * 2;
         if is_silent && raft.state != StateRole::Leader { 0 } else { raft.leader_id }
     }
 
-    /// The term.
+    /// Returns the current term.
     pub fn term(&self) -> u64 {
         self.raw.raft.term
     }
 
-    /// Commit index.
+    /// Returns the commit index.
     pub fn commit_index(&self) -> u64 {
         self.raw.raft.raft_log.committed
     }
 
-    /// Last index.
+    /// Returns the index of the last entry in the log.
     pub fn last_index(&self) -> u64 {
         self.raw.raft.raft_log.last_index()
     }
 
-    /// Index of the newest snapshot.
+    /// Returns the index of the newest snapshot.
     pub fn snapshot_index(&self) -> u64 {
         self.raw.store().snapshot_index()
     }
 
-    /// Its bytes.
+    /// Returns the size of the newest snapshot, in bytes.
     pub fn snapshot_bytes(&self) -> u64 {
         self.raw.store().snapshot_bytes()
     }
 
-    /// The last parcel of this node's own gateway that is committed; 0 if none is known.
-    pub fn committed_parcel(&self) -> u64 {
-        let own = (self.config.node_id, self.config.incarnation);
-        self.committed.as_ref().map_or(0, |sessions| sessions.last_of(own))
+    /// Returns the last committed sequence number of the local gateway, or 0 if none is known.
+    pub fn committed_sequence(&self) -> u64 {
+        let gateway = (self.config.node_id, self.config.incarnation);
+        self.committed.as_ref().map_or(0, |sessions| sessions.last_sequence_of(gateway))
     }
 
-    /// Bytes of log since then.
+    /// Returns the bytes of log since the last snapshot.
     pub fn log_bytes(&self) -> u64 {
         self.log_bytes
     }
 
-    /// The incarnations that gateways have registered by the committed log: (node, incarnation).
+    /// Returns (node, incarnation) for each gateway registered in the committed log.
     pub fn incarnations(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.committed.iter().flat_map(Sessions::incarnations)
+        self.committed.iter().flat_map(GatewaySessions::incarnations)
     }
 
-    /// The moment until which this node, as the leader, may answer reads from its commit index without asking anybody.
+    /// Returns the time until which this leader may serve reads from its commit index without a
+    /// quorum round.
     pub fn lease_until(&self) -> Option<Duration> {
-        self.lease.until().filter(|_| !self.ended)
+        self.lease.until().filter(|_| !self.is_stopped)
     }
 
-    /// Each member, and up to which committed entry it has the log on its disk at least, as this node knows it that leads.
-    pub fn holders(&self) -> Vec<(u64, u64)> {
+    /// Returns each member's id and the highest committed index known to be on its disk. Meaningful
+    /// only on the leader.
+    pub fn match_indexes(&self) -> Vec<(u64, u64)> {
         let (committed, members) = (self.commit_index(), self.raw.raft.prs().iter());
-        let held = members.map(|(id, progress)| (*id, progress.matched.min(committed)));
-        let mut held: Vec<(u64, u64)> = held.collect();
-        held.sort_unstable(); // raft keeps them in no order
-        held
+        let indexes = members.map(|(id, progress)| (*id, progress.matched.min(committed)));
+        let mut sorted: Vec<(u64, u64)> = indexes.collect();
+        sorted.sort_unstable(); // Raft's order is not deterministic.
+        sorted
     }
 
-    /// Whether this node is the only member, and leads.
+    /// Returns whether this node is the leader and the only member.
     pub fn is_sole_leader(&self) -> bool {
-        self.is_alone() && self.raw.raft.state == StateRole::Leader
+        self.is_single_node() && self.raw.raft.state == StateRole::Leader
     }
 
-    /// Whether it leads, and needs nobody to commit.
-    pub fn decides_alone(&self) -> bool {
+    /// Returns whether this node is the leader and can commit without any peer.
+    pub fn commits_alone(&self) -> bool {
         self.is_sole_voter() && !self.is_rejoining() && self.raw.raft.state == StateRole::Leader
     }
 
-    /// Whether a later change of members is known elsewhere than its log has, though nobody but this node could have made one: then its
-    /// disk went back to a time at which it decided alone.
-    pub fn is_outgrown_by(&self, told: &Roster) -> bool {
-        let is_later = told.is_newer_than(&self.membership().roster);
-        is_later && self.decides_alone() && self.raw.raft.commit_to_current_term()
+    /// Returns whether a peer's member list is newer than the local one, even though only this node
+    /// could have committed a change. If so, this node's disk was rolled back to a time when it was
+    /// the only voter.
+    pub fn is_rollback_revealed_by(&self, reported: &MemberList) -> bool {
+        let is_later = reported.is_newer_than(&self.membership().member_list);
+        is_later && self.commits_alone() && self.raw.raft.commit_to_current_term()
     }
 
-    // ---- inputs --------------------------------------------------------------------------------------------------
+    // ---- inputs ----
 
-    /// Takes one input. `now` is the monotonic clock, `wall_us` the wall clock. A node that has said that it must stop takes none, and puts
-    /// nothing out any more: whatever it still said, it has lost what makes it true.
+    /// Processes one input. `now` is the monotonic clock and `wall_us` is the wall clock. Once the
+    /// node has emitted a fatal output, it ignores all inputs and emits nothing more, because its
+    /// state can no longer be trusted.
     pub fn step(&mut self, now: Duration, wall_us: u64, input: Input) {
-        if self.ended {
+        if self.is_stopped {
             return;
         }
         self.clock.step(now);
-        self.abstention.step(now);
+        self.vote_hold.step(now);
         match input {
             Input::Tick => self.tick(now, wall_us),
             Input::PeerClock { from, reading } => self.wall_clocks.record(now, from, reading),
-            Input::Peer { message, word } => self.peer(now, message, word),
-            Input::Forwarded { from, ops } => ops.into_iter().for_each(|op| self.gather(from, op)),
-            Input::Parcel { sequence, op } => self.submit(sequence, op),
-            Input::Read { round } => self.read.want(round),
-            Input::TickWanted => self.tick_wanted = true,
-            Input::Applied { index, passed, registered } => self.applied(index, passed, registered),
-            Input::Checkpoint(own) => self.reach_checkpoint(own),
-            Input::PeerState { from, report } => self.hear_report(from, report),
-            Input::SnapshotsReplaced(meta) => self.snapshots_replaced(meta),
+            Input::Peer { message, time_sample } => self.peer(now, message, time_sample),
+            Input::Forwarded { from, ops } => {
+                ops.into_iter().for_each(|op| self.admit_op(from, op))
+            }
+            Input::Proposal { sequence, op } => self.submit(sequence, op),
+            Input::Read { round } => self.read.begin(round),
+            Input::TickRequested => self.tick_requested = true,
+            Input::Applied { index, applied_sequence, registered } => {
+                self.applied(index, applied_sequence, registered)
+            }
+            Input::Checkpoint(checkpoint) => self.on_checkpoint(checkpoint),
+            Input::PeerState { from, report } => self.on_state_report(from, report),
+            Input::SnapshotsReplaced(meta) => self.on_snapshots_replaced(meta),
             Input::Restored { index, stamp, level, gateways } => {
-                self.clock.saw_stamp(stamp.time.0);
-                self.restored(index, Sessions::restored(level, stamp.wall_offset, &gateways));
-                self.repair_restored(index);
+                self.clock.observe_stamp(stamp.time.0);
+                self.restored(
+                    index,
+                    GatewaySessions::restored(level, stamp.wall_offset, &gateways),
+                );
+                self.on_repair_restored(index);
             }
             Input::PeerLevel { peer, incarnation, level } => {
-                self.hear_level(peer, incarnation, level);
+                self.record_peer_level(peer, incarnation, level);
             }
             Input::Persisted { number } => self.persisted(now, number),
             Input::NoSpace(is_full) => self.set_disk_full(is_full),
             Input::FreeBytes(bytes) => self.free_bytes = bytes,
             Input::SessionTime(time) => self.config.session_time = time,
-            Input::HandOver { to } => _ = self.hand_over(to),
-            Input::SnapshotBegun { index } => self.snapshot_begun(index),
-            Input::SnapshotAbandoned => self.snapshot_abandoned(),
-            Input::SnapshotSaved { meta, compacted_to } => self.snapshot_saved(meta, compacted_to),
-            Input::SnapshotFailed => self.snapshot_failed(),
-            Input::EntriesRead { first, entries } => self.entries_read(first, entries),
-            Input::SnapshotAsked => self.snapshot_wanted = true,
+            Input::TransferLeadership { to } => _ = self.transfer_leadership(to),
+            Input::SnapshotStarted { index } => self.on_snapshot_started(index),
+            Input::SnapshotAbandoned => self.on_snapshot_abandoned(),
+            Input::SnapshotSaved { meta, compacted_to } => {
+                self.on_snapshot_saved(meta, compacted_to)
+            }
+            Input::SnapshotFailed => self.on_snapshot_failed(),
+            Input::EntriesRead { first, entries } => self.on_entries_read(first, entries),
+            Input::SnapshotRequested => self.snapshot_requested = true,
             Input::SnapshotUnreadable => {
-                self.snapshot_wanted = !is_planted(Canary::UnreadableSnapshotKept);
+                self.snapshot_requested = !is_injected(Canary::UnreadableSnapshotKept);
             }
             Input::SnapshotReceived { message, meta, received } => {
-                self.snapshot_received(now, message, meta, received);
+                self.on_snapshot_received(now, message, meta, received);
             }
-            Input::SnapshotSent { to, arrived } => self.snapshot_sent(to, arrived),
-            Input::Change { ticket, change } => self.wish(ticket, change),
-            Input::RejoinAsked { from, incarnation } => self.rejoin_asked(from, incarnation),
-            Input::RejoinTold { from, word } => self.rejoin_told(from, &word),
-            Input::RejoinEnded => self.rejoin_ended(),
+            Input::SnapshotSent { to, arrived } => self.on_snapshot_sent(to, arrived),
+            Input::Change { ticket, change } => self.request_change(ticket, change),
+            Input::RejoinRequest { from, incarnation } => self.on_rejoin_request(from, incarnation),
+            Input::RejoinReply { from, message } => self.on_rejoin_reply(from, &message),
+            Input::RejoinPersisted => self.on_rejoin_persisted(),
             Input::Unreachable { peer } => {
-                self.checkpoints.forget(peer);
+                self.checkpoints.forget_peer(peer);
                 self.peer_levels.remove(&peer);
-                self.changes.answered.remove(&peer);
-                self.note_absences();
+                self.changes.last_response.remove(&peer);
+                self.log_reachability();
                 self.raw.report_unreachable(peer);
             }
         }
-        self.note_role(now, wall_us);
+        self.sync_role(now, wall_us);
     }
 
     fn tick(&mut self, now: Duration, wall_us: u64) {
         self.ticks += 1;
         self.follow_wall_clocks(now, wall_us);
         let active = self.raw.raft.prs().iter().filter(|(_, progress)| progress.recent_active);
-        self.heard.extend(active.map(|(id, _)| (*id, self.ticks)));
-        self.steer_membership();
+        self.last_active.extend(active.map(|(id, _)| (*id, self.ticks)));
+        self.tick_membership();
         self.raise_level();
-        self.give_up_silent();
-        self.ask_to_rejoin();
-        self.compare_at_rest(now);
-        if !self.changes.held_back.is_empty() {
-            self.step_aside();
+        self.expire_sessions();
+        self.request_rejoin();
+        self.tick_digest_check(now);
+        if !self.changes.deferred_entries.is_empty() {
+            self.transfer_to_successor();
         }
-        if self.draw_timeout(now) {
+        if self.set_election_timeout(now) {
             let before = self.raw.raft.state;
             self.raw.tick();
-            marks::ticked(before, &self.raw.raft);
-            self.beat(now);
+            marks::after_tick(before, &self.raw.raft);
+            self.send_heartbeat(now);
         }
         self.transfer_if_disk_fails();
     }
 
-    /// Raft draws its election timeout from the thread's own randomness, again and again; ours replaces it before raft looks.
-    /// Answers whether raft may count this tick: not the one that would make a node campaign that must not lead yet.
-    fn draw_timeout(&mut self, now: Duration) -> bool {
+    /// Replaces Raft's election timeout, which comes from a thread-local RNG, with a deterministic
+    /// one. Returns whether Raft may process this tick: false if the tick would start a campaign
+    /// that is not allowed yet.
+    fn set_election_timeout(&mut self, now: Duration) -> bool {
         let (term, role) = (self.raw.raft.term, self.raw.raft.state as u64);
         let ticks = self.config.election_ticks;
-        let waits = self.raw.raft.state != StateRole::Leader && !self.may_lead();
-        // Not at the very end of the time for which the others abstain: they may have heard the leader a little later, and a request
-        // that comes too early costs another whole timeout.
-        let drawn = 2 + mix(self.config.seed ^ mix(term) ^ role) % (ticks as u64 - 2);
-        // The longest one while it waits, so that it is past the time in which it would refuse others its vote.
-        let drawn = if waits { ticks - 1 } else { drawn as usize };
-        self.raw.raft.set_randomized_election_timeout(ticks + drawn);
-        let campaigns = self.raw.raft.state != StateRole::Leader
-            && self.raw.raft.election_elapsed + 1 >= ticks + drawn;
-        if campaigns && waits {
-            coverage::reached(Mark::LeadingForgone);
+        let cannot_campaign = self.raw.raft.state != StateRole::Leader && !self.may_campaign();
+        // Wait at least two ticks longer than the voters' hold. The voters may have received the
+        // leader's last message slightly later, and a premature vote request would delay the
+        // election by another full timeout.
+        let jitter = 2 + mix(self.config.seed ^ mix(term) ^ role) % (ticks as u64 - 2);
+        // A node that is not allowed to campaign uses the longest timeout, so that its election
+        // timer still runs past the period in which Raft rejects vote requests.
+        let extra_ticks = if cannot_campaign { ticks - 1 } else { jitter as usize };
+        self.raw.raft.set_randomized_election_timeout(ticks + extra_ticks);
+        let would_campaign = self.raw.raft.state != StateRole::Leader
+            && self.raw.raft.election_elapsed + 1 >= ticks + extra_ticks;
+        if would_campaign && cannot_campaign {
+            coverage::reached(Mark::CampaignSkipped);
         }
-        !campaigns || !waits && !self.abstention.binds(now)
+        !would_campaign || !cannot_campaign && !self.vote_hold.is_active(now)
     }
 
-    /// Whether this node may stand for leader: its state is there. Until the newest snapshot has been restored and applied, raft
-    /// would look for entries that the snapshot has replaced, and parcels could not be told from gaps. A node alone has no rival.
-    fn may_lead(&self) -> bool {
+    /// Returns whether this node may campaign. The newest snapshot must be restored and applied
+    /// first. Otherwise Raft would look for compacted entries, and the node could not detect gaps
+    /// in sequence numbers. A sole voter campaigns at startup regardless.
+    fn may_campaign(&self) -> bool {
         let applied = self.raw.raft.raft_log.applied;
         let has_state = self.committed.is_some() && applied >= self.raw.store().base_index();
         has_state && !self.is_rejoining() && !self.is_unfit_to_lead()
     }
 
-    fn peer(&mut self, now: Duration, message: RaftMessage, word: Option<TimeSample>) {
+    fn peer(&mut self, now: Duration, message: RaftMessage, time_sample: Option<TimeSample>) {
         let Some(message) = message.into_raft().filter(invariants::is_well_formed) else { return };
-        let is_beat = message.get_msg_type() == MessageType::MsgHeartbeat;
-        if self.is_deaf()
-            || self.unpersisted.len() >= UNPERSISTED_MAX && !is_beat
-            || message.get_msg_type() == MessageType::MsgAppend && self.is_laden()
-            || !self.is_for_now(message.get_msg_type())
+        let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
+        if self.is_muted()
+            || self.unpersisted.len() >= UNPERSISTED_MAX && !is_heartbeat
+            || message.get_msg_type() == MessageType::MsgAppend && self.is_backlogged()
+            || !self.accepts_message(message.get_msg_type())
             || self.withholds_vote(now, &message)
-            || self.answer_peers_read(now, &message)
+            || self.serve_follower_read(now, &message)
         {
             return;
         }
         let last = self.raw.raft.raft_log.last_index();
-        if is_beat && message.term >= self.raw.raft.term && message.commit > last {
+        if is_heartbeat && message.term >= self.raw.raft.term && message.commit > last {
             if self.is_rejoining() {
-                return; // it knows, and has asked the leader to forget it
+                // The loss is known, and the leader has been asked to reset this node's progress.
+                return;
             }
             coverage::reached(Mark::ConfirmedEntryLost);
-            // The leader knows that this node had confirmed more than its log holds: raft would panic.
-            self.ended = true;
+            // This node has acknowledged entries that are no longer in its log. Raft would panic on
+            // this message.
+            self.is_stopped = true;
             let lost = LostEntries { last, acknowledged: message.commit, leader: message.from };
             return self.outputs.push_back(Output::LogLost(lost));
         }
@@ -465,130 +499,145 @@ impl Node {
             MessageType::MsgHeartbeat | MessageType::MsgAppend | MessageType::MsgSnapshot
                 if message.term >= self.raw.raft.term =>
             {
-                self.abstention.heard_leader(now);
-                self.changes.followed = (message.from, self.ticks);
-                if let Some(word) = word {
-                    self.clock.hear(now, word);
+                self.vote_hold.extend(now);
+                self.changes.last_leader = (message.from, self.ticks);
+                if let Some(sample) = time_sample {
+                    self.clock.record_leader_sample(now, sample);
                 }
             }
             MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
                 if self.raw.raft.state == StateRole::Leader
                     && message.term == self.raw.raft.term =>
             {
-                self.changes.answered.insert(message.from, self.ticks);
+                self.changes.last_response.insert(message.from, self.ticks);
             }
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => {
-                word.into_iter().for_each(|word| self.clock.believe(now, word));
+                time_sample
+                    .into_iter()
+                    .for_each(|time_sample| self.clock.record_sample(now, time_sample));
             }
             _ => {}
         }
         let before = self.raw.raft.state;
-        marks::hears(&message, before);
-        // An error means that the message does not fit this node's state (a removed peer, say): it is dropped.
+        marks::before_message(&message, before);
+        // An error means that the message does not apply to this node's state (for example, it is
+        // from a removed peer). The message is dropped.
         if let Err(error) = self.raw.step(message) {
-            tracing::debug!("a message was dropped: {error}");
+            tracing::debug!("dropped a Raft message: {error}");
         }
-        marks::heard(before, &self.raw.raft);
+        marks::after_message(before, &self.raw.raft);
         self.inject_old_term_commit();
     }
 
-    /// Whether a message can be used as this node stands.
-    fn is_for_now(&self, kind: MessageType) -> bool {
+    /// Returns whether a message of this type can be processed in the node's current state.
+    fn accepts_message(&self, kind: MessageType) -> bool {
         match kind {
-            // It comes with its state, on a stream of its own.
+            // A snapshot message is valid only if its data, which is sent on a separate stream, has
+            // arrived.
             MessageType::MsgSnapshot => self.received.is_some(),
-            // Raft would pass it on to the leader in the asker's name; the asker asks again by itself.
+            // A follower would forward the request to the leader. That is unnecessary, because the
+            // sender retries.
             MessageType::MsgReadIndex => self.raw.raft.state == StateRole::Leader,
-            MessageType::MsgTimeoutNow => self.may_lead(),
-            // Nodes hand over by themselves only: whoever leads must know of it, for it costs the lease.
+            MessageType::MsgTimeoutNow => self.may_campaign(),
+            // Only the leader itself may start a transfer, because a transfer revokes its lease.
             MessageType::MsgTransferLeader => false,
             _ => true,
         }
     }
 
-    /// Whether it is a candidate's request that this node must not grant: a leader may rely on that.
+    /// Returns whether the message is a vote request that must be ignored, because a lease may be
+    /// valid or this node is rejoining.
     fn withholds_vote(&self, now: Duration, message: &eraftpb::Message) -> bool {
         let kinds = [MessageType::MsgRequestVote, MessageType::MsgRequestPreVote];
         let is_transfer = &message.context[..] == CAMPAIGN_TRANSFER;
         let withheld = kinds.contains(&message.get_msg_type())
-            && (self.is_rejoining() || !is_transfer && self.abstention.binds(now));
+            && (self.is_rejoining() || !is_transfer && self.vote_hold.is_active(now));
         if withheld {
             coverage::reached(Mark::VoteWithheld);
         }
         withheld
     }
 
-    /// The node must stop. It puts nothing out behind this.
+    /// Stops the node. No output follows the error.
     fn fatal(&mut self, error: NodeError) {
         self.outputs.push_back(Output::Fatal(error));
-        self.ended = true;
+        self.is_stopped = true;
     }
 
-    /// Queues a proposal of the own gateway for the leader.
+    /// Queues a proposal of the local gateway for the leader.
     fn submit(&mut self, sequence: u64, op: Bytes) {
-        debug_assert!(self.is_own_proposal(sequence, &op), "a proposal's bytes carry its number");
+        debug_assert!(
+            self.is_own_proposal(sequence, &op),
+            "an encoded proposal contains its sequence number"
+        );
         self.outbox.push(sequence, op);
     }
 
-    /// Takes an op of a gateway on for the next entry, if it is the next of its gateway.
-    fn gather(&mut self, from: u64, op: Bytes) {
+    /// Adds a gateway's op to the next entry, unless it is invalid, out of order or a duplicate.
+    fn admit_op(&mut self, from: u64, op: Bytes) {
         let Some(admitted) = &mut self.admitted else { return };
         let Ok(decoded) = entry::decode_op(&op) else { return };
-        let own = match &decoded {
-            Op::Parcel(parcel) => parcel.node == from,
+        let is_from_origin = match &decoded {
+            Op::Proposal(proposal) => proposal.node == from,
             Op::Register { node, .. } => *node == from,
             _ => from == self.config.node_id,
         };
-        if !own {
+        if !is_from_origin {
             return;
         }
-        // What no replica could apply must not get into the log: every node would stop at it.
-        if let Op::Parcel(parcel) = &decoded
-            && parcel.part == Part::Whole
-            && let Err(error) = entry::check_batch(parcel.bytes)
+        // A malformed batch must not enter the log, because every node would stop when applying it.
+        if let Op::Proposal(proposal) = &decoded
+            && proposal.part == BatchPart::Whole
+            && let Err(error) = entry::check_batch(proposal.bytes)
         {
-            tracing::error!("a batch of node {from} was dropped, not applied: {error}");
+            tracing::error!(
+                "dropped a malformed batch from node {from} without applying it: {error}"
+            );
             return;
         }
         if admitted.admit(&decoded) {
-            self.gathered.push(op);
-            self.heard.insert(from, self.ticks);
+            self.pending_ops.push(op);
+            self.last_active.insert(from, self.ticks);
         } else {
-            admitted.note_refusal(&decoded);
+            admitted.mark_rejection(&decoded);
         }
     }
 
-    fn applied(&mut self, index: u64, passed: u64, registered: bool) {
-        assert!(index <= self.handed_out, "the state machine applies only what it was handed");
-        self.outbox.passed(passed, registered, self.ticks);
-        self.repair.note_applied(index);
+    fn applied(&mut self, index: u64, applied_sequence: u64, registered: bool) {
+        assert!(index <= self.delivered, "the state machine applies only delivered entries");
+        self.outbox.applied(applied_sequence, registered, self.ticks);
+        self.repair.on_applied(index);
         if index > self.applied {
             self.applied = index;
-            self.tell_applied();
+            self.advance_applied();
             let log = &self.raw.raft.raft_log;
-            if self.is_alone() {
-                // Nobody will ask for them: payloads need not stay in memory.
+            if self.is_single_node() {
+                // No peer will need these entries, so they can be dropped from memory.
                 let persisted = log.persisted;
                 self.raw.mut_store().compact(index.min(persisted));
             } else {
-                let (held, done) = (self.held_bytes_max(), log.applied.min(log.persisted));
-                self.raw.mut_store().hold_at_most(held, done);
+                let (bytes_max, evictable_index) =
+                    (self.cache_bytes_max(), log.applied.min(log.persisted));
+                self.raw.mut_store().evict_to_limit(bytes_max, evictable_index);
             }
         }
     }
 
-    /// The sessions of the snapshot, and of what was handed out while it was being restored: a leader that forgot those
-    /// entries would take the gateways' next parcels for gaps, for ever.
-    fn restored(&mut self, index: u64, mut sessions: Sessions) {
+    /// Installs the sessions from a snapshot, and updates them with the entries that were delivered
+    /// during the restore. If those entries were skipped, a leader would permanently reject the
+    /// gateways' next proposals as gaps.
+    fn restored(&mut self, index: u64, mut sessions: GatewaySessions) {
         if index < self.raw.store().base_index() {
-            return; // more is being applied without raft, or a leader's snapshot comes
+            // Either the startup replay is still running, or a snapshot from the leader is about to
+            // be restored.
+            return;
         }
-        let behind = self.raw.store().from(index + 1);
-        let handed_out = behind.take_while(|entry| entry.index <= self.handed_out);
-        if !is_planted(Canary::RestoreForgets) {
-            handed_out.for_each(|entry| {
-                sessions.follow(&entry.data);
-                coverage::reached(Mark::HandedOutWhileRestoring);
+        let later_entries = self.raw.store().entries_from(index + 1);
+        let delivered = later_entries.take_while(|entry| entry.index <= self.delivered);
+        if !is_injected(Canary::RestoreLosesSequences) {
+            delivered.for_each(|entry| {
+                sessions.observe_entry(&entry.data);
+                coverage::reached(Mark::DeliveredWhileRestoring);
             });
         }
         self.committed = Some(sessions);
@@ -597,22 +646,22 @@ impl Node {
     fn persisted(&mut self, now: Duration, number: u64) {
         assert!(number <= self.writes.number(), "only a requested write becomes durable");
         let mut last = None;
-        while self.unpersisted.front().is_some_and(|u| u.number <= number || !u.written) {
+        while self.unpersisted.front().is_some_and(|u| u.number <= number || !u.has_write) {
             let Some(ready) = self.unpersisted.pop_front() else { break };
             last = Some(ready.through);
             self.durable_vote = ready.voted.unwrap_or(self.durable_vote);
-            self.settled = self.settled.max(ready.settles);
+            self.durable_change_index = self.durable_change_index.max(ready.change_index);
             ready.messages.into_iter().for_each(|message| self.send(now, message));
         }
         if let Some(last) = last {
             self.raw.on_persist_ready(last);
-            self.tell_applied();
+            self.advance_applied();
         }
     }
 
-    /// Tells raft what is applied, as far as it knows it to be durable: a restored snapshot is applied before the entries that
-    /// came with it are written.
-    fn tell_applied(&mut self) {
+    /// Reports the applied index to Raft, capped at the persisted index. A restored snapshot can be
+    /// applied before the entries that came with it are written.
+    fn advance_applied(&mut self) {
         let log = &self.raw.raft.raft_log;
         let applied = self.applied.min(log.persisted).min(log.committed);
         if applied > log.applied {
@@ -620,105 +669,107 @@ impl Node {
         }
     }
 
-    // ---- one turn --------------------------------------------------------------------------------------------------
+    // ---- end of an iteration ----
 
-    /// Ends a turn in which inputs were stepped: forms entries, hands on parcels, and makes raft's outputs ours.
-    pub fn turn(&mut self, now: Duration, wall_us: u64) {
-        if self.ended {
+    /// Ends a batch of inputs: forwards proposals, builds entries, and converts Raft's readies to
+    /// outputs.
+    pub fn flush(&mut self, now: Duration, wall_us: u64) {
+        if self.is_stopped {
             return;
         }
-        self.end_rejoin();
-        self.note_role(now, wall_us);
+        self.try_finish_rejoin();
+        self.sync_role(now, wall_us);
         let (leader, term) = (self.leader_id(), self.term());
         if leader != 0 {
             let is_repeat = self.outbox.is_stalled(leader, term, self.ticks);
-            let (register, mut ops) = self.outbox.due(leader, term, self.ticks);
+            let (register, mut ops) = self.outbox.take_due(leader, term, self.ticks);
             if register {
                 let (node, incarnation) = (self.config.node_id, self.config.incarnation);
-                let announced = &self.config.announced;
+                let announced = &self.config.announced_address;
                 ops.insert(0, entry::encode_register(node, incarnation, announced).into());
             }
             if leader == self.config.node_id {
-                ops.into_iter().for_each(|op| self.gather(leader, op));
+                ops.into_iter().for_each(|op| self.admit_op(leader, op));
             } else if !ops.is_empty() {
                 self.outputs.push_back(Output::Forward { to: leader, ops, is_repeat });
             }
             self.serve_reads(now, leader, term);
         }
         self.propose(now);
-        while !self.ended && self.raw.has_ready() {
+        while !self.is_stopped && self.raw.has_ready() {
             self.ready(now);
-            self.note_role(now, wall_us);
+            self.sync_role(now, wall_us);
         }
-        self.read_for_others();
+        self.request_disk_reads();
         self.advance_repair();
-        self.snapshot_wanted |= self.raw.store().take_lack();
-        if self.is_snapshot_due() && !self.taking_snapshot && self.ticks >= self.snapshot_from {
+        self.snapshot_requested |= self.raw.store().take_snapshot_request();
+        if self.is_snapshot_due() && !self.taking_snapshot && self.ticks >= self.snapshot_retry_at {
             self.taking_snapshot = true;
-            self.snapshot_wanted = false;
+            self.snapshot_requested = false;
             self.outputs.push_back(Output::TakeSnapshot);
         }
-        if !self.ended {
+        if !self.is_stopped {
             self.assert_indexes();
         }
     }
 
-    /// The next thing to do.
+    /// Returns the next output, if any.
     pub fn poll(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// Leading begins and ends what only leaders keep.
-    fn note_role(&mut self, now: Duration, wall_us: u64) {
-        let leads = self.raw.raft.state == StateRole::Leader;
-        if !leads {
-            let held_back = std::mem::take(&mut self.changes.held_back);
-            self.hand_out(held_back);
-            self.changes.end_leading();
+    /// Initializes or clears the leader-only state after a role change.
+    fn sync_role(&mut self, now: Duration, wall_us: u64) {
+        let is_leader = self.raw.raft.state == StateRole::Leader;
+        if !is_leader {
+            let deferred = std::mem::take(&mut self.changes.deferred_entries);
+            self.deliver(deferred);
+            self.changes.clear_leader_state();
             self.lease.end();
             self.admitted = None;
-            self.gathered.clear();
-            self.clock.follow();
-            self.tick_wanted = false;
-            if self.leads_since.take().is_some_and(|since| self.changes.followed.1 <= since) {
-                self.changes.followed = (0, 0); // who led before this node is not who led last
+            self.pending_ops.clear();
+            self.clock.step_down();
+            self.tick_requested = false;
+            if self.leader_since.take().is_some_and(|since| self.changes.last_leader.1 <= since) {
+                self.changes.last_leader = (0, 0); // This node is now the most recent leader.
             }
             return;
         }
-        self.lease.lead(now, self.term());
-        self.leads_since.get_or_insert(self.ticks);
+        self.lease.begin_term(now, self.term());
+        self.leader_since.get_or_insert(self.ticks);
         if self.admitted.is_some() {
             return;
         }
         let Some(mut sessions) = self.committed.clone() else { return };
-        // Entries behind the last one handed out are in the log and not in `committed` yet.
+        // Entries after the last delivered one are in the log but not yet in `committed`.
         let unstable = self.raw.raft.raft_log.unstable_entries();
         let first_unstable = unstable.first().map_or(u64::MAX, |entry| entry.index);
-        let stored = self.raw.store().from(self.handed_out + 1);
+        let stored = self.raw.store().entries_from(self.delivered + 1);
         let tail = stored.take_while(|entry| entry.index < first_unstable).chain(unstable);
-        tail.filter(|entry| entry.index > self.handed_out).for_each(|e| sessions.follow(&e.data));
-        self.begin_leading_time(now, wall_us, &mut sessions);
-        marks::leads(&self.raw.raft);
-        let bootstrapped = sessions.bootstrapped();
+        tail.filter(|entry| entry.index > self.delivered)
+            .for_each(|e| sessions.observe_entry(&e.data));
+        self.anchor_log_time(now, wall_us, &mut sessions);
+        marks::on_elected(&self.raw.raft);
+        let bootstrapped = sessions.is_bootstrapped();
         self.admitted = Some(sessions);
         if !bootstrapped {
-            let draw = |n: u64| mix(self.config.seed ^ mix(n));
-            let cluster_id = (u128::from(draw(1)) << 64) | u128::from(draw(2) | 1);
-            let (hash_key, config) = ([draw(3), draw(4)], &self.config);
+            let random = |n: u64| mix(self.config.seed ^ mix(n));
+            let cluster_id = (u128::from(random(1)) << 64) | u128::from(random(2) | 1);
+            let (hash_key, config) = ([random(3), random(4)], &self.config);
             let op = entry::encode_bootstrap(cluster_id, hash_key, &config.settings, &config.users);
-            self.gather(self.config.node_id, Bytes::from(op));
+            self.admit_op(self.config.node_id, Bytes::from(op));
         }
-        self.note_absences();
+        self.log_reachability();
     }
 
-    /// Puts what was gathered into entries, each with one stamp.
+    /// Batches the pending ops into entries, each with one stamp.
     fn propose(&mut self, now: Duration) {
-        let admitted = self.admitted.as_ref().filter(|_| !self.is_laden());
-        let Some(&Sessions { wall_offset, .. }) = admitted else { return };
-        if std::mem::take(&mut self.tick_wanted) && self.gathered.is_empty() {
-            self.gathered.push(Bytes::from(entry::encode_tick()));
+        let admitted = self.admitted.as_ref().filter(|_| !self.is_backlogged());
+        let Some(&GatewaySessions { wall_offset, .. }) = admitted else { return };
+        if std::mem::take(&mut self.tick_requested) && self.pending_ops.is_empty() {
+            self.pending_ops.push(Bytes::from(entry::encode_tick()));
         }
-        let mut ops = std::mem::take(&mut self.gathered).into_iter().peekable();
+        let mut ops = std::mem::take(&mut self.pending_ops).into_iter().peekable();
         while ops.peek().is_some() {
             let (mut batch, mut bytes) = (Vec::new(), 0);
             while let Some(op) = ops.next_if(|op| bytes == 0 || bytes + op.len() <= ENTRY_BYTES_MAX)
@@ -732,10 +783,11 @@ impl Node {
             let stamp = Stamp { time, seed, wall_offset };
             let payload = entry::encode_entry(stamp, batch.iter().map(|op| &op[..]));
             if let Err(error) = self.raw.propose(Vec::new(), payload) {
-                // Only while leadership is being handed over. The gateways send again; what was admitted here is forgotten.
-                tracing::debug!("an entry was not taken: {error}");
+                // This happens only during a leadership transfer. The gateways resend, so the
+                // admitted sessions must be rebuilt.
+                tracing::debug!("Raft dropped a proposed entry: {error}");
                 coverage::reached(Mark::ProposalDropped);
-                if !is_planted(Canary::RefusedCountsAsLogged) {
+                if !is_injected(Canary::RejectedCountsAsLogged) {
                     self.admitted = None;
                 }
                 return;
@@ -744,20 +796,22 @@ impl Node {
     }
 }
 
-/// Raft's own settings.
+/// Returns the configuration for the `raft` crate.
 fn raft_config(config: &NodeConfig, applied: u64) -> Config {
     Config {
         id: config.node_id,
         election_tick: config.election_ticks,
-        heartbeat_tick: config.election_ticks - 1, // ours come more often, see `reads`
+        // The node sends its own, more frequent heartbeats (see `reads`).
+        heartbeat_tick: config.election_ticks - 1,
         applied,
-        // One entry in each: what a new leader has of its own comes later than what is counted wrongly.
-        max_size_per_msg: if is_planted(Canary::OldTermCounted) { 0 } else { MESSAGE_BYTES_MAX },
+        // The injected bug needs one entry per message, so that a new leader's first entry arrives
+        // later than the old-term entries that it wrongly commits.
+        max_size_per_msg: if is_injected(Canary::OldTermCounted) { 0 } else { MESSAGE_BYTES_MAX },
         max_inflight_msgs: inflight_max(config.held_bytes),
         max_committed_size_per_ready: COMMITTED_BYTES_MAX.min(config.held_bytes / 8),
-        check_quorum: !is_planted(Canary::NoCheckQuorum),
-        pre_vote: !is_planted(Canary::NoPreVote),
-        read_only_option: if is_planted(Canary::ReadLease) {
+        check_quorum: !is_injected(Canary::NoCheckQuorum),
+        pre_vote: !is_injected(Canary::NoPreVote),
+        read_only_option: if is_injected(Canary::ReadLease) {
             ReadOnlyOption::LeaseBased
         } else {
             ReadOnlyOption::Safe
@@ -766,13 +820,14 @@ fn raft_config(config: &NodeConfig, applied: u64) -> Config {
     }
 }
 
-/// Messages that may be on their way to a peer. Where memory is short they take an eighth of what the log may.
+/// Returns the maximum number of messages in flight to one peer. When memory is tight, they are
+/// limited to an eighth of the log's memory limit.
 fn inflight_max(held_bytes: u64) -> usize {
     let messages = usize::try_from(held_bytes / MESSAGE_BYTES_MAX / 8).unwrap_or(usize::MAX);
     messages.clamp(INFLIGHT_MESSAGES_MIN, INFLIGHT_MESSAGES_MAX)
 }
 
-/// A hash of one number (SplitMix64's finish).
+/// Hashes a number with the SplitMix64 finalizer.
 fn mix(value: u64) -> u64 {
     let mut z = value.wrapping_add(0x9E37_79B9_7F4A_7C15);
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -1,150 +1,160 @@
-//! Read indexes: where the node gets them, and the rounds that its lease lives by. Every heartbeat is a round of raft's `ReadIndex`
-//! with a number of its own, so that its answers tell when they were asked for; raft's own heartbeats, which carry the number of an
-//! earlier round if one is not answered yet, and none otherwise, are rare.
+//! Read indexes, and the heartbeat rounds that renew the lease. Every heartbeat is a Raft
+//! `ReadIndex` round with a unique number, so the leader can tell from a response when the request
+//! was sent. Raft's built-in heartbeats are sent only rarely. They carry either no number or the
+//! number of an earlier round that is still pending.
 //!
-//! Read rounds: the event loop's round becomes raft contexts, each used once. Raft drops read requests silently (no leader, no
-//! commit in its term, a change of leader), so a round is asked again with a fresh context. An answer to any context of the
-//! round will do: each of them was sent after the round began.
+//! Each read round of the event loop uses one or more single-use Raft contexts. Raft silently drops
+//! a read request if there is no leader, if the leader has not yet committed an entry in its term,
+//! or if the leader changes. The round is then retried with a new context. A response to any of the
+//! round's contexts completes it, because all of them were sent after the round began.
 
 use std::time::Duration;
 
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
 use super::io::Output;
 
-/// Ticks after which an unanswered round is asked again.
+/// Ticks after which a round without a response is retried.
 const RETRY_TICKS: u64 = 2;
 
 #[derive(Debug)]
 pub(super) struct ReadRound {
     node_id: u64,
     incarnation: u64,
-    /// Contexts used so far.
+    /// The number of contexts used so far.
     counter: u64,
-    /// The round under way, the first context of it, and where and when it was asked last.
+    /// The round in progress, its first context, and the (leader, term, tick) of its last request.
     round: Option<u64>,
     first: u64,
-    asked: Option<(u64, u64, u64)>,
+    last_request: Option<(u64, u64, u64)>,
 }
 
 impl ReadRound {
     pub(super) fn new(node_id: u64, incarnation: u64) -> Self {
-        Self { node_id, incarnation, counter: 0, round: None, first: 0, asked: None }
+        Self { node_id, incarnation, counter: 0, round: None, first: 0, last_request: None }
     }
 
-    pub(super) fn want(&mut self, round: u64) {
-        if is_planted(Canary::ReadContextReused) {
+    pub(super) fn begin(&mut self, round: u64) {
+        if is_injected(Canary::ReadContextReused) {
             self.counter = 0;
         }
-        (self.round, self.first, self.asked) = (Some(round), self.counter + 1, None);
+        (self.round, self.first, self.last_request) = (Some(round), self.counter + 1, None);
     }
 
-    /// A fresh context, if it is time to ask this leader of this term.
+    /// Returns a new context if a request should be sent to this leader now.
     pub(super) fn context(&mut self, leader: u64, term: u64, tick: u64) -> Option<Vec<u8>> {
         self.round?;
-        let again = self
-            .asked
-            .is_none_or(|(to, of, at)| (to, of) != (leader, term) || tick >= at + RETRY_TICKS);
-        if !again {
+        let should_send = self.last_request.is_none_or(|(last_leader, last_term, at)| {
+            (last_leader, last_term) != (leader, term) || tick >= at + RETRY_TICKS
+        });
+        if !should_send {
             return None;
         }
-        match self.asked {
-            Some((to, of, _)) if (to, of) == (leader, term) => coverage::reached(Mark::ReadRetried),
+        match self.last_request {
+            Some((last_leader, last_term, _)) if (last_leader, last_term) == (leader, term) => {
+                coverage::reached(Mark::ReadRetried)
+            }
             Some(_) => coverage::reached(Mark::ReadDropped),
             None => {}
         }
-        self.asked = Some((leader, term, tick));
+        self.last_request = Some((leader, term, tick));
         Some(self.fresh_context())
     }
 
-    /// A context that was never used.
+    /// Returns a context that has never been used.
     pub(super) fn fresh_context(&mut self) -> Vec<u8> {
         self.counter += 1;
-        let words = [self.node_id, self.incarnation, self.counter];
-        words.iter().flat_map(|word| word.to_le_bytes()).collect()
+        let fields = [self.node_id, self.incarnation, self.counter];
+        fields.iter().flat_map(|field| field.to_le_bytes()).collect()
     }
 
-    /// The number of an own context.
+    /// Returns the number of a context, or `None` if this incarnation did not create it.
     pub(super) fn counter_of(&self, context: &[u8]) -> Option<u64> {
-        let mut words = context.chunks_exact(8).map(|word| word.try_into().map(u64::from_le_bytes));
-        let mut word = || words.next()?.ok();
-        let own = word()? == self.node_id && word()? == self.incarnation;
-        word().filter(|_| own)
+        let mut fields =
+            context.chunks_exact(8).map(|field| field.try_into().map(u64::from_le_bytes));
+        let mut field = || fields.next()?.ok();
+        let is_local = field()? == self.node_id && field()? == self.incarnation;
+        field().filter(|_| is_local)
     }
 
-    /// The own context of that number was answered: if the round under way had begun when it was sent, the round is over.
-    pub(super) fn answered(&mut self, counter: u64) -> Option<u64> {
-        let first = if is_planted(Canary::EarlierReadAnswer) { 0 } else { self.first };
+    /// Handles the response to a context. Completes and returns the current round if the context
+    /// was sent during it.
+    pub(super) fn on_response(&mut self, counter: u64) -> Option<u64> {
+        let first = if is_injected(Canary::StaleReadResponse) { 0 } else { self.first };
         if counter >= first { self.end() } else { None }
     }
 
-    /// Ends the round under way, if there is one.
+    /// Ends and returns the current round, if any.
     pub(super) fn end(&mut self) -> Option<u64> {
         self.round.take()
     }
 }
 
 impl Node {
-    /// A leader's heartbeat, when it is time for one.
-    pub(super) fn beat(&mut self, now: Duration) {
+    /// Sends a heartbeat if this node is the leader and one is due.
+    pub(super) fn send_heartbeat(&mut self, now: Duration) {
         let every = self.config.heartbeat_ticks as u64;
         if self.raw.raft.state != StateRole::Leader || !self.ticks.is_multiple_of(every) {
             return;
         }
         if self.raw.raft.commit_to_current_term() {
             let context = self.read.fresh_context();
-            self.ask_index(now, context);
+            self.request_read_index(now, context);
         }
         if self.is_sole_voter() || !self.raw.raft.commit_to_current_term() {
-            self.raw.ping(); // raft takes no round yet, or asks nobody: learners hear of the leader all the same
+            // Raft does not start a `ReadIndex` round in these cases, but followers and learners
+            // still need heartbeats.
+            self.raw.ping();
         }
     }
 
-    /// Has the own gateway's round answered: at once under a lease, otherwise by asking whoever leads.
+    /// Gets a read index for the local gateway: immediately under a lease, and otherwise through
+    /// Raft.
     pub(super) fn serve_reads(&mut self, now: Duration, leader: u64, term: u64) {
-        if leader == self.config.node_id && self.lease.holds(now) {
+        if leader == self.config.node_id && self.lease.is_valid(now) {
             let index = self.commit_index();
             let round = self.read.end();
             self.outputs.extend(round.map(|round| Output::ReadIndex { round, index }));
         } else if let Some(context) = self.read.context(leader, term, self.ticks) {
-            self.ask_index(now, context);
+            self.request_read_index(now, context);
         }
     }
 
-    fn ask_index(&mut self, now: Duration, context: Vec<u8>) {
+    fn request_read_index(&mut self, now: Duration, context: Vec<u8>) {
         if let Some(counter) = self.read.counter_of(&context) {
-            self.lease.send(now, counter);
+            self.lease.record_round(now, counter);
         }
         self.raw.read_index(context);
     }
 
-    /// Raft says that a quorum answered.
-    pub(super) fn index_known(&mut self, now: Duration, context: &[u8], index: u64) {
+    /// Handles a read index that Raft has confirmed.
+    pub(super) fn on_read_index(&mut self, now: Duration, context: &[u8], index: u64) {
         let Some(counter) = self.read.counter_of(context) else { return };
         if self.raw.raft.state == StateRole::Leader {
             self.lease.confirm(now, counter);
         }
-        if let Some(round) = self.read.answered(counter) {
+        if let Some(round) = self.read.on_response(counter) {
             self.outputs.push_back(Output::ReadIndex { round, index });
         }
     }
 
-    /// A follower asks for an index: under a lease it is the own commit index. Answers whether that was all.
-    pub(super) fn answer_peers_read(&mut self, now: Duration, asked: &Message) -> bool {
-        if asked.get_msg_type() != MessageType::MsgReadIndex || !self.lease.holds(now) {
+    /// Replies to a follower's read index request with the commit index if the lease is valid.
+    /// Returns whether the message was handled.
+    pub(super) fn serve_follower_read(&mut self, now: Duration, request: &Message) -> bool {
+        if request.get_msg_type() != MessageType::MsgReadIndex || !self.lease.is_valid(now) {
             return false;
         }
-        let mut answer = Message::default();
-        answer.set_msg_type(MessageType::MsgReadIndexResp);
-        (answer.to, answer.from) = (asked.from, self.config.node_id);
-        (answer.term, answer.index) = (self.term(), self.commit_index());
-        answer.entries.clone_from(&asked.entries);
-        coverage::reached(Mark::PeersReadByLease);
-        self.send(now, answer);
+        let mut response = Message::default();
+        response.set_msg_type(MessageType::MsgReadIndexResp);
+        (response.to, response.from) = (request.from, self.config.node_id);
+        (response.term, response.index) = (self.term(), self.commit_index());
+        response.entries.clone_from(&request.entries);
+        coverage::reached(Mark::FollowerReadByLease);
+        self.send(now, response);
         true
     }
 }
@@ -153,33 +163,39 @@ impl Node {
 mod tests {
     use super::*;
 
-    /// Contexts are never used twice; an answer to an earlier round's context is nobody's.
     #[test]
-    fn contexts_are_fresh() {
+    fn contexts_are_unique_and_bound_to_their_round() {
         let mut read = ReadRound::new(1, 7);
-        assert_eq!(read.context(1, 1, 0), None, "nothing is wanted");
-        read.want(1);
-        let first = read.context(1, 1, 0).expect("asked at once");
+        assert_eq!(read.context(1, 1, 0), None, "no round is in progress");
+        read.begin(1);
+        let first = read.context(1, 1, 0).expect("the first request is immediate");
         assert_eq!(read.context(1, 1, 1), None);
-        let second = read.context(2, 2, 1).expect("another leader is asked");
-        let third = read.context(2, 2, 3).expect("silence");
+        let second = read.context(2, 2, 1).expect("a new leader triggers a retry");
+        let third = read.context(2, 2, 3).expect("a timeout triggers a retry");
         assert!(first != second && second != third);
         let [second, third] = [second, third].map(|context| read.counter_of(&context));
-        assert_eq!(read.answered(second.expect("an own one")), Some(1));
-        assert_eq!(read.answered(third.expect("an own one")), None, "it was answered");
-        read.want(2);
-        assert_eq!(read.answered(third.expect("see above")), None, "asked before it began");
-        let fourth = read.context(2, 2, 3).expect("asked at once");
-        let fourth = read.counter_of(&fourth).expect("an own one");
-        assert_eq!(read.answered(fourth), Some(2));
+        assert_eq!(read.on_response(second.expect("a local context")), Some(1));
+        assert_eq!(
+            read.on_response(third.expect("a local context")),
+            None,
+            "the round is already complete"
+        );
+        read.begin(2);
+        assert_eq!(
+            read.on_response(third.expect("a local context")),
+            None,
+            "sent before the round began"
+        );
+        let fourth = read.context(2, 2, 3).expect("the first request is immediate");
+        let fourth = read.counter_of(&fourth).expect("a local context");
+        assert_eq!(read.on_response(fourth), Some(2));
     }
 
-    /// Contexts of other nodes, of other starts and garbage are not the own ones.
     #[test]
-    fn only_own_contexts_count() {
+    fn foreign_contexts_are_ignored() {
         let mut read = ReadRound::new(1, 7);
-        let own = read.fresh_context();
-        assert_eq!(read.counter_of(&own), Some(1));
+        let local_context = read.fresh_context();
+        assert_eq!(read.counter_of(&local_context), Some(1));
         for other in &mut [ReadRound::new(2, 7), ReadRound::new(1, 8)] {
             assert_eq!(read.counter_of(&other.fresh_context()), None);
         }

@@ -1,304 +1,338 @@
-//! How a node whose log was lost takes part again, without anything being lost that it had promised
-//! (docs/decisions/2026-11-28-a-lost-log-is-made-good-by-the-others.md).
+//! Lets a node that has lost its log rejoin the cluster without contradicting its earlier votes and
+//! acknowledgements.
 //!
-//! It knows who it is, and no longer which terms it has seen, whom it voted for, and what it confirmed. So:
+//! The node still has its identity, but not its term, its vote or the entries that it acknowledged.
+//! It recovers in three steps:
 //!
-//! 1. *Deaf.* It answers nobody, and asks all voters. Each says its term. Once all have said it since this start, no candidate that had
-//!    this node's vote can be in a later term than the highest of these: the node takes that term on, and never votes in it. Who votes
-//!    the others say, and what this node had written down beside its log: alone with one other it may have voted for a third that the
-//!    other does not know yet.
-//! 2. *Abstaining.* It follows, and confirms what it writes from now on, but votes for nobody. Whoever leads forgets, when it is first
-//!    asked, what it believes that the node has, and says where its own log ends: everything that can ever count as confirmed by the lost
-//!    log stands in front of that, for who leads without this node's vote has it all.
-//! 3. Once that much is committed, and durable here, it is a member like any other. Whoever leads in a later term may name another end,
-//!    also an earlier one: what a leader had not yet written when it failed is gone.
+//! 1. *Muted.* The node ignores Raft messages and asks every voter for its term. Once all have
+//!    replied to this incarnation, the highest reported term is an upper bound for any candidate
+//!    that received this node's vote. The node adopts that term and never votes in it. The node
+//!    queries the voters named in the replies, and also the voters that it stored separately from
+//!    the log. The stored voters are needed because a node in a two-node cluster may have voted for
+//!    a newly added third node that its peer does not know about yet.
+//! 2. *Abstaining.* The node follows the leader and acknowledges new writes, but does not vote. On
+//!    the first rejoin request, the leader resets the node's progress and replies with its own last
+//!    index, which becomes the node's *target*. The target covers every entry that the lost log may
+//!    have helped to commit, because a leader elected without this node's vote has all of those
+//!    entries.
+//! 3. *Rejoined.* Once the target is committed and locally durable, the node is a normal member
+//!    again. Until then, the leader of a later term may set a new target. The new target can be
+//!    lower, because entries that the failed leader had not persisted are lost.
 //!
-//! This is the recovery of Viewstamped Replication Revisited (Liskov and Cowling 2012, section 4.3), but for three things: all other
-//! voters have to answer, not a quorum, since their votes are remembered and this one's are not; the leader is told before it names the end
-//! of its log; and what the node confirms in the second step counts, since it is durable.
+//! This is the recovery protocol of Viewstamped Replication Revisited (Liskov and Cowling 2012,
+//! section 4.3), with three differences. First, all other voters must reply, not just a quorum,
+//! because their votes are durable while this node's vote is lost. Second, the leader resets the
+//! node's progress before it reports its last index. Third, acknowledgements in step 2 count
+//! towards commits, because they are durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::Node;
 use super::io::Output;
-use crate::membership::voters::Electorate;
+use crate::membership::voters::VoterSet;
 use crate::types::Role;
 use crate::wire::RejoinReply;
 
-/// Ticks between two questions, and those after which one that asks no more is taken to have all: some may get lost.
-const ASK_TICKS: u64 = 4;
-const ASKED_TICKS: u64 = 4 * ASK_TICKS;
+/// The interval between rejoin requests, in ticks. A peer counts as recovered after
+/// `REQUEST_EXPIRY_TICKS` without a request, which allows for lost requests.
+const REQUEST_TICKS: u64 = 4;
+const REQUEST_EXPIRY_TICKS: u64 = 4 * REQUEST_TICKS;
 
-/// What a node that has lost its log had written down beside it.
+/// The voters that a node stores separately from its log, so that it still has them if the log is
+/// lost.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Known {
-    /// Who votes by the last change that it knew for ever.
-    pub electorate: Electorate,
-    /// Who votes, or is on the way to: it may have confirmed the change that makes them voters.
-    pub coming: BTreeSet<u64>,
+pub struct KnownVoters {
+    /// The voter set of the last durable membership change.
+    pub voter_set: VoterSet,
+    /// The current and prospective voters. Prospective voters are included because the node may
+    /// have acknowledged the change that promotes them.
+    pub prospective: BTreeSet<u64>,
 }
 
-/// How far it has come.
+/// The progress of a rejoin.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Step {
-    /// It waits for the words of these; of anybody, if there are none.
-    Deaf(BTreeSet<u64>),
-    /// The others know no voter but this node: nobody can make its log good.
-    Alone,
-    /// It follows, and has not been told yet how far it has to come.
-    Follows,
-    /// It follows, and must have this much, as the leader of that term has said.
-    Needs {
-        /// Index of an entry.
+pub(super) enum RejoinPhase {
+    /// Waiting for replies from these nodes, or from any node if the set is empty.
+    Muted(BTreeSet<u64>),
+    /// This node is the only known voter, so no peer can restore its log.
+    SoleVoter,
+    /// Following, but no leader has set a target index yet.
+    AwaitingLeader,
+    /// Following until the log reaches the target that a leader has set.
+    CatchingUp {
+        /// The target index.
         index: u64,
         /// The leader's term.
         term: u64,
     },
 }
 
-/// See the file's head.
+/// The state of a node that is rejoining after losing its log.
 #[derive(Debug)]
 pub(super) struct Rejoining {
-    own: u64,
+    node_id: u64,
     incarnation: u64,
-    known: Known,
-    /// What each has said: the highest term, and who votes by its last word.
-    words: BTreeMap<u64, (u64, Electorate)>,
-    /// Peers that have lost their logs as well, and have asked since this start.
-    forgetful: BTreeSet<u64>,
-    step: Step,
-    /// The term that all voters had not passed.
+    known: KnownVoters,
+    /// For each peer that has replied: its highest term and its latest voter set.
+    replies: BTreeMap<u64, (u64, VoterSet)>,
+    /// Peers that have also lost their logs and have sent a rejoin request since startup.
+    lost_peers: BTreeSet<u64>,
+    phase: RejoinPhase,
+    /// The highest term in the voters' replies, which this node adopted.
     floor_term: u64,
 }
 
 impl Rejoining {
-    /// Node `own` in this start.
-    pub(super) fn new(own: u64, incarnation: u64, known: Known) -> Self {
+    pub(super) fn new(node_id: u64, incarnation: u64, known: KnownVoters) -> Self {
         Self {
-            own,
+            node_id,
             incarnation,
             known,
-            words: BTreeMap::new(),
-            forgetful: BTreeSet::new(),
-            step: Step::Deaf(BTreeSet::new()),
+            replies: BTreeMap::new(),
+            lost_peers: BTreeSet::new(),
+            phase: RejoinPhase::Muted(BTreeSet::new()),
             floor_term: 0,
         }
     }
 
-    pub(super) const fn step(&self) -> &Step {
-        &self.step
+    pub(super) const fn phase(&self) -> &RejoinPhase {
+        &self.phase
     }
 
-    pub(super) const fn is_deaf(&self) -> bool {
-        matches!(self.step, Step::Deaf(_) | Step::Alone)
+    pub(super) const fn is_muted(&self) -> bool {
+        matches!(self.phase, RejoinPhase::Muted(_) | RejoinPhase::SoleVoter)
     }
 
-    /// Peers that have lost their logs as well.
-    pub(super) const fn forgetful(&self) -> &BTreeSet<u64> {
-        &self.forgetful
+    /// Returns the peers that have also lost their logs.
+    pub(super) const fn lost_peers(&self) -> &BTreeSet<u64> {
+        &self.lost_peers
     }
 
-    /// Whether those that have lost their logs, this node among them, are so few that the others can decide without them.
-    pub(super) fn are_few(&self) -> bool {
-        let mut forgetful = self.forgetful.clone();
-        forgetful.insert(self.own);
-        let coming = self.known.coming.iter().copied().collect();
-        let coming = Electorate { voters: coming, ..Electorate::default() };
-        let own = [&self.known.electorate, &coming].into_iter().filter(|_| !self.is_outdated());
-        let mut all = self.told().chain(own);
-        all.all(|electorate| electorate.is_minority(&forgetful))
+    /// Returns whether the nodes that have lost their logs, including this one, are a minority, so
+    /// that the others form a quorum.
+    pub(super) fn lost_nodes_are_minority(&self) -> bool {
+        let mut lost_peers = self.lost_peers.clone();
+        lost_peers.insert(self.node_id);
+        let prospective = self.known.prospective.iter().copied().collect();
+        let prospective_set = VoterSet { voters: prospective, ..VoterSet::default() };
+        let stored =
+            [&self.known.voter_set, &prospective_set].into_iter().filter(|_| !self.is_outdated());
+        let mut all = self.reported_voter_sets().chain(stored);
+        all.all(|voter_set| voter_set.is_minority(&lost_peers))
     }
 
-    /// Who votes by what the others have said.
-    fn told(&self) -> impl Iterator<Item = &Electorate> {
-        self.words.values().map(|(_, electorate)| electorate)
+    /// Returns the voter sets from the peers' replies.
+    fn reported_voter_sets(&self) -> impl Iterator<Item = &VoterSet> {
+        self.replies.values().map(|(_, voter_set)| voter_set)
     }
 
-    /// Whether one of them knows of a later change than this node did.
+    /// Returns whether a peer has reported a newer voter set than the stored one.
     fn is_outdated(&self) -> bool {
-        self.told().any(|electorate| electorate.version > self.known.electorate.version)
+        self.reported_voter_sets().any(|voter_set| voter_set.version > self.known.voter_set.version)
     }
 
-    /// A voter has answered. The term to take on, once all have.
-    pub(super) fn hear(&mut self, from: u64, word: &RejoinReply) -> Option<u64> {
-        if word.incarnation != self.incarnation || from == self.own {
+    /// Records a peer's reply. Returns the term to adopt once all required peers have replied.
+    pub(super) fn on_reply(&mut self, from: u64, reply: &RejoinReply) -> Option<u64> {
+        if reply.incarnation != self.incarnation || from == self.node_id {
             return None;
         }
-        let (term, electorate) = self.words.entry(from).or_default();
-        *term = word.term.max(*term);
-        electorate.clone_from(&word.electorate);
-        let takes_on = self.listen();
-        let counts = match self.step {
-            Step::Deaf(_) | Step::Alone => false,
-            Step::Follows => word.term >= self.floor_term,
-            Step::Needs { term, .. } => word.term > term,
+        let (term, voter_set) = self.replies.entry(from).or_default();
+        *term = reply.term.max(*term);
+        voter_set.clone_from(&reply.voter_set);
+        let adopted_term = self.try_unmute();
+        let counts = match self.phase {
+            RejoinPhase::Muted(_) | RejoinPhase::SoleVoter => false,
+            RejoinPhase::AwaitingLeader => reply.term >= self.floor_term,
+            RejoinPhase::CatchingUp { term, .. } => reply.term > term,
         };
-        if counts && word.leads_to > 0 {
-            self.step = Step::Needs { index: word.leads_to, term: word.term };
+        if counts && reply.leader_last_index > 0 {
+            self.phase =
+                RejoinPhase::CatchingUp { index: reply.leader_last_index, term: reply.term };
         }
-        takes_on
+        adopted_term
     }
 
-    /// Another has lost its log, too, and asks. As long as those that have are no majority, one that has not took part in whatever they
-    /// have made come about: they need not wait for each other. The term to take on, if nobody else is waited for.
-    pub(super) fn asked(&mut self, from: u64) -> Option<u64> {
-        self.forgetful.insert(from);
-        self.listen()
+    /// Records a request from a peer that has also lost its log. As long as such nodes are a
+    /// minority, they do not need to wait for each other, because every past quorum included a node
+    /// whose log is still intact. Returns the term to adopt if no other reply is missing.
+    pub(super) fn on_peer_request(&mut self, from: u64) -> Option<u64> {
+        self.lost_peers.insert(from);
+        self.try_unmute()
     }
 
-    /// Whether all have said what there is to know.
-    fn listen(&mut self) -> Option<u64> {
-        if !self.is_deaf() || self.words.is_empty() {
+    /// Leaves the muted phase if all required peers have replied, and returns the term to adopt.
+    fn try_unmute(&mut self) -> Option<u64> {
+        if !self.is_muted() || self.replies.is_empty() {
             return None;
         }
-        let others = self.others();
-        let are_few = self.are_few();
-        let is_known =
-            |id: &u64| self.words.contains_key(id) || are_few && self.forgetful.contains(id);
-        let missing: BTreeSet<u64> = others.iter().copied().filter(|id| !is_known(id)).collect();
-        if others.is_empty() {
-            self.step = Step::Alone;
+        let required_peers = self.required_peers();
+        let lost_nodes_are_minority = self.lost_nodes_are_minority();
+        let is_known = |id: &u64| {
+            self.replies.contains_key(id) || lost_nodes_are_minority && self.lost_peers.contains(id)
+        };
+        let missing: BTreeSet<u64> =
+            required_peers.iter().copied().filter(|id| !is_known(id)).collect();
+        if required_peers.is_empty() {
+            self.phase = RejoinPhase::SoleVoter;
             return None;
         }
-        if !missing.is_empty() && !is_planted(Canary::OneWordIsEnough) {
-            self.step = Step::Deaf(missing);
+        if !missing.is_empty() && !is_injected(Canary::RejoinsAfterOneReply) {
+            self.phase = RejoinPhase::Muted(missing);
             return None;
         }
-        self.floor_term = self.words.values().map(|(term, _)| *term).max().unwrap_or(0);
-        self.step = Step::Follows;
+        self.floor_term = self.replies.values().map(|(term, _)| *term).max().unwrap_or(0);
+        self.phase = RejoinPhase::AwaitingLeader;
         Some(self.floor_term)
     }
 
-    /// Whoever may be in a later term thanks to this node's vote: all that anybody names, and all that it knew itself.
-    fn others(&self) -> BTreeSet<u64> {
-        let mut others: BTreeSet<u64> = self.told().flat_map(Electorate::ids).collect();
-        if !self.is_past() {
-            others.extend(self.known.coming.iter().copied().chain(self.known.electorate.ids()));
+    /// Returns the peers that this node may have voted for in a later term. These are the stored
+    /// voters plus every voter named in a reply.
+    fn required_peers(&self) -> BTreeSet<u64> {
+        let mut required_peers: BTreeSet<u64> =
+            self.reported_voter_sets().flat_map(VoterSet::ids).collect();
+        if !self.can_skip_former_voters() {
+            required_peers
+                .extend(self.known.prospective.iter().copied().chain(self.known.voter_set.ids()));
         }
-        others.remove(&self.own);
-        others
+        required_peers.remove(&self.node_id);
+        required_peers
     }
 
-    /// Whether those that nobody names any more need not be waited for. One of them may have missed the last change, and lead by the voters
-    /// before it with this node's vote; who else took part in that has been asked, unless they were three, of whom the two are most.
-    fn is_past(&self) -> bool {
-        let newest = self.told().max_by_key(|electorate| electorate.version);
-        let may_be_two =
-            |newest: &Electorate| newest.outgoing.is_empty() && newest.voters.len() <= 2;
+    /// Returns whether stored voters that are not named in any reply can be skipped. Such a voter
+    /// may have missed its own removal and been elected by the old voter set with this node's vote.
+    /// Normally that election would also have involved a voter that this node has queried. The
+    /// exception is an old set of only three voters, in which this node and the removed voter form
+    /// a majority by themselves.
+    fn can_skip_former_voters(&self) -> bool {
+        let newest = self.reported_voter_sets().max_by_key(|voter_set| voter_set.version);
+        let may_be_two = |newest: &VoterSet| newest.outgoing.is_empty() && newest.voters.len() <= 2;
         self.is_outdated() && !newest.is_some_and(may_be_two)
     }
 
-    /// Whether this much, committed and durable here, is all that it needs.
+    /// Returns whether the rejoin is complete, given the index that is committed and locally
+    /// durable.
     pub(super) fn is_done(&self, committed: u64) -> bool {
-        match self.step {
-            Step::Deaf(_) | Step::Alone => false,
-            Step::Follows => is_planted(Canary::RejoinsWithoutLog),
-            Step::Needs { index, .. } => {
-                committed >= index || is_planted(Canary::RejoinsWithoutLog)
+        match self.phase {
+            RejoinPhase::Muted(_) | RejoinPhase::SoleVoter => false,
+            RejoinPhase::AwaitingLeader => is_injected(Canary::RejoinsWithoutLog),
+            RejoinPhase::CatchingUp { index, .. } => {
+                committed >= index || is_injected(Canary::RejoinsWithoutLog)
             }
         }
     }
 }
 
 impl Node {
-    /// Whether this node has lost its log and not yet got back all that it may have promised.
+    /// Returns whether this node has lost its log and has not yet recovered everything that it may
+    /// have acknowledged.
     pub fn is_rejoining(&self) -> bool {
         self.rejoining.is_some()
     }
 
-    /// What it waits for, for people; nothing if it has all.
-    pub fn rejoin_waits_for(&self) -> String {
+    /// Returns a human-readable description of the rejoin's progress, or an empty string if the
+    /// node is not rejoining.
+    pub fn rejoin_status(&self) -> String {
         let Some(rejoining) = &self.rejoining else { return String::new() };
         let name = |id: &u64| {
-            let lost = rejoining.forgetful().contains(id);
-            format!("node {id}{}", if lost { " (whose log was lost as well)" } else { "" })
+            let lost = rejoining.lost_peers().contains(id);
+            format!("node {id}{}", if lost { " (whose log was also lost)" } else { "" })
         };
         let names = |ids: &BTreeSet<u64>| ids.iter().map(name).collect::<Vec<_>>().join(", ");
-        let what = match rejoining.step() {
-            Step::Alone => {
-                return "the log of this node was damaged, and it is the only voter by what the others know: nobody can make its log good. \
-                        What it had is in the files damaged-* of its directory; restore a backup of all nodes"
+        let status = match rejoining.phase() {
+            RejoinPhase::SoleVoter => {
+                return "the log of this node was damaged, and its peers report it as the only voter, \
+                     so no other node can restore the log. The old log is in the damaged-* files \
+                     in its data directory; restore a backup of all nodes"
                     .to_owned();
             }
-            Step::Deaf(missing) if missing.is_empty() => {
-                "waits for a word of any other node".to_owned()
+            RejoinPhase::Muted(missing) if missing.is_empty() => {
+                "is waiting for a reply from any other node".to_owned()
             }
-            Step::Deaf(missing) => format!(
-                "waits for a word of {}, since all voters, and those on their way to voting, must say what they know before it may take part \
-                 (remove or replace one that is gone for good)",
+            RejoinPhase::Muted(missing) => format!(
+                "is waiting for a reply from {}, because all current and prospective voters must \
+                 reply before it can rejoin (remove or replace a node that is permanently lost)",
                 names(missing)
             ),
-            Step::Follows if !rejoining.are_few() => format!(
-                "waits for a leader; there may never be one, since {} may have to vote for it: if none leads for long, restore a backup of \
-                 all nodes",
-                names(rejoining.forgetful())
+            RejoinPhase::AwaitingLeader if !rejoining.lost_nodes_are_minority() => format!(
+                "is waiting for a leader, but an election may need the vote of {}: if no leader \
+                 is elected for a long time, restore a backup of all nodes",
+                names(rejoining.lost_peers())
             ),
-            Step::Follows => "waits for a leader".to_owned(),
-            Step::Needs { index, .. } => format!("gets its data back, up to entry {index}"),
+            RejoinPhase::AwaitingLeader => "is waiting for a leader".to_owned(),
+            RejoinPhase::CatchingUp { index, .. } => {
+                format!("is recovering its data up to entry {index}")
+            }
         };
         format!(
-            "the log of this node was damaged, and it {what}; until it has all it votes for nobody"
+            "the log of this node was damaged, and the node {status}; it does not vote until it \
+             has caught up"
         )
     }
 
-    /// It takes no message in yet: it does not know in which terms it has been.
-    pub(super) fn is_deaf(&self) -> bool {
-        self.rejoining.as_ref().is_some_and(Rejoining::is_deaf)
+    /// Returns whether this node ignores Raft messages because it has not recovered its term yet.
+    pub(super) fn is_muted(&self) -> bool {
+        self.rejoining.as_ref().is_some_and(Rejoining::is_muted)
     }
 
-    /// Asks again until it has all.
-    pub(super) fn ask_to_rejoin(&mut self) {
-        if self.rejoining.is_some() && self.ticks % ASK_TICKS == 1 {
-            self.outputs.push_back(Output::AskRejoin);
+    /// Sends rejoin requests periodically until the rejoin is complete.
+    pub(super) fn request_rejoin(&mut self) {
+        if self.rejoining.is_some() && self.ticks % REQUEST_TICKS == 1 {
+            self.outputs.push_back(Output::SendRejoinRequest);
         }
     }
 
-    /// A peer has lost its log. A leader forgets what it believes of it, once for each of its starts, before it says where its own log
-    /// ends: nothing behind that is ever confirmed by what was lost. Who has lost its own vouches for nothing.
-    pub(super) fn rejoin_asked(&mut self, from: u64, incarnation: u64) {
+    /// Handles a request from a peer that has lost its log. A leader resets the peer's progress
+    /// (once per incarnation and term) before it reports its last index. This ensures that
+    /// acknowledgements from the lost log cannot count towards a later commit. A node that is
+    /// itself rejoining does not reply.
+    pub(super) fn on_rejoin_request(&mut self, from: u64, incarnation: u64) {
         self.rejoining_peers.insert(from, self.ticks);
         if let Some(rejoining) = &mut self.rejoining {
-            let term = rejoining.asked(from);
-            return self.listen(term);
+            let term = rejoining.on_peer_request(from);
+            return self.adopt_term(term);
         }
-        if self.settled_membership().roster.version() != self.membership().roster.version() {
-            return; // whom it may still vote for is known in a moment, and it is asked again
+        if self.durable_membership().member_list.version()
+            != self.membership().member_list.version()
+        {
+            return; // This node's voter set is not durable yet. The peer will retry.
         }
         let term = self.raw.raft.term;
-        let mut leads_to = 0;
+        let mut leader_last_index = 0;
         if self.role() == Role::Leader {
-            leads_to = self.raw.raft.raft_log.last_index();
+            leader_last_index = self.raw.raft.raft_log.last_index();
             let progress = self.raw.raft.mut_prs().get_mut(from);
-            if self.forgotten.insert(from, (term, incarnation)) != Some((term, incarnation))
+            if self.progress_resets.insert(from, (term, incarnation)) != Some((term, incarnation))
                 && let Some(progress) = progress
-                && !is_planted(Canary::LostLogStillCounts)
+                && !is_injected(Canary::LostLogStillCounts)
             {
                 progress.become_probe();
                 (progress.matched, progress.next_idx, progress.committed_index) = (0, 1, 0);
             }
         }
-        let electorate = Electorate::of(self.membership());
-        let word = RejoinReply { incarnation, term, leads_to, electorate };
-        self.outputs.push_back(Output::TellRejoin { to: from, word });
+        let voter_set = VoterSet::from_membership(self.membership());
+        let message = RejoinReply { incarnation, term, leader_last_index, voter_set };
+        self.outputs.push_back(Output::SendRejoinReply { to: from, message });
     }
 
-    /// Whether a peer has asked of late: it votes for nobody, and leads nobody.
-    pub(super) fn has_peer_lost_its_log(&self, id: u64) -> bool {
-        self.rejoining_peers.get(&id).is_some_and(|at| self.ticks < *at + ASKED_TICKS)
+    /// Returns whether a peer has recently sent a rejoin request. Such a peer neither votes nor
+    /// campaigns.
+    pub(super) fn is_peer_rejoining(&self, id: u64) -> bool {
+        self.rejoining_peers.get(&id).is_some_and(|at| self.ticks < *at + REQUEST_EXPIRY_TICKS)
     }
 
-    /// A peer has answered.
-    pub(super) fn rejoin_told(&mut self, from: u64, word: &RejoinReply) {
+    /// Handles a peer's reply to a rejoin request.
+    pub(super) fn on_rejoin_reply(&mut self, from: u64, reply: &RejoinReply) {
         let Some(rejoining) = &mut self.rejoining else { return };
-        let term = rejoining.hear(from, word);
-        self.listen(term);
+        let term = rejoining.on_reply(from, reply);
+        self.adopt_term(term);
     }
 
-    /// From now on it listens. In the term that is taken on the own vote may be given away: it counts as given to itself.
-    fn listen(&mut self, term: Option<u64>) {
+    /// Becomes a follower in the recovered term. The node may already have voted in that term, so
+    /// it records a vote for itself.
+    fn adopt_term(&mut self, term: Option<u64>) {
         if let Some(term) = term {
             let raft = &mut self.raw.raft;
             raft.become_follower(term.max(raft.term), 0);
@@ -306,15 +340,17 @@ impl Node {
         }
     }
 
-    /// Whether it has all, and it is durable: then its identity can say so. It votes only once that has been written.
-    pub(super) fn end_rejoin(&mut self) {
+    /// Once the target index is durable, asks the driver to record on disk that the rejoin is
+    /// complete. The node does not vote until that write has finished.
+    pub(super) fn try_finish_rejoin(&mut self) {
         let log = &self.raw.raft.raft_log;
-        let durable = log.committed.min(log.persisted).min(self.handed_out);
+        let durable = log.committed.min(log.persisted).min(self.delivered);
         let is_done = self.rejoining.as_ref().is_some_and(|rejoining| rejoining.is_done(durable));
         if !is_done || self.rejoined {
             return;
         }
-        // Later terms than the one taken on have come, perhaps: in this one, too, it may have voted before.
+        // The term may have advanced since it was adopted, and the node may have voted in this term
+        // too.
         let raft = &mut self.raw.raft;
         if raft.vote == 0 {
             raft.vote = raft.id;
@@ -324,8 +360,8 @@ impl Node {
         }
     }
 
-    /// The identity says that this node has all again.
-    pub(super) fn rejoin_ended(&mut self) {
+    /// Ends the rejoin after its completion has been recorded in the node metadata file.
+    pub(super) fn on_rejoin_persisted(&mut self) {
         if self.rejoining.take_if(|_| self.rejoined).is_some() {
             coverage::reached(Mark::NodeRejoined);
         }
@@ -336,169 +372,202 @@ impl Node {
 mod tests {
     use super::*;
 
-    fn electorate(version: u64, voters: &[u64]) -> Electorate {
-        Electorate { version, voters: voters.to_vec(), outgoing: Vec::new() }
+    fn voter_set(version: u64, voters: &[u64]) -> VoterSet {
+        VoterSet { version, voters: voters.to_vec(), outgoing: Vec::new() }
     }
 
-    fn word(incarnation: u64, term: u64, leads_to: u64, voters: &[u64]) -> RejoinReply {
-        RejoinReply { incarnation, term, leads_to, electorate: electorate(0, voters) }
+    fn reply(incarnation: u64, term: u64, leader_last_index: u64, voters: &[u64]) -> RejoinReply {
+        RejoinReply { incarnation, term, leader_last_index, voter_set: voter_set(0, voters) }
     }
 
-    /// A word of one that knows of a later change.
-    fn later(term: u64, version: u64, voters: &[u64]) -> RejoinReply {
-        RejoinReply { electorate: electorate(version, voters), ..word(9, term, 0, voters) }
+    /// Returns a reply from a peer that has seen a later membership change.
+    fn newer_reply(term: u64, version: u64, voters: &[u64]) -> RejoinReply {
+        RejoinReply { voter_set: voter_set(version, voters), ..reply(9, term, 0, voters) }
     }
 
-    /// Node 1, which knows nothing but its name.
-    fn unknowing() -> Rejoining {
-        Rejoining::new(1, 9, Known::default())
+    /// Returns node 1 with no stored voters.
+    fn without_known_voters() -> Rejoining {
+        Rejoining::new(1, 9, KnownVoters::default())
     }
 
-    /// Node 1, which knew these voters at entry 10, and these on their way.
-    fn knowing(voters: &[u64], coming: &[u64]) -> Rejoining {
-        let coming = voters.iter().chain(coming).copied().collect();
-        Rejoining::new(1, 9, Known { electorate: electorate(10, voters), coming })
+    /// Returns node 1 with the given voters and prospective voters, stored as of entry 10.
+    fn with_known_voters(voters: &[u64], learners: &[u64]) -> Rejoining {
+        let prospective = voters.iter().chain(learners).copied().collect();
+        Rejoining::new(1, 9, KnownVoters { voter_set: voter_set(10, voters), prospective })
     }
 
     #[test]
-    fn all_voters_have_to_answer() {
-        let mut rejoining = unknowing();
-        assert_eq!(rejoining.hear(2, &word(9, 4, 100, &[1, 2, 3])), None);
-        assert_eq!(rejoining.step(), &Step::Deaf(BTreeSet::from([3])));
-        assert_eq!(rejoining.hear(2, &word(9, 5, 120, &[1, 2, 3])), None, "one twice is one");
-        assert_eq!(rejoining.hear(3, &word(8, 7, 0, &[1, 2, 3])), None, "of another start");
-        assert_eq!(rejoining.hear(3, &word(9, 7, 0, &[1, 2, 3])), Some(7));
-        assert_eq!(rejoining.step(), &Step::Follows);
+    fn all_voters_must_reply() {
+        let mut rejoining = without_known_voters();
+        assert_eq!(rejoining.on_reply(2, &reply(9, 4, 100, &[1, 2, 3])), None);
+        assert_eq!(rejoining.phase(), &RejoinPhase::Muted(BTreeSet::from([3])));
+        assert_eq!(
+            rejoining.on_reply(2, &reply(9, 5, 120, &[1, 2, 3])),
+            None,
+            "a repeated reply counts once"
+        );
+        assert_eq!(
+            rejoining.on_reply(3, &reply(8, 7, 0, &[1, 2, 3])),
+            None,
+            "a reply to another incarnation"
+        );
+        assert_eq!(rejoining.on_reply(3, &reply(9, 7, 0, &[1, 2, 3])), Some(7));
+        assert_eq!(rejoining.phase(), &RejoinPhase::AwaitingLeader);
         assert!(!rejoining.is_done(u64::MAX));
     }
 
-    /// Whoever a voter names as one has to answer, too.
     #[test]
-    fn voters_are_learnt_from_voters() {
-        let mut rejoining = unknowing();
-        assert_eq!(rejoining.hear(2, &word(9, 4, 0, &[1, 2])), Some(4), "that is all there are");
-        let mut rejoining = unknowing();
-        assert_eq!(rejoining.hear(3, &word(9, 4, 0, &[2, 3, 4])), None);
-        assert_eq!(rejoining.hear(2, &word(9, 3, 0, &[1, 2, 3, 5])), None);
-        assert_eq!(rejoining.hear(4, &word(9, 3, 0, &[1, 2, 3])), None);
-        assert_eq!(rejoining.hear(5, &word(9, 6, 0, &[])), Some(6));
+    fn voters_named_in_replies_must_reply() {
+        let mut rejoining = without_known_voters();
+        assert_eq!(
+            rejoining.on_reply(2, &reply(9, 4, 0, &[1, 2])),
+            Some(4),
+            "there are no other voters"
+        );
+        let mut rejoining = without_known_voters();
+        assert_eq!(rejoining.on_reply(3, &reply(9, 4, 0, &[2, 3, 4])), None);
+        assert_eq!(rejoining.on_reply(2, &reply(9, 3, 0, &[1, 2, 3, 5])), None);
+        assert_eq!(rejoining.on_reply(4, &reply(9, 3, 0, &[1, 2, 3])), None);
+        assert_eq!(rejoining.on_reply(5, &reply(9, 6, 0, &[])), Some(6));
     }
 
-    /// Two grow to three, and node 3 leads with the vote of this one. Node 2 was not told, and leads still, by what it knows.
+    /// The cluster grows from two nodes to three, and node 3 is elected with this node's vote. Node
+    /// 2 missed the change and still considers itself the leader.
     #[test]
-    fn whom_the_others_do_not_know_yet_is_waited_for() {
-        for mut rejoining in [knowing(&[1, 2, 3], &[]), knowing(&[1, 2], &[3])] {
-            assert_eq!(rejoining.hear(2, &word(9, 4, 100, &[1, 2])), None);
-            assert_eq!(rejoining.step(), &Step::Deaf(BTreeSet::from([3])));
-            assert_eq!(rejoining.hear(3, &later(5, 10, &[1, 2, 3])), Some(5));
-            rejoining.hear(2, &word(9, 4, 100, &[1, 2]));
-            assert_eq!(rejoining.step(), &Step::Follows);
+    fn voter_unknown_to_peers_must_reply() {
+        for mut rejoining in [with_known_voters(&[1, 2, 3], &[]), with_known_voters(&[1, 2], &[3])]
+        {
+            assert_eq!(rejoining.on_reply(2, &reply(9, 4, 100, &[1, 2])), None);
+            assert_eq!(rejoining.phase(), &RejoinPhase::Muted(BTreeSet::from([3])));
+            assert_eq!(rejoining.on_reply(3, &newer_reply(5, 10, &[1, 2, 3])), Some(5));
+            rejoining.on_reply(2, &reply(9, 4, 100, &[1, 2]));
+            assert_eq!(rejoining.phase(), &RejoinPhase::AwaitingLeader);
         }
     }
 
-    /// One that was replaced, or that went out of five, while this node was away, is not waited for; one of three that went may have led
-    /// with this node's vote.
+    /// A voter that was replaced, or removed from a cluster of five, is skipped. A voter removed
+    /// from a cluster of three may have been elected with this node's vote.
     #[test]
-    fn who_went_meanwhile_is_not_waited_for() {
-        let mut replaced = knowing(&[1, 2, 3], &[]);
-        assert_eq!(replaced.hear(2, &later(6, 20, &[1, 2, 4])), None);
-        assert_eq!(replaced.hear(4, &later(6, 20, &[1, 2, 4])), Some(6));
-        let mut of_five = knowing(&[1, 2, 3, 4, 5], &[]);
+    fn removed_voter_is_skipped_only_when_safe() {
+        let mut replaced = with_known_voters(&[1, 2, 3], &[]);
+        assert_eq!(replaced.on_reply(2, &newer_reply(6, 20, &[1, 2, 4])), None);
+        assert_eq!(replaced.on_reply(4, &newer_reply(6, 20, &[1, 2, 4])), Some(6));
+        let mut of_five = with_known_voters(&[1, 2, 3, 4, 5], &[]);
         for id in [2, 3] {
-            assert_eq!(of_five.hear(id, &later(6, 20, &[1, 2, 3, 4])), None);
+            assert_eq!(of_five.on_reply(id, &newer_reply(6, 20, &[1, 2, 3, 4])), None);
         }
-        assert_eq!(of_five.hear(4, &word(9, 6, 0, &[1, 2, 3, 4, 5])), None, "it may vote for 5");
-        assert_eq!(of_five.hear(4, &later(6, 20, &[1, 2, 3, 4])), Some(6));
-        let mut of_three = knowing(&[1, 2, 3], &[]);
-        assert_eq!(of_three.hear(2, &later(6, 20, &[1, 2])), None);
-        assert_eq!(of_three.step(), &Step::Deaf(BTreeSet::from([3])));
-        assert_eq!(of_three.hear(3, &word(9, 7, 0, &[1, 2, 3])), Some(7));
-        let mut of_four = knowing(&[1, 2, 3, 4], &[]);
-        assert_eq!(of_four.hear(2, &later(6, 20, &[1, 2])), None, "3 went last, and may lead");
-        let mut given_up = knowing(&[1, 2, 3], &[4]);
-        for (id, takes_on) in [(2, None), (3, Some(6))] {
-            assert_eq!(given_up.hear(id, &later(6, 20, &[1, 2, 3])), takes_on);
+        assert_eq!(
+            of_five.on_reply(4, &reply(9, 6, 0, &[1, 2, 3, 4, 5])),
+            None,
+            "node 4 may vote for node 5"
+        );
+        assert_eq!(of_five.on_reply(4, &newer_reply(6, 20, &[1, 2, 3, 4])), Some(6));
+        let mut of_three = with_known_voters(&[1, 2, 3], &[]);
+        assert_eq!(of_three.on_reply(2, &newer_reply(6, 20, &[1, 2])), None);
+        assert_eq!(of_three.phase(), &RejoinPhase::Muted(BTreeSet::from([3])));
+        assert_eq!(of_three.on_reply(3, &reply(9, 7, 0, &[1, 2, 3])), Some(7));
+        let mut of_four = with_known_voters(&[1, 2, 3, 4], &[]);
+        assert_eq!(
+            of_four.on_reply(2, &newer_reply(6, 20, &[1, 2])),
+            None,
+            "node 3 was removed last and may be the leader"
+        );
+        let mut cancelled = with_known_voters(&[1, 2, 3], &[4]);
+        for (id, adopted_term) in [(2, None), (3, Some(6))] {
+            assert_eq!(cancelled.on_reply(id, &newer_reply(6, 20, &[1, 2, 3])), adopted_term);
         }
     }
 
-    /// Where nobody else votes nobody can help.
     #[test]
-    fn nobody_helps_the_only_voter() {
-        let mut rejoining = knowing(&[1], &[]);
-        assert_eq!(rejoining.hear(2, &word(9, 4, 0, &[1])), None);
-        assert_eq!(rejoining.step(), &Step::Alone);
-        assert!(rejoining.is_deaf() && !rejoining.is_done(u64::MAX));
-        assert_eq!(rejoining.hear(2, &later(4, 20, &[1, 2])), Some(4), "it was behind");
+    fn sole_voter_cannot_rejoin() {
+        let mut rejoining = with_known_voters(&[1], &[]);
+        assert_eq!(rejoining.on_reply(2, &reply(9, 4, 0, &[1])), None);
+        assert_eq!(rejoining.phase(), &RejoinPhase::SoleVoter);
+        assert!(rejoining.is_muted() && !rejoining.is_done(u64::MAX));
+        assert_eq!(
+            rejoining.on_reply(2, &newer_reply(4, 20, &[1, 2])),
+            Some(4),
+            "the peer was lagging"
+        );
     }
 
-    /// Two of five need not wait for each other; two of three must, also where somebody still names voters that are gone.
+    /// Two rejoining nodes out of five do not need to wait for each other. Two out of three do,
+    /// even if the three are the outgoing voters.
     #[test]
-    fn a_minority_does_not_wait_for_itself() {
-        for (voters, takes_on) in [(&[1, 2, 3, 4, 5][..], Some(6)), (&[1, 2, 3], None)] {
-            let mut rejoining = unknowing();
-            assert_eq!(rejoining.asked(2), None, "nobody has said who votes");
-            let others = voters.iter().filter(|id| **id > 2);
-            let heard = others.map(|id| rejoining.hear(*id, &word(9, *id + 1, 0, voters)));
-            assert_eq!(heard.last(), Some(takes_on));
+    fn rejoining_minority_does_not_wait_for_itself() {
+        for (voters, adopted_term) in [(&[1, 2, 3, 4, 5][..], Some(6)), (&[1, 2, 3], None)] {
+            let mut rejoining = without_known_voters();
+            assert_eq!(rejoining.on_peer_request(2), None, "the voters are unknown");
+            let peers = voters.iter().filter(|id| **id > 2);
+            let results = peers.map(|id| rejoining.on_reply(*id, &reply(9, *id + 1, 0, voters)));
+            assert_eq!(results.last(), Some(adopted_term));
         }
-        let mut rejoining = unknowing();
+        let mut rejoining = without_known_voters();
         for id in 3..=5 {
-            assert_eq!(rejoining.hear(id, &word(9, 4, 0, &[1, 2, 3, 4, 5])), None);
+            assert_eq!(rejoining.on_reply(id, &reply(9, 4, 0, &[1, 2, 3, 4, 5])), None);
         }
-        assert!(rejoining.is_deaf());
-        assert_eq!(rejoining.asked(2), Some(4));
-        let mut rejoining = unknowing();
-        rejoining.asked(2);
-        rejoining.hear(4, &word(9, 4, 0, &[1, 4, 5]));
-        rejoining.hear(5, &word(9, 4, 0, &[3, 4, 5]));
-        let joint = Electorate { outgoing: vec![1, 2, 3], ..electorate(20, &[1, 4, 5]) };
-        let word = RejoinReply { electorate: joint, ..word(9, 4, 0, &[]) };
-        assert_eq!(rejoining.hear(3, &word), None, "they are most of the voters before");
-        assert!(!rejoining.are_few());
+        assert!(rejoining.is_muted());
+        assert_eq!(rejoining.on_peer_request(2), Some(4));
+        let mut rejoining = without_known_voters();
+        rejoining.on_peer_request(2);
+        rejoining.on_reply(4, &reply(9, 4, 0, &[1, 4, 5]));
+        rejoining.on_reply(5, &reply(9, 4, 0, &[3, 4, 5]));
+        let joint = VoterSet { outgoing: vec![1, 2, 3], ..voter_set(20, &[1, 4, 5]) };
+        let joint_reply = RejoinReply { voter_set: joint, ..reply(9, 4, 0, &[]) };
+        assert_eq!(
+            rejoining.on_reply(3, &joint_reply),
+            None,
+            "nodes 1 and 2 are a majority of the outgoing voters"
+        );
+        assert!(!rejoining.lost_nodes_are_minority());
     }
 
-    /// What a node had written down does not count any more once the others know of a later change.
     #[test]
-    fn a_minority_is_one_of_those_that_vote_now() {
-        let mut rejoining = knowing(&[1, 2, 3], &[]);
-        rejoining.asked(2);
-        for (id, takes_on) in [(3, None), (4, None), (5, Some(6))] {
-            assert_eq!(rejoining.hear(id, &later(6, 20, &[1, 2, 3, 4, 5])), takes_on);
+    fn minority_is_computed_from_newest_voter_set() {
+        let mut rejoining = with_known_voters(&[1, 2, 3], &[]);
+        rejoining.on_peer_request(2);
+        for (id, adopted_term) in [(3, None), (4, None), (5, Some(6))] {
+            assert_eq!(rejoining.on_reply(id, &newer_reply(6, 20, &[1, 2, 3, 4, 5])), adopted_term);
         }
     }
 
-    /// A member that was behind names one that is gone, until it has caught up.
+    /// A lagging member keeps reporting a removed voter until the member has caught up.
     #[test]
-    fn the_last_word_counts() {
-        let mut rejoining = unknowing();
-        assert_eq!(rejoining.hear(2, &word(9, 4, 0, &[1, 2, 3])), None);
-        assert_eq!(rejoining.hear(4, &word(9, 4, 0, &[1, 2, 4])), None, "3 is still waited for");
-        assert_eq!(rejoining.hear(2, &word(9, 4, 0, &[1, 2, 4])), Some(4));
+    fn latest_reply_replaces_earlier_voter_set() {
+        let mut rejoining = without_known_voters();
+        assert_eq!(rejoining.on_reply(2, &reply(9, 4, 0, &[1, 2, 3])), None);
+        assert_eq!(
+            rejoining.on_reply(4, &reply(9, 4, 0, &[1, 2, 4])),
+            None,
+            "node 3 must still reply"
+        );
+        assert_eq!(rejoining.on_reply(2, &reply(9, 4, 0, &[1, 2, 4])), Some(4));
     }
 
-    /// The end of the log counts of who leads in the term taken on or later, and of the first that says it.
+    /// The target comes from the first reply of a leader in the adopted term or later.
     #[test]
-    fn a_deposed_leader_sets_no_goal() {
-        let mut rejoining = unknowing();
-        rejoining.hear(2, &word(9, 4, 100, &[1, 2, 3]));
-        rejoining.hear(3, &word(9, 5, 0, &[1, 2, 3]));
-        rejoining.hear(2, &word(9, 4, 100, &[1, 2, 3]));
-        assert_eq!(rejoining.step(), &Step::Follows);
-        rejoining.hear(3, &word(9, 6, 70, &[1, 2, 3]));
-        rejoining.hear(3, &word(9, 6, 75, &[1, 2, 3]));
-        assert_eq!(rejoining.step(), &Step::Needs { index: 70, term: 6 });
+    fn deposed_leader_does_not_set_target() {
+        let mut rejoining = without_known_voters();
+        rejoining.on_reply(2, &reply(9, 4, 100, &[1, 2, 3]));
+        rejoining.on_reply(3, &reply(9, 5, 0, &[1, 2, 3]));
+        rejoining.on_reply(2, &reply(9, 4, 100, &[1, 2, 3]));
+        assert_eq!(rejoining.phase(), &RejoinPhase::AwaitingLeader);
+        rejoining.on_reply(3, &reply(9, 6, 70, &[1, 2, 3]));
+        rejoining.on_reply(3, &reply(9, 6, 75, &[1, 2, 3]));
+        assert_eq!(rejoining.phase(), &RejoinPhase::CatchingUp { index: 70, term: 6 });
         assert!(!rejoining.is_done(69) && rejoining.is_done(70));
     }
 
-    /// The leader failed, and with it what it had not written: its successor's log is shorter, and nobody writes more.
+    /// The leader failed with unpersisted entries. Its successor's log is shorter, and there are no
+    /// further writes.
     #[test]
-    fn a_later_leader_names_an_earlier_end() {
-        let mut rejoining = unknowing();
-        rejoining.hear(2, &word(9, 4, 0, &[1, 2, 3]));
-        rejoining.hear(3, &word(9, 5, 100, &[1, 2, 3]));
-        rejoining.hear(2, &word(9, 6, 90, &[1, 2, 3]));
-        assert_eq!(rejoining.step(), &Step::Needs { index: 90, term: 6 });
-        rejoining.hear(3, &word(9, 5, 100, &[1, 2, 3]));
-        assert!(rejoining.is_done(90), "what it said before counts no more");
+    fn later_leader_can_lower_target() {
+        let mut rejoining = without_known_voters();
+        rejoining.on_reply(2, &reply(9, 4, 0, &[1, 2, 3]));
+        rejoining.on_reply(3, &reply(9, 5, 100, &[1, 2, 3]));
+        rejoining.on_reply(2, &reply(9, 6, 90, &[1, 2, 3]));
+        assert_eq!(rejoining.phase(), &RejoinPhase::CatchingUp { index: 90, term: 6 });
+        rejoining.on_reply(3, &reply(9, 5, 100, &[1, 2, 3]));
+        assert!(rejoining.is_done(90), "the old leader's target is ignored");
     }
 }

@@ -1,28 +1,32 @@
-//! Creates the data directory of a new one-node cluster from a state, for `steadfast recover`.
+//! Creates the data directory of a new single-node cluster from an existing state. Used by
+//! `steadfast recover`.
 //!
-//! The snapshot's name is written first and the file `meta` last. A node refuses a directory that has a snapshot but no `meta`, so an
-//! interrupted creation is never mistaken for an empty or a complete directory.
+//! An empty snapshot file is created first, and the file `meta` is written last. A node rejects a
+//! directory that has a snapshot but no `meta`, so an interrupted run is never mistaken for an
+//! empty or a complete directory.
 
 use std::io;
 
 use super::wal::segment::AppendError;
-use super::{Doing, LogConfig, LogStore, NodeMeta, StoreError, backup, open, snapshot};
-use crate::membership::bootstrap::Record;
-use crate::membership::voters::Electorate;
-use crate::membership::{Membership, Roster};
+use super::{IoContext, LogConfig, LogStore, NodeMeta, StoreError, backup, open, snapshot};
+use crate::membership::bootstrap::BootstrapRecord;
+use crate::membership::voters::VoterSet;
+use crate::membership::{MemberList, Membership};
 use crate::ports::{Disk, File};
 use crate::types::{HardState, SnapshotMeta};
 
-/// The id of the new node: the default, so that it starts without flags.
+/// The id of the new node. This is the default id, so the node can be started without flags.
 const NODE_ID: u64 = 1;
 const TERM: u64 = 1;
-/// Pages that are not yet written to disk count against a container's memory limit.
+/// Limits unsynced data, because dirty pages count against a container's memory limit.
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 
-/// Fills an empty directory. `state` is the encoded state at entry `index`, and `storage_id` is random and not 0.
+/// Populates an empty directory. `state` is the encoded state at entry `index`. `storage_id` must
+/// be random and non-zero.
 ///
 /// # Errors
-/// A file cannot be written, or `state` yields an error. No node starts from the files that were written until then.
+/// Returns an error if a file cannot be written or `state` yields an error. A node refuses to start
+/// from the partially written directory.
 pub async fn create<D: Disk>(
     disk: D,
     config: LogConfig,
@@ -31,35 +35,35 @@ pub async fn create<D: Disk>(
     state: impl Iterator<Item = io::Result<Vec<u8>>>,
 ) -> Result<(), StoreError> {
     let (mut store, _) = open(disk, config).await?;
-    let record = Record::alone(NODE_ID, storage_id);
-    let roster = Roster::founding(&record, &[], &Roster::default());
-    let membership = Membership { roster, ..Membership::of_voters(&[NODE_ID]) };
+    let record = BootstrapRecord::single_node(NODE_ID, storage_id);
+    let member_list = MemberList::initial(&record, &[], &MemberList::default());
+    let membership = Membership { member_list, ..Membership::with_voters(&[NODE_ID]) };
     let meta = NodeMeta {
         node_id: NODE_ID,
         storage_id,
         formation: record.encode(),
-        roster: membership.roster.encode(),
-        electorate: Electorate::of(&membership),
+        member_list: membership.member_list.encode(),
+        voter_set: VoterSet::from_membership(&membership),
         ..NodeMeta::default()
     };
     store.meta = meta.clone();
     let snapshot = SnapshotMeta { index, term: TERM, membership, bytes: 0, checksum: 0 };
     write_snapshot(&store, snapshot, state).await?;
 
-    // The log names the snapshot as its base, so that a node notices if the snapshot goes missing.
+    // The log records the snapshot as its base, so that a node can detect a missing snapshot.
     store.new_base = Some((index, TERM));
     let hard_state = HardState { term: TERM, vote: 0, commit: index };
     store.write_group(Some(hard_state), &[]).await.map_err(|error| match error {
         AppendError::Fatal(error) => error,
         AppendError::NoSpace => {
-            let doing = format!("begin the log in {}", store.disk.describe(""));
-            StoreError::Io { doing, source: io::ErrorKind::StorageFull.into() }
+            let operation = format!("create the log in {}", store.disk.describe(""));
+            StoreError::Io { operation, source: io::ErrorKind::StorageFull.into() }
         }
     })?;
     store.sync().await?;
     store.create_end_file().await?;
     store.opened_at = store.group;
-    backup::mark(&*store.disk, storage_id).await?;
+    backup::mark_original(&*store.disk, storage_id).await?;
     store.save_meta(meta).await
 }
 
@@ -69,25 +73,25 @@ async fn write_snapshot<D: Disk>(
     state: impl Iterator<Item = io::Result<Vec<u8>>>,
 ) -> Result<(), StoreError> {
     let disk = &*store.disk;
-    let (name, part) = (snapshot::name(meta.index), snapshot::own_part_name(meta.index));
-    let doing = || format!("write {}", disk.describe(&name));
-    disk.create(&name).doing(doing)?;
-    disk.sync_directory().await.doing(doing)?;
+    let (name, temp_name) = (snapshot::name(meta.index), snapshot::local_temp_name(meta.index));
+    let operation = || format!("write {}", disk.describe(&name));
+    disk.create(&name).context(operation)?;
+    disk.sync_directory().await.context(operation)?;
     let mut file = store.begin_snapshot(&meta)?;
     let (start, mut synced, mut hasher) =
-        (snapshot::head_bytes(&meta), 0, crc32fast::Hasher::new());
+        (snapshot::header_len(&meta), 0, crc32fast::Hasher::new());
     for chunk in state {
-        let chunk = chunk.doing(doing)?;
-        file.write_at(&chunk, start + meta.bytes).doing(doing)?;
+        let chunk = chunk.context(operation)?;
+        file.write_at(&chunk, start + meta.bytes).context(operation)?;
         hasher.update(&chunk);
         meta.bytes += chunk.len() as u64;
         if meta.bytes - synced >= UNSYNCED_BYTES_MAX {
-            file.sync().await.doing(doing)?;
-            file.forget_cached();
+            file.sync().await.context(operation)?;
+            file.drop_cache();
             synced = meta.bytes;
         }
     }
     meta.checksum = hasher.finalize();
-    let head = snapshot::Head { meta, group: 0, birth: 0 };
-    snapshot::finish(disk, store.meta.storage_id, &head, file, &part).await
+    let header = snapshot::SnapshotHeader { meta, group: 0, created_at: 0 };
+    snapshot::finish(disk, store.meta.storage_id, &header, file, &temp_name).await
 }

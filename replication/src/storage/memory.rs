@@ -1,5 +1,5 @@
-//! A deterministic disk in memory for tests and fuzzing: what was not synced can be lost, in any subset of sectors and
-//! directory operations, and errors can be asked for. The simulator has a larger one of its own.
+//! A deterministic in-memory disk for tests and fuzzing. It can inject errors, and lose any subset
+//! of unsynced sectors and directory operations. The simulator has its own, more detailed disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -15,78 +15,82 @@ use crate::ports::{Disk, File};
 
 const SECTOR_BYTES: usize = 512;
 
-/// The disk. Clones share it: keep one to cut the power.
+/// An in-memory disk. Clones share the same state, so a test can keep one to simulate a power
+/// failure.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskState>>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    files: Vec<Content>,
-    /// Names as the running system sees them, and as they are on the platter.
+struct DiskState {
+    files: Vec<FileState>,
+    /// The directory as the running system sees it. `durable_names` is the directory as stored on
+    /// disk.
     names: BTreeMap<String, usize>,
     durable_names: BTreeMap<String, usize>,
-    /// What its files say of their birth, each with its own number behind it; none if they can't.
-    birth: Option<u128>,
-    /// Whether a file gets its birth from the one whose name it takes.
-    births_stay: bool,
-    /// Files made so far, whatever became of them.
-    made: u64,
-    /// Since when somebody else has been reading all files.
+    /// The high bits of all creation times; the low bits are the file's number. `None` if creation
+    /// times are unsupported.
+    creation_epoch: Option<u128>,
+    /// Whether a renamed file inherits the creation time of the file that it replaces.
+    inherits_creation_time: bool,
+    /// The number of files ever created.
+    files_created: u64,
+    /// When another process began to read the directory.
     read_since: Option<Instant>,
-    /// What a new directory is named by, if it is drawn here.
+    /// The storage id to generate for a new directory, if any.
     id: Option<u128>,
     operations: u64,
-    fail_at: Option<(u64, Failure)>,
+    fail_at: Option<(u64, InjectedFailure)>,
     free_bytes: Option<u64>,
-    /// What all files together may take.
+    /// The limit on the total size of all files.
     capacity: Option<u64>,
     sync_time: Duration,
 }
 
 #[derive(Debug, Default, Clone)]
-struct Content {
-    /// Which of all that were made.
+struct FileState {
+    /// The file's sequence number, in order of creation.
     number: u64,
-    now: Vec<u8>,
+    cached: Vec<u8>,
     durable: Vec<u8>,
-    /// Sectors that the system still means to write.
+    /// Sectors that have not been written back yet.
     dirty: BTreeSet<usize>,
 }
 
-/// What goes wrong at an operation.
+/// A failure to inject at a disk operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Failure {
-    /// The operation and all later ones fail: the process is dead.
+pub enum InjectedFailure {
+    /// This operation and all later ones fail, as if the process had crashed.
     Crash,
-    /// One sync fails, and as on Linux what it did not write counts as written from then on: a later sync does not write it.
+    /// One sync fails. As on Linux, the unwritten pages are marked clean, so a later sync does not
+    /// write them.
     Sync,
 }
 
-/// What a file held when a sync began, the sectors that it is for, and how long it takes.
-type Unwritten = (Vec<u8>, BTreeSet<usize>, Duration);
+/// The file's contents at the start of a sync, the sectors to write, and the duration of the sync.
+type DelayedSync = (Vec<u8>, BTreeSet<usize>, Duration);
 
-/// A file of it.
+/// An open file on a `MemoryDisk`.
 #[derive(Clone, Debug)]
 pub struct MemoryFile {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskState>>,
     at: usize,
 }
 
 impl MemoryDisk {
-    /// A disk with these files, all durable.
+    /// Creates a disk with these files, all durable.
     pub fn with_files(files: BTreeMap<String, Vec<u8>>) -> Self {
         let disk = Self::default();
         {
             let mut state = disk.lock();
             for (name, bytes) in files {
                 let at = state.files.len();
-                state.made += 1;
-                let number = state.made;
-                state.files.push(Content {
+                state.files_created += 1;
+                let number = state.files_created;
+                state.files.push(FileState {
                     number,
-                    now: bytes.clone(),
+                    cached: bytes.clone(),
                     durable: bytes,
                     dirty: BTreeSet::new(),
                 });
@@ -97,49 +101,51 @@ impl MemoryDisk {
         disk
     }
 
-    /// Lets files tell their birth, which begins with this number: a copy of the disk has another.
+    /// Enables file creation times, derived from the given number. Use a different number to model
+    /// a copy of a disk.
     #[must_use]
-    pub fn born(self, birth: u128) -> Self {
-        self.lock().birth = Some(birth);
+    pub fn with_creation_times(self, epoch: u128) -> Self {
+        self.lock().creation_epoch = Some(epoch);
         self
     }
 
-    /// Lets names keep the birth of the file that had them, as Windows does it.
+    /// Makes a renamed file inherit the creation time of the file that it replaces, as on Windows.
     #[must_use]
-    pub fn with_births_that_stay(self) -> Self {
-        self.lock().births_stay = true;
+    pub fn with_inherited_creation_times(self) -> Self {
+        self.lock().inherits_creation_time = true;
         self
     }
 
-    /// Says since when somebody else has been reading all files, as a backup does.
+    /// Sets the time at which another process, such as a backup tool, began to read the directory.
     pub fn set_read_since(&self, since: Option<Instant>) {
         self.lock().read_since = since;
     }
 
-    /// Lets each sync of a file take so long; what is written meanwhile is for the next one.
+    /// Sets the duration of each file sync. Data written during a sync is not covered by it.
     pub fn set_sync_time(&self, sync_time: Duration) {
         self.lock().sync_time = sync_time;
     }
 
-    /// Draws this id for a new directory.
+    /// Sets the storage id that is generated for a new directory.
     #[must_use]
-    pub fn drawing(self, id: u128) -> Self {
+    pub fn with_storage_id(self, id: u128) -> Self {
         self.lock().id = Some(id);
         self
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The files as the running system sees them.
+    /// Returns all files as the running system sees them.
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let state = self.lock();
-        let content = |at: &usize| state.files.get(*at).map(|file| file.now.clone());
+        let content = |at: &usize| state.files.get(*at).map(|file| file.cached.clone());
         state.names.iter().filter_map(|(name, at)| Some((name.clone(), content(at)?))).collect()
     }
 
-    /// The disk after the power was cut: of what was not synced, `keep` decides sector by sector (and name by name).
+    /// Returns the disk as it would be after a power failure. `keep` decides whether each unsynced
+    /// sector and directory change survives.
     #[must_use]
     pub fn after_power_cut(&self, mut keep: impl FnMut() -> bool) -> Self {
         let state = self.lock();
@@ -159,15 +165,15 @@ impl MemoryDisk {
             let Some(content) = state.files.get(at) else { continue };
             numbers.insert(name.clone(), content.number);
             let mut bytes = content.durable.clone();
-            if content.now.len() > bytes.len() && keep() {
-                bytes.resize(content.now.len(), 0);
+            if content.cached.len() > bytes.len() && keep() {
+                bytes.resize(content.cached.len(), 0);
             }
-            for (sector, now) in content.now.chunks(SECTOR_BYTES).enumerate() {
+            for (sector, cached) in content.cached.chunks(SECTOR_BYTES).enumerate() {
                 let start = sector * SECTOR_BYTES;
-                let end = (start + now.len()).min(bytes.len());
+                let end = (start + cached.len()).min(bytes.len());
                 if content.dirty.contains(&sector)
                     && let Some(old) = bytes.get_mut(start..end)
-                    && let Some(now) = now.get(..old.len())
+                    && let Some(now) = cached.get(..old.len())
                     && old != now
                     && keep()
                 {
@@ -177,36 +183,40 @@ impl MemoryDisk {
             files.insert(name, bytes);
         }
         let after = Self::with_files(files);
-        after.lock().keep_births(&state, &numbers);
+        after.lock().preserve_creation_times(&state, &numbers);
         after
     }
 
-    /// Lets an operation fail; they are counted from 1.
-    pub fn fail_at(&self, operation: u64, failure: Failure) {
+    /// Injects a failure at the given operation, counted from 1.
+    pub fn fail_at(&self, operation: u64, failure: InjectedFailure) {
         self.lock().fail_at = Some((operation, failure));
     }
 
-    /// Changing operations so far: creations, renames, removals, writes, syncs.
+    /// Returns the number of mutating operations so far: creations, renames, removals, writes and
+    /// syncs.
     pub fn operations(&self) -> u64 {
         self.lock().operations
     }
 
-    /// Says how much all files together may take; none = plenty. Removing one makes room.
+    /// Limits the total size of all files; `None` is unlimited. Removing a file frees its space.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.lock().capacity = bytes;
     }
 
-    /// Says how much room there is for files to grow; none = plenty. Removing a file gives nothing back.
+    /// Limits the number of bytes by which files can grow; `None` is unlimited. Removing a file
+    /// does not free space.
     pub fn set_free_bytes(&self, bytes: Option<u64>) {
         self.lock().free_bytes = bytes;
     }
 }
 
-impl State {
-    /// The files are those of another moment of the same disk.
-    fn keep_births(&mut self, before: &Self, numbers: &BTreeMap<String, u64>) {
-        // Both disks may go on from here; none is ever told of a birth that the other tells.
-        (self.birth, self.made) = (before.birth, before.made + (1 << 20));
+impl DiskState {
+    /// Copies the creation times from an earlier state of the same disk.
+    fn preserve_creation_times(&mut self, before: &Self, numbers: &BTreeMap<String, u64>) {
+        // Both disks may be used from here on. Skip ahead so that their new files never share a
+        // creation time.
+        (self.creation_epoch, self.files_created) =
+            (before.creation_epoch, before.files_created + (1 << 20));
         let names = self.names.iter();
         for (at, number) in names.filter_map(|(name, at)| Some((*at, *numbers.get(name)?))) {
             if let Some(file) = self.files.get_mut(at) {
@@ -215,34 +225,35 @@ impl State {
         }
     }
 
-    /// Bytes that files can still grow by; none = plenty.
-    fn room(&self) -> Option<u64> {
-        let length = |at: &usize| self.files.get(*at).map_or(0, |file| file.now.len() as u64);
-        let left =
-            self.capacity.map(|all| all.saturating_sub(self.names.values().map(length).sum()));
+    /// Returns the number of bytes by which files can still grow; `None` is unlimited.
+    fn available_bytes(&self) -> Option<u64> {
+        let length = |at: &usize| self.files.get(*at).map_or(0, |file| file.cached.len() as u64);
+        let left = self
+            .capacity
+            .map(|capacity| capacity.saturating_sub(self.names.values().map(length).sum()));
         self.free_bytes.into_iter().chain(left).min()
     }
 
-    fn step(&mut self, is_sync: bool) -> io::Result<()> {
+    fn begin_operation(&mut self, is_sync: bool) -> io::Result<()> {
         self.operations += 1;
         match self.fail_at {
-            Some((at, Failure::Crash)) if self.operations >= at => {
-                Err(io::Error::other("the process is dead"))
+            Some((at, InjectedFailure::Crash)) if self.operations >= at => {
+                Err(io::Error::other("injected crash"))
             }
-            Some((at, Failure::Sync)) if self.operations >= at && is_sync => {
+            Some((at, InjectedFailure::Sync)) if self.operations >= at && is_sync => {
                 self.fail_at = None;
-                Err(io::Error::other("the disk could not sync"))
+                Err(io::Error::other("injected sync failure"))
             }
             _ => Ok(()),
         }
     }
 
-    /// Whether the next operation finds the process dead.
+    /// Returns whether the next operation fails with an injected crash.
     fn is_dead(&self) -> bool {
-        matches!(self.fail_at, Some((at, Failure::Crash)) if self.operations + 1 >= at)
+        matches!(self.fail_at, Some((at, InjectedFailure::Crash)) if self.operations + 1 >= at)
     }
 
-    fn file(&mut self, at: usize) -> io::Result<&mut Content> {
+    fn file(&mut self, at: usize) -> io::Result<&mut FileState> {
         self.files.get_mut(at).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
@@ -257,18 +268,18 @@ impl Disk for MemoryDisk {
 
     fn create(&self, name: &str) -> io::Result<MemoryFile> {
         let mut state = self.lock();
-        state.step(false)?;
+        state.begin_operation(false)?;
         if state.names.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        if state.room() == Some(0) {
+        if state.available_bytes() == Some(0) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let at = state.files.len();
         state.names.insert(name.to_owned(), at);
-        state.made += 1;
-        let number = state.made;
-        state.files.push(Content { number, ..Content::default() });
+        state.files_created += 1;
+        let number = state.files_created;
+        state.files.push(FileState { number, ..FileState::default() });
         Ok(MemoryFile { state: Arc::clone(&self.state), at })
     }
 
@@ -278,9 +289,9 @@ impl Disk for MemoryDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.lock();
-        state.step(false)?;
+        state.begin_operation(false)?;
         let at = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
-        let replaced = state.names.get(to).filter(|_| state.births_stay).copied();
+        let replaced = state.names.get(to).filter(|_| state.inherits_creation_time).copied();
         if let Some(number) = replaced.and_then(|at| state.files.get(at)).map(|file| file.number) {
             state.file(at)?.number = number;
         }
@@ -293,34 +304,34 @@ impl Disk for MemoryDisk {
         if !state.names.contains_key(name) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        state.step(false)?;
+        state.begin_operation(false)?;
         state.names.remove(name);
         Ok(())
     }
 
     async fn sync_directory(&self) -> io::Result<()> {
         let mut state = self.lock();
-        state.step(true)?;
+        state.begin_operation(true)?;
         state.durable_names = state.names.clone();
         Ok(())
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.lock().room().unwrap_or(u64::MAX))
+        Ok(self.lock().available_bytes().unwrap_or(u64::MAX))
     }
 
-    fn birth(&self, name: &str) -> io::Result<Option<u128>> {
+    fn creation_id(&self, name: &str) -> io::Result<Option<u128>> {
         let state = self.lock();
         let file = state.names.get(name).and_then(|at| state.files.get(*at));
         let number = file.ok_or(io::ErrorKind::NotFound)?.number;
-        Ok(state.birth.map(|birth| (birth << 40) + u128::from(number)))
+        Ok(state.creation_epoch.map(|epoch| (epoch << 40) + u128::from(number)))
     }
 
-    fn read_for(&self) -> Option<Duration> {
+    fn external_read_duration(&self) -> Option<Duration> {
         self.lock().read_since.map(|since| since.elapsed())
     }
 
-    fn draw_id(&self) -> Option<u128> {
+    fn random_id(&self) -> Option<u128> {
         self.lock().id
     }
 
@@ -330,53 +341,54 @@ impl Disk for MemoryDisk {
 }
 
 impl MemoryFile {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is to be durable after some time; none if it is at once.
-    fn begin_sync(&self) -> io::Result<Option<Unwritten>> {
+    /// Starts a sync. Returns the data to persist after the delay, or `None` if the sync completed
+    /// immediately.
+    fn begin_sync(&self) -> io::Result<Option<DelayedSync>> {
         let mut state = self.lock();
         let (dead, sync_time) = (state.is_dead(), state.sync_time);
-        let step = state.step(true);
+        let result = state.begin_operation(true);
         if dead {
-            return step.map(|()| None);
+            return result.map(|()| None);
         }
         let content = state.file(self.at)?;
         let dirty = std::mem::take(&mut content.dirty);
-        step?;
+        result?;
         if !sync_time.is_zero() {
-            return Ok(Some((content.now.clone(), dirty, sync_time)));
+            return Ok(Some((content.cached.clone(), dirty, sync_time)));
         }
-        write_down(&mut content.durable, &content.now, dirty);
+        persist_sectors(&mut content.durable, &content.cached, dirty);
         Ok(None)
     }
 }
 
 impl File for MemoryFile {
-    fn again(&self) -> io::Result<Self> {
+    fn try_clone(&self) -> io::Result<Self> {
         Ok(self.clone())
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.lock().file(self.at)?.now.len() as u64)
+        Ok(self.lock().file(self.at)?.cached.len() as u64)
     }
 
     fn set_len(&mut self, bytes: u64) -> io::Result<()> {
         let mut state = self.lock();
-        state.step(false)?;
-        state.file(self.at)?.now.resize(bytes as usize, 0);
+        state.begin_operation(false)?;
+        state.file(self.at)?.cached.resize(bytes as usize, 0);
         Ok(())
     }
 
     fn allocate(&mut self, bytes: u64) -> io::Result<()> {
-        self.write_at(&vec![0; bytes as usize], 0) // which takes the room as well
+        self.write_at(&vec![0; bytes as usize], 0) // also consumes the space
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut state = self.lock();
         let content = state.file(self.at)?;
-        let rest = content.now.get(offset as usize..).unwrap_or_default();
+        let rest = content.cached.get(offset as usize..).unwrap_or_default();
         let count = rest.len().min(buffer.len());
         if let (Some(to), Some(from)) = (buffer.get_mut(..count), rest.get(..count)) {
             to.copy_from_slice(from);
@@ -386,20 +398,20 @@ impl File for MemoryFile {
 
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.lock();
-        state.step(false)?;
-        let length = state.file(self.at)?.now.len() as u64;
+        state.begin_operation(false)?;
+        let length = state.file(self.at)?.cached.len() as u64;
         let grows = (offset + bytes.len() as u64).saturating_sub(length);
-        let fits = state.room().map_or(grows, |free| grows.min(free));
+        let fits = state.available_bytes().map_or(grows, |free| grows.min(free));
         state.free_bytes = state.free_bytes.map(|free| free - fits);
-        // As a system does it: what there is room for is written, then the error comes.
+        // Like a real file system, write as much as fits and then return the error.
         let written = (bytes.len() as u64).saturating_sub(grows - fits) as usize;
         let end = offset as usize + written;
         let content = state.file(self.at)?;
-        if content.now.len() < end {
-            content.now.resize(end, 0);
+        if content.cached.len() < end {
+            content.cached.resize(end, 0);
         }
         if let (Some(to), Some(from)) =
-            (content.now.get_mut(offset as usize..end), bytes.get(..written))
+            (content.cached.get_mut(offset as usize..end), bytes.get(..written))
         {
             to.copy_from_slice(from);
         }
@@ -410,13 +422,13 @@ impl File for MemoryFile {
     async fn sync(&mut self) -> io::Result<()> {
         let Some((written, dirty, sync_time)) = self.begin_sync()? else { return Ok(()) };
         sleep(sync_time).await;
-        write_down(&mut self.lock().file(self.at)?.durable, &written, dirty);
+        persist_sectors(&mut self.lock().file(self.at)?.durable, &written, dirty);
         Ok(())
     }
 }
 
-/// Makes these sectors durable as they were.
-fn write_down(durable: &mut Vec<u8>, written: &[u8], sectors: BTreeSet<usize>) {
+/// Copies the given sectors of `written` to the durable contents.
+fn persist_sectors(durable: &mut Vec<u8>, written: &[u8], sectors: BTreeSet<usize>) {
     durable.resize(written.len(), 0);
     for sector in sectors {
         let range = sector * SECTOR_BYTES..((sector + 1) * SECTOR_BYTES).min(written.len());
@@ -426,8 +438,9 @@ fn write_down(durable: &mut Vec<u8>, written: &[u8], sectors: BTreeSet<usize>) {
     }
 }
 
-/// Runs a future that never waits: all of this disk's are ready at once.
-pub fn at_once<T>(future: impl Future<Output = T>) -> T {
+/// Runs a future to completion by busy polling. Meant for `MemoryDisk` operations, which are always
+/// ready.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());
     loop {

@@ -1,13 +1,18 @@
-//! The data directory, on the `Disk` port: the write-ahead log (`wal`), snapshot files (`snapshot`), and the node's identity and other
-//! small files (`dir`). `recovery` opens it, `scrub` rereads it while the node runs, and `backup` handles directories that were copied.
-//! `check`, `salvage` and `create` serve the offline tools, and `memory` is a disk for tests.
+//! The data directory, built on the `Disk` port. It holds the write-ahead log (`wal`), snapshot
+//! files (`snapshot`), and the node's metadata and other small files (`dir`). `recovery` opens it,
+//! `scrub` verifies it while the node runs, and `backup` handles copied directories. `check`,
+//! `salvage` and `create` are used by the offline tools, and `memory` is a disk for tests.
 //!
-//! * What `write_loop` has reported is durable as far as the `Fsync` mode promises. A failed sync stops the node.
-//! * `open` finds everything that was durable, or fails with the file and the offset. Damage is never taken for the end of the log.
-//! * A member of several nodes does not start from a copy of its directory, which lacks what the node has promised since.
-//! * On a full disk, appends wait and reads continue. The file `reserve` lets a node start on it.
+//! * Every write that `write_loop` has reported is as durable as the `Fsync` mode guarantees. A
+//!   failed sync stops the node.
+//! * `open` recovers all durable data, or fails with a file name and an offset. Damage is never
+//!   mistaken for the end of the log.
+//! * A member of a multi-node cluster does not start from a copy of its directory, because the copy
+//!   lacks its later votes and acknowledgements.
+//! * On a full disk, appends wait and reads continue. The file `reserve` lets a node start on a
+//!   full disk.
 //!
-//! The file formats are described in `wal::record`, `snapshot`, `dir::meta` and docs/decisions/2026-11-22-log-format.md.
+//! The file formats are described in `wal::record`, `snapshot` and `dir::meta`.
 
 use std::fmt;
 use std::io;
@@ -28,67 +33,72 @@ mod snapshot;
 mod wal;
 
 pub use backup::{Origin, origin};
-pub use check::{Examined, examine, recovered};
+pub use check::{CheckReport, check_directory, dry_run_recovery};
 pub use create::create;
-pub use dir::meta::{Barred, NodeMeta, Rejoin};
-pub use recovery::{Recovered, example, identity, open, recover_from_bytes};
-pub use salvage::{Position, Salvage};
-pub use snapshot::receive::{Arrival, Part, Verdict};
-pub use snapshot::worker::{PIECES_MAX, Piece, Reading, SnapshotWorker, WorkerLink, Workers};
+pub use dir::meta::{FenceReason, NodeMeta, RejoinState};
+pub use recovery::{Recovered, example_log_files, open, read_meta, recover_from_bytes};
+pub use salvage::{EntryId, Salvage};
+pub use snapshot::receive::{IncomingChunk, IncomingSnapshot, ReceiveOutcome};
+pub use snapshot::worker::{
+    CHUNKS_MAX, SnapshotStream, SnapshotWorker, StateChunk, StorageWorkers, WorkerHandle,
+};
 pub use wal::log_end::{LogEnd, recorded_end};
-pub use wal::reader::{Entries, Span};
+pub use wal::reader::{EntryBatches, LogSpan};
 pub use wal::segment::LogStore;
 pub use wal::syncer::Syncer;
-pub use wal::writer::{LogDone, LogRequest, write_loop};
+pub use wal::writer::{LogEvent, LogRequest, write_loop};
 
-/// When an append is reported.
+/// When an append is reported as complete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fsync {
-    /// After `fdatasync`: survives power loss.
+    /// After `fdatasync`. The append survives a power failure.
     Always,
-    /// After `write`, with an `fdatasync` a second: power loss takes at most the last second, a killed process nothing.
+    /// After `write`, with an `fdatasync` at least once a second. A power failure loses at most the
+    /// last second, and a process crash loses nothing.
     EverySecond,
-    /// After `write`: power loss takes what the system had not yet written.
+    /// After `write`. A power failure loses whatever the operating system has not yet flushed.
     No,
 }
 
-/// What is done with a data directory that is a copy of the one that was written.
+/// How to handle a data directory that is a copy, such as a restored backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Copies {
-    /// It is opened, and is an original from then on.
-    Taken,
-    /// It is not opened: it may lack what its node has promised to others.
-    Refused,
+pub enum CopyPolicy {
+    /// Open the copy and mark it as the original.
+    Adopt,
+    /// Fail to open, because the copy may lack votes and acknowledgements that the node has sent.
+    Reject,
 }
 
-/// What is done with a data directory whose log or snapshots are damaged.
+/// How to handle a data directory whose log or snapshots are damaged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Damage {
-    /// It is not opened.
-    Refused,
-    /// What is in it is set aside, and the node gets its data back from its peers.
-    SetAside,
+pub enum DamagePolicy {
+    /// Fail to open.
+    Reject,
+    /// Quarantine the files and recover the data from peers.
+    Quarantine,
 }
 
-/// Settings of the log.
+/// Log settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogConfig {
-    /// Size of a segment file. A larger group gets a segment of its own size.
+    /// The size of a segment file. A group that is larger than this gets a segment sized to fit it.
     pub segment_bytes: u64,
-    /// Durability.
+    /// When appends are synced.
     pub fsync: Fsync,
-    /// Free space that must remain besides what is about to be written.
+    /// Free space that must remain after a new segment or snapshot is written.
     pub reserve_bytes: u64,
-    /// Whether a copy is opened.
-    pub copies: Copies,
-    /// Whether a damaged one is.
-    pub damage: Damage,
-    /// Bytes of committed entries that are kept in memory at a start. Those before them are read when they are applied.
-    pub held_bytes: u64,
-    /// Whether a start keeps the newest snapshot's state in memory. Otherwise it is looked at, and read again when its turn has come.
-    pub holds_state: bool,
-    /// Pause between two rounds in which all that lies on the disk is read again.
-    pub scrub_pause: Duration,
+    /// How to handle a copied directory.
+    pub copies: CopyPolicy,
+    /// How to handle a damaged directory.
+    pub damage: DamagePolicy,
+    /// Bytes of committed entries to keep in memory at startup. Earlier entries are read from disk
+    /// when they are applied.
+    pub cached_entry_bytes: u64,
+    /// Whether recovery keeps the newest snapshot's state in memory. If not, recovery only verifies
+    /// the state, and it is read from disk again for the restore.
+    pub keep_snapshot_in_memory: bool,
+    /// The pause between two scrub passes over the directory.
+    pub scrub_interval: Duration,
 }
 
 impl Default for LogConfig {
@@ -97,131 +107,147 @@ impl Default for LogConfig {
             segment_bytes: 16 << 20,
             fsync: Fsync::Always,
             reserve_bytes: 32 << 20,
-            copies: Copies::Taken,
-            damage: Damage::Refused,
-            held_bytes: u64::MAX,
-            holds_state: true,
-            scrub_pause: Duration::from_secs(600),
+            copies: CopyPolicy::Adopt,
+            damage: DamagePolicy::Reject,
+            cached_entry_bytes: u64::MAX,
+            keep_snapshot_in_memory: true,
+            scrub_interval: Duration::from_secs(600),
         }
     }
 }
 
-/// Why the data directory, or a file in it, can't be used. Displayed as what happened, what was not lost, and what to do; of damage only
-/// the first: what follows from it is for whoever met it to say.
+/// An error in the data directory or one of its files.
+///
+/// The messages state what happened, whether data was lost, and what to do. `Damaged` states only
+/// what happened, because the consequences depend on the caller.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The system refused.
+    /// An I/O operation failed.
     #[error(fmt = describe_io_error)]
     Io {
-        /// What was being done, and to which file.
-        doing: String,
-        /// The system's reason.
+        /// The operation and the file that it applied to.
+        operation: String,
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Bytes that were durable are not what they were.
-    #[error("{file} is damaged at byte {offset}: {why}")]
+    /// Durable data is corrupted or missing.
+    #[error("{file} is damaged at byte {offset}: {reason}")]
     Damaged {
-        /// The file.
+        /// The path of the file.
         file: String,
-        /// Where in it.
+        /// The byte offset of the damage.
         offset: u64,
-        /// What is wrong there.
-        why: String,
+        /// A description of the damage.
+        reason: String,
     },
-    /// The directory is a copy, and copies are refused.
+    /// The directory is a copy, and the policy rejects copies.
     #[error(
-        "this data directory is a copy: {file} was made after the node had written it. A copy lacks what the node has \
-         promised to the other nodes since; if it voted with less, acknowledged writes could be lost. Nothing was \
-         changed. If the node was stopped when the copy was made and has not run since (a move to another disk), or if \
-         all nodes go back to copies together, start it once with --adopt-copy. Otherwise bring the newest directory \
-         back, or replace this node by a new one with an empty directory (steadfast cluster replace)."
+        "this data directory is a copy: {file} was created after the node originally wrote it. A \
+         copy lacks the node's later votes and acknowledgements, so voting from it could lose \
+         acknowledged writes. Nothing was changed. If the node was stopped when the copy was made \
+         and has not run since (a move to another disk), or if you are restoring all nodes from \
+         copies together, start it once with --adopt-copy. Otherwise restore the most recent \
+         directory, or replace this node with a new one that has an empty directory (steadfast \
+         cluster replace)."
     )]
     Copied {
-        /// The file that tells.
+        /// The file whose creation time revealed the copy.
         file: String,
     },
-    /// A copy was unpacked here, and not to its end.
+    /// A backup was only partly unpacked into the directory.
     #[error(
-        "a backup was unpacked into this data directory, and not to its end: {file} does not belong to the files beside it. No \
-         file was changed. Unpack the backup again, wait until `tar` has ended, and start this node then. If it is one of \
-         several nodes, replace it by a new one with an empty directory (steadfast cluster replace)."
+        "a backup was only partly unpacked into this data directory: {file} does not match the \
+         other files. No file was changed. Unpack the backup again, wait for `tar` to finish, \
+         then start this node. If the node is part of a multi-node cluster, replace it with a new \
+         one that has an empty directory (steadfast cluster replace)."
     )]
-    Mixed {
-        /// A file that does not belong to the others.
+    PartialRestore {
+        /// A file that does not match the others.
         file: String,
     },
-    /// Others have put files in the place of the log's while it was written.
+    /// Another process replaced files of the log while the node was running.
     #[error(
-        "other files were put into {directory} while this node ran on it, as by unpacking a backup. What it confirms to the other \
-         nodes would not be found at its next start, so it has ended. The others hold all that was acknowledged: replace this node \
-         by a new one with an empty directory (steadfast cluster replace)."
+        "files in {directory} were replaced while this node was running, probably by unpacking a \
+         backup. The node has stopped, because it would lose newly acknowledged writes at its \
+         next restart. The other nodes hold all acknowledged writes. Replace this node with a new \
+         one that has an empty directory (steadfast cluster replace)."
     )]
-    Displaced {
-        /// The directory.
+    FilesReplaced {
+        /// The path of the data directory.
         directory: String,
     },
 }
 
-/// The command that salvages the readable part of a damaged data directory.
+/// Returns the command that salvages the readable part of a damaged data directory.
 pub fn salvage_command(directory: &str) -> String {
     format!("steadfast recover --dir {directory} --output NEW_DIR")
 }
 
 impl StoreError {
-    /// The command that salvages the directory of a damaged file; `None` for other errors.
+    /// Returns the command that salvages the directory of a damaged file, or `None` for other
+    /// errors.
     pub fn salvage_command(&self) -> Option<String> {
         let Self::Damaged { file, .. } = self else { return None };
         Some(salvage_command(Path::new(file).parent()?.to_str()?))
     }
 
-    /// Whether there was no room.
+    /// Returns whether the disk is full or a quota is exceeded.
     fn is_no_space(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_no_space(source))
     }
 
-    /// An error that must not be taken for one that passes, as that of a sync, whatever its reason was.
-    fn made_final(self) -> Self {
+    /// Hides the I/O error kind so that callers do not retry. A failed sync is fatal even if the
+    /// cause was a full disk.
+    fn into_fatal(self) -> Self {
         match self {
-            Self::Io { doing, source } => Self::Io { doing, source: io::Error::other(source) },
+            Self::Io { operation, source } => {
+                Self::Io { operation, source: io::Error::other(source) }
+            }
             other => other,
         }
     }
 
-    fn damaged(file: String, offset: u64, why: impl Into<String>) -> Self {
+    fn damaged(file: String, offset: u64, reason: impl Into<String>) -> Self {
         coverage::reached(Mark::DamageFound);
-        Self::Damaged { file, offset, why: why.into() }
+        Self::Damaged { file, offset, reason: reason.into() }
     }
 }
 
-fn describe_io_error(doing: &str, source: &io::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn describe_io_error(
+    operation: &str,
+    source: &io::Error,
+    f: &mut fmt::Formatter<'_>,
+) -> fmt::Result {
     if is_no_space(source) {
         write!(
             f,
-            "the disk of the data directory is full: {doing}: {source}. Nothing acknowledged was lost. Make room on it (a \
-             megabyte is enough for a start, and reads; writes need more) and start this node again. Remove no file of the \
-             data directory; those whose names begin with `damaged-`, if there are any, may be moved to another disk."
+            "the disk of the data directory is full: {operation}: {source}. No acknowledged \
+             writes were lost. Free some space and restart this node (one megabyte is enough to \
+             start and serve reads; writes need more). Do not delete files from the data \
+             directory. Files whose names begin with `damaged-`, if any, may be moved to another \
+             disk."
         )
     } else {
         write!(
             f,
-            "cannot use the data directory: {doing}: {source}. Nothing acknowledged was lost. \
-             Check its permissions and the disk, or choose another --dir."
+            "cannot use the data directory: {operation}: {source}. No acknowledged writes were \
+             lost. Check its permissions and the disk, or choose another --dir."
         )
     }
 }
 
-/// Adds what was being done to an error of the system.
-trait Doing<T> {
-    fn doing(self, what: impl FnOnce() -> String) -> Result<T, StoreError>;
+/// Attaches a description of the failed operation to an I/O error.
+trait IoContext<T> {
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T, StoreError>;
 }
 
-impl<T> Doing<T> for io::Result<T> {
-    fn doing(self, what: impl FnOnce() -> String) -> Result<T, StoreError> {
-        self.map_err(|source| StoreError::Io { doing: what(), source })
+impl<T> IoContext<T> for io::Result<T> {
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T, StoreError> {
+        self.map_err(|source| StoreError::Io { operation: operation(), source })
     }
 }
 
-/// Whether an error means that there is no room.
+/// Returns whether the disk is full or a quota is exceeded.
 fn is_no_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

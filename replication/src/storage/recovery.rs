@@ -1,251 +1,286 @@
-//! Opening a data directory: what was durable is found, what was torn is cut, what is damaged is refused.
+//! Opens a data directory: recovers durable data, discards a torn tail, and rejects damaged data.
 //!
-//! Groups are numbered without gaps. Where the next one is missing or invalid, the log has either been *torn* (a crash took
-//! bytes that no sync had covered) or is *damaged*. A torn group was never durable, so no record written after it can name it
-//! as synced. Hence the rule: if any later record says that the missing group was durable, it is damage; else it is cut.
-//! A segment that is not the last was synced in whole before the next was begun, so the next one's first group bears
-//! witness too. Nothing behind a cut can come back: the next write begins a new segment. A tail that is lost together with its witnesses is
-//! detected by `log_end`.
+//! Groups are numbered consecutively. If the next group is missing or invalid, the log is either
+//! *torn* (a crash lost bytes that were never synced) or *damaged*. Each record states the last
+//! group that was synced when the record was written. A torn group was never durable, so no later
+//! record can report it as synced. The log is therefore damaged if any later record reports the
+//! missing group as synced. Otherwise the tail is discarded.
 //!
-//! A *copy* of a directory (`origin`) may have been taken file by file while the log was written, as `tar` does it: see `copied`.
+//! Each segment is fully synced before the next one is created, so a segment's first group number
+//! also proves that all earlier groups were durable. A discarded tail cannot reappear, because the
+//! next write starts a new segment. If a tail is lost together with the records that prove it was
+//! durable, `log_end` detects the loss.
+//!
+//! A *copy* of a directory may have been taken file by file (by `tar`, for example) while the log
+//! was being written. See `partial_log`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 
-use super::backup::file_set::{self, Belongings};
-use super::backup::isolation::OwnFiles;
+use super::backup::file_set::{self, FileSet};
+use super::backup::isolation::IsolatedDisk;
 use super::backup::{self, Origin, partial_log};
-use super::dir::meta::{NodeMeta, Rejoin};
-use super::dir::quarantine::{is_aside, set_aside};
-use super::dir::{read_exactly, read_front, remove_if_there, reserve, unused};
+use super::dir::meta::{NodeMeta, RejoinState};
+use super::dir::quarantine::{is_quarantined, quarantine};
+use super::dir::{read_file_exact, read_prefix, remove_if_exists, reserve, unused};
 use super::memory::MemoryDisk;
 use super::wal::log_end::{self, LogEnd};
-use super::wal::reader::{EntryFacts, Span, SpanReader, Waymark};
+use super::wal::reader::{EntryInfo, LogSpan, SeekPoint, SpanReader};
 use super::wal::record::{
-    ALIGNMENT, HEADER_BYTES, Place, Prologue, SegmentHeader, decode_head, next_group,
+    ALIGNMENT, HEADER_BYTES, Prologue, SegmentHeader, SegmentId, decode_record_header, next_group,
 };
-use super::wal::segment::{Active, LogStore, SPARE, SegmentFacts, segment_name, segment_of};
-use super::{Damage, Doing, LogConfig, StoreError, snapshot};
+use super::wal::segment::{
+    ActiveSegment, LogStore, SPARE_NAME, SegmentInfo, segment_name, segment_of,
+};
+use super::{DamagePolicy, IoContext, LogConfig, StoreError, snapshot};
 use crate::ports::{Disk, File};
 use crate::types::{HardState, LogEntry, SnapshotMeta};
 
-/// Written again at once, of what nothing says was durable.
-const PIECE_BYTES: usize = 256 << 10;
-/// How far it is at the least from one place that is remembered to the next.
-const MARKED_EVERY_BYTES: u64 = 256 << 10;
+/// The chunk size for rewriting or zeroing the tail of the log.
+const CHUNK_BYTES: usize = 256 << 10;
+/// The minimum distance between two seek points.
+const SEEK_POINT_INTERVAL_BYTES: u64 = 256 << 10;
 
-/// What a data directory held.
+/// The data recovered from a data directory.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// The node's identity; none if the directory was never used.
+    /// The node's metadata, or `None` if the directory was never used.
     pub meta: Option<NodeMeta>,
     /// Raft's hard state.
     pub hard_state: HardState,
-    /// The newest good snapshot and its state, in chunks.
+    /// The newest intact snapshot and its state, in chunks.
     pub snapshot: Option<(SnapshotMeta, Vec<Bytes>)>,
-    /// Committed entries after the snapshot that are read when they are applied (`LogStore::entries`).
-    pub span: Span,
-    /// Entries after those, without gaps.
+    /// Committed entries after the snapshot that are not kept in memory. They are read from disk
+    /// when they are applied (`LogStore::entries`).
+    pub span: LogSpan,
+    /// The contiguous entries that follow `span`.
     pub entries: Vec<LogEntry>,
-    /// What a person should know: a tail that was cut, a snapshot that was passed over.
+    /// Messages for the operator, for example about a discarded tail or a skipped snapshot.
     pub notes: Vec<String>,
 }
 
-/// Whose data a directory holds; none if it was never used. Changes nothing.
+/// Reads the node's metadata without modifying the directory. Returns `None` if the directory was
+/// never used.
 ///
 /// # Errors
 /// See `StoreError`.
-pub fn identity(disk: &impl Disk) -> Result<Option<NodeMeta>, StoreError> {
-    let names = disk.list().doing(|| format!("list {}", disk.describe("")))?;
+pub fn read_meta(disk: &impl Disk) -> Result<Option<NodeMeta>, StoreError> {
+    let names = disk.list().context(|| format!("list {}", disk.describe("")))?;
     Ok(NodeMeta::load(disk, &names)?.map(|(meta, _)| meta))
 }
 
-/// Opens a data directory.
+/// Opens a data directory and recovers its contents.
 ///
 /// # Errors
-/// See `StoreError`. Nothing is changed on disk when it is found damaged, unless damage is to be set aside.
+/// See `StoreError`. A damaged directory is left unchanged, unless the configuration says to
+/// quarantine it.
 pub async fn open<D: Disk>(
     disk: D,
     config: LogConfig,
 ) -> Result<(LogStore<D>, Recovered), StoreError> {
-    let described = disk.describe("");
-    let disk = OwnFiles::of(disk).doing(|| format!("list {described}"))?;
-    let names = disk.list().doing(|| format!("list {described}"))?;
+    let path = disk.describe("");
+    let disk = IsolatedDisk::new(disk).context(|| format!("list {path}"))?;
+    let names = disk.list().context(|| format!("list {path}"))?;
     if unused::is_copy(&disk, &names)? {
         return open_unused(disk, config, &names).await;
     }
-    let Some((meta, group_then)) = NodeMeta::load(&disk, &names)? else {
+    let Some((meta, recorded_group)) = NodeMeta::load(&disk, &names)? else {
         unused::check(&disk, &names)?;
         return open_unused(disk, config, &names).await;
     };
-    let why = match meta.rejoin {
-        Rejoin::Due => Some("this node's log lacked what it had confirmed when it ended"),
-        Rejoin::SettingAside => {
-            Some("a damaged data directory was being set aside when this node ended")
+    let reason = match meta.rejoin {
+        RejoinState::Required => {
+            Some("this node's log was missing acknowledged entries when it stopped")
         }
-        Rejoin::Needless | Rejoin::UnderWay => None,
+        RejoinState::Quarantining => {
+            Some("this node stopped while quarantining a damaged data directory")
+        }
+        RejoinState::NotNeeded | RejoinState::InProgress => None,
     };
-    if let Some(why) = why {
-        origin_of(&disk, &config, &meta, &names)?;
-        return open_anew(disk, config, &meta, why.to_owned()).await;
+    if let Some(message) = reason {
+        check_origin(&disk, &config, &meta, &names)?;
+        return quarantine_and_open(disk, config, &meta, message.to_owned()).await;
     }
-    match look(&disk, &config, &meta, group_then, &names) {
-        Ok(found) => settle(disk, config, meta, &names, found).await,
-        Err(error @ StoreError::Damaged { .. }) if config.damage == Damage::SetAside => {
-            open_anew(disk, config, &meta, error.to_string()).await
+    match plan_recovery(&disk, &config, &meta, recorded_group, &names) {
+        Ok(plan) => apply_plan(disk, config, meta, &names, plan).await,
+        Err(error @ StoreError::Damaged { .. }) if config.damage == DamagePolicy::Quarantine => {
+            quarantine_and_open(disk, config, &meta, error.to_string()).await
         }
         Err(error) => Err(error),
     }
 }
 
-/// Whether a directory is a copy, if it may be one, and whole.
-fn origin_of(
+/// Returns whether the directory is a copy. Fails if it is a copy that is not allowed or was only
+/// partly unpacked.
+fn check_origin(
     disk: &impl Disk,
     config: &LogConfig,
     meta: &NodeMeta,
     names: &[String],
 ) -> Result<Origin, StoreError> {
-    let origin = backup::look(disk, Some(meta.storage_id), names)?;
-    backup::check(disk, origin, config.copies)?;
-    file_set::check_whole(disk, names, origin)?;
+    let origin = backup::read_origin(disk, Some(meta.storage_id), names)?;
+    backup::check_copy_allowed(disk, origin, config.copies)?;
+    file_set::check_complete(disk, names, origin)?;
     Ok(origin)
 }
 
-/// What a directory holds, before anything in it is changed.
-pub(super) struct Found {
+/// The result of reading a directory, before anything in it is modified.
+pub(super) struct RecoveryPlan {
     pub(super) recovered: Recovered,
-    scan: Scan,
-    /// Files that were here before those of a copy.
+    scan: RecoveryScan,
+    /// Files that were in the directory before a copy was unpacked.
     replaced: Vec<String>,
-    /// The snapshots that are kept.
-    kept: Vec<snapshot::Head>,
+    /// The snapshots to keep.
+    retained: Vec<snapshot::SnapshotHeader>,
     new_base: Option<(u64, u64)>,
-    unsure_from: u64,
+    unconfirmed_offset: u64,
     origin: Origin,
 }
 
-/// Reads all of a directory. An error says why no node may begin with it.
-pub(super) fn look(
+/// Reads the whole directory without modifying it. An error means that a node must not start from
+/// it.
+pub(super) fn plan_recovery(
     disk: &impl Disk,
     config: &LogConfig,
     meta: &NodeMeta,
-    group_then: u64,
+    recorded_group: u64,
     names: &[String],
-) -> Result<Found, StoreError> {
+) -> Result<RecoveryPlan, StoreError> {
     let end = LogEnd::read(disk, Some(meta.storage_id), names)?;
-    let found = read_directory(disk, config, meta, (group_then, end), names);
-    found.map_err(|error| log_end::name_missing_entries(disk, end, names, error))
+    let plan = read_directory(disk, config, meta, (recorded_group, end), names);
+    plan.map_err(|error| log_end::add_missing_entries(disk, end, names, error))
 }
 
 fn read_directory(
     disk: &impl Disk,
     config: &LogConfig,
     meta: &NodeMeta,
-    (group_then, end): (u64, Option<LogEnd>),
+    (recorded_group, end): (u64, Option<LogEnd>),
     names: &[String],
-) -> Result<Found, StoreError> {
+) -> Result<RecoveryPlan, StoreError> {
     let mut recovered = Recovered { meta: Some(meta.clone()), ..Recovered::default() };
-    let origin = origin_of(disk, config, meta, names)?;
+    let origin = check_origin(disk, config, meta, names)?;
     let is_copy = origin == Origin::Copy;
-    let Belongings { own: names, replaced } = if is_copy {
-        file_set::tell_apart(disk, meta.storage_id, names)?
+    let FileSet { current: names, replaced } = if is_copy {
+        file_set::classify(disk, meta.storage_id, names)?
     } else {
-        Belongings { own: names.to_vec(), replaced: Vec::new() }
+        FileSet { current: names.to_vec(), replaced: Vec::new() }
     };
     let scans = scan_segments(disk, meta, &names, is_copy)?;
-    let (snapshot, mut kept) =
-        choose_snapshot(disk, meta, &names, &scans, config.holds_state, &mut recovered.notes)?;
+    let (snapshot, mut retained) = choose_snapshot(
+        disk,
+        meta,
+        &names,
+        &scans,
+        config.keep_snapshot_in_memory,
+        &mut recovered.notes,
+    )?;
     let index = snapshot.as_ref().map_or(0, |(meta, _)| meta.index);
     let term = snapshot.as_ref().map_or(0, |(meta, _)| meta.term);
-    let mut scan = partial_log::latest(scans, (index, term));
-    let reached = index.max(scan.reach);
-    if let Some(beyond) = indexes(&names).find(|index| is_copy && *index > reached) {
-        let why = format!("it can't be used, and without it the copy ends at entry {reached}");
-        return Err(StoreError::damaged(disk.describe(&snapshot::name(beyond)), 0, why));
+    let mut scan = partial_log::select_scan(scans, (index, term));
+    let reached = index.max(scan.last_index);
+    if let Some(beyond) = snapshot_indexes(&names).find(|index| is_copy && *index > reached) {
+        let reason =
+            format!("the snapshot is unusable, and without it the copy ends at entry {reached}");
+        return Err(StoreError::damaged(disk.describe(&snapshot::name(beyond)), 0, reason));
     }
-    let unsure = scan.unwitnessed.iter().find(|(group, _)| *group > scan.witnessed);
-    let unsure_from = unsure.map_or(scan.end, |(_, offset)| *offset);
-    let new_base = entries_after(disk, &mut scan, index, term)?;
+    let unconfirmed =
+        scan.unconfirmed_groups.iter().find(|(group, _)| *group > scan.confirmed_group);
+    let unconfirmed_offset = unconfirmed.map_or(scan.end, |(_, offset)| *offset);
+    let new_base = trim_to_snapshot(disk, &mut scan, index, term)?;
     if new_base {
         coverage::reached(Mark::InstallUnlogged);
     }
-    // What a copy holds of a later moment says nothing of where its log was read to.
-    for head in &mut kept {
-        if file_set::is_adopted(disk, &snapshot::name(head.meta.index), head.birth)? {
-            head.group = head.group.min(scan.group);
+    // A copied snapshot may be newer than the copied log, so its group number proves nothing about
+    // that log.
+    for header in &mut retained {
+        if file_set::is_adopted(disk, &snapshot::name(header.meta.index), header.created_at)? {
+            header.group = header.group.min(scan.group);
         }
     }
-    let group_then = if is_copy { 0 } else { group_then };
-    let group_then = kept.iter().map(|head| head.group).fold(group_then, u64::max);
-    recovered.notes.extend(log_end::check(disk, end, &scan, group_then)?);
+    let original_group = if is_copy { 0 } else { recorded_group };
+    let recorded_group = retained.iter().map(|header| header.group).fold(original_group, u64::max);
+    recovered.notes.extend(log_end::check(disk, end, &scan, recorded_group)?);
     let entries = std::mem::take(&mut scan.entries);
-    if is_planted(Canary::VoteForgotten) {
+    if is_injected(Canary::VoteForgotten) {
         scan.hard_state.vote = 0;
     }
-    recovered.hard_state = clamp(scan.hard_state, index, term, &entries);
-    let (later, held) = entries.split_at(first_held(&entries, recovered.hard_state.commit, config));
-    let span = |entries| Span::new(meta.storage_id, &scan.facts, &scan.marks, entries);
-    recovered.span = span(later);
-    for piece in SpanReader::new(disk, &span(held))? {
-        recovered.entries.extend(piece?);
+    recovered.hard_state = clamp_hard_state(scan.hard_state, index, term, &entries);
+    let (on_disk, cached) =
+        entries.split_at(first_cached_entry(&entries, recovered.hard_state.commit, config));
+    let span = |entries| LogSpan::new(meta.storage_id, &scan.segments, &scan.seek_points, entries);
+    recovered.span = span(on_disk);
+    for chunk in SpanReader::new(disk, &span(cached))? {
+        recovered.entries.extend(chunk?);
     }
     recovered.snapshot = snapshot;
     recovered.notes.extend(scan.note.take());
     if is_copy {
-        recovered
-            .notes
-            .push(partial_log::told(entries.last().map_or(index, |last| last.index), &replaced));
+        recovered.notes.push(partial_log::copy_notice(
+            entries.last().map_or(index, |last| last.index),
+            &replaced,
+        ));
     }
     let new_base = new_base.then_some((index, term));
-    Ok(Found { recovered, scan, replaced, kept, new_base, unsure_from, origin })
+    Ok(RecoveryPlan { recovered, scan, replaced, retained, new_base, unconfirmed_offset, origin })
 }
 
-/// Begins to use what was found: what is of no use any more goes, and the log can be written on.
-async fn settle<D: Disk>(
-    disk: OwnFiles<D>,
+/// Removes obsolete files and prepares the log for writing.
+async fn apply_plan<D: Disk>(
+    disk: IsolatedDisk<D>,
     config: LogConfig,
     meta: NodeMeta,
     names: &[String],
-    found: Found,
+    plan: RecoveryPlan,
 ) -> Result<(LogStore<D>, Recovered), StoreError> {
-    let Found { recovered, mut scan, replaced, kept, new_base, unsure_from, origin } = found;
-    let has_all = meta.rejoin == Rejoin::Needless;
+    let RecoveryPlan {
+        recovered,
+        mut scan,
+        replaced,
+        retained,
+        new_base,
+        unconfirmed_offset,
+        origin,
+    } = plan;
+    let is_caught_up = meta.rejoin == RejoinState::NotNeeded;
     let mut store = LogStore::new(disk, config, meta);
     store.hard_state = recovered.hard_state;
-    store.snapshots = kept;
+    store.snapshots = retained;
     store.group = scan.group;
     store.opened_at = scan.group;
-    store.segments = std::mem::take(&mut scan.facts).into();
+    store.segments = std::mem::take(&mut scan.segments).into();
     store.new_base = new_base;
-    store.reach = scan.reach;
-    // First what is of no use any more: on a full disk what follows may need its room.
+    store.written_index = scan.last_index;
+    // Remove obsolete files first, because on a full disk the later steps may need the space.
     let leftover = |name: &&String| {
         name.as_bytes().ends_with(b".part")
-            || *name == SPARE
-            || has_all && is_aside(name)
+            || *name == SPARE_NAME
+            || is_caught_up && is_quarantined(name)
             || file_set::is_replaced(name)
     };
     let leftovers = names.iter().filter(leftover).cloned();
     if names.iter().any(|name| name.as_bytes().ends_with(b".part")) {
-        coverage::reached(Mark::PartRemoved);
+        coverage::reached(Mark::PartialFileRemoved);
     }
     if !scan.stale.is_empty() {
         coverage::reached(Mark::CompactionResumed);
     }
     for name in leftovers.chain(scan.stale.iter().map(|segment| segment_name(*segment))) {
-        remove_if_there(&*store.disk, &name)?;
+        remove_if_exists(&*store.disk, &name)?;
     }
-    file_set::put_aside(&*store.disk, &replaced)?;
-    if scan.erase {
-        erase_behind(&store, scan.end).await?;
-        scan.clean = true;
+    file_set::rename_replaced(&*store.disk, &replaced)?;
+    if scan.must_erase_tail {
+        zero_tail(&store, scan.end).await?;
+        scan.is_tail_zeroed = true;
     }
-    reopen_last(&mut store, unsure_from..scan.end, scan.clean).await?;
-    store.create_end_file().await?; // before a copy becomes an original, whose record must not be ahead
+    reopen_last(&mut store, unconfirmed_offset..scan.end, scan.is_tail_zeroed).await?;
+    // do this before adopting a copy: in an original directory, the recorded end must not be ahead
+    // of the log
+    store.create_end_file().await?;
     if origin != Origin::Original {
         let is_copy = origin == Origin::Copy;
         let mark = async || {
@@ -253,36 +288,37 @@ async fn settle<D: Disk>(
             if is_copy {
                 store.meta.save(&*store.disk, store.opened_at).await?;
             }
-            backup::mark(&*store.disk, store.meta.storage_id).await.map(|()| adopted)
+            backup::mark_original(&*store.disk, store.meta.storage_id).await.map(|()| adopted)
         };
-        if let Some(newest) = reserve::spend(&*store.disk, mark).await? {
-            file_set::forget_earlier(&*store.disk, names, &newest)?;
+        if let Some(newest) = reserve::retry_with_reserve(&*store.disk, mark).await? {
+            file_set::remove_old_records(&*store.disk, names, &newest)?;
         }
     }
     Ok((store, recovered))
 }
 
-/// Sets a damaged directory aside, and begins the log anew.
-async fn open_anew<D: Disk>(
-    disk: OwnFiles<D>,
+/// Quarantines a damaged directory and starts a new log.
+async fn quarantine_and_open<D: Disk>(
+    disk: IsolatedDisk<D>,
     config: LogConfig,
     meta: &NodeMeta,
-    why: String,
+    reason: String,
 ) -> Result<(LogStore<D>, Recovered), StoreError> {
-    coverage::reached(Mark::DamageSetAside);
-    let meta = set_aside(&disk, meta).await?;
+    coverage::reached(Mark::DamageQuarantined);
+    let meta = quarantine(&disk, meta).await?;
     let note = format!(
-        "{why}. What is damaged is kept under names that begin with `damaged-` until this node has all its data back from the others; \
-         until then it votes for nobody, so that nothing acknowledged can be lost"
+        "{reason}. The damaged files are kept with the prefix `damaged-` until this node has \
+         recovered its data from its peers. Until then it does not vote, so no acknowledged write \
+         can be lost"
     );
     let recovered =
         Recovered { meta: Some(meta.clone()), notes: vec![note], ..Recovered::default() };
     Ok((LogStore::new(disk, config, meta), recovered))
 }
 
-/// Opens a directory that no node has served from, as a new one.
+/// Opens a directory that has never been used to serve requests, treating it as new.
 async fn open_unused<D: Disk>(
-    disk: OwnFiles<D>,
+    disk: IsolatedDisk<D>,
     config: LogConfig,
     names: &[String],
 ) -> Result<(LogStore<D>, Recovered), StoreError> {
@@ -290,138 +326,145 @@ async fn open_unused<D: Disk>(
     Ok((LogStore::new(disk, config, NodeMeta::default()), Recovered::default()))
 }
 
-/// Those of the snapshots.
-fn indexes(names: &[String]) -> impl Iterator<Item = u64> {
+/// Returns the indexes of the snapshots among `names`.
+fn snapshot_indexes(names: &[String]) -> impl Iterator<Item = u64> {
     names.iter().filter_map(|name| snapshot::index_of(name))
 }
 
-/// What the segments hold, in the order of their groups.
+/// The contents of a contiguous range of segments, in group order.
 #[derive(Default)]
-pub(super) struct Scan {
-    pub(super) facts: Vec<SegmentFacts>,
-    /// Segments that are of no use, as those before one that is missing.
+pub(super) struct RecoveryScan {
+    pub(super) segments: Vec<SegmentInfo>,
+    /// Obsolete segments, such as those before a missing segment.
     pub(super) stale: Vec<u64>,
-    pub(super) entries: Vec<EntryFacts>,
-    /// Now and then where a group stands.
-    marks: Vec<Waymark>,
+    pub(super) entries: Vec<EntryInfo>,
+    /// A sparse index of group positions.
+    seek_points: Vec<SeekPoint>,
     hard_state: HardState,
-    /// Whether there was a record at all, and so the hard state.
-    pub(super) begun: bool,
-    /// Last index of the log.
-    pub(super) reach: u64,
-    /// Last group found.
+    /// Whether any record was found. If so, the hard state is known.
+    pub(super) has_records: bool,
+    /// The last index of the log.
+    pub(super) last_index: u64,
+    /// The last group found.
     pub(super) group: u64,
-    /// Last group that a record, or the beginning of a segment, says was durable.
-    witnessed: u64,
-    /// The groups of the last segment behind it: number, and where it begins.
-    unwitnessed: Vec<(u64, u64)>,
-    /// Where the last segment's records end, and whether only zeroes follow.
+    /// The last group that a record or a segment header proves to be durable.
+    confirmed_group: u64,
+    /// `(number, offset)` of each group in the last segment. Groups after `confirmed_group` are not
+    /// known to be durable.
+    unconfirmed_groups: Vec<(u64, u64)>,
+    /// The offset at which the last segment's records end, and whether only zeroes follow.
     pub(super) end: u64,
-    clean: bool,
-    /// Whether what stands behind is of a copy that holds a later record without an earlier one, or without what it follows.
-    erase: bool,
-    /// Where in a copy other bytes than a gap stand in the place of the next group.
-    odd_at: Option<u64>,
-    /// Index and term of the installed snapshot on which it follows by its own word.
+    is_tail_zeroed: bool,
+    /// Whether the bytes after `end` must be zeroed. Set in a copy if those bytes hold records that
+    /// follow a missing record or depend on a missing snapshot.
+    must_erase_tail: bool,
+    /// Set in a copy if the next group is corrupted rather than just missing. Contains the group's
+    /// offset.
+    corrupt_offset: Option<u64>,
+    /// The index and term of the installed snapshot that the log records as its base.
     pub(super) base: Option<(u64, u64)>,
     note: Option<String>,
 }
 
-/// One stretch without gaps; of a copy all there are.
+/// Scans the segments into contiguous ranges. Only a copy can yield more than one range.
 fn scan_segments(
     disk: &impl Disk,
     meta: &NodeMeta,
     names: &[String],
     is_copy: bool,
-) -> Result<Vec<Scan>, StoreError> {
+) -> Result<Vec<RecoveryScan>, StoreError> {
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_of(name)).collect();
     numbers.sort_unstable();
-    // Segments that a snapshot has made needless are removed together; a crash may keep any of them. What is needed and not there
-    // shows in the reach of the first one that is used.
+    // Compaction removes several segments at once, and any of them may survive a crash. If a
+    // required segment is missing, the first record of the next one reveals it.
     let gap =
         numbers.windows(2).rposition(|pair| pair.first().map(|n| n + 1) != pair.get(1).copied());
     let used = numbers.split_off(gap.filter(|_| !is_copy).map_or(0, |at| at + 1));
-    let mut scan = Scan { stale: numbers, ..Scan::default() };
+    let mut scan = RecoveryScan { stale: numbers, ..RecoveryScan::default() };
     let Some(first) = used.first().copied() else {
-        let why = "all segments of the log (the files log-…) are missing";
-        return Err(StoreError::damaged(disk.describe(&segment_name(1)), 0, why));
+        let reason = "all log segments (the files log-…) are missing";
+        return Err(StoreError::damaged(disk.describe(&segment_name(1)), 0, reason));
     };
-    // Entries behind an installed snapshot follow on any later one as well.
-    let lacks = |index| is_copy && indexes(names).all(|known| known < index);
+    // Entries after an installed snapshot can also be applied to any later snapshot.
+    let is_snapshot_missing = |index| is_copy && snapshot_indexes(names).all(|known| known < index);
     let mut scans = Vec::new();
     for segment in used {
         let name = segment_name(segment);
-        let damaged = |offset, why: &str| StoreError::damaged(disk.describe(&name), offset, why);
+        let damaged =
+            |offset, reason: &str| StoreError::damaged(disk.describe(&name), offset, reason);
         let (header, bytes) = read_segment(disk, meta.storage_id, segment)?;
-        let before = scan.facts.last().map(|facts| facts.segment);
-        let follows = header.first_group == scan.group + 1 && !(is_copy && scan.erase);
+        let before = scan.segments.last().map(|info| info.segment);
+        let follows = header.first_group == scan.group + 1 && !(is_copy && scan.must_erase_tail);
         if before.is_some_and(|before| before + 1 != segment || !follows) {
-            if !is_copy || before == Some(segment - 1) && scan.odd_at.is_some() {
-                let why = format!("groups up to {} are missing here", header.first_group - 1);
+            if !is_copy || before == Some(segment - 1) && scan.corrupt_offset.is_some() {
+                let reason = format!("groups up to {} are missing", header.first_group - 1);
                 let previous = disk.describe(&segment_name(segment - 1));
-                return Err(StoreError::damaged(previous, scan.end, why));
+                return Err(StoreError::damaged(previous, scan.end, reason));
             }
             scans.push(std::mem::take(&mut scan));
         }
         scan.group = header.first_group - 1;
-        scan.witnessed = scan.group;
-        scan.unwitnessed.clear();
-        let place = Place { storage_id: meta.storage_id, segment };
-        let scanned = scan_segment(&mut scan, &bytes, place, &lacks);
-        scanned.map_err(|(offset, why)| damaged(offset, why))?;
-        judge_tail(disk, &mut scan, &bytes, place, is_copy)?;
+        scan.confirmed_group = scan.group;
+        scan.unconfirmed_groups.clear();
+        let segment_id = SegmentId { storage_id: meta.storage_id, segment };
+        let scanned = scan_segment(&mut scan, &bytes, segment_id, &is_snapshot_missing);
+        scanned.map_err(|(offset, reason)| damaged(offset, reason))?;
+        check_tail(disk, &mut scan, &bytes, segment_id, is_copy)?;
     }
     scans.push(scan);
-    if first != 1 && scans.iter().all(|scan| !scan.begun) {
-        let why = "it is missing, and with it the hard state";
-        return Err(StoreError::damaged(disk.describe(&segment_name(first - 1)), 0, why));
+    if first != 1 && scans.iter().all(|scan| !scan.has_records) {
+        let reason = "the segment is missing, and with it the hard state";
+        return Err(StoreError::damaged(disk.describe(&segment_name(first - 1)), 0, reason));
     }
     Ok(scans)
 }
 
-/// A segment of this directory. What it claims is checked before memory is taken for it.
+/// Reads a segment of this directory. The header is verified before memory is allocated for the
+/// contents.
 pub(super) fn read_segment(
     disk: &impl Disk,
     storage_id: u128,
     segment: u64,
 ) -> Result<(SegmentHeader, Bytes), StoreError> {
     let name = segment_name(segment);
-    let damaged = |why: &str| StoreError::damaged(disk.describe(&name), 0, why);
-    let front = read_front(disk, &name, HEADER_BYTES)?;
-    let header = SegmentHeader::decode(&front).filter(|header| header.first_group > 0);
-    let header = header.ok_or_else(|| damaged("its header does not match its checksum"))?;
+    let damaged = |reason: &str| StoreError::damaged(disk.describe(&name), 0, reason);
+    let prefix = read_prefix(disk, &name, HEADER_BYTES)?;
+    let header = SegmentHeader::decode(&prefix).filter(|header| header.first_group > 0);
+    let header = header.ok_or_else(|| damaged("header checksum mismatch"))?;
     if header.storage_id != storage_id || header.segment != segment {
         return Err(damaged(
-            "it belongs to another data directory, or to another place in this one",
+            "the segment belongs to another data directory or has the wrong number",
         ));
     }
-    Ok((header, Bytes::from(read_exactly(disk, &name, header.bytes)?)))
+    Ok((header, Bytes::from(read_file_exact(disk, &name, header.bytes)?)))
 }
 
-/// Reads the records of one segment up to the first that is missing or invalid, or follows on a snapshot that a copy lacks. An error says
-/// where what is wrong.
+/// Reads the records of one segment. Stops at the first record that is missing or invalid, or that
+/// is based on a snapshot missing from a copy. On error, returns the offset and a description of
+/// the damage.
 pub(super) fn scan_segment(
-    scan: &mut Scan,
+    scan: &mut RecoveryScan,
     bytes: &Bytes,
-    place: Place,
-    lacks: &impl Fn(u64) -> bool,
+    segment_id: SegmentId,
+    is_snapshot_missing: &impl Fn(u64) -> bool,
 ) -> Result<(), (u64, &'static str)> {
     let mut offset = HEADER_BYTES as usize;
     let first_group = scan.group.wrapping_add(1);
-    let mut facts = SegmentFacts { segment: place.segment, last_index: 0, first_group };
-    while let Some((at, group)) = next_group(bytes, offset, place, scan.group.wrapping_add(1)) {
+    let mut info = SegmentInfo { segment: segment_id.segment, last_index: 0, first_group };
+    while let Some((at, group)) = next_group(bytes, offset, segment_id, scan.group.wrapping_add(1))
+    {
         offset = at;
-        let Prologue { hard_state, base, reach } = group.prologue;
-        if base.is_some_and(|(index, _)| lacks(index)) {
-            scan.erase = true;
+        let Prologue { hard_state, base, prev_index: last_index } = group.prologue;
+        if base.is_some_and(|(index, _)| is_snapshot_missing(index)) {
+            scan.must_erase_tail = true;
             break;
         }
-        if group.number == first_group && (reach.is_none() || hard_state.is_none()) {
-            return Err((offset as u64, "its first record lacks the hard state"));
+        if group.number == first_group && (last_index.is_none() || hard_state.is_none()) {
+            return Err((offset as u64, "the first record has no hard state"));
         }
-        match reach {
-            Some(reach) if !scan.begun => scan.reach = reach,
-            Some(reach) if reach != scan.reach => {
+        match last_index {
+            Some(last_index) if !scan.has_records => scan.last_index = last_index,
+            Some(prev_index) if prev_index != scan.last_index => {
                 return Err((offset as u64, "entries before this record are missing"));
             }
             _ => {}
@@ -429,151 +472,165 @@ pub(super) fn scan_segment(
         scan.hard_state = hard_state.unwrap_or(scan.hard_state);
         if let Some((index, _)) = base {
             scan.entries.clear();
-            scan.reach = index;
+            scan.last_index = index;
             scan.base = base;
         }
-        let near = scan.marks.last().is_some_and(|mark| {
-            mark.segment == place.segment && mark.offset + MARKED_EVERY_BYTES > offset as u64
+        let near = scan.seek_points.last().is_some_and(|point| {
+            point.segment == segment_id.segment
+                && point.offset + SEEK_POINT_INTERVAL_BYTES > offset as u64
         });
         if let Some(first) = group.entries.first().filter(|_| !near) {
-            let (segment, group) = (place.segment, group.number);
-            scan.marks.push(Waymark { segment, group, offset: offset as u64, index: first.index });
+            let (segment, group) = (segment_id.segment, group.number);
+            scan.seek_points.push(SeekPoint {
+                segment,
+                group,
+                offset: offset as u64,
+                index: first.index,
+            });
         }
         for entry in group.entries {
-            facts.last_index = facts.last_index.max(entry.index);
-            if entry.index == 0 || entry.index - 1 > scan.reach {
-                return Err((offset as u64, "the entries before this record's are missing"));
+            info.last_index = info.last_index.max(entry.index);
+            if entry.index == 0 || entry.index - 1 > scan.last_index {
+                return Err((
+                    offset as u64,
+                    "entries before this record's first entry are missing",
+                ));
             }
-            scan.reach = entry.index;
-            append(&mut scan.entries, EntryFacts::of(&entry));
+            scan.last_index = entry.index;
+            append(&mut scan.entries, EntryInfo::of(&entry));
         }
-        scan.begun = true;
+        scan.has_records = true;
         scan.group = group.number;
-        scan.witnessed = scan.witnessed.max(group.synced);
-        scan.unwitnessed.push((group.number, offset as u64));
+        scan.confirmed_group = scan.confirmed_group.max(group.synced);
+        scan.unconfirmed_groups.push((group.number, offset as u64));
         offset += group.bytes;
     }
     scan.end = offset as u64;
-    scan.facts.push(facts);
+    scan.segments.push(info);
     Ok(())
 }
 
-/// An entry at an index that is there already replaces it and all behind it.
-fn append(entries: &mut Vec<EntryFacts>, entry: EntryFacts) {
-    let kept = entries.first().map_or(0, |first| entry.index.saturating_sub(first.index));
-    entries.truncate(kept as usize);
+/// Appends an entry, replacing any existing entries at or after its index.
+fn append(entries: &mut Vec<EntryInfo>, entry: EntryInfo) {
+    let retained = entries.first().map_or(0, |first| entry.index.saturating_sub(first.index));
+    entries.truncate(retained as usize);
     entries.push(entry);
 }
 
-/// What stands behind the last record of a segment: nothing, a torn write, or damage? The segment's records bear witness,
-/// and for one that is not the last so does the next one's first group.
-pub(super) fn judge_tail(
+/// Determines whether the bytes after a segment's last record are empty, a torn write, or damaged.
+/// They are damaged if a later record in the segment proves that the missing group was durable. The
+/// caller also checks against the first group of the next segment.
+pub(super) fn check_tail(
     disk: &impl Disk,
-    scan: &mut Scan,
+    scan: &mut RecoveryScan,
     bytes: &Bytes,
-    place: Place,
+    segment_id: SegmentId,
     is_copy: bool,
 ) -> Result<(), StoreError> {
     let rest = bytes.slice((scan.end as usize).min(bytes.len())..);
-    scan.clean = rest.iter().all(|byte| *byte == 0);
+    scan.is_tail_zeroed = rest.iter().all(|byte| *byte == 0);
     scan.note = None;
-    if scan.clean || scan.erase {
+    if scan.is_tail_zeroed || scan.must_erase_tail {
         return Ok(());
     }
-    let is_odd = is_copy && !partial_log::is_gap(&rest, scan.end as usize, place);
-    scan.odd_at = is_odd.then_some(scan.end);
+    let is_corrupt = is_copy && !partial_log::is_gap(&rest, scan.end as usize, segment_id);
+    scan.corrupt_offset = is_corrupt.then_some(scan.end);
     let missing = scan.group.saturating_add(1);
-    let name = disk.describe(&segment_name(place.segment));
+    let name = disk.describe(&segment_name(segment_id.segment));
     for later in (0..rest.len()).step_by(ALIGNMENT).filter_map(|at| rest.get(at..)) {
-        let witness = decode_head(later, place).filter(|head| head.synced >= missing);
-        if witness.is_some() && !is_planted(Canary::DamageTakenForEnd) {
-            if is_copy && !is_odd {
-                scan.erase = true;
+        let proof =
+            decode_record_header(later, segment_id).filter(|header| header.synced >= missing);
+        if proof.is_some() && !is_injected(Canary::CorruptionTreatedAsEnd) {
+            if is_copy && !is_corrupt {
+                scan.must_erase_tail = true;
                 return Ok(());
             }
-            let why = format!("group {missing} was durable and can't be read any more");
-            return Err(StoreError::damaged(name, scan.end, why));
+            let reason = format!("group {missing} was durable but is no longer readable");
+            return Err(StoreError::damaged(name, scan.end, reason));
         }
     }
     coverage::reached(Mark::TornTailCut);
     scan.note = Some(format!(
-        "{name}: a write that was under way at the end was cut off at byte {}; it had not been acknowledged as durable",
+        "{name}: discarded an incomplete write at byte {}; it had not been acknowledged as durable",
         scan.end
     ));
     Ok(())
 }
 
-type Chosen = (Option<(SnapshotMeta, Vec<Bytes>)>, Vec<snapshot::Head>);
+type ChosenSnapshot = (Option<(SnapshotMeta, Vec<Bytes>)>, Vec<snapshot::SnapshotHeader>);
 
-/// The newest snapshot that is whole. An older one serves if the log reaches back to it, which `entries_after` checks.
+/// Loads the newest intact snapshot. An older one is usable if the log continues from it, which
+/// `trim_to_snapshot` checks.
 fn choose_snapshot(
     disk: &impl Disk,
     meta: &NodeMeta,
     names: &[String],
-    scans: &[Scan],
-    holds_state: bool,
+    scans: &[RecoveryScan],
+    keep_state: bool,
     notes: &mut Vec<String>,
-) -> Result<Chosen, StoreError> {
-    let mut indexes: Vec<u64> = indexes(names).collect();
+) -> Result<ChosenSnapshot, StoreError> {
+    let mut indexes: Vec<u64> = snapshot_indexes(names).collect();
     indexes.sort_unstable();
     let mut first_error = None;
     let mut chosen = None;
     while let Some(index) = indexes.pop() {
-        match snapshot::load(disk, meta.storage_id, index, holds_state) {
+        match snapshot::load(disk, meta.storage_id, index, keep_state) {
             Ok(loaded) => {
                 chosen = Some(loaded);
                 break;
             }
             Err(error) => {
-                coverage::reached(Mark::SnapshotPassedOver);
-                notes.push(format!("passed over a snapshot: {error}"));
+                coverage::reached(Mark::DamagedSnapshotSkipped);
+                notes.push(format!("skipped a snapshot: {error}"));
                 first_error = first_error.or(Some(error));
             }
         }
     }
-    let index = chosen.as_ref().map_or(0, |(head, _)| head.meta.index);
+    let index = chosen.as_ref().map_or(0, |(header, _)| header.meta.index);
     if let Some(error) = first_error
-        && !scans.iter().any(|scan| scan.reaches_back(index))
+        && !scans.iter().any(|scan| scan.continues_from(index))
     {
         return Err(error);
     }
-    let older = indexes.iter().map(|old| snapshot::load_head(disk, meta.storage_id, *old));
-    let mut kept: Vec<snapshot::Head> = older.filter_map(Result::ok).collect();
-    kept.extend(chosen.as_ref().map(|(head, _)| head.clone()));
-    Ok((chosen.map(|(head, chunks)| (head.meta, chunks)), kept))
+    let older = indexes.iter().map(|old| snapshot::load_header(disk, meta.storage_id, *old));
+    let mut retained: Vec<snapshot::SnapshotHeader> = older.filter_map(Result::ok).collect();
+    retained.extend(chosen.as_ref().map(|(header, _)| header.clone()));
+    Ok((chosen.map(|(header, chunks)| (header.meta, chunks)), retained))
 }
 
-impl Scan {
-    /// One that begins with this group.
+impl RecoveryScan {
+    /// Creates a scan that expects `group` as its first group.
     pub(super) fn from_group(group: u64) -> Self {
         Self { group: group.saturating_sub(1), ..Self::default() }
     }
 
-    /// Whether a state at `index` and the entries found make the whole log.
-    pub(super) fn reaches_back(&self, index: u64) -> bool {
-        self.entries.first().map_or(self.reach <= index, |first| first.index - 1 <= index)
+    /// Returns whether the scanned entries continue from the state at `index` without a gap.
+    pub(super) fn continues_from(&self, index: u64) -> bool {
+        self.entries.first().map_or(self.last_index <= index, |first| first.index - 1 <= index)
     }
 }
 
-/// Leaves the entries behind the snapshot; they must begin right there. Answers whether the log has to be told about the
-/// snapshot: it was installed, and the crash came before a record said so.
-fn entries_after(
+/// Keeps only the entries after the snapshot, and fails if there is a gap between the snapshot and
+/// those entries. Returns true if the snapshot has yet to be recorded as the log's base, which
+/// happens after a crash in the middle of an install.
+fn trim_to_snapshot(
     disk: &impl Disk,
-    scan: &mut Scan,
+    scan: &mut RecoveryScan,
     index: u64,
     term: u64,
 ) -> Result<bool, StoreError> {
-    if !scan.reaches_back(index) {
-        let first = scan.facts.first().map_or(0, |facts| facts.segment);
-        let why = format!(
-            "the log reaches to index {}, but what begins here does not follow a snapshot or entry at index {index}: a snapshot or a segment before it is missing",
-            scan.reach
+    if !scan.continues_from(index) {
+        let first = scan.segments.first().map_or(0, |info| info.segment);
+        let reason = format!(
+            "the log extends to index {}, but its start does not follow the snapshot or entry at \
+             index {index}: a snapshot or an earlier segment is missing",
+            scan.last_index
         );
-        return Err(StoreError::damaged(disk.describe(&segment_name(first)), HEADER_BYTES, why));
+        return Err(StoreError::damaged(disk.describe(&segment_name(first)), HEADER_BYTES, reason));
     }
     let next = scan.entries.iter().find(|entry| entry.index >= index);
     let contradicted = next.is_some_and(|entry| {
-        // Terms never fall along a log. In a copy the snapshot's own entry may be missing.
+        // Terms never decrease along a log. In a copy, the snapshot's last entry may be missing.
         if entry.index == index { entry.term != term } else { entry.term < term }
     });
     if contradicted {
@@ -581,12 +638,21 @@ fn entries_after(
     }
     let covered = scan.entries.partition_point(|entry| entry.index <= index);
     scan.entries.drain(..covered);
-    Ok(contradicted || scan.reach < index)
+    Ok(contradicted || scan.last_index < index)
 }
 
-/// A crash between an install and its hard state leaves that behind the snapshot. Its term is behind only if no term had been entered
-/// durably for the install, which raft does before it takes a leader's snapshot; no vote was given in that term then.
-fn clamp(mut hard_state: HardState, index: u64, term: u64, entries: &[EntryFacts]) -> HardState {
+/// Makes the hard state consistent with the snapshot and the entries.
+///
+/// After a crash between installing a snapshot and writing the hard state, the hard state is older
+/// than the snapshot. Raft persists a term before it accepts a snapshot from that term's leader. So
+/// if the stored term is also older, the newer term was never persisted, and the node cannot have
+/// voted in it.
+fn clamp_hard_state(
+    mut hard_state: HardState,
+    index: u64,
+    term: u64,
+    entries: &[EntryInfo],
+) -> HardState {
     let last_term = entries.last().map_or(term, |entry| entry.term);
     if hard_state.term < last_term {
         hard_state = HardState { term: last_term, vote: 0, commit: hard_state.commit };
@@ -596,94 +662,106 @@ fn clamp(mut hard_state: HardState, index: u64, term: u64, entries: &[EntryFacts
     hard_state
 }
 
-/// How many entries are not kept in memory. What may still be replaced is kept, and from the first change of members on all: raft has to be
-/// told of it. Those that say nothing are kept if there are no others: a state at which nothing was said knows no cluster yet.
-fn first_held(entries: &[EntryFacts], commit: u64, config: &LogConfig) -> usize {
+/// Returns the number of leading entries that are not kept in memory.
+///
+/// Uncommitted entries are always kept. So are the first membership change and all later entries,
+/// because Raft must process the change. If the leading entries are all empty, they are kept too,
+/// because the state after applying them would not have a cluster id yet.
+fn first_cached_entry(entries: &[EntryInfo], commit: u64, config: &LogConfig) -> usize {
     let mut bytes = 0;
-    let held = entries.iter().rev().take_while(|entry| {
+    let cached = entries.iter().rev().take_while(|entry| {
         bytes += u64::from(entry.bytes) + size_of::<LogEntry>() as u64;
-        entry.index > commit || bytes <= config.held_bytes
+        entry.index > commit || bytes <= config.cached_entry_bytes
     });
-    let later = entries.len() - held.count();
-    let later = entries.iter().take(later).position(|entry| entry.is_change).unwrap_or(later);
-    if entries.iter().take(later).any(|entry| entry.bytes > 0) { later } else { 0 }
+    let uncached = entries.len() - cached.count();
+    let uncached_count =
+        entries.iter().take(uncached).position(|entry| entry.is_conf_change).unwrap_or(uncached);
+    if entries.iter().take(uncached_count).any(|entry| entry.bytes > 0) {
+        uncached_count
+    } else {
+        0
+    }
 }
 
-/// Makes zeroes of what stands behind the end of the last segment.
-async fn erase_behind<D: Disk>(store: &LogStore<D>, end: u64) -> Result<(), StoreError> {
-    let Some(facts) = store.segments.back() else { return Ok(()) };
-    let name = segment_name(facts.segment);
-    let doing = || format!("write {}", store.disk.describe(&name));
-    let mut file = store.disk.open(&name).doing(doing)?;
-    let (zeroes, bytes) = (vec![0; PIECE_BYTES], file.len().doing(doing)?);
+/// Zeroes the last segment from offset `end` to the end of the file.
+async fn zero_tail<D: Disk>(store: &LogStore<D>, end: u64) -> Result<(), StoreError> {
+    let Some(info) = store.segments.back() else { return Ok(()) };
+    let name = segment_name(info.segment);
+    let operation = || format!("write {}", store.disk.describe(&name));
+    let mut file = store.disk.open(&name).context(operation)?;
+    let (zeroes, bytes) = (vec![0; CHUNK_BYTES], file.len().context(operation)?);
     let mut at = end;
     while at < bytes {
-        let piece = zeroes.get(..(bytes - at).min(PIECE_BYTES as u64) as usize).unwrap_or(&zeroes);
-        file.write_at(piece, at).doing(doing)?;
-        at += piece.len() as u64;
+        let chunk = zeroes.get(..(bytes - at).min(CHUNK_BYTES as u64) as usize).unwrap_or(&zeroes);
+        file.write_at(chunk, at).context(operation)?;
+        at += chunk.len() as u64;
     }
-    file.sync().await.doing(doing)
+    file.sync().await.context(operation)
 }
 
-/// Goes on in the last segment if only zeroes follow; else the next write begins a new one, and what stands behind
-/// the cut can never be taken for valid. What nothing says was durable is written again and synced: it may have come from the
-/// page cache, and if a sync of the process before failed, the system takes those pages for written and never writes them.
+/// Reopens the last segment for appending if only zeroes follow its records. Otherwise the next
+/// write starts a new segment, so the discarded bytes can never be mistaken for valid records.
+///
+/// Records that are not known to be durable are rewritten and synced, because they may exist only
+/// in the page cache. If a sync failed in the previous process, the kernel considers those pages
+/// clean and would never write them.
 async fn reopen_last<D: Disk>(
     store: &mut LogStore<D>,
-    unsure: Range<u64>,
-    clean: bool,
+    unconfirmed: Range<u64>,
+    is_tail_zeroed: bool,
 ) -> Result<(), StoreError> {
-    store.disk.sync_directory().await.doing(|| "sync the data directory".to_owned())?;
-    let Some(facts) = store.segments.back() else { return Ok(()) };
-    let name = segment_name(facts.segment);
-    let doing = || format!("open {}", store.disk.describe(&name));
-    let mut file = store.disk.open(&name).doing(doing)?;
-    let mut piece = vec![0; PIECE_BYTES];
-    if !unsure.is_empty() {
-        coverage::reached(Mark::UnsureRewritten);
+    store.disk.sync_directory().await.context(|| "sync the data directory".to_owned())?;
+    let Some(info) = store.segments.back() else { return Ok(()) };
+    let name = segment_name(info.segment);
+    let operation = || format!("open {}", store.disk.describe(&name));
+    let mut file = store.disk.open(&name).context(operation)?;
+    let mut chunk = vec![0; CHUNK_BYTES];
+    if !unconfirmed.is_empty() {
+        coverage::reached(Mark::UnsyncedTailRewritten);
     }
-    let mut at = unsure.start;
-    while at < unsure.end {
-        let wanted = (unsure.end - at).min(PIECE_BYTES as u64) as usize;
-        let read = file.read_at(&mut piece[..wanted], at).doing(doing)?;
-        let Some(bytes) = piece.get(..read).filter(|bytes| !bytes.is_empty()) else { break };
-        file.write_at(bytes, at).doing(doing)?;
+    let mut at = unconfirmed.start;
+    while at < unconfirmed.end {
+        let len = (unconfirmed.end - at).min(CHUNK_BYTES as u64) as usize;
+        let read = file.read_at(&mut chunk[..len], at).context(operation)?;
+        let Some(bytes) = chunk.get(..read).filter(|bytes| !bytes.is_empty()) else { break };
+        file.write_at(bytes, at).context(operation)?;
         at += read as u64;
     }
-    file.sync().await.doing(doing)?;
+    file.sync().await.context(operation)?;
     store.synced = store.group;
-    if clean {
-        let bytes = file.len().doing(doing)?;
-        store.active = Some(Active { file, offset: unsure.end, bytes });
+    if is_tail_zeroed {
+        let bytes = file.len().context(operation)?;
+        store.active = Some(ActiveSegment { file, offset: unconfirmed.end, bytes });
     }
     Ok(())
 }
 
-/// Feeds arbitrary files to recovery, for fuzzing; answers the entries it would go on with.
+/// Runs recovery on arbitrary files and returns the recovered data. Used for fuzzing.
 pub fn recover_from_bytes(files: BTreeMap<String, Vec<u8>>) -> Result<Recovered, StoreError> {
     let disk = MemoryDisk::with_files(files);
-    super::memory::at_once(open(disk, LogConfig::default())).map(|(_, recovered)| recovered)
+    super::memory::block_on(open(disk, LogConfig::default())).map(|(_, recovered)| recovered)
 }
 
-/// The files of a log that holds these entries, each synced by itself, for fuzzing and tests.
-pub fn example(
+/// Returns the files of a log that holds these entries, each synced separately. Used for fuzzing
+/// and tests.
+pub fn example_log_files(
     meta: NodeMeta,
     config: LogConfig,
     entries: impl Iterator<Item = LogEntry>,
 ) -> BTreeMap<String, Vec<u8>> {
     let disk = MemoryDisk::default();
-    let written = super::memory::at_once(async {
+    let written = super::memory::block_on(async {
         let (mut store, _) = open(disk.clone(), config).await?;
         store.save_meta(meta).await?;
         for entry in entries {
             let hard_state = Some(HardState { term: entry.term, vote: 1, commit: entry.index - 1 });
             let group = store.write_group(hard_state, &[entry]).await;
-            group.map_err(|_| StoreError::damaged(String::new(), 0, "no room"))?;
+            group.map_err(|_| StoreError::damaged(String::new(), 0, "disk full"))?;
             store.sync().await?;
         }
         Ok::<(), StoreError>(())
     });
-    written.expect("a disk in memory takes everything");
+    written.expect("in-memory writes should succeed");
     disk.files()
 }
 
@@ -691,77 +769,78 @@ pub fn example(
 mod tests {
     use super::*;
     use crate::membership::Membership;
-    use crate::storage::example;
+    use crate::storage::example_log_files;
     use crate::storage::wal::record::SECTOR_BYTES;
 
-    /// The files of a log of thirty entries in small segments, with a snapshot of entry 20 beside it.
+    /// Returns the files of a log with 30 entries in small segments, and a snapshot at entry 20.
     fn files() -> BTreeMap<String, Vec<u8>> {
         let entry = |index| LogEntry { index, term: 1, kind: 0, payload: vec![7; 40].into() };
         let meta = NodeMeta { node_id: 1, storage_id: 5, incarnation: 1, ..NodeMeta::default() };
         let config = LogConfig { segment_bytes: 512, ..LogConfig::default() };
-        let disk = MemoryDisk::with_files(example(meta, config, (1..=30).map(entry)));
+        let disk = MemoryDisk::with_files(example_log_files(meta, config, (1..=30).map(entry)));
         let state = b"state";
         let (bytes, checksum) = (state.len() as u64, crc32fast::hash(state));
-        let membership = Membership::of_voters(&[1]);
+        let membership = Membership::with_voters(&[1]);
         let meta = SnapshotMeta { index: 20, term: 1, membership, bytes, checksum };
-        let head = snapshot::Head { meta, group: 20, birth: 0 };
-        let mut file = snapshot::create(&disk, "part").expect("it is new");
-        file.write_at(state, snapshot::head_bytes(&head.meta)).expect("there is room");
-        let written = snapshot::finish(&disk, 5, &head, file, "part");
-        super::super::memory::at_once(written).expect("it is written");
+        let header = snapshot::SnapshotHeader { meta, group: 20, created_at: 0 };
+        let mut file = snapshot::create(&disk, "part").expect("create snapshot file");
+        file.write_at(state, snapshot::header_len(&header.meta)).expect("write state");
+        let written = snapshot::finish(&disk, 5, &header, file, "part");
+        super::super::memory::block_on(written).expect("finish snapshot");
         disk.files()
     }
 
-    /// A vote, and what says that it was durable, are not in one sector: if that of the vote is lost, it is missed. Found by seed 13888 of
-    /// the swarm at 712606a, where the node voted again in that term.
+    /// A vote and the record that proves its durability are in different sectors, so the loss of
+    /// the vote's sector is detected. Regression test for swarm seed 13888 at 712606a, where a node
+    /// voted twice in one term.
     #[test]
-    fn a_lost_sector_is_missed() {
+    fn lost_sector_with_vote_is_detected() {
         let meta = NodeMeta { node_id: 1, storage_id: 5, incarnation: 1, ..NodeMeta::default() };
         let vote = HardState { term: 2, vote: 3, commit: 0 };
         let disk = MemoryDisk::default();
         let entry = LogEntry { index: 1, term: 2, kind: 0, payload: Bytes::from_static(b"first") };
-        let written = super::super::memory::at_once(async {
+        let written = super::super::memory::block_on(async {
             let (mut store, _) = open(disk.clone(), LogConfig::default()).await?;
             store.save_meta(meta).await?;
-            let no_room = |_| StoreError::damaged(String::new(), 0, "no room");
-            store.write_group(Some(vote), &[]).await.map_err(no_room)?;
+            let no_space = |_| StoreError::damaged(String::new(), 0, "disk full");
+            store.write_group(Some(vote), &[]).await.map_err(no_space)?;
             store.sync().await?;
-            store.write_seal().await.map_err(no_room)?;
+            store.write_seal().await.map_err(no_space)?;
             store.sync().await?;
             let sealed = disk.files();
-            store.write_group(None, &[entry]).await.map_err(no_room)?;
+            store.write_group(None, &[entry]).await.map_err(no_space)?;
             store.sync().await?;
             Ok::<_, StoreError>((sealed, disk.files()))
         });
-        let (sealed, gone_on) = written.expect("a disk in memory takes everything");
-        for (mut files, entries) in [(sealed, 0), (gone_on, 1)] {
-            let recovered = recover_from_bytes(files.clone()).expect("it is whole");
+        let (sealed, continued) = written.expect("in-memory writes should succeed");
+        for (mut files, entries) in [(sealed, 0), (continued, 1)] {
+            let recovered = recover_from_bytes(files.clone()).expect("log should be intact");
             assert_eq!((recovered.hard_state.vote, recovered.entries.len()), (3, entries));
-            assert_eq!(recovered.notes, [""; 0], "nothing was cut off");
-            let log = files.get_mut("log-0000000000000001").expect("it is there");
+            assert_eq!(recovered.notes, [""; 0], "nothing should be discarded");
+            let log = files.get_mut("log-0000000000000001").expect("segment should exist");
             let header = HEADER_BYTES as usize;
             log[header..SECTOR_BYTES as usize].fill(0);
             assert!(matches!(recover_from_bytes(files), Err(StoreError::Damaged { .. })));
         }
     }
 
-    /// A power cut inside compaction may keep any of the segments that were being deleted. They are not needed: the log
-    /// opens all the same. One that is needed is missed.
+    /// A power failure during compaction may leave any of the segments that were being deleted. The
+    /// log must still open. A missing segment that is required must be detected.
     #[test]
-    fn segments_of_an_interrupted_compaction_are_not_needed() {
-        let whole = files();
+    fn recovery_ignores_segments_left_by_interrupted_compaction() {
+        let all_files = files();
         let segments: Vec<String> =
-            whole.keys().filter(|name| segment_of(name).is_some()).cloned().collect();
+            all_files.keys().filter(|name| segment_of(name).is_some()).cloned().collect();
         assert!(segments.len() > 6);
-        let without = |gone: &[&String]| {
-            let mut files = whole.clone();
-            gone.iter().for_each(|name| drop(files.remove(*name)));
+        let without = |removed: &[&String]| {
+            let mut files = all_files.clone();
+            removed.iter().for_each(|name| drop(files.remove(*name)));
             recover_from_bytes(files)
         };
-        for kept in [[0, 2], [1, 3], [0, 3]] {
-            let gone: Vec<&String> =
-                (0..4).filter(|at| !kept.contains(at)).map(|at| &segments[at]).collect();
-            let recovered = without(&gone).expect("what is needed is there");
+        for retained in [[0, 2], [1, 3], [0, 3]] {
+            let removed: Vec<&String> =
+                (0..4).filter(|at| !retained.contains(at)).map(|at| &segments[at]).collect();
+            let recovered = without(&removed).expect("required segments should be present");
             let indexes: Vec<u64> = recovered.entries.iter().map(|entry| entry.index).collect();
             assert_eq!(indexes, (21..=30).collect::<Vec<_>>());
             assert_eq!(recovered.hard_state.term, 1);

@@ -1,177 +1,193 @@
-//! Reads again what lies on the disk, while the node runs: rot that nobody reads is found only when it is needed.
+//! Rereads and verifies the data directory while the node runs. Otherwise, silent corruption would
+//! only be found when the data is needed.
 //!
-//! All of it is in memory as well, so what has rotted is made good from there: a snapshot of the state makes old segments and snapshots
-//! needless, and the identity is written again. The segment in use is left out: it is read once it is closed.
+//! The node has all of the data in memory, and uses that copy to repair corruption: a new snapshot
+//! makes old segments and snapshots obsolete, and `meta` is rewritten. The active segment is
+//! skipped until it is closed.
 
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::dir::{read_exactly_at, read_from};
+use super::dir::{read_exact_at, read_up_to};
 use super::wal::record::{
-    ALIGNMENT, HEADER_BYTES, Place, RECORD_HEAD_BYTES, SECTOR_BYTES, SegmentHeader, decode_head,
+    ALIGNMENT, HEADER_BYTES, RECORD_HEADER_BYTES, SECTOR_BYTES, SegmentHeader, SegmentId,
+    decode_record_header,
 };
 use super::wal::segment::segment_name;
 use super::{NodeMeta, StoreError, snapshot};
 use crate::ports::{Disk, File};
 
-/// Bytes that are read at once, and how often: a mebibyte a second, which no disk notices.
-const PIECE_BYTES: usize = 64 << 10;
-const PIECE_EVERY: Duration = Duration::from_millis(60);
+/// The size and interval of reads. About 1 MiB per second is a negligible load for any disk.
+const CHUNK_BYTES: usize = 64 << 10;
+const CHUNK_INTERVAL: Duration = Duration::from_millis(60);
 
-/// Rests after so many bytes, whatever they are of.
+/// Limits the read rate across all files.
 #[derive(Default)]
-struct Pace {
+struct Throttle {
     bytes: usize,
 }
 
-impl Pace {
-    async fn has_read(&mut self, bytes: usize) {
+impl Throttle {
+    async fn consume(&mut self, bytes: usize) {
         self.bytes += bytes.max(SECTOR_BYTES as usize);
-        if self.bytes >= PIECE_BYTES {
+        if self.bytes >= CHUNK_BYTES {
             self.bytes = 0;
-            sleep(PIECE_EVERY).await;
+            sleep(CHUNK_INTERVAL).await;
         }
     }
 }
 
-/// A file that is read again.
+/// A file to verify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
-    /// A segment that is not written any more, with its first and last group.
+pub(super) enum ScrubTarget {
+    /// A closed segment: its number, first group and last group.
     Segment(u64, u64, u64),
-    /// The snapshot of an index.
+    /// The snapshot at this index.
     Snapshot(u64),
-    /// Whose directory it is.
-    Identity,
+    /// The file `meta`.
+    Meta,
 }
 
-impl Part {
+impl ScrubTarget {
     fn name(self) -> String {
         match self {
             Self::Segment(segment, ..) => segment_name(segment),
             Self::Snapshot(index) => snapshot::name(index),
-            Self::Identity => super::dir::meta::NAME.to_owned(),
+            Self::Meta => super::dir::meta::NAME.to_owned(),
         }
     }
 }
 
-/// One round.
+/// One scrub pass.
 pub(super) struct Scrub {
     pub(super) storage_id: u128,
-    pub(super) parts: Vec<Part>,
+    pub(super) targets: Vec<ScrubTarget>,
 }
 
 impl Scrub {
-    /// The first that is not what was written, twice in a row: a disk may err once. Files that go meanwhile, or can't be opened, are passed
-    /// over.
-    pub(super) async fn run(&self, disk: &impl Disk) -> Option<(Part, StoreError)> {
-        let mut pace = Pace::default();
-        for part in &self.parts {
-            if self.check(disk, *part, &mut pace).await.is_ok() {
+    /// Returns the first file that fails verification. A failed check is retried once, because a
+    /// read error may be transient. Skips files that cannot be opened or are removed during the
+    /// pass.
+    pub(super) async fn run(&self, disk: &impl Disk) -> Option<(ScrubTarget, StoreError)> {
+        let mut throttle = Throttle::default();
+        for target in &self.targets {
+            if self.check(disk, *target, &mut throttle).await.is_ok() {
                 continue;
             }
-            let Err(error) = self.check(disk, *part, &mut pace).await else { continue };
-            // A file that is removed loses its name before it is cut.
-            if disk.open(&part.name()).is_ok() {
-                return Some((*part, error));
+            let Err(error) = self.check(disk, *target, &mut throttle).await else { continue };
+            // Ignore the error if the file is being deleted. Such a file is renamed before it is
+            // truncated, so it no longer opens.
+            if disk.open(&target.name()).is_ok() {
+                return Some((*target, error));
             }
         }
         None
     }
 
-    async fn check(&self, disk: &impl Disk, part: Part, pace: &mut Pace) -> Result<(), StoreError> {
-        let name = part.name();
+    async fn check(
+        &self,
+        disk: &impl Disk,
+        target: ScrubTarget,
+        throttle: &mut Throttle,
+    ) -> Result<(), StoreError> {
+        let name = target.name();
         let Ok(file) = disk.open(&name) else { return Ok(()) };
-        file.forget_cached();
-        let described = disk.describe(&name);
-        let damaged = |offset, why: &str| StoreError::damaged(described.clone(), offset, why);
-        match part {
-            Part::Segment(segment, first, last) => {
-                let place = Place { storage_id: self.storage_id, segment };
-                let checked = check_segment(&file, place, first..=last, pace).await;
-                checked.map_err(|(offset, why)| damaged(offset, why))
+        file.drop_cache();
+        let path = disk.describe(&name);
+        let damaged = |offset, reason: &str| StoreError::damaged(path.clone(), offset, reason);
+        match target {
+            ScrubTarget::Segment(segment, first, last) => {
+                let segment_id = SegmentId { storage_id: self.storage_id, segment };
+                let checked = check_segment(&file, segment_id, first..=last, throttle).await;
+                checked.map_err(|(offset, reason)| damaged(offset, reason))
             }
-            Part::Snapshot(index) => {
-                let head = snapshot::load_head(disk, self.storage_id, index)?;
-                let (meta, from) = (&head.meta, snapshot::head_bytes(&head.meta));
-                let read = checksum_of(&file, from, meta.bytes, pace).await;
-                let why = "the state does not match its checksum";
-                let is_whole = read.is_some_and(|checksum| checksum == meta.checksum);
-                if is_whole { Ok(()) } else { Err(damaged(from, why)) }
+            ScrubTarget::Snapshot(index) => {
+                let header = snapshot::load_header(disk, self.storage_id, index)?;
+                let (meta, from) = (&header.meta, snapshot::header_len(&header.meta));
+                let read = checksum_of(&file, from, meta.bytes, throttle).await;
+                let reason = "state checksum mismatch";
+                let is_valid = read.is_some_and(|checksum| checksum == meta.checksum);
+                if is_valid { Ok(()) } else { Err(damaged(from, reason)) }
             }
-            Part::Identity => NodeMeta::load(disk, &[name]).map(drop),
+            ScrubTarget::Meta => NodeMeta::load(disk, &[name]).map(drop),
         }
     }
 }
 
-/// Walks over the records of a closed segment, as recovery does. An error says where what is wrong.
+/// Verifies the records of a closed segment, as recovery does. On error, returns the offset and a
+/// description of the damage.
 async fn check_segment(
     file: &impl File,
-    place: Place,
+    segment_id: SegmentId,
     groups: RangeInclusive<u64>,
-    pace: &mut Pace,
+    throttle: &mut Throttle,
 ) -> Result<(), (u64, &'static str)> {
-    let front =
-        read_from(file, 0, HEADER_BYTES as usize).map_err(|_| (0, "its header can't be read"))?;
-    let header = SegmentHeader::decode(&front).filter(|header| header.segment == place.segment);
-    let header = header.ok_or((0, "its header does not match its checksum"))?;
+    let prefix =
+        read_up_to(file, 0, HEADER_BYTES as usize).map_err(|_| (0, "failed to read the header"))?;
+    let header =
+        SegmentHeader::decode(&prefix).filter(|header| header.segment == segment_id.segment);
+    let header = header.ok_or((0, "header checksum mismatch"))?;
     let mut at = HEADER_BYTES;
     for group in groups {
-        let here = |at| {
-            let head = read_exactly_at(file, at, RECORD_HEAD_BYTES)?;
-            decode_head(&head, place).filter(|head| head.number == group)
+        let header_at = |at| {
+            let record_header = read_exact_at(file, at, RECORD_HEADER_BYTES)?;
+            decode_record_header(&record_header, segment_id)
+                .filter(|record_header| record_header.number == group)
         };
-        // A seal begins the next sector.
+        // A seal starts at the next sector boundary.
         let sector = at.next_multiple_of(SECTOR_BYTES);
-        let found = [at, sector].into_iter().find_map(|at| here(at).map(|head| (at, head)));
-        let Some((from, head)) = found else {
-            return Err((at, "a record does not match its checksum, or is missing"));
+        let found = [at, sector]
+            .into_iter()
+            .find_map(|at| header_at(at).map(|record_header| (at, record_header)));
+        let Some((from, record_header)) = found else {
+            return Err((at, "record is missing or has a header checksum mismatch"));
         };
-        check_zeroes(file, at..from, pace).await?;
-        let (body, bytes) = (from + RECORD_HEAD_BYTES as u64, head.body as u64);
-        if checksum_of(file, body, bytes, pace).await != Some(head.body_crc) {
-            return Err((from, "a record does not match its checksum"));
+        check_zeroes(file, at..from, throttle).await?;
+        let (body, bytes) = (from + RECORD_HEADER_BYTES as u64, record_header.body_len as u64);
+        if checksum_of(file, body, bytes, throttle).await != Some(record_header.body_crc) {
+            return Err((from, "record checksum mismatch"));
         }
         at = (body + bytes).next_multiple_of(ALIGNMENT as u64);
     }
-    check_zeroes(file, at..header.bytes, pace).await
+    check_zeroes(file, at..header.bytes, throttle).await
 }
 
-/// Between records, and behind them, there are zeroes, and nothing is missing.
+/// Verifies that the padding in `range` is readable and contains only zeroes.
 async fn check_zeroes(
     file: &impl File,
     range: Range<u64>,
-    pace: &mut Pace,
+    throttle: &mut Throttle,
 ) -> Result<(), (u64, &'static str)> {
     let mut at = range.start;
     while at < range.end {
-        let wanted = PIECE_BYTES.min((range.end - at) as usize);
-        let piece = read_exactly_at(file, at, wanted);
-        if piece.is_none_or(|piece| piece.iter().any(|byte| *byte != 0)) {
-            return Err((at, "there is something, or nothing, where there were zeroes"));
+        let len = CHUNK_BYTES.min((range.end - at) as usize);
+        let chunk = read_exact_at(file, at, len);
+        if chunk.is_none_or(|chunk| chunk.iter().any(|byte| *byte != 0)) {
+            return Err((at, "padding is unreadable or not zero"));
         }
-        at += wanted as u64;
-        pace.has_read(wanted).await;
+        at += len as u64;
+        throttle.consume(len).await;
     }
     Ok(())
 }
 
-/// CRC-32 of so many bytes, read without haste; none if they can't be read.
+/// Computes the CRC-32 of a byte range at the throttled rate. Returns `None` if the range cannot be
+/// read.
 async fn checksum_of(
     file: &impl File,
     mut at: u64,
     mut bytes: u64,
-    pace: &mut Pace,
+    throttle: &mut Throttle,
 ) -> Option<u32> {
     let mut hasher = crc32fast::Hasher::new();
     while bytes > 0 {
-        let piece = read_exactly_at(file, at, PIECE_BYTES.min(bytes as usize))?;
-        hasher.update(&piece);
-        at += piece.len() as u64;
-        bytes -= piece.len() as u64;
-        pace.has_read(piece.len()).await;
+        let chunk = read_exact_at(file, at, CHUNK_BYTES.min(bytes as usize))?;
+        hasher.update(&chunk);
+        at += chunk.len() as u64;
+        bytes -= chunk.len() as u64;
+        throttle.consume(chunk.len()).await;
     }
     Some(hasher.finalize())
 }

@@ -1,7 +1,8 @@
-//! Frames: `length u32 · crc32 u32 (of the body) · body`. A wrong checksum or an impossible length ends the link.
+//! Framing: `length u32 · crc32 u32 (of the body) · body`. A checksum mismatch or an excessive
+//! length closes the link.
 //!
-//! Patience is for one step of a stream, be it a single byte, and not for a frame: a slow link that moves is not a dead one, a
-//! silent one is found out within a step.
+//! Timeouts apply to each read or write, not to a whole frame. A slow link stays up as long as it
+//! makes progress, and a silent one is detected within one timeout.
 
 use std::io;
 use std::time::Duration;
@@ -11,13 +12,14 @@ use steadfast_core::base::coverage::{self, Mark};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// Largest body of a frame. Raft messages, forwarded ops and chunks of snapshots are all cut to about 256 KiB; the rest is room
-/// for later releases.
+/// Maximum size of a frame body. Raft messages, forwarded ops and snapshot chunks are limited to
+/// about 256 KiB, which leaves headroom for later releases.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
-/// Largest body of a hello or a welcome: strangers may claim no more.
-pub const GREETING_BYTES_MAX: usize = 64 << 10;
-const HEAD_BYTES: usize = 8;
-/// Read at once at the most. Memory grows by it, so that a length that lies costs its sender more than us.
+/// Maximum size of a frame body during the handshake, which limits what an unknown peer can send.
+pub const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
+const HEADER_BYTES: usize = 8;
+/// Maximum size of one read. The buffer grows in steps of this size, so a forged length cannot
+/// force a large allocation.
 const STEP_BYTES: usize = 256 << 10;
 
 /// Appends a frame to a buffer.
@@ -30,74 +32,75 @@ pub fn encode(out: &mut Vec<u8>, body: &[u8]) {
 /// Writes one frame.
 ///
 /// # Errors
-/// Those of the stream; `TimedOut` if a step takes longer than `patience`.
+/// The stream's errors, or `TimedOut` if a write takes longer than `step_timeout`.
 pub async fn write<S: AsyncWrite + Unpin>(
     stream: &mut S,
     body: &[u8],
-    patience: Duration,
+    step_timeout: Duration,
 ) -> io::Result<()> {
-    let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len());
+    let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
     encode(&mut bytes, body);
-    write_encoded(stream, &bytes, patience).await
+    write_encoded(stream, &bytes, step_timeout).await
 }
 
-/// Writes frames that are encoded already.
+/// Writes frames that are already encoded.
 ///
 /// # Errors
-/// As `write`.
+/// The same errors as `write`.
 pub async fn write_encoded<S: AsyncWrite + Unpin>(
     stream: &mut S,
     bytes: &[u8],
-    patience: Duration,
+    step_timeout: Duration,
 ) -> io::Result<()> {
     let mut rest = bytes;
     while !rest.is_empty() {
-        let written = within(patience, stream.write(rest)).await?;
+        let written = with_timeout(step_timeout, stream.write(rest)).await?;
         rest = rest.get(written..).filter(|_| written > 0).ok_or(io::ErrorKind::WriteZero)?;
     }
-    within(patience, stream.flush()).await
+    with_timeout(step_timeout, stream.flush()).await
 }
 
-/// Reads one frame's body of at most `longest` bytes.
+/// Reads one frame and returns its body, which may have at most `max_len` bytes.
 ///
 /// # Errors
-/// As `Incoming::step`.
+/// The same errors as `FrameDecoder::step`.
 pub async fn read<S: AsyncRead + Unpin>(
     stream: &mut S,
-    longest: usize,
-    patience: Duration,
+    max_len: usize,
+    step_timeout: Duration,
 ) -> io::Result<Bytes> {
-    let mut incoming = Incoming::default();
+    let mut reader = FrameDecoder::default();
     loop {
-        if let Some(body) = incoming.step(stream, longest, patience).await? {
+        if let Some(body) = reader.step(stream, max_len, step_timeout).await? {
             return Ok(body);
         }
     }
 }
 
-/// A frame on its way in. It is read step by step, so that whoever waits for a large one sees that it moves.
+/// Reads frames incrementally, so that the caller can observe progress on a large one.
 #[derive(Debug, Default)]
-pub struct Incoming {
-    head: [u8; HEAD_BYTES],
+pub struct FrameDecoder {
+    header: [u8; HEADER_BYTES],
     body: Vec<u8>,
-    /// Bytes that have come, head and body.
-    come: usize,
+    /// Bytes of the current frame received so far, including the header.
+    received: usize,
 }
 
-impl Incoming {
-    /// Reads what comes next; answers the frame's body once it is whole, and is ready for the next frame then.
+impl FrameDecoder {
+    /// Performs one read. Returns the body if that completes a frame, and then resets for the next
+    /// frame.
     ///
     /// # Errors
-    /// Those of the stream; `TimedOut` if nothing comes within `patience`; `InvalidData` if the length is impossible or the
-    /// checksum does not match.
+    /// The stream's errors, `TimedOut` if no data arrives within `step_timeout`, or `InvalidData`
+    /// for an excessive length or a checksum mismatch.
     pub async fn step<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
-        longest: usize,
-        patience: Duration,
+        max_len: usize,
+        step_timeout: Duration,
     ) -> io::Result<Option<Bytes>> {
-        let buffer = match self.come.checked_sub(HEAD_BYTES) {
-            None => &mut self.head[self.come..],
+        let buffer = match self.received.checked_sub(HEADER_BYTES) {
+            None => &mut self.header[self.received..],
             Some(filled) => {
                 if filled == self.body.len() {
                     self.body.resize((filled + STEP_BYTES).min(self.length()), 0);
@@ -105,47 +108,47 @@ impl Incoming {
                 &mut self.body[filled..]
             }
         };
-        let read = within(patience, stream.read(buffer)).await?;
+        let read = with_timeout(step_timeout, stream.read(buffer)).await?;
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        self.come += read;
-        if self.come >= HEAD_BYTES && self.length() > longest {
-            return Err(invalid("a frame is longer than any can be"));
+        self.received += read;
+        if self.received >= HEADER_BYTES && self.length() > max_len {
+            return Err(invalid("frame exceeds the maximum length"));
         }
-        if self.come < HEAD_BYTES || self.come - HEAD_BYTES < self.length() {
+        if self.received < HEADER_BYTES || self.received - HEADER_BYTES < self.length() {
             return Ok(None);
         }
-        let Self { head, mut body, .. } = std::mem::take(self);
-        body.shrink_to_fit(); // the log keeps what is in it
-        if crc32fast::hash(&body) != word(head, 4) {
-            return Err(invalid("a frame's checksum does not match"));
+        let Self { header, mut body, .. } = std::mem::take(self);
+        body.shrink_to_fit(); // the in-memory log retains this buffer
+        if crc32fast::hash(&body) != read_u32(header, 4) {
+            return Err(invalid("frame checksum mismatch"));
         }
         Ok(Some(Bytes::from(body)))
     }
 
-    /// The body's length, as the head says.
+    /// Returns the body length from the header.
     fn length(&self) -> usize {
-        word(self.head, 0) as usize
+        read_u32(self.header, 0) as usize
     }
 }
 
-fn word(head: [u8; HEAD_BYTES], at: usize) -> u32 {
-    u32::from_le_bytes(head[at..at + 4].try_into().expect("the range has four bytes"))
+fn read_u32(header: [u8; HEADER_BYTES], offset: usize) -> u32 {
+    u32::from_le_bytes(header[offset..offset + 4].try_into().expect("the range has four bytes"))
 }
 
-/// What came makes no sense; whoever sent it is not talked to any further.
+/// Returns an `InvalidData` error, which closes the stream.
 pub(super) fn invalid(text: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
-/// Bounds the wait for the other side: a stream may stay silent for ever without an error.
-pub(super) async fn within<T>(
-    patience: Duration,
-    work: impl Future<Output = io::Result<T>>,
+/// Applies a timeout to an I/O operation. A dead stream can stay silent forever without an error.
+pub(super) async fn with_timeout<T>(
+    step_timeout: Duration,
+    future: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    timeout(patience, work).await.unwrap_or_else(|_| {
-        coverage::reached(Mark::StreamSilent);
+    timeout(step_timeout, future).await.unwrap_or_else(|_| {
+        coverage::reached(Mark::StreamTimedOut);
         Err(io::ErrorKind::TimedOut.into())
     })
 }
@@ -153,35 +156,35 @@ pub(super) async fn within<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::memory::at_once;
+    use crate::storage::memory::block_on;
 
-    fn read_all(mut bytes: &[u8], longest: usize) -> io::Result<Bytes> {
+    fn read_all(mut bytes: &[u8], max_len: usize) -> io::Result<Bytes> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-        let runtime = runtime.expect("a runtime, for its timers");
+        let runtime = runtime.expect("the runtime starts");
         let _entered = runtime.enter();
-        at_once(read(&mut bytes, longest, Duration::from_secs(1)))
+        block_on(read(&mut bytes, max_len, Duration::from_secs(1)))
     }
 
-    /// Bodies of any size come back; a changed bit anywhere, a cut, a length that lies do not.
     #[test]
-    fn frames_are_whole_or_refused() {
+    fn frames_round_trip_and_corruption_is_rejected() {
         for length in [0, 1, STEP_BYTES, STEP_BYTES + 1] {
-            let body: Vec<u8> = (0..length).map(|at| at as u8).collect();
+            let body: Vec<u8> = (0..length).map(|offset| offset as u8).collect();
             let mut bytes = Vec::new();
             encode(&mut bytes, &body);
-            assert_eq!(read_all(&bytes, FRAME_BYTES_MAX).expect("it is whole"), body);
+            assert_eq!(read_all(&bytes, FRAME_BYTES_MAX).expect("the frame is intact"), body);
         }
         let mut bytes = Vec::new();
         encode(&mut bytes, b"a body");
-        for at in 0..bytes.len() {
+        for offset in 0..bytes.len() {
             let mut changed = bytes.clone();
-            changed[at] ^= 1;
-            assert!(read_all(&changed, FRAME_BYTES_MAX).is_err(), "byte {at} was changed");
-            assert!(read_all(&bytes[..at], FRAME_BYTES_MAX).is_err(), "cut at {at}");
+            changed[offset] ^= 1;
+            assert!(read_all(&changed, FRAME_BYTES_MAX).is_err(), "byte {offset} was changed");
+            assert!(read_all(&bytes[..offset], FRAME_BYTES_MAX).is_err(), "truncated at {offset}");
         }
-        assert!(read_all(&bytes, 5).is_err(), "longer than allowed here");
-        let lie = [&u32::MAX.to_le_bytes()[..], &[0; 100]].concat();
-        let error = read_all(&lie, FRAME_BYTES_MAX).expect_err("no frame is that long");
+        assert!(read_all(&bytes, 5).is_err(), "exceeds the limit");
+        let oversized = [&u32::MAX.to_le_bytes()[..], &[0; 100]].concat();
+        let error =
+            read_all(&oversized, FRAME_BYTES_MAX).expect_err("the length exceeds the limit");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 }

@@ -1,186 +1,196 @@
-//! Who dials whom, and whether it may: the first frame each way after both have proven the cluster secret (`auth`).
+//! The handshake, which identifies both nodes and decides whether they may connect. It is the first
+//! frame in each direction after authentication (`auth`).
 
 use bytes::Bytes;
 use prost::Message as _;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 
 use super::InitialList;
-use crate::membership::bootstrap::{Exclusion, Heard, Record, removed};
-use crate::membership::{Member, Roster};
+use crate::membership::bootstrap::{BootstrapRecord, ExclusionReason, PeerStatus, removed_message};
+use crate::membership::{Member, MemberList};
 
-/// Version of frames and messages.
+/// The version of the peer protocol.
 pub const PROTOCOL: u32 = 9;
-/// The oldest that this release speaks as well. Who is newer than the other knows whether it still speaks the other's, so nobody refuses a
-/// later version.
+/// The oldest protocol version that this release supports. The newer of two nodes is responsible
+/// for checking compatibility, so a higher version is never rejected.
 const PROTOCOL_OLDEST: u32 = 9;
 
-/// What a node says when it dials.
+/// The dialer's handshake message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Hello {
-    /// Version.
+    /// The sender's protocol version.
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
-    /// Who dials.
+    /// The sender's id.
     #[prost(uint64, tag = "2")]
     pub from: u64,
-    /// Whom it means to reach.
+    /// The intended receiver's id.
     #[prost(uint64, tag = "3")]
     pub to: u64,
-    /// Its incarnation.
+    /// The sender's incarnation.
     #[prost(uint64, tag = "4")]
     pub incarnation: u64,
-    /// Its storage id, 16 bytes.
+    /// The sender's storage id, 16 bytes.
     #[prost(bytes = "bytes", tag = "5")]
     pub storage_id: Bytes,
-    /// Its formation record; empty while forming.
+    /// The sender's formation record; empty during bootstrap.
     #[prost(bytes = "bytes", tag = "6")]
     pub record: Bytes,
-    /// What the stream is for: 0 messages, 1 a snapshot.
+    /// The stream's purpose: 0 for messages, 1 for a snapshot.
     #[prost(uint32, tag = "7")]
     pub purpose: u32,
-    /// Who is a member, as far as it knows; empty while forming.
+    /// The sender's member list; empty during bootstrap.
     #[prost(bytes = "bytes", tag = "8")]
-    pub roster: Bytes,
-    /// The highest semantics level that its release knows.
+    pub member_list: Bytes,
+    /// The highest semantics level that the sender supports.
     #[prost(uint32, tag = "9")]
     pub level: u32,
-    /// Its `--cluster` list, while it is forming.
+    /// The sender's `--cluster` list, only during bootstrap.
     #[prost(message, optional, tag = "20")]
     pub initial_list: Option<InitialList>,
 }
 
-/// The answer.
+/// The listener's response to a `Hello`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Welcome {
-    /// Who answers, as in `Hello`; its purpose says nothing.
+    /// The listener's identity. Its `purpose` is unused.
     #[prost(message, optional, tag = "1")]
     pub hello: Option<Hello>,
-    /// Why the stream is refused; empty if it is not.
+    /// The reason for rejecting the stream; empty if it is accepted.
     #[prost(string, tag = "2")]
-    pub refusal: String,
-    /// What a node needs to know that is no member by its disk: 1 there is a cluster, and it knows this id with another disk;
-    /// 2 there is a cluster, and it does not know this id; 3 it has removed this id. 0 otherwise.
+    pub rejection: String,
+    /// Why the listener's cluster excludes the dialer: 1 if its id belongs to another disk, 2 if
+    /// its id is unknown, 3 if it was removed. 0 if it is not excluded.
     #[prost(uint32, tag = "3")]
     pub excluded: u32,
-    /// Of the cluster that says so: its record's id.
+    /// The id of the listener's formation record.
     #[prost(uint64, tag = "4")]
     pub cluster: u64,
-    /// Its voters, as far as the log of who answers makes them known for ever; none if it goes by what it was told when it joined.
+    /// The voters that are final in the listener's log. Empty if the listener is still using the
+    /// member list that it received when it joined.
     #[prost(uint64, repeated, tag = "5")]
     pub voters: Vec<u64>,
-    /// Where those voters are, for one that was removed: most of them must say so before it believes it.
+    /// The voters' addresses, sent to a removed node so that it can get confirmation from a
+    /// majority.
     #[prost(message, repeated, tag = "6")]
-    pub places: Vec<Place>,
-    /// On a stream for a snapshot: what is held of one that broke off. Who sends the same goes on from there.
+    pub addresses: Vec<MemberAddress>,
+    /// On a snapshot stream, the progress of an interrupted transfer. If the dialer is sending the
+    /// same snapshot, it resumes the transfer.
     #[prost(message, optional, tag = "7")]
-    pub held: Option<Held>,
+    pub partial_snapshot: Option<PartialSnapshot>,
 }
 
-/// What a node holds of a snapshot that has not come to its end.
+/// A partially received snapshot.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Held {
-    /// Its index.
+pub struct PartialSnapshot {
+    /// The snapshot's index.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// Its term.
+    /// The snapshot's term.
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// Length of the whole state.
+    /// Total size of the snapshot data, in bytes.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
-    /// CRC-32 of the whole state.
+    /// CRC-32 of the complete snapshot data.
     #[prost(uint32, tag = "4")]
     pub checksum: u32,
-    /// How much of the state is there, from its beginning on.
+    /// Length of the prefix received so far.
     #[prost(uint64, tag = "5")]
-    pub come: u64,
+    pub received_bytes: u64,
 }
 
-/// Where a member is reached.
+/// A member's peer address.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Place {
-    /// Its id.
+pub struct MemberAddress {
+    /// The node id.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Its host.
+    /// The host name or IP address.
     #[prost(string, tag = "2")]
     pub host: String,
-    /// Its port for peers.
+    /// The port for peers.
     #[prost(uint32, tag = "3")]
     pub port: u32,
 }
 
-/// What a stream is for.
+/// The kind of traffic on a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Purpose {
+pub enum StreamPurpose {
     /// Raft messages and ops.
     Messages,
     /// One snapshot.
     Snapshot,
 }
 
-/// Who this node is, at handshakes.
+/// This node's identity and view of the cluster, as used in handshakes.
 #[derive(Clone, Debug)]
-pub struct Identity {
-    /// Own id.
+pub struct NodeIdentity {
+    /// This node's id.
     pub node_id: u64,
-    /// Own incarnation.
+    /// This node's incarnation.
     pub incarnation: u64,
-    /// Own storage id.
+    /// This node's storage id.
     pub storage_id: u128,
     /// The formation record, once formed.
-    pub record: Option<Record>,
-    /// Who is a member, as far as that is known here for ever; nobody before the cluster has formed. Peers are told this one.
-    pub roster: Roster,
-    /// The same by the newest that a peer told: nobody is shut out by it, but whoever is new in it is listened to.
-    pub heard: Roster,
-    /// The voters, as far as the own log makes them known for ever.
+    pub record: Option<BootstrapRecord>,
+    /// The latest final member list, which is sent to peers. Empty before the cluster has formed.
+    pub member_list: MemberList,
+    /// The newest member list received from a peer. It is used only to admit new members, never to
+    /// exclude one.
+    pub peer_list: MemberList,
+    /// The voters that are final in the local log.
     pub voters: Vec<u64>,
-    /// The highest semantics level that this release knows.
+    /// The highest semantics level that this release supports.
     pub level: u32,
-    /// The one that the log has come to: who knows less can't go on with it.
+    /// The log's current semantics level. Peers that do not support it are rejected.
     pub level_reached: u32,
 }
 
-/// Why a node refuses the hello of an authenticated peer. The message is logged and sent back to the peer.
+/// The reason for rejecting the hello of an authenticated peer. The message is logged and sent back
+/// to the peer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
     #[error(
-        "node {peer} speaks version {protocol} between nodes, this one {PROTOCOL_OLDEST} to {PROTOCOL}"
+        "node {peer} uses peer protocol version {protocol}, but this node supports \
+         {PROTOCOL_OLDEST} to {PROTOCOL}"
     )]
     OldProtocol { peer: u64, protocol: u32 },
-    #[error("node {peer} meant to reach node {meant}, but this is node {own}: check --cluster")]
-    WrongNode { peer: u64, meant: u64, own: u64 },
-    #[error("a peer calls itself node {0}: check --node-id")]
+    #[error(
+        "node {peer} tried to reach node {intended}, but this is node {local}: check --cluster"
+    )]
+    WrongNode { peer: u64, intended: u64, local: u64 },
+    #[error("a peer claims the invalid node id {0}: check --node-id")]
     InvalidId(u64),
     #[error(
-        "node {peer} runs a release that knows semantics levels up to {level}, and the cluster has come to level {needed}: start it with \
-         the release that the others run"
+        "node {peer} supports semantics levels up to {level}, but the cluster is at level \
+         {needed}: upgrade it to the release that the other nodes run"
     )]
     OlderRelease { peer: u64, level: u32, needed: u32 },
     #[error(
-        "node {peer} says that this is its start number {start}, but the cluster knows another one with number {last}: \
-         its disk went back in time. Its data directory is an older copy, which has lost what it promised: start it \
-         with the newest one, or replace node {peer} by a new one with an empty directory (steadfast cluster replace)"
+        "node {peer} reports run number {start}, but the cluster has seen a different run with \
+         number {last}: its disk went back in time. Its data directory is an older copy and may \
+         lack acknowledged data. Start it from the latest directory, or replace node {peer} with \
+         a new node that has an empty directory (steadfast cluster replace)"
     )]
     OlderCopy { peer: u64, start: u64, last: u64 },
-    #[error("a hello without a storage id")]
+    #[error("the hello has no storage id")]
     NoStorageId,
-    #[error("a hello with a broken record")]
-    BrokenRecord,
-    #[error("a hello with a broken roster")]
-    BrokenRoster,
+    #[error("the hello has an invalid formation record")]
+    InvalidRecord,
+    #[error("the hello has an invalid member list")]
+    InvalidMemberList,
     #[error(
-        "node {0} belongs to another cluster: check --cluster of both. If one of them is new, give it an empty directory and \
-         start it with --join"
+        "node {0} belongs to another cluster: check --cluster on both nodes. If one of them is \
+         new, give it an empty directory and start it with --join"
     )]
     OtherCluster(u64),
-    #[error("node {0} has another disk than the one it joined with")]
+    #[error("node {0} has a different disk from the one it joined with")]
     OtherDisk(u64),
-    #[error("{text}", text = removed(*.0))]
+    #[error("{text}", text = removed_message(*.0))]
     Removed(u64),
-    #[error("node {0} is no member by what this node knows")]
+    #[error("node {0} is not in this node's member list")]
     NotMember(u64),
     #[error(
         "node {0} is not in this node's --cluster: all members must be started with the same list"
@@ -188,9 +198,9 @@ pub(super) enum HandshakeError {
     NotListed(u64),
 }
 
-impl Identity {
-    /// The hello to a peer.
-    pub fn hello(&self, to: u64, purpose: Purpose) -> Hello {
+impl NodeIdentity {
+    /// Builds the hello for a peer.
+    pub fn hello(&self, to: u64, purpose: StreamPurpose) -> Hello {
         Hello {
             protocol: PROTOCOL,
             from: self.node_id,
@@ -198,87 +208,103 @@ impl Identity {
             incarnation: self.incarnation,
             storage_id: Bytes::copy_from_slice(&self.storage_id.to_le_bytes()),
             record: self.record.as_ref().map_or_else(Bytes::new, |record| record.encode().into()),
-            purpose: u32::from(purpose == Purpose::Snapshot),
-            roster: self.record.as_ref().map_or_else(Bytes::new, |_| self.roster.encode().into()),
+            purpose: u32::from(purpose == StreamPurpose::Snapshot),
+            member_list: self
+                .record
+                .as_ref()
+                .map_or_else(Bytes::new, |_| self.member_list.encode().into()),
             level: self.level,
             initial_list: None,
         }
     }
 
-    /// The answer to a peer's hello. Storage ids are told to nobody but members (who show that they are by their own), and to
-    /// whoever may become one while the cluster forms: with them anybody could speak in a member's name.
-    pub fn welcome(&self, hello: &Hello, refusal: String) -> Welcome {
+    /// Builds the response to a peer's hello. A storage id can be used to impersonate a member.
+    /// Storage ids are therefore sent only to members, which identify themselves with their own
+    /// storage id, and to prospective members during bootstrap.
+    pub fn welcome(&self, hello: &Hello, rejection: String) -> Welcome {
         let excluded = self.exclusion(hello);
-        let mut own = self.hello(hello.from, Purpose::Messages);
-        if excluded.is_some() || !refusal.is_empty() {
-            own = Hello { protocol: own.protocol, from: own.from, to: own.to, ..Hello::default() };
+        let mut local = self.hello(hello.from, StreamPurpose::Messages);
+        if excluded.is_some() || !rejection.is_empty() {
+            local = Hello {
+                protocol: local.protocol,
+                from: local.from,
+                to: local.to,
+                ..Hello::default()
+            };
         }
         Welcome {
-            hello: Some(own),
-            refusal,
-            excluded: excluded.map_or(0, |why| why as u32),
-            cluster: self.record.as_ref().map_or(0, Record::id),
+            hello: Some(local),
+            rejection,
+            excluded: excluded.map_or(0, |reason| reason as u32),
+            cluster: self.record.as_ref().map_or(0, BootstrapRecord::id),
             voters: self.voters.clone(),
-            places: if excluded == Some(Exclusion::Removed) { self.places() } else { Vec::new() },
-            held: None,
+            addresses: if excluded == Some(ExclusionReason::Removed) {
+                self.addresses()
+            } else {
+                Vec::new()
+            },
+            partial_snapshot: None,
         }
     }
 
-    /// Where the voters are, as far as the log says it.
-    fn places(&self) -> Vec<Place> {
-        let voters = self.roster.iter().filter(|(id, _)| self.voters.contains(id));
-        let places = voters.map(|(id, listed)| Place {
+    /// Returns the known addresses of the voters.
+    fn addresses(&self) -> Vec<MemberAddress> {
+        let voters = self.member_list.iter().filter(|(id, _)| self.voters.contains(id));
+        let addresses = voters.map(|(id, listed)| MemberAddress {
             id,
             host: listed.host.clone(),
             port: u32::from(listed.port),
         });
-        places.filter(|place| !place.host.is_empty()).collect()
+        addresses.filter(|address| !address.host.is_empty()).collect()
     }
 
-    /// Whether the asker's cluster is another one, and has this node's id with another disk: it means this node, and may be right.
-    pub fn is_claimed(&self, hello: &Hello) -> bool {
-        let theirs = Record::decode(&hello.record);
-        let is_other = |own: &Record| theirs.is_some_and(|theirs| theirs.id() != own.id());
-        let known =
-            Roster::decode(&hello.roster).and_then(|roster| roster.storage_of(self.node_id));
+    /// Whether the sender belongs to another cluster that lists this node's id with a different
+    /// disk. If so, this node may have lost its data.
+    pub fn is_claimed_by_other_cluster(&self, hello: &Hello) -> bool {
+        let remote = BootstrapRecord::decode(&hello.record);
+        let is_other =
+            |local: &BootstrapRecord| remote.is_some_and(|remote| remote.id() != local.id());
+        let known = MemberList::decode(&hello.member_list)
+            .and_then(|member_list| member_list.storage_of(self.node_id));
         self.record.as_ref().is_some_and(is_other)
             && hello.to == self.node_id
             && known.is_some_and(|known| known != self.storage_id)
     }
 
-    /// Whether this node's cluster shuts the asker out. It says nothing to members of another cluster, who may have got the wrong number.
-    fn exclusion(&self, hello: &Hello) -> Option<Exclusion> {
-        let own = self.record.as_ref()?;
-        let theirs = Record::decode(&hello.record).map(|record| record.id());
+    /// Returns the reason why this cluster excludes the sender, if it does. Returns `None` for
+    /// members of other clusters, because they may simply have dialled the wrong address.
+    fn exclusion(&self, hello: &Hello) -> Option<ExclusionReason> {
+        let local = self.record.as_ref()?;
+        let remote = BootstrapRecord::decode(&hello.record).map(|record| record.id());
         let is_forming = hello.record.is_empty();
-        if !is_forming && theirs != Some(own.id()) || is_planted(Canary::WipedNodeTaken) {
+        if !is_forming && remote != Some(local.id()) || is_injected(Canary::WipedNodeAccepted) {
             return None;
         }
         let storage = hello.storage();
         if let Some(known) = self.storage_of(hello.from) {
-            return (storage != Some(known)).then_some(Exclusion::Replaced);
+            return (storage != Some(known)).then_some(ExclusionReason::Replaced);
         }
-        match self.roster.former_storage_of(hello.from) {
-            None => Some(Exclusion::Unknown),
-            Some(_) if is_planted(Canary::RemovalNotTold) => Some(Exclusion::Unknown),
-            Some(former) if storage == Some(former) => Some(Exclusion::Removed),
-            Some(_) => Some(Exclusion::Replaced),
+        match self.member_list.former_storage_of(hello.from) {
+            None => Some(ExclusionReason::Unknown),
+            Some(_) if is_injected(Canary::RemovalNotSent) => Some(ExclusionReason::Unknown),
+            Some(former) if storage == Some(former) => Some(ExclusionReason::Removed),
+            Some(_) => Some(ExclusionReason::Replaced),
         }
     }
 
-    /// Checks what a peer says of itself; `known` is the highest incarnation heard of it.
+    /// Validates a peer's hello. `known` is the highest incarnation seen for that peer.
     ///
     /// # Errors
-    /// The reason for refusing the peer.
-    pub(super) fn check(&self, hello: &Hello, known: u64) -> Result<Heard, HandshakeError> {
-        let (own, peer) = (self.node_id, hello.from);
+    /// Returns the reason for rejecting the peer.
+    pub(super) fn check(&self, hello: &Hello, known: u64) -> Result<PeerStatus, HandshakeError> {
+        let (local, peer) = (self.node_id, hello.from);
         if hello.protocol < PROTOCOL_OLDEST {
             return Err(HandshakeError::OldProtocol { peer, protocol: hello.protocol });
         }
-        if hello.to != own {
-            return Err(HandshakeError::WrongNode { peer, meant: hello.to, own });
+        if hello.to != local {
+            return Err(HandshakeError::WrongNode { peer, intended: hello.to, local });
         }
-        if peer == own || peer == 0 {
+        if peer == local || peer == 0 {
             return Err(HandshakeError::InvalidId(peer));
         }
         if hello.level < self.level_reached {
@@ -288,90 +314,103 @@ impl Identity {
                 needed: self.level_reached,
             });
         }
-        // Starts are counted in the upper half, and each draws the lower one: two draws for one start are of two directories.
+        // The upper half counts restarts and the lower half is random. Equal counts with different
+        // lower halves indicate two copies of the same directory.
         let (start, last) = (hello.incarnation >> 32, known >> 32);
         let older =
             hello.incarnation < known || (start == last && hello.incarnation != known && last > 0);
-        if older && !is_planted(Canary::OlderCopyTaken) {
-            coverage::reached(Mark::OlderCopyRefused);
+        if older && !is_injected(Canary::OlderCopyAccepted) {
+            coverage::reached(Mark::OlderCopyRejected);
             return Err(HandshakeError::OlderCopy { peer, start, last });
         }
         let storage = hello.storage().ok_or(HandshakeError::NoStorageId)?;
         if hello.record.is_empty() {
-            return Ok(Heard::Forming(storage));
+            return Ok(PeerStatus::Forming(storage));
         }
-        let record = Record::decode(&hello.record).ok_or(HandshakeError::BrokenRecord)?;
-        let roster = Roster::decode(&hello.roster).ok_or(HandshakeError::BrokenRoster)?;
-        // Its id is told to anybody; the storage ids in it only to members.
-        if let Some(own) = &self.record
-            && *own != record
+        let record = BootstrapRecord::decode(&hello.record).ok_or(HandshakeError::InvalidRecord)?;
+        let member_list =
+            MemberList::decode(&hello.member_list).ok_or(HandshakeError::InvalidMemberList)?;
+        // Compare the whole record. Its id is public, but only members know the storage ids in it.
+        if let Some(local) = &self.record
+            && *local != record
         {
             return Err(HandshakeError::OtherCluster(peer));
         }
-        let is_new = self.record.is_none() || self.is_news(&roster);
-        let told = || roster.storage_of(peer).filter(|_| is_new && !self.roster.is_gone(peer));
-        match self.storage_of(peer).or_else(told) {
-            Some(known) if known == storage => Ok(Heard::Formed { record, roster }),
-            Some(_) if is_planted(Canary::WipedNodeTaken) => Ok(Heard::Formed { record, roster }),
+        let is_new = self.record.is_none() || self.is_newer_list(&member_list);
+        let reported = || {
+            member_list.storage_of(peer).filter(|_| is_new && !self.member_list.is_removed(peer))
+        };
+        match self.storage_of(peer).or_else(reported) {
+            Some(known) if known == storage => Ok(PeerStatus::Formed { record, member_list }),
+            Some(_) if is_injected(Canary::WipedNodeAccepted) => {
+                Ok(PeerStatus::Formed { record, member_list })
+            }
             Some(_) => Err(HandshakeError::OtherDisk(peer)),
-            None if self.roster.is_gone(peer) => Err(HandshakeError::Removed(peer)),
+            None if self.member_list.is_removed(peer) => Err(HandshakeError::Removed(peer)),
             None => Err(HandshakeError::NotMember(peer)),
         }
     }
 
-    /// The disk with which a node is a member, by what is known or was told.
+    /// Returns a member's storage id, from the local member list or else from a peer's.
     pub fn storage_of(&self, id: u64) -> Option<u128> {
-        let told = || self.heard.storage_of(id).filter(|_| !self.roster.is_gone(id));
-        self.roster.storage_of(id).or_else(told)
+        let reported =
+            || self.peer_list.storage_of(id).filter(|_| !self.member_list.is_removed(id));
+        self.member_list.storage_of(id).or_else(reported)
     }
 
-    /// Whether a roster that a peer tells is of a later change than all that is known: this node may have been away.
-    pub fn is_news(&self, told: &Roster) -> bool {
-        told.is_newer_than(&self.roster)
-            && told.is_newer_than(&self.heard)
-            && !is_planted(Canary::RosterNotHeard)
+    /// Whether a peer's member list is newer than all known lists, as happens after this node was
+    /// unreachable.
+    pub fn is_newer_list(&self, reported: &MemberList) -> bool {
+        reported.is_newer_than(&self.member_list)
+            && reported.is_newer_than(&self.peer_list)
+            && !is_injected(Canary::MemberGossipIgnored)
     }
 }
 
 impl Hello {
-    /// The sender's disk.
+    /// Returns the sender's storage id, or `None` if it is malformed.
     pub fn storage(&self) -> Option<u128> {
         let bytes: Option<[u8; 16]> = self.storage_id.as_ref().try_into().ok();
         bytes.map(u128::from_le_bytes)
     }
 
-    /// From a frame.
+    /// Decodes a frame body.
     pub fn from_bytes(bytes: Bytes) -> Option<Self> {
         Self::decode(bytes).ok()
     }
 
-    /// To a frame.
+    /// Encodes a frame body.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.encode_to_vec()
     }
 }
 
 impl Welcome {
-    /// Whether a cluster shuts the asker out, and why. One that is formed listens to its own cluster only.
-    pub fn excluded(&self, own: Option<&Record>) -> Option<Heard> {
-        if own.is_some_and(|own| own.id() != self.cluster) {
+    /// Returns the exclusion that this response reports, if any. A member ignores exclusions from
+    /// other clusters.
+    pub fn excluded(&self, local: Option<&BootstrapRecord>) -> Option<PeerStatus> {
+        if local.is_some_and(|local| local.id() != self.cluster) {
             return None;
         }
-        let all = [Exclusion::Replaced, Exclusion::Unknown, Exclusion::Removed];
-        let why = all.into_iter().find(|why| *why as u32 == self.excluded)?;
-        let places = self.places.iter().filter_map(|Place { id, host, port }| {
+        let all = [ExclusionReason::Replaced, ExclusionReason::Unknown, ExclusionReason::Removed];
+        let reason = all.into_iter().find(|exclusion| *exclusion as u32 == self.excluded)?;
+        let addresses = self.addresses.iter().filter_map(|MemberAddress { id, host, port }| {
             let port = u16::try_from(*port).ok()?;
             Some(Member { id: *id, host: host.clone(), port })
         });
-        Some(Heard::Excluded { why, voters: self.voters.clone(), places: places.collect() })
+        Some(PeerStatus::Excluded {
+            reason,
+            voters: self.voters.clone(),
+            addresses: addresses.collect(),
+        })
     }
 
-    /// From a frame.
+    /// Decodes a frame body.
     pub fn from_bytes(bytes: Bytes) -> Option<Self> {
         Self::decode(bytes).ok()
     }
 
-    /// To a frame.
+    /// Encodes a frame body.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.encode_to_vec()
     }
@@ -381,79 +420,87 @@ impl Welcome {
 mod tests {
     use super::*;
 
-    fn identity(node_id: u64, record: Option<Record>) -> Identity {
-        let roster =
-            record.as_ref().map(|record| Roster::founding(record, &[], &Roster::default()));
-        let (storage_id, roster) = (u128::from(node_id), roster.unwrap_or_default());
-        Identity {
+    fn identity(node_id: u64, record: Option<BootstrapRecord>) -> NodeIdentity {
+        let initial_list =
+            record.as_ref().map(|record| MemberList::initial(record, &[], &MemberList::default()));
+        let (storage_id, member_list) = (u128::from(node_id), initial_list.unwrap_or_default());
+        NodeIdentity {
             node_id,
             incarnation: 5,
             storage_id,
             record,
-            roster,
-            heard: Roster::default(),
+            member_list,
+            peer_list: MemberList::default(),
             voters: Vec::new(),
             level: 1,
             level_reached: 1,
         }
     }
 
-    /// Wrong receiver, older incarnation, another cluster, another disk: each is refused in words.
     #[test]
-    fn strangers_are_refused() {
-        let record = Record::decode(&[&1_u64.to_le_bytes()[..], &1_u128.to_le_bytes()].concat());
+    fn invalid_hellos_are_rejected() {
+        let record =
+            BootstrapRecord::decode(&[&1_u64.to_le_bytes()[..], &1_u128.to_le_bytes()].concat());
         let (one, two) = (identity(1, record.clone()), identity(2, None));
-        let hello = one.hello(2, Purpose::Messages);
-        assert!(matches!(two.check(&hello, 5), Ok(Heard::Formed { .. })));
-        let refused = |hello: Hello, known| {
-            two.check(&hello, known).expect_err("it must be refused").to_string()
+        let hello = one.hello(2, StreamPurpose::Messages);
+        assert!(matches!(two.check(&hello, 5), Ok(PeerStatus::Formed { .. })));
+        let rejection_of = |hello: Hello, known| {
+            two.check(&hello, known).expect_err("the hello is rejected").to_string()
         };
-        assert!(refused(Hello { to: 3, ..hello.clone() }, 0).contains("node 3"));
-        assert!(refused(hello.clone(), 6).contains("back in time"));
-        assert!(refused(Hello { protocol: 4, ..hello.clone() }, 0).contains("version 4"));
-        assert!(refused(Hello { level: 0, ..hello.clone() }, 0).contains("up to 0"));
+        assert!(rejection_of(Hello { to: 3, ..hello.clone() }, 0).contains("node 3"));
+        assert!(rejection_of(hello.clone(), 6).contains("back in time"));
+        assert!(rejection_of(Hello { protocol: 4, ..hello.clone() }, 0).contains("version 4"));
+        assert!(rejection_of(Hello { level: 0, ..hello.clone() }, 0).contains("up to 0"));
         let later = Hello { protocol: PROTOCOL + 1, level: 2, ..hello.clone() };
-        assert!(two.check(&later, 5).is_ok(), "who is newer knows what this one speaks");
+        assert!(two.check(&later, 5).is_ok(), "a newer protocol version is accepted");
         let disk = Bytes::copy_from_slice(&77_u128.to_le_bytes());
-        assert!(refused(Hello { storage_id: disk, ..hello.clone() }, 0).contains("another disk"));
-        let other = identity(2, Some(Record::alone(2, 2)));
+        assert!(
+            rejection_of(Hello { storage_id: disk, ..hello.clone() }, 0).contains("different disk")
+        );
+        let other = identity(2, Some(BootstrapRecord::single_node(2, 2)));
         assert!(matches!(other.check(&hello, 0), Err(HandshakeError::OtherCluster(1))));
     }
 
-    /// A cluster says that an id was removed to the disk that had it, and only to that; to another cluster it says nothing, and that one
-    /// would not listen. (A member that got the wrong number ended for ever because another cluster had once had a node of its id.)
+    /// A removal is reported only to a node that has the removed member's storage id, and never
+    /// across clusters. Regression test: a member dialled the wrong address and was fenced, because
+    /// the cluster at that address had once removed a node with the same id.
     #[test]
-    fn removals_concern_the_own_cluster() {
-        let record = Record::alone(1, 1);
+    fn removal_is_reported_only_within_the_cluster() {
+        let record = BootstrapRecord::single_node(1, 1);
         let mut one = identity(1, Some(record.clone()));
-        let two = crate::membership::Listed { storage_id: 2, ..Default::default() };
+        let two = crate::membership::MemberEntry { storage_id: 2, ..Default::default() };
         let (host, port) = ("one".to_owned(), 7);
-        let own = crate::membership::Listed { storage_id: 1, host, port, ..Default::default() };
-        let news = vec![(1, own), (2, two)];
-        one.roster = one.roster.after(5, news, &[1, 2]).after(9, Vec::new(), &[1]);
+        let local =
+            crate::membership::MemberEntry { storage_id: 1, host, port, ..Default::default() };
+        let changes = vec![(1, local), (2, two)];
+        one.member_list =
+            one.member_list.with_change(5, changes, &[1, 2]).with_change(9, Vec::new(), &[1]);
         one.voters = vec![1];
-        let said = |hello: &Hello, own: &Record| match one
+        let exclusion_of = |hello: &Hello, local: &BootstrapRecord| match one
             .welcome(hello, String::new())
-            .excluded(Some(own))
+            .excluded(Some(local))
         {
-            Some(Heard::Excluded { why, .. }) => Some(why),
+            Some(PeerStatus::Excluded { reason, .. }) => Some(reason),
             _ => None,
         };
-        let former = identity(2, Some(record.clone())).hello(1, Purpose::Messages);
-        assert_eq!(said(&former, &record), Some(Exclusion::Removed));
-        let places = one.welcome(&former, String::new()).places;
+        let former = identity(2, Some(record.clone())).hello(1, StreamPurpose::Messages);
+        assert_eq!(exclusion_of(&former, &record), Some(ExclusionReason::Removed));
+        let addresses = one.welcome(&former, String::new()).addresses;
         assert_eq!(
-            places,
-            [Place { id: 1, host: "one".to_owned(), port: 7 }],
-            "whom to ask as well"
+            addresses,
+            [MemberAddress { id: 1, host: "one".to_owned(), port: 7 }],
+            "the voters' addresses are included"
         );
         let other_disk = Bytes::copy_from_slice(&77_u128.to_le_bytes());
         let wiped = Hello { storage_id: other_disk, record: Bytes::new(), ..former.clone() };
         let welcome = one.welcome(&wiped, String::new());
-        assert_eq!((welcome.excluded, welcome.places), (Exclusion::Replaced as u32, Vec::new()));
-        let other = Record::alone(2, 2);
-        let stranger = identity(2, Some(other.clone())).hello(1, Purpose::Messages);
-        assert_eq!(one.welcome(&stranger, String::new()).excluded, 0);
-        assert_eq!(said(&former, &other), None, "it is of another cluster");
+        assert_eq!(
+            (welcome.excluded, welcome.addresses),
+            (ExclusionReason::Replaced as u32, Vec::new())
+        );
+        let other = BootstrapRecord::single_node(2, 2);
+        let foreign = identity(2, Some(other.clone())).hello(1, StreamPurpose::Messages);
+        assert_eq!(one.welcome(&foreign, String::new()).excluded, 0);
+        assert_eq!(exclusion_of(&former, &other), None, "other clusters are ignored");
     }
 }

@@ -1,12 +1,13 @@
-//! The `--cluster` list of a forming node. Nodes compare their lists before any of them records a cluster.
+//! The `--cluster` list of a bootstrapping node. Nodes compare their lists before any of them
+//! commits to a cluster.
 
 use std::fmt;
 
-use super::handshake::Place;
-use crate::membership::bootstrap::Claim;
+use super::handshake::MemberAddress;
+use crate::membership::bootstrap::PeerClaim;
 use crate::membership::{HOST_BYTES_MAX, Member};
 
-/// A message shows no more members of a list than this.
+/// Maximum number of members shown in a message.
 const SHOWN_MAX: usize = 32;
 
 /// The members with which a node was started.
@@ -14,43 +15,46 @@ const SHOWN_MAX: usize = 32;
 pub struct InitialList {
     /// Sorted by id.
     #[prost(message, repeated, tag = "1")]
-    members: Vec<Place>,
-    /// Whether the node has reached each of the others at the address in this list.
+    members: Vec<MemberAddress>,
+    /// Whether the node has reached every other member at the address in this list.
     #[prost(bool, tag = "2")]
     is_confirmed: bool,
 }
 
 impl InitialList {
-    /// `is_confirmed` says that the node has reached all other members at these addresses.
+    /// Creates a list. `is_confirmed` means that the node has reached all other members at these
+    /// addresses.
     pub fn new(members: &[Member], is_confirmed: bool) -> Self {
-        let place = |Member { id, host, port }: &Member| Place {
+        let address = |Member { id, host, port }: &Member| MemberAddress {
             id: *id,
             host: host.clone(),
             port: u32::from(*port),
         };
-        let mut members: Vec<Place> = members.iter().map(place).collect();
+        let mut members: Vec<MemberAddress> = members.iter().map(address).collect();
         members.sort_by_key(|member| member.id);
         Self { members, is_confirmed }
     }
 
-    /// Whether the list names this node.
+    /// Whether the list includes node `id`.
     pub(super) fn contains(&self, id: u64) -> bool {
         self.ids().any(|listed| listed == id)
     }
 
-    /// Whether nodes with these two lists may form a cluster. Addresses may differ only if both lists have been seen to work, as with
-    /// NAT or with `0.0.0.0` as a node's own host.
+    /// Whether nodes with these two lists may form a cluster. Addresses may differ, as they do with
+    /// NAT or when a node lists its own host as `0.0.0.0`, but only if both lists are confirmed to
+    /// work.
     pub(super) fn matches(&self, other: &Self) -> bool {
         self.members == other.members
             || self.is_confirmed && other.is_confirmed && self.ids().eq(other.ids())
     }
 
-    /// The message with both lists, if that of `peer` does not match this one.
-    pub(super) fn conflict(&self, peer: u64, theirs: &Self) -> Option<Claim> {
-        (!self.matches(theirs)).then(|| {
-            Claim::OtherList(format!(
-                "node {peer} was started with --cluster {theirs}, but this node with --cluster {self}. No cluster has been formed: \
-                 restart the node whose list is wrong with the right one. It can keep its id and its directory"
+    /// Returns a message that shows both lists if the list of `peer` does not match this one.
+    pub(super) fn conflict(&self, peer: u64, remote: &Self) -> Option<PeerClaim> {
+        (!self.matches(remote)).then(|| {
+            PeerClaim::OtherList(format!(
+                "node {peer} was started with --cluster {remote}, but this node with --cluster \
+                 {self}. No cluster has been formed: restart the node whose list is wrong with \
+                 the right one. It can keep its id and its directory"
             ))
         })
     }
@@ -60,13 +64,16 @@ impl InitialList {
     }
 }
 
-/// The form of `--cluster`. A list may come from an unauthenticated peer, so the text is bounded and has no control characters.
+/// Uses the syntax of `--cluster`. A list may come from an unauthenticated peer, so the output is
+/// bounded and has no control characters.
 impl fmt::Display for InitialList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, Place { id, host, port }) in self.members.iter().take(SHOWN_MAX).enumerate() {
+        for (index, MemberAddress { id, host, port }) in
+            self.members.iter().take(SHOWN_MAX).enumerate()
+        {
             let host: String = host.escape_debug().take(HOST_BYTES_MAX).collect();
             let host = if host.contains(':') { format!("[{host}]") } else { host };
-            write!(f, "{}{id}={host}:{port}", if at == 0 { "" } else { "," })?;
+            write!(f, "{}{id}={host}:{port}", if index == 0 { "" } else { "," })?;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
-//! Links between nodes: each node dials each peer for what it sends, so every direction is one ordered stream; a snapshot
-//! travels on a stream of its own, or on several if they break. Frames are bounded and checksummed. A link that is silent for too
-//! long is dropped and dialled anew: TCP alone may stay dead without ever saying so.
+//! Connections between nodes. Each node dials each peer for its outgoing messages, so each
+//! direction is one ordered stream. Snapshots use separate streams. Frames are bounded and
+//! checksummed. A link that is silent for too long is closed and redialled, because TCP alone may
+//! never detect a dead peer.
 
 pub mod auth;
 pub mod frame;
@@ -9,6 +10,6 @@ mod initial_list;
 mod link;
 mod queue;
 
-pub use handshake::{Hello, Identity, Purpose, Welcome};
+pub use handshake::{Hello, NodeIdentity, StreamPurpose, Welcome};
 pub use initial_list::InitialList;
 pub use link::{Admission, Links, PeerEvent};

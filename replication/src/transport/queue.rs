@@ -1,4 +1,5 @@
-//! What waits for a peer: two lanes, bounded; log time goes on in it.
+//! The bounded send queue of a peer. It has two lanes, and it updates a frame's timestamps when the
+//! frame is sent.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -9,45 +10,51 @@ use tokio::sync::mpsc;
 use crate::membership::Member;
 use crate::wire::PeerFrame;
 
-/// Frames and bytes of a lane; beyond them the newest frames are dropped, and raft or the outbox sends again.
+/// The limits of one lane. When a lane is full, new frames are dropped, and Raft or the outbox
+/// resends them.
 const QUEUE_FRAMES_MAX: usize = 4096;
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// The way into a peer's queue. It has two lanes, each in order and with room of its own: raft's messages pass the parcels of
-/// gateways, for a leader that hears its followers' answers only behind megabytes of a large request steps down.
-pub(super) struct Queue {
+/// The sending side of a peer's queue. Each lane is ordered and has its own capacity. Raft messages
+/// overtake proposals, because a leader would step down if its followers' responses waited behind a
+/// large request.
+pub(super) struct PeerQueue {
     pub(super) peer: Member,
-    raft: Lane,
-    ops: Lane,
-    monotonic: Monotonic,
+    raft: LaneSender,
+    ops: LaneSender,
+    monotonic: MonotonicClock,
 }
 
-/// A frame in a queue. Log time does not stand still while it waits there.
-struct Queued {
+struct QueuedFrame {
     bytes: Vec<u8>,
-    /// The log time and the wall clock in it, each 0 if it has none, and when they were read.
+    /// The frame's log time and wall time (each 0 if absent), and the monotonic time at which it
+    /// was queued.
     times: Option<([u64; 2], Duration)>,
 }
 
-/// Monotonic time, by the clock that log time runs by.
-pub(super) type Monotonic = Rc<dyn Fn() -> Duration>;
+/// Reads the monotonic clock that drives log time.
+pub(super) type MonotonicClock = Rc<dyn Fn() -> Duration>;
 
-impl Queued {
-    fn of(frame: &PeerFrame, monotonic: &Monotonic) -> Self {
+impl QueuedFrame {
+    fn new(frame: &PeerFrame, monotonic: &MonotonicClock) -> Self {
         let times = [frame.log_time_ms, frame.wall_ms];
         Self { bytes: frame.to_bytes(), times: (times != [0, 0]).then(|| (times, monotonic())) }
     }
 
-    /// The frame as it leaves the queue now. A peer that has just started has no other word to measure this one by: were it old, it
-    /// might lead by it, and locks would end before their time when log time catches up. `echo_us` lets it tell how old it may be.
-    fn leave(self, monotonic: &Monotonic, echo_us: u64) -> Vec<u8> {
+    /// Returns the frame's bytes, with its timestamps advanced by the time spent in the queue.
+    /// `echo_us` lets the peer bound the age of the time sample.
+    ///
+    /// The adjustment matters because a restarted peer has no other time sample to compare with. If
+    /// that peer became the leader with a stale sample, locks would expire early once log time
+    /// caught up.
+    fn finalize(self, monotonic: &MonotonicClock, echo_us: u64) -> Vec<u8> {
         let Self { mut bytes, times } = self;
         if let Some((times, since)) = times {
             let waited_ms = monotonic().saturating_sub(since).as_millis() as u64;
             let advance =
                 |ms: u64| if ms > 0 && waited_ms > 0 { ms.saturating_add(waited_ms) } else { 0 };
             let [log_time_ms, wall_ms] = times.map(advance);
-            // Of a field that comes twice the last one counts (protobuf, "Last One Wins"); what is 0 does not come.
+            // In protobuf, the last occurrence of a field wins, and zero fields are not encoded.
             bytes.extend(
                 PeerFrame { log_time_ms, echo_us, wall_ms, ..PeerFrame::default() }.to_bytes(),
             );
@@ -56,91 +63,92 @@ impl Queued {
     }
 }
 
-struct Lane {
-    frames: mpsc::Sender<Queued>,
-    waiting_bytes: Rc<Cell<usize>>,
+struct LaneSender {
+    frames: mpsc::Sender<QueuedFrame>,
+    queued_bytes: Rc<Cell<usize>>,
 }
 
-/// The way out of it.
-pub(super) struct Waiting {
-    raft: LaneEnd,
-    ops: LaneEnd,
-    monotonic: Monotonic,
-    /// The peer's clock as its last sign of life on the present stream told it, in microseconds.
+/// The receiving side of a peer's queue.
+pub(super) struct PeerQueueReceiver {
+    raft: LaneReceiver,
+    ops: LaneReceiver,
+    monotonic: MonotonicClock,
+    /// The clock reading in the peer's last pong on the current stream, in microseconds.
     pub(super) echo_us: Rc<Cell<u64>>,
 }
 
-struct LaneEnd {
-    frames: mpsc::Receiver<Queued>,
-    waiting_bytes: Rc<Cell<usize>>,
+struct LaneReceiver {
+    frames: mpsc::Receiver<QueuedFrame>,
+    queued_bytes: Rc<Cell<usize>>,
 }
 
-impl Queue {
-    pub(super) fn of(peer: Member, monotonic: Monotonic) -> (Self, Waiting) {
-        let ((raft, raft_end), (ops, ops_end)) = (Lane::open(), Lane::open());
+impl PeerQueue {
+    pub(super) fn new(peer: Member, monotonic: MonotonicClock) -> (Self, PeerQueueReceiver) {
+        let ((raft, raft_end), (ops, ops_end)) = (LaneSender::open(), LaneSender::open());
         let clock = Rc::clone(&monotonic);
         let echo_us = Rc::default();
-        let waiting = Waiting { raft: raft_end, ops: ops_end, monotonic: clock, echo_us };
-        (Self { peer, raft, ops, monotonic }, waiting)
+        let receiver =
+            PeerQueueReceiver { raft: raft_end, ops: ops_end, monotonic: clock, echo_us };
+        (Self { peer, raft, ops, monotonic }, receiver)
     }
 
     pub(super) fn has_ops(&self) -> bool {
-        self.ops.waiting_bytes.get() > 0
+        self.ops.queued_bytes.get() > 0
     }
 
     pub(super) fn push(&self, frame: &PeerFrame) {
         let lane = if frame.raft.is_some() { &self.raft } else { &self.ops };
-        lane.push(Queued::of(frame, &self.monotonic));
+        lane.push(QueuedFrame::new(frame, &self.monotonic));
     }
 }
 
-impl Lane {
-    fn open() -> (Self, LaneEnd) {
+impl LaneSender {
+    fn open() -> (Self, LaneReceiver) {
         let (sender, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
-        let waiting_bytes = Rc::new(Cell::new(0));
-        let end = LaneEnd { frames, waiting_bytes: Rc::clone(&waiting_bytes) };
-        (Self { frames: sender, waiting_bytes }, end)
+        let queued_bytes = Rc::new(Cell::new(0));
+        let end = LaneReceiver { frames, queued_bytes: Rc::clone(&queued_bytes) };
+        (Self { frames: sender, queued_bytes }, end)
     }
 
-    fn push(&self, frame: Queued) {
-        let bytes = self.waiting_bytes.get() + frame.bytes.len();
+    fn push(&self, frame: QueuedFrame) {
+        let bytes = self.queued_bytes.get() + frame.bytes.len();
         if bytes <= QUEUE_BYTES_MAX && self.frames.try_send(frame).is_ok() {
-            self.waiting_bytes.set(bytes);
+            self.queued_bytes.set(bytes);
         }
     }
 }
 
-impl Waiting {
+impl PeerQueueReceiver {
     pub(super) async fn next(&mut self) -> Option<Vec<u8>> {
         let frame = tokio::select! {
             biased;
             frame = self.raft.next() => frame,
             frame = self.ops.next() => frame,
         };
-        frame.map(|frame| frame.leave(&self.monotonic, self.echo_us.get()))
+        frame.map(|frame| frame.finalize(&self.monotonic, self.echo_us.get()))
     }
 
     pub(super) fn try_next(&mut self) -> Option<Vec<u8>> {
         let frame = self.raft.try_next().or_else(|| self.ops.try_next());
-        frame.map(|frame| frame.leave(&self.monotonic, self.echo_us.get()))
+        frame.map(|frame| frame.finalize(&self.monotonic, self.echo_us.get()))
     }
 }
 
-impl LaneEnd {
-    /// May be dropped at any time: a frame that was taken is always answered.
-    async fn next(&mut self) -> Option<Queued> {
+impl LaneReceiver {
+    /// Cancel-safe: a dequeued frame is always returned.
+    async fn next(&mut self) -> Option<QueuedFrame> {
         let frame = self.frames.recv().await;
-        self.left(frame)
+        self.record_dequeue(frame)
     }
 
-    fn try_next(&mut self) -> Option<Queued> {
+    fn try_next(&mut self) -> Option<QueuedFrame> {
         let frame = self.frames.try_recv().ok();
-        self.left(frame)
+        self.record_dequeue(frame)
     }
 
-    fn left(&self, frame: Option<Queued>) -> Option<Queued> {
+    fn record_dequeue(&self, frame: Option<QueuedFrame>) -> Option<QueuedFrame> {
         let bytes = frame.as_ref().map_or(0, |frame| frame.bytes.len());
-        self.waiting_bytes.set(self.waiting_bytes.get() - bytes);
+        self.queued_bytes.set(self.queued_bytes.get() - bytes);
         frame
     }
 }
@@ -158,49 +166,48 @@ mod tests {
         PeerFrame { raft: raft.then(RaftMessage::default), ops, ..PeerFrame::default() }
     }
 
-    fn queue(now: &Rc<Cell<Duration>>) -> (Queue, Waiting) {
+    fn queue(now: &Rc<Cell<Duration>>) -> (PeerQueue, PeerQueueReceiver) {
         let now = Rc::clone(now);
         let peer = Member { id: 2, host: "two".to_owned(), port: 1 };
-        Queue::of(peer, Rc::new(move || now.get()))
+        PeerQueue::new(peer, Rc::new(move || now.get()))
     }
 
-    /// Raft's messages do not wait behind a large request, nor for room that it takes; each lane keeps its order.
+    /// Each lane keeps its order and has its own capacity.
     #[test]
-    fn raft_passes_parcels() {
-        let (queue, mut waiting) = queue(&Rc::default());
+    fn raft_messages_overtake_proposals() {
+        let (queue, mut receiver) = queue(&Rc::default());
         let large = frame(false, &vec![7; QUEUE_BYTES_MAX / 4]);
         let mut expected = vec![frame(true, b"a"), frame(true, b"b"), large.clone(), large.clone()];
         for pushed in [&large, &expected[0], &large, &expected[1], &large] {
             queue.push(pushed);
         }
         expected.push(large.clone());
-        queue.push(&large); // no room: its head counts, too
-        for due in expected {
-            assert_eq!(waiting.try_next(), Some(due.to_bytes()));
+        queue.push(&large); // dropped, because the encoding overhead counts too
+        for frame in expected {
+            assert_eq!(receiver.try_next(), Some(frame.to_bytes()));
         }
-        assert_eq!(waiting.try_next(), None);
+        assert_eq!(receiver.try_next(), None);
         queue.push(&large);
-        assert_eq!(waiting.try_next(), Some(large.to_bytes()), "there is room again");
+        assert_eq!(receiver.try_next(), Some(large.to_bytes()), "the lane has capacity again");
     }
 
-    /// What waits for its link says the log time of the moment at which it leaves; what says none goes on saying none.
     #[test]
-    fn log_time_goes_on_in_the_queue() {
+    fn times_advance_while_a_frame_is_queued() {
         let now = Rc::new(Cell::new(Duration::from_secs(5)));
-        let (queue, mut waiting) = queue(&now);
+        let (queue, mut receiver) = queue(&now);
         let old = PeerFrame { log_time_ms: 7_000, wall_ms: 9_000, ..frame(true, b"a") };
-        let silent = frame(true, b"b");
+        let untimed = frame(true, b"b");
         queue.push(&old);
-        queue.push(&silent);
+        queue.push(&untimed);
         now.set(now.get() + Duration::from_millis(817));
         queue.push(&old);
         let mut next = || {
-            let bytes = waiting.try_next().expect("three wait");
-            PeerFrame::decode(&bytes[..]).expect("it is a frame")
+            let bytes = receiver.try_next().expect("three frames are queued");
+            PeerFrame::decode(&bytes[..]).expect("the frame decodes")
         };
         assert_eq!(next(), PeerFrame { log_time_ms: 7_817, wall_ms: 9_817, ..old.clone() });
-        assert_eq!(next(), silent);
-        assert_eq!(next(), old, "it did not wait");
-        assert_eq!(queue.raft.waiting_bytes.get(), 0);
+        assert_eq!(next(), untimed);
+        assert_eq!(next(), old, "the frame spent no time in the queue");
+        assert_eq!(queue.raft.queued_bytes.get(), 0);
     }
 }

@@ -1,11 +1,13 @@
-//! Checkpoints: the entries at which replicas compare the digests of their states, and the reports that they exchange.
+//! Checkpoints: the entries at which replicas compare the digests of their states, and the reports
+//! that they exchange.
 
 use steadfast_core::base::stamp::UnixMillis;
 
-/// The most entries between two checkpoints.
+/// The maximum number of entries between two checkpoints.
 const CHECKPOINT_EVERY: u64 = 64;
-/// The first entry in each such period of log time is also a checkpoint. After an idle period of this length, the leader proposes an entry
-/// if the last entries have not been compared.
+/// Log time is divided into periods of this length, and the first entry in each period is also a
+/// checkpoint. After being idle for this long, the leader proposes an entry if the latest state has
+/// not been compared yet.
 pub(crate) const CHECKPOINT_EVERY_MS: u64 = 10_000;
 
 /// The digest of the state at an index.
@@ -17,8 +19,9 @@ pub struct Checkpoint {
     pub digest: u128,
 }
 
-/// Whether the entry at `index` is a checkpoint. `before` and `after` are the log times of the state before and after the entry. The result
-/// depends only on the log, so it is the same on every node.
+/// Returns whether the entry at `index` is a checkpoint. `before` and `after` are the log times of
+/// the state before and after the entry. The result depends only on the log, so it is the same on
+/// every node.
 pub const fn is_checkpoint(index: u64, before: UnixMillis, after: UnixMillis) -> bool {
     index.is_multiple_of(CHECKPOINT_EVERY)
         || before.0 / CHECKPOINT_EVERY_MS != after.0 / CHECKPOINT_EVERY_MS
@@ -27,7 +30,7 @@ pub const fn is_checkpoint(index: u64, before: UnixMillis, after: UnixMillis) ->
 /// A message about the state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateReport {
-    /// The sender's digest at an index, except in a report of the kind `Diverged`.
+    /// The sender's digest at an index, unless `kind` is `Diverged`.
     pub checkpoint: Checkpoint,
     /// Why the report was sent.
     pub kind: ReportKind,
@@ -36,18 +39,20 @@ pub struct StateReport {
 /// Why a node sends a `StateReport`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReportKind {
-    /// The sender has reached the checkpoint, or answers another report.
+    /// The sender has reached the checkpoint, or is replying to another report.
     Digest,
-    /// The sender has no verdict on the checkpoint yet, and asks for the receiver's digest.
+    /// The sender has not confirmed the checkpoint yet, and requests the receiver's digest.
     Query,
-    /// The sender leads, and its digest has won at the checkpoint.
+    /// The sender is the leader, and its digest has won at the checkpoint.
     Decision {
         /// The sender's term.
         term: u64,
     },
-    /// The sender has diverged and withdraws its digests. The checkpoint holds the digest that won against it.
+    /// The sender has diverged and withdraws its digests. The report's checkpoint holds the winning
+    /// digest.
     Diverged {
-        /// The lowest index of a snapshot that can replace the sender's state; 0 if the sender needs none at the moment.
+        /// The lowest index of a snapshot that can replace the sender's state, or 0 if the sender
+        /// does not currently need a snapshot.
         snapshot_from: u64,
     },
 }
@@ -56,11 +61,13 @@ pub enum ReportKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum StateHealth {
-    /// Nothing speaks against the state.
+    /// No mismatch is known.
     Healthy = 0,
-    /// A voter has a different state, and too few voters have reported to tell which one is right. The node does not serve.
+    /// A voter has a different state, and too few voters have reported to determine which state is
+    /// correct. The node does not serve clients.
     Disputed = 1,
-    /// Another state has won. The node does not serve until its state is replaced.
+    /// A different state has won the comparison. The node does not serve clients until its state is
+    /// replaced.
     Diverged = 2,
 }
 
@@ -68,9 +75,8 @@ pub enum StateHealth {
 mod tests {
     use super::*;
 
-    /// Entries that come slowly are compared at the first of each period, whatever their number.
     #[test]
-    fn log_time_makes_checkpoints() {
+    fn first_entry_of_each_period_is_checkpoint() {
         let is = |index, before, after| is_checkpoint(index, UnixMillis(before), UnixMillis(after));
         assert!(is(64, 5, 5) && !is(65, 5, 5) && !is(65, 5, 9_999));
         assert!(is(65, 9_999, 10_000) && is(66, 10_000, 75_000) && !is(67, 75_000, 79_999));

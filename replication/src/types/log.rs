@@ -8,10 +8,10 @@ use steadfast_core::entry;
 
 use crate::membership::Membership;
 
-/// An entry of the log.
+/// A log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogEntry {
-    /// The entry's position. The first is 1.
+    /// The entry's index, starting at 1.
     pub index: u64,
     /// The term of the leader that proposed the entry.
     pub term: u64,
@@ -21,14 +21,15 @@ pub struct LogEntry {
     pub payload: Bytes,
 }
 
-/// A committed entry, as the state machine gets it.
+/// A committed entry, as delivered to the state machine.
 #[derive(Debug, Clone)]
-pub struct Committed {
-    /// The entry's position.
+pub struct CommittedEntry {
+    /// The entry's index.
     pub index: u64,
     /// The term of the leader that proposed the entry.
     pub term: u64,
-    /// The payload (`steadfast_core::entry`). It is empty if the entry only advances the applied index.
+    /// The payload (`steadfast_core::entry`). It is empty if the entry only advances the applied
+    /// index.
     pub payload: Bytes,
 }
 
@@ -39,7 +40,7 @@ pub struct EntryRange {
     pub first: u64,
     /// The index of the last entry.
     pub last: u64,
-    /// For each term in the range: the index of its first entry, and the term.
+    /// `(first index, term)` for each term in the range.
     pub terms: VecDeque<(u64, u64)>,
 }
 
@@ -48,13 +49,13 @@ pub struct EntryRange {
 pub struct HardState {
     /// The current term.
     pub term: u64,
-    /// The node that got this node's vote in that term; 0 if there is none.
+    /// The node that this node voted for in the current term, or 0 if it has not voted.
     pub vote: u64,
     /// The commit index. The stored value may lag behind.
     pub commit: u64,
 }
 
-/// The description of a snapshot.
+/// A snapshot's metadata.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SnapshotMeta {
     /// The index of the last entry in the state.
@@ -69,7 +70,7 @@ pub struct SnapshotMeta {
     pub checksum: u32,
 }
 
-/// The stamp in an entry's payload; `None` if the payload is not for the state machine.
+/// Returns the stamp in an entry's payload, or `None` if the payload is not for the state machine.
 pub(crate) fn stamp_of(payload: &[u8]) -> Option<Stamp> {
     entry::decode_entry(payload).ok().map(|(stamp, _)| stamp)
 }

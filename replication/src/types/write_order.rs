@@ -1,9 +1,11 @@
-//! The rules for consecutive writes to the log. The node checks each write that it requests, and the log writer checks each write that it
-//! accepts. Each side starts from its own view of the recovered log, so the check also shows that those views agree.
+//! The rules for consecutive writes to the log. The node checks each write that it requests, and
+//! the log writer checks each write that it accepts. Each side starts from its own view of the
+//! recovered log, so the check also shows that those views agree.
 
 use super::{HardState, LogEntry};
 
-/// The end of the log after all writes so far, whether or not they are durable. Each method panics if a write breaks a rule.
+/// The end of the log after all writes so far, whether or not they are durable. Each method panics
+/// if a write breaks a rule.
 #[derive(Debug)]
 pub(crate) struct WriteOrder {
     /// The number of the last write.
@@ -18,12 +20,12 @@ impl WriteOrder {
         Self { number: 0, last_index, hard_state }
     }
 
-    /// The number of the last write.
+    /// Returns the number of the last write.
     pub(crate) const fn number(&self) -> u64 {
         self.number
     }
 
-    /// Records an append, which replaces the log from the index of its first entry on.
+    /// Records an append, which replaces any existing entries at or after its first index.
     pub(crate) fn append(
         &mut self,
         number: u64,
@@ -45,7 +47,7 @@ impl WriteOrder {
             );
             for (entry, next) in entries.iter().zip(&entries[1..]) {
                 assert_eq!(next.index, entry.index + 1, "the entries of an append are consecutive");
-                assert!(next.term >= entry.term, "terms never fall along the log");
+                assert!(next.term >= entry.term, "terms never decrease along the log");
             }
             self.last_index = last.index;
         }
@@ -56,7 +58,7 @@ impl WriteOrder {
         );
     }
 
-    /// Records that the snapshot of `index` replaces the log.
+    /// Records that the snapshot at `index` replaces the log.
     pub(crate) fn install(&mut self, number: u64, index: u64, hard_state: Option<HardState>) {
         assert!(
             index >= self.hard_state.commit,
@@ -72,11 +74,11 @@ impl WriteOrder {
         if let Some(new) = hard_state {
             assert!(
                 new.term >= self.hard_state.term,
-                "the term never falls: {new:?} after {self:?}"
+                "the term never decreases: {new:?} after {self:?}"
             );
             assert!(
                 new.commit >= self.hard_state.commit,
-                "the commit index never falls: {new:?} after {self:?}"
+                "the commit index never decreases: {new:?} after {self:?}"
             );
             self.hard_state = new;
         }
@@ -115,7 +117,7 @@ mod tests {
         assert_eq!((log.number(), log.last_index), (2, 22));
     }
 
-    /// Each rule stops a write that breaks only that rule.
+    /// Each write breaks exactly one rule.
     #[test]
     fn illegal_writes_panic() {
         let appends = [

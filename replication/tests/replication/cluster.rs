@@ -1,6 +1,9 @@
-//! Three nodes without I/O over a seeded network that loses, repeats, delays and reorders, on disks that finish late, have no
-//! room at times and lose at a crash what they had not finished, with applying that lags, several inputs a turn, and leaders
-//! that hand over. Thousands of turns a seed, no runtime: what is wrong with the node itself shows here first.
+//! Randomized tests of three nodes without I/O.
+//!
+//! The seeded network loses, duplicates, delays and reorders messages. Disks complete requests
+//! late, are sometimes full, and lose unfinished requests in a crash. Applying lags behind, several
+//! inputs can precede one flush, and leaders transfer leadership. Each seed runs thousands of steps
+//! without an async runtime, so bugs in `Node` itself show up here first.
 
 mod disk;
 mod lagging;
@@ -9,26 +12,26 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use disk::Disk;
+use disk::ModelDisk;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
-use steadfast_core::entry::{self, Part};
+use steadfast_core::entry::{self, BatchPart};
 use steadfast_replication::membership::Membership;
 use steadfast_replication::node::io::{Input, Output};
-use steadfast_replication::node::{Node, NodeConfig, NodeStart};
+use steadfast_replication::node::{InitialState, Node, NodeConfig};
 use steadfast_replication::types::{
-    Committed, EntryRange, HardState, LogEntry, Role, SnapshotMeta,
+    CommittedEntry, EntryRange, HardState, LogEntry, Role, SnapshotMeta,
 };
 use steadfast_replication::wire::{self, RaftMessage};
 
-use crate::world::{Machine, node_config, turn};
+use crate::harness::{TestStateMachine, node_config, step_and_flush};
 
 const VOTERS: [u64; 3] = [1, 2, 3];
 const STEPS: u64 = 6000;
 
-/// A draw for each number (SplitMix64).
-struct Draw(u64);
+/// A seeded random number generator.
+struct SplitMix64(u64);
 
-impl Draw {
+impl SplitMix64 {
     fn below(&mut self, end: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -37,82 +40,83 @@ impl Draw {
     }
 }
 
-/// What a disk was asked to do, in order; a crash forgets what is not done.
-enum Request {
+/// A queued disk request. Requests complete in order, and a crash drops the pending ones.
+enum DiskRequest {
     Append(u64, Vec<LogEntry>, Option<HardState>),
     Install(u64, SnapshotMeta, u64, Option<HardState>),
     Save(SnapshotMeta, Vec<Bytes>, u64),
     Read(EntryRange),
 }
 
-/// What the event loop was handed.
-enum ToApply {
-    Entries(Vec<Committed>),
+/// Work queued for the event loop.
+enum ApplyTask {
+    Entries(Vec<CommittedEntry>),
     Restore(Vec<Bytes>),
     Snapshot,
 }
 
-struct Process {
+struct NodeProcess {
     node: Node,
-    machine: Machine,
-    requests: VecDeque<Request>,
-    to_apply: VecDeque<ToApply>,
-    /// The state that is being saved.
+    machine: TestStateMachine,
+    requests: VecDeque<DiskRequest>,
+    to_apply: VecDeque<ApplyTask>,
+    /// The encoded state of the snapshot that is being saved.
     encoded: Option<Vec<Bytes>>,
     incarnation: u64,
     submitted: u64,
-    answered: Vec<(u64, u64)>,
+    read_indexes: Vec<(u64, u64)>,
     round: u64,
-    /// Inputs were stepped and their turn has not ended.
-    in_turn: bool,
-    /// Its disk has no room.
-    full: bool,
-    /// Its lease and commit index as they were published at the end of its last turn.
+    /// Whether inputs were stepped since the last flush.
+    needs_flush: bool,
+    /// Whether the disk is full.
+    disk_full: bool,
+    /// The lease and the commit index as published by the last flush.
     published: (Option<Duration>, u64),
 }
 
-struct World {
-    draw: Draw,
-    /// Node 1 alone ever crashes, and its wall clock is an hour fast.
+struct TestCluster {
+    rng: SplitMix64,
+    /// If set, only node 1 crashes, and its wall clock is one hour fast.
     fast_clock: bool,
-    /// Log time minus real time at the first stamp.
+    /// The offset of log time from real time, measured at the first stamp.
     log_time: Option<u64>,
     now: u64,
-    disks: BTreeMap<u64, Disk>,
-    starts: BTreeMap<u64, u64>,
-    processes: BTreeMap<u64, Process>,
-    /// States that were sent, by number.
+    disks: BTreeMap<u64, ModelDisk>,
+    incarnations: BTreeMap<u64, u64>,
+    processes: BTreeMap<u64, NodeProcess>,
+    /// The snapshot states that were sent, indexed by transfer number.
     sent: Vec<Vec<Bytes>>,
-    /// Inputs on their way, by receiver.
+    /// Inputs in flight, each with its receiver.
     network: Vec<(u64, Input)>,
-    /// The log, as whoever applied it first saw it.
+    /// Each log entry as first applied by any node.
     log: BTreeMap<u64, (u64, Bytes)>,
     leaders: BTreeMap<u64, BTreeSet<u64>>,
-    /// Parcels that were passed: they must stay so.
+    /// The proposals that were acknowledged. They must never be lost.
     acknowledged: BTreeSet<(u64, u64, u64)>,
     crashes: u64,
     installs: u64,
-    /// Bytes of log that each may hold in memory, and how often the disk was asked for what it does not hold.
+    /// The maximum bytes of log that each node may hold in memory. Other entries are read from disk
+    /// and counted in `reads`.
     held_bytes: u64,
     reads: u64,
     log_grows: bool,
-    /// Entries sent to this node are lost, and nothing else.
+    /// Append messages to this node are lost. Other messages are delivered.
     starved: Option<u64>,
 }
 
-impl World {
+impl TestCluster {
     fn new(seed: u64) -> Self {
-        Self::of_memory(seed, u64::MAX)
+        Self::with_memory_limit(seed, u64::MAX)
     }
 
-    fn of_memory(seed: u64, held_bytes: u64) -> Self {
-        let mut world = Self {
-            draw: Draw(seed),
+    fn with_memory_limit(seed: u64, held_bytes: u64) -> Self {
+        let mut cluster = Self {
+            rng: SplitMix64(seed),
             fast_clock: seed % 4 == 1,
             log_time: None,
             now: 1000,
-            disks: VOTERS.into_iter().map(|id| (id, Disk::default())).collect(),
-            starts: BTreeMap::new(),
+            disks: VOTERS.into_iter().map(|id| (id, ModelDisk::default())).collect(),
+            incarnations: BTreeMap::new(),
             processes: BTreeMap::new(),
             sent: Vec::new(),
             network: Vec::new(),
@@ -126,13 +130,13 @@ impl World {
             log_grows: false,
             starved: None,
         };
-        VOTERS.into_iter().for_each(|id| world.start(id));
-        world
+        VOTERS.into_iter().for_each(|id| cluster.start(id));
+        cluster
     }
 
     fn start(&mut self, id: u64) {
-        let disk = self.disks.get(&id).expect("it has one").clone();
-        let incarnation = self.starts.entry(id).and_modify(|count| *count += 1).or_insert(1);
+        let disk = self.disks.get(&id).expect("node should have a disk").clone();
+        let incarnation = self.incarnations.entry(id).and_modify(|count| *count += 1).or_insert(1);
         let config = NodeConfig {
             incarnation: *incarnation,
             seed: id * 1000 + *incarnation,
@@ -141,26 +145,26 @@ impl World {
             ..node_config(id)
         };
         let (snapshot, chunks) = disk.snapshot.unzip();
-        let membership = Membership::of_voters(&VOTERS);
-        let start = NodeStart {
+        let membership = Membership::with_voters(&VOTERS);
+        let start = InitialState {
             hard_state: disk.hard_state,
             membership,
             snapshot,
             replayed: None,
             entries: disk.entries,
         };
-        let process = Process {
-            node: Node::new(config, start).expect("the disk holds what was written"),
-            machine: Machine::default(),
+        let process = NodeProcess {
+            node: Node::new(config, start).expect("node should start from its disk"),
+            machine: TestStateMachine::default(),
             requests: VecDeque::new(),
-            to_apply: chunks.map(ToApply::Restore).into_iter().collect(),
+            to_apply: chunks.map(ApplyTask::Restore).into_iter().collect(),
             encoded: None,
             incarnation: *incarnation,
             submitted: 0,
-            answered: Vec::new(),
+            read_indexes: Vec::new(),
             round: 0,
-            in_turn: false,
-            full: false,
+            needs_flush: false,
+            disk_full: false,
             published: (None, 0),
         };
         self.processes.insert(id, process);
@@ -170,102 +174,119 @@ impl World {
         let (now, wall) = (Duration::from_millis(self.now), self.wall(id));
         let Some(process) = self.processes.get_mut(&id) else { return };
         process.node.step(now, wall, input);
-        process.in_turn = true;
-        if self.draw.below(3) > 0 {
-            self.end_turn(id);
+        process.needs_flush = true;
+        if self.rng.below(3) > 0 {
+            self.flush(id);
         }
     }
 
-    fn end_turn(&mut self, id: u64) {
+    fn flush(&mut self, id: u64) {
         let (now, wall) = (Duration::from_millis(self.now), self.wall(id));
-        let Some(process) = self.processes.get_mut(&id).filter(|process| process.in_turn) else {
+        let Some(process) = self.processes.get_mut(&id).filter(|process| process.needs_flush)
+        else {
             return;
         };
-        process.in_turn = false;
-        process.node.turn(now, wall);
+        process.needs_flush = false;
+        process.node.flush(now, wall);
         process.published = (process.node.lease_until(), process.node.commit_index());
-        self.carry_out(id);
+        self.handle_outputs(id);
     }
 
     fn wall(&self, id: u64) -> u64 {
         1000 * (self.now + if self.fast_clock && id == 1 { 3_600_000 } else { 0 })
     }
 
-    /// Log time goes on at the pace of real time, whoever leads: some member always knew it. It is seen when it is applied.
-    fn watch_stamp(&mut self, payload: &[u8]) {
+    /// Checks the stamp of a newly applied entry. Log time must advance at the same rate as real
+    /// time across leader changes, because at least one member knows the current log time at any
+    /// moment.
+    fn check_stamp(&mut self, payload: &[u8]) {
         let Ok((stamp, _)) = entry::decode_entry(payload) else { return };
         let ahead = stamp.time.0.saturating_sub(self.now);
         let first = *self.log_time.get_or_insert(ahead);
         assert!(
-            !self.fast_clock || ahead <= first + STEPS, // the first may have been applied late
+            // the first entry may have been applied late
+            !self.fast_clock || ahead <= first + STEPS,
             "log time jumped by {} ms",
             ahead - first
         );
     }
 
-    /// The disk of a node has no room, or has room again.
+    /// Makes the disk of a node full, or frees space on it.
     fn set_full(&mut self, id: u64, full: bool) {
-        if let Some(process) = self.processes.get_mut(&id).filter(|process| process.full != full) {
-            process.full = full;
+        if let Some(process) =
+            self.processes.get_mut(&id).filter(|process| process.disk_full != full)
+        {
+            process.disk_full = full;
             self.input(id, Input::NoSpace(full));
         }
     }
 
-    fn carry_out(&mut self, id: u64) {
+    fn handle_outputs(&mut self, id: u64) {
         let Some(process) = self.processes.get_mut(&id) else { return };
         if process.node.role() == Role::Leader {
-            let of_term = self.leaders.entry(process.node.term()).or_default();
-            of_term.insert(id);
-            assert_eq!(of_term.len(), 1, "two led in term {}", process.node.term());
+            let term_leaders = self.leaders.entry(process.node.term()).or_default();
+            term_leaders.insert(id);
+            assert_eq!(term_leaders.len(), 1, "two leaders in term {}", process.node.term());
         }
         while let Some(output) = process.node.poll() {
             match output {
                 Output::Persist { number, entries, hard_state, .. } => {
-                    process.requests.push_back(Request::Append(number, entries, hard_state));
+                    process.requests.push_back(DiskRequest::Append(number, entries, hard_state));
                 }
-                Output::Hint { number, hard_state } => {
-                    process.requests.push_back(Request::Append(number, vec![], Some(hard_state)));
+                Output::CommitHint { number, hard_state } => {
+                    process.requests.push_back(DiskRequest::Append(
+                        number,
+                        vec![],
+                        Some(hard_state),
+                    ));
                 }
                 Output::Install { number, meta, received, hard_state } => {
                     process
                         .requests
-                        .push_back(Request::Install(number, meta, received, hard_state));
+                        .push_back(DiskRequest::Install(number, meta, received, hard_state));
                 }
-                Output::Discard { received } => self.sent[received as usize].clear(),
+                Output::DiscardSnapshot { received } => self.sent[received as usize].clear(),
                 Output::SaveSnapshot { meta, compact_to } => {
-                    let chunks = process.encoded.take().expect("it was encoded");
-                    process.requests.push_back(Request::Save(meta, chunks, compact_to));
+                    let chunks = process.encoded.take().expect("the state should be encoded");
+                    process.requests.push_back(DiskRequest::Save(meta, chunks, compact_to));
                 }
-                Output::Send { message, word } => {
-                    assert_eq!(message.from, id, "nobody speaks in another's name");
-                    self.network.push((message.to, Input::Peer { message, word }));
+                Output::Send { message, time_sample } => {
+                    assert_eq!(message.from, id, "a message should name its real sender");
+                    self.network.push((message.to, Input::Peer { message, time_sample }));
                 }
                 Output::Forward { to, ops, .. } => {
                     self.network.push((to, Input::Forwarded { from: id, ops }));
                 }
                 Output::SendSnapshot { mut message } => {
                     let stored = self.disks.get(&id).and_then(|disk| disk.snapshot.clone());
-                    let (meta, chunks) = stored.expect("raft sends what was saved");
+                    let (meta, chunks) = stored.expect("Raft should send only a saved snapshot");
                     let metadata = wire::SnapshotMetadata::from_meta(&meta);
-                    let announced = message.snapshot.as_mut().expect("it announces one");
-                    announced.metadata = Some(metadata);
+                    let snapshot_message =
+                        message.snapshot.as_mut().expect("the message should contain a snapshot");
+                    snapshot_message.metadata = Some(metadata);
                     let (to, received) = (message.to, self.sent.len() as u64);
                     self.sent.push(chunks);
                     self.network.push((to, Input::SnapshotReceived { message, meta, received }));
                 }
-                Output::ReadEntries { range } => process.requests.push_back(Request::Read(range)),
-                Output::Apply { entries } => process.to_apply.push_back(ToApply::Entries(entries)),
-                Output::ReadIndex { round, index } => process.answered.push((round, index)),
-                Output::TakeSnapshot => process.to_apply.push_back(ToApply::Snapshot),
+                Output::ReadEntries { range } => {
+                    process.requests.push_back(DiskRequest::Read(range))
+                }
+                Output::Apply { entries } => {
+                    process.to_apply.push_back(ApplyTask::Entries(entries))
+                }
+                Output::ReadIndex { round, index } => process.read_indexes.push((round, index)),
+                Output::TakeSnapshot => process.to_apply.push_back(ApplyTask::Snapshot),
                 Output::AbandonSnapshot => process.encoded = None,
-                Output::ChangeRefused { ticket, why } => panic!("nobody asked for {ticket}: {why}"),
-                Output::Tell { .. }
+                Output::ChangeRejected { ticket, error } => {
+                    panic!("unexpected rejection of ticket {ticket}: {error}")
+                }
+                Output::SendStateReport { .. }
                 | Output::ReplaceSnapshots { .. }
                 | Output::Replayed
-                | Output::AskRejoin
-                | Output::TellRejoin { .. }
+                | Output::SendRejoinRequest
+                | Output::SendRejoinReply { .. }
                 | Output::Rejoined => {
-                    unreachable!("no state was compared, and no log lost")
+                    unreachable!("these tests neither compare states nor lose logs")
                 }
                 Output::RepeatedDivergence(_) | Output::LogLost(_) | Output::Fatal(_) => {
                     panic!("node {id}: {output:?}")
@@ -274,34 +295,36 @@ impl World {
         }
     }
 
-    /// The disk of a node finishes its oldest request.
+    /// Completes the oldest disk request of a node.
     fn finish_request(&mut self, id: u64) {
         let Some(process) = self.processes.get_mut(&id) else { return };
-        let writes = |request: &Request| !matches!(request, Request::Save(..) | Request::Read(_));
-        if process.full && process.requests.front().is_some_and(writes) {
+        let writes = |request: &DiskRequest| {
+            !matches!(request, DiskRequest::Save(..) | DiskRequest::Read(_))
+        };
+        if process.disk_full && process.requests.front().is_some_and(writes) {
             return;
         }
-        let failed = process.full || self.starved.is_none() && self.draw.below(10) == 0;
+        let failed = process.disk_full || self.starved.is_none() && self.rng.below(10) == 0;
         let Some(request) = process.requests.pop_front() else { return };
-        let disk = self.disks.get_mut(&id).expect("it has one");
+        let disk = self.disks.get_mut(&id).expect("node should have a disk");
         match request {
-            Request::Append(number, entries, hard_state) => {
+            DiskRequest::Append(number, entries, hard_state) => {
                 disk.append(entries, hard_state);
                 self.input(id, Input::Persisted { number });
             }
-            Request::Install(number, meta, received, hard_state) => {
+            DiskRequest::Install(number, meta, received, hard_state) => {
                 let chunks = self.sent[received as usize].clone();
                 disk.install((meta, chunks.clone()), hard_state);
                 self.installs += 1;
-                process.to_apply.push_back(ToApply::Restore(chunks));
+                process.to_apply.push_back(ApplyTask::Restore(chunks));
                 self.input(id, Input::Persisted { number });
             }
-            Request::Save(..) if failed => self.input(id, Input::SnapshotFailed),
-            Request::Save(meta, chunks, compact_to) => {
+            DiskRequest::Save(..) if failed => self.input(id, Input::SnapshotFailed),
+            DiskRequest::Save(meta, chunks, compact_to) => {
                 let compacted_to = disk.save(meta.clone(), chunks, compact_to);
                 self.input(id, Input::SnapshotSaved { meta, compacted_to });
             }
-            Request::Read(range) => {
+            DiskRequest::Read(range) => {
                 let (first, entries) = (range.first, disk.read(&range));
                 self.reads += 1;
                 self.input(id, Input::EntriesRead { first, entries });
@@ -309,58 +332,60 @@ impl World {
         }
     }
 
-    /// The event loop of a node takes its next messages, and says then how far it is.
+    /// Runs a few apply tasks of a node, and usually reports the applied index afterwards.
     fn apply(&mut self, id: u64) {
-        for _ in 0..=self.draw.below(3) {
-            self.take_message(id);
+        for _ in 0..=self.rng.below(3) {
+            self.run_apply_task(id);
         }
-        if self.draw.below(4) == 0 {
-            return; // its turn is long: other inputs come in between
+        if self.rng.below(4) == 0 {
+            return; // simulates a slow iteration, in which other inputs arrive before the report
         }
         let Some(process) = self.processes.get(&id) else { return };
-        let own = process.machine.gateways.get(&id).filter(|(inc, _)| *inc == process.incarnation);
-        let (passed, registered) = (own.map_or(0, |(_, passed)| *passed), own.is_some());
-        for number in 1..=passed {
+        let local =
+            process.machine.gateways.get(&id).filter(|(inc, _)| *inc == process.incarnation);
+        let (applied_sequence, registered) =
+            (local.map_or(0, |(_, applied)| *applied), local.is_some());
+        for number in 1..=applied_sequence {
             self.acknowledged.insert((id, process.incarnation, number));
         }
         let index = process.machine.index;
-        self.input(id, Input::Applied { index, passed, registered });
+        self.input(id, Input::Applied { index, applied_sequence, registered });
     }
 
-    fn take_message(&mut self, id: u64) {
+    fn run_apply_task(&mut self, id: u64) {
         let Some(process) = self.processes.get_mut(&id) else { return };
-        let Some(message) = process.to_apply.pop_front() else { return };
-        let mut news = Vec::new();
-        match message {
-            ToApply::Entries(entries) => {
+        let Some(task) = process.to_apply.pop_front() else { return };
+        let mut new_payloads = Vec::new();
+        match task {
+            ApplyTask::Entries(entries) => {
                 for entry in entries {
                     process.machine.apply(entry.index, &entry.payload);
                     if !self.log.contains_key(&entry.index) {
-                        news.push(entry.payload.clone());
+                        new_payloads.push(entry.payload.clone());
                     }
                     let seen = (entry.term, entry.payload.clone());
                     let known = self.log.entry(entry.index).or_insert_with(|| seen.clone());
-                    assert_eq!(*known, seen, "node {id}: one log for all, at {}", entry.index);
+                    assert_eq!(*known, seen, "node {id}: logs differ at index {}", entry.index);
                 }
             }
-            ToApply::Restore(chunks) => {
-                process.machine = Machine::decode(&chunks);
+            ApplyTask::Restore(chunks) => {
+                process.machine = TestStateMachine::decode(&chunks);
                 let gateways = process.machine.gateways.iter();
                 let gateways =
-                    gateways.map(|(node, (inc, passed))| (*node, *inc, *passed)).collect();
+                    gateways.map(|(node, (inc, applied))| (*node, *inc, *applied)).collect();
                 let index = process.machine.index;
                 self.input(
                     id,
                     Input::Restored { index, stamp: Stamp::default(), level: 1, gateways },
                 );
             }
-            ToApply::Snapshot => {
+            ApplyTask::Snapshot => {
                 process.encoded = Some(vec![process.machine.encode()]);
                 let index = process.machine.index;
-                self.input(id, Input::SnapshotBegun { index });
+                self.input(id, Input::SnapshotStarted { index });
             }
         }
-        news.iter().for_each(|payload| self.watch_stamp(payload));
+        new_payloads.iter().for_each(|payload| self.check_stamp(payload));
     }
 
     fn submit(&mut self, id: u64) {
@@ -370,11 +395,12 @@ impl World {
         let mut batch = Vec::new();
         let value = [b'x'; 60];
         entry::push_command(&mut batch, 1, UnixMillis(u64::MAX), 0, &[b"SET", b"k", &value]);
-        let op = entry::encode_parcel(id, incarnation, sequence, Part::Whole, &batch);
-        self.input(id, Input::Parcel { sequence, op: op.into() });
+        let op = entry::encode_proposal(id, incarnation, sequence, BatchPart::Whole, &batch);
+        self.input(id, Input::Proposal { sequence, op: op.into() });
     }
 
-    /// A read: what was applied anywhere when it began must be covered by its index.
+    /// Starts a read. Returns the node id, the round, and the highest index applied on any node,
+    /// which the read index must cover.
     fn read(&mut self, id: u64) -> Option<(u64, u64, u64)> {
         let applied = self.processes.values().map(|process| process.machine.index).max()?;
         let process = self.processes.get_mut(&id)?;
@@ -384,7 +410,8 @@ impl World {
         Some((id, round, applied))
     }
 
-    /// Under a lease that holds, the commit index covers what was applied anywhere. Answers how many leases hold.
+    /// Checks that the commit index of each node with a valid lease covers everything applied on
+    /// any node. Returns the number of valid leases.
     fn check_leases(&self, seed: u64) -> u64 {
         let now = Duration::from_millis(self.now);
         let applied = self.processes.values().map(|process| process.machine.index).max();
@@ -392,7 +419,10 @@ impl World {
         for (id, process) in &self.processes {
             let (until, index) = process.published;
             if until.is_some_and(|until| now < until) {
-                assert!(Some(index) >= applied, "seed {seed}: the lease of node {id} is void");
+                assert!(
+                    Some(index) >= applied,
+                    "seed {seed}: node {id} holds a lease but is stale"
+                );
                 holding += 1;
             }
         }
@@ -403,24 +433,24 @@ impl World {
         if self.network.is_empty() {
             return;
         }
-        let at = self.draw.below(self.network.len().min(40) as u64) as usize;
+        let at = self.rng.below(self.network.len().min(40) as u64) as usize;
         let (to, input) = self.network.swap_remove(at);
-        let fate = self.draw.below(100);
-        let lost = lossy && fate < 6;
-        let again = match &input {
-            Input::Peer { message, word } => {
-                Some(Input::Peer { message: message.clone(), word: *word })
+        let roll = self.rng.below(100);
+        let lost = lossy && roll < 6;
+        let duplicate = match &input {
+            Input::Peer { message, time_sample } => {
+                Some(Input::Peer { message: message.clone(), time_sample: *time_sample })
             }
             Input::Forwarded { from, ops } => {
                 Some(Input::Forwarded { from: *from, ops: ops.clone() })
             }
             _ => None,
         };
-        self.network.extend(again.filter(|_| (6..10).contains(&fate)).map(|input| (to, input)));
+        self.network.extend(duplicate.filter(|_| (6..10).contains(&roll)).map(|input| (to, input)));
         self.arrive(to, input, lost);
     }
 
-    /// The end of a message's way. Whoever sent a snapshot learns in any case what became of it.
+    /// Delivers or drops an input. The sender of a snapshot is always notified of the outcome.
     fn arrive(&mut self, to: u64, input: Input, lost: bool) {
         let sender = match &input {
             Input::SnapshotReceived { message, .. } => Some(message.from),
@@ -436,7 +466,7 @@ impl World {
         }
     }
 
-    /// Everybody gets on; a tick each twenty rounds.
+    /// Lets every node make progress, with a tick every twenty rounds.
     fn round(&mut self, round: u64) {
         self.now += 1;
         if round.is_multiple_of(20) {
@@ -448,12 +478,12 @@ impl World {
         for id in VOTERS {
             self.finish_request(id);
             self.apply(id);
-            self.end_turn(id);
+            self.flush(id);
         }
     }
 
     fn leader(&self) -> Option<u64> {
-        let leads = |(id, process): (&u64, &Process)| {
+        let leads = |(id, process): (&u64, &NodeProcess)| {
             (process.node.role() == Role::Leader).then_some((process.node.term(), *id))
         };
         self.processes.iter().filter_map(leads).max().map(|(_, id)| id)
@@ -471,85 +501,89 @@ impl World {
     }
 }
 
-/// Runs one seed; answers (entries applied, crashes, snapshots installed, steps under a lease, reads of the log).
+/// Runs one seed. Returns (entries applied, crashes, snapshots installed, steps under a lease, log
+/// reads).
 fn run_seed(seed: u64) -> (u64, u64, u64, u64, u64) {
     let held_bytes = if seed.is_multiple_of(2) { u64::MAX } else { 500 };
-    let mut world = World::of_memory(seed, held_bytes);
+    let mut cluster = TestCluster::with_memory_limit(seed, held_bytes);
     let mut reads: Vec<(u64, u64, u64)> = Vec::new();
     let mut leased = 0;
     let (crash_rate, slow_disk, slow_apply) =
-        (world.draw.below(4), 1 + world.draw.below(4), 1 + world.draw.below(4));
+        (cluster.rng.below(4), 1 + cluster.rng.below(4), 1 + cluster.rng.below(4));
     for step in 0..STEPS {
-        world.now += 1;
+        cluster.now += 1;
         let calm = step > STEPS * 2 / 3;
-        let id = 1 + world.draw.below(3);
-        match world.draw.below(100) {
-            0..45 => world.deliver(!calm),
-            45..55 => world.input(id, Input::Tick),
-            55..72 if world.draw.below(slow_disk) == 0 || calm => world.finish_request(id),
-            72..89 if world.draw.below(slow_apply) == 0 || calm => world.apply(id),
-            89..95 if !calm => world.submit(id),
+        let id = 1 + cluster.rng.below(3);
+        match cluster.rng.below(100) {
+            0..45 => cluster.deliver(!calm),
+            45..55 => cluster.input(id, Input::Tick),
+            55..72 if cluster.rng.below(slow_disk) == 0 || calm => cluster.finish_request(id),
+            72..89 if cluster.rng.below(slow_apply) == 0 || calm => cluster.apply(id),
+            89..95 if !calm => cluster.submit(id),
             95..98 => {
-                let busy = reads.iter().any(|(of, _, _)| *of == id);
-                reads.extend(if busy { None } else { world.read(id) });
+                let busy = reads.iter().any(|(node_id, _, _)| *node_id == id);
+                reads.extend(if busy { None } else { cluster.read(id) });
             }
-            98 if !calm && world.draw.below(10) < crash_rate => {
-                let id = if world.fast_clock { 1 } else { id };
-                world.crash(id);
-                reads.retain(|(of, _, _)| *of != id);
+            98 if !calm && cluster.rng.below(10) < crash_rate => {
+                let id = if cluster.fast_clock { 1 } else { id };
+                cluster.crash(id);
+                reads.retain(|(node_id, _, _)| *node_id != id);
             }
-            99 if !calm => match world.draw.below(6) {
-                0..3 => world.set_full(id, world.draw.0.is_multiple_of(4)),
-                3 => world.input(id, Input::HandOver { to: None }),
+            99 if !calm => match cluster.rng.below(6) {
+                0..3 => cluster.set_full(id, cluster.rng.0.is_multiple_of(4)),
+                3 => cluster.input(id, Input::TransferLeadership { to: None }),
                 _ => {}
             },
             _ => {}
         }
-        if world.draw.below(4) == 0 {
-            world.end_turn(id);
+        if cluster.rng.below(4) == 0 {
+            cluster.flush(id);
         }
-        leased += world.check_leases(seed);
-        reads.retain(|(of, round, applied)| {
-            let answered = &world.processes.get(of).expect("it runs").answered;
-            let answer = answered.iter().find(|(known, _)| known == round);
+        leased += cluster.check_leases(seed);
+        reads.retain(|(node_id, round, applied)| {
+            let read_indexes =
+                &cluster.processes.get(node_id).expect("node should be running").read_indexes;
+            let answer = read_indexes.iter().find(|(known, _)| known == round);
             if let Some((_, index)) = answer {
-                assert!(index >= applied, "seed {seed}: a read of node {of} is behind the past");
+                assert!(index >= applied, "seed {seed}: stale read on node {node_id}");
             }
             answer.is_none()
         });
     }
-    VOTERS.into_iter().for_each(|id| world.set_full(id, false));
-    settle(seed, &mut world);
-    (world.log.len() as u64, world.crashes, world.installs, leased, world.reads)
+    VOTERS.into_iter().for_each(|id| cluster.set_full(id, false));
+    settle(seed, &mut cluster);
+    (cluster.log.len() as u64, cluster.crashes, cluster.installs, leased, cluster.reads)
 }
 
-/// Without faults all parcels are applied once, everywhere, and what was acknowledged is among them.
-fn settle(seed: u64, world: &mut World) {
+/// Runs without faults until all nodes have applied all proposals. Checks that each was applied
+/// once and that no acknowledged proposal was lost.
+fn settle(seed: u64, cluster: &mut TestCluster) {
     for round in 0.. {
-        assert!(round < 20_000, "seed {seed}: the nodes never settled");
-        world.round(round);
-        let processes: Vec<&Process> = world.processes.values().collect();
+        assert!(round < 20_000, "seed {seed}: the nodes did not converge");
+        cluster.round(round);
+        let processes: Vec<&NodeProcess> = cluster.processes.values().collect();
         let settled = processes.iter().zip(VOTERS).all(|(process, id)| {
-            let own = (process.incarnation, process.submitted);
-            process.machine.gateways.get(&id) == Some(&own)
+            let local = (process.incarnation, process.submitted);
+            process.machine.gateways.get(&id) == Some(&local)
         });
         if settled && processes.windows(2).all(|pair| pair[0].machine == pair[1].machine) {
             break;
         }
     }
-    let machine = &world.processes.values().next().expect("three").machine;
+    let machine = &cluster.processes.values().next().expect("there should be three nodes").machine;
     let applied: BTreeSet<_> =
         machine.applied.iter().map(|(node, inc, number, _)| (*node, *inc, *number)).collect();
-    assert_eq!(applied.len(), machine.applied.len(), "seed {seed}: once each");
-    let lost: Vec<_> = world.acknowledged.difference(&applied).collect();
-    assert!(lost.is_empty(), "seed {seed}: acknowledged and lost: {lost:?}");
+    assert_eq!(applied.len(), machine.applied.len(), "seed {seed}: a proposal was applied twice");
+    let lost: Vec<_> = cluster.acknowledged.difference(&applied).collect();
+    assert!(lost.is_empty(), "seed {seed}: acknowledged proposals were lost: {lost:?}");
     assert_eq!(machine.bootstraps, 1, "seed {seed}");
 }
 
-/// Many seeds: one leader a term, one log, every acknowledged parcel applied once, no read behind the past, and in the end
-/// everybody agrees. The seeds as a whole must have seen what they are for.
+/// Checks over many seeds that there is one leader per term and one log, that every acknowledged
+/// proposal is applied once, that no read is stale, and that all nodes converge. The totals confirm
+/// that the seeds exercised these cases.
 #[test]
-fn three_nodes_agree_whatever_happens() {
+fn three_nodes_agree_under_random_faults() {
     let (mut entries, mut crashes, mut installs, mut leased, mut reads) = (0, 0, 0, 0, 0);
     for seed in 0..600 {
         let seen = run_seed(seed);
@@ -564,64 +598,70 @@ fn three_nodes_agree_whatever_happens() {
     assert!(leased > 600 * STEPS / 4, "{leased}");
 }
 
-/// Disks of both followers stand still for many election timeouts: nothing is committed, and the leader goes on leading.
+/// The disks of both followers stall for many election timeouts. Nothing is committed, and the
+/// leader keeps its role.
 #[test]
-fn slow_disks_elect_nobody() {
+fn stalled_follower_disks_cause_no_election() {
     for seed in 0..20 {
-        let mut world = World::new(seed);
-        settle(seed, &mut world);
-        let leader = world.leader().expect("they have settled");
-        let term = world.processes[&leader].node.term();
+        let mut cluster = TestCluster::new(seed);
+        settle(seed, &mut cluster);
+        let leader = cluster.leader().expect("there should be a leader");
+        let term = cluster.processes[&leader].node.term();
         let followers = || VOTERS.into_iter().filter(|id| *id != leader);
         for id in followers() {
-            world.processes.get_mut(&id).expect("it runs").full = true;
+            cluster.processes.get_mut(&id).expect("node should be running").disk_full = true;
         }
-        world.submit(leader);
-        let rounds = if seed == 0 { 200_000 } else { 3000 }; // more heartbeats than readies that may wait
+        cluster.submit(leader);
+        // more heartbeats than the limit on pending readies
+        let rounds = if seed == 0 { 200_000 } else { 3000 };
         for round in 0..rounds {
-            world.round(round);
+            cluster.round(round);
         }
-        let waits =
-            |id| world.processes[&id].requests.iter().any(|r| matches!(r, Request::Append(..)));
-        assert!(followers().all(waits), "seed {seed}: their disks had nothing to do");
-        let now = (world.leader(), world.processes[&leader].node.term());
+        let waits = |id| {
+            cluster.processes[&id].requests.iter().any(|r| matches!(r, DiskRequest::Append(..)))
+        };
+        assert!(followers().all(waits), "seed {seed}: the followers have no pending appends");
+        let now = (cluster.leader(), cluster.processes[&leader].node.term());
         assert_eq!(now, (Some(leader), term), "seed {seed}");
     }
 }
 
-/// A node that learned of its full disk before it led steps aside once that keeps it from writing: the others have room.
+/// A node whose disk was already full before it became leader steps down as soon as a write blocks,
+/// because the other nodes still have space.
 #[test]
-fn a_leader_without_room_steps_aside() {
-    let mut world = World::new(7);
-    settle(7, &mut world);
-    let before = world.leader().expect("they have settled");
-    world.input(if before == 1 { 2 } else { 1 }, Input::NoSpace(true));
-    world.input(before, Input::HandOver { to: None });
+fn leader_with_full_disk_steps_down() {
+    let mut cluster = TestCluster::new(7);
+    settle(7, &mut cluster);
+    let before = cluster.leader().expect("there should be a leader");
+    cluster.input(if before == 1 { 2 } else { 1 }, Input::NoSpace(true));
+    cluster.input(before, Input::TransferLeadership { to: None });
     let mut rounds = 0..20_000;
     let full = loop {
-        world.round(rounds.next().expect("it hands over"));
-        if let Some(leader) = world.leader().filter(|leader| *leader != before) {
+        cluster.round(rounds.next().expect("leadership should be transferred"));
+        if let Some(leader) = cluster.leader().filter(|leader| *leader != before) {
             break leader;
         }
     };
-    world.processes.get_mut(&full).expect("it runs").full = true;
-    world.submit(before);
-    while world.leader() == Some(full) {
-        world.round(rounds.next().expect("it steps aside"));
+    cluster.processes.get_mut(&full).expect("node should be running").disk_full = true;
+    cluster.submit(before);
+    while cluster.leader() == Some(full) {
+        cluster.round(rounds.next().expect("the leader should step down"));
     }
-    world.set_full(full, false);
-    settle(7, &mut world);
+    cluster.set_full(full, false);
+    settle(7, &mut cluster);
 }
 
-/// `MsgAppend`, `MsgAppendResponse`, `MsgSnapshot`, `MsgHeartbeat` and its answer of eraftpb.
+/// The eraftpb message types `MsgAppend`, `MsgAppendResponse`, `MsgSnapshot`, `MsgHeartbeat` and
+/// `MsgHeartbeatResponse`.
 const APPEND: i32 = 3;
 const APPEND_RESPONSE: i32 = 4;
 const SNAPSHOT: i32 = 7;
 const HEARTBEAT: i32 = 8;
 const HEARTBEAT_RESPONSE: i32 = 9;
 
-/// What a node puts out now: numbers to report for a snapshot and for entries, and entries that it confirms.
-fn put_out(node: &mut Node) -> (Option<u64>, Option<u64>, Vec<u64>) {
+/// Drains the outputs of a node. Returns the request numbers of the last install and the last
+/// persist, and the indexes that the node acknowledges.
+fn drain_outputs(node: &mut Node) -> (Option<u64>, Option<u64>, Vec<u64>) {
     let (mut installed, mut persisted, mut confirmed) = (None, None, Vec::new());
     while let Some(output) = node.poll() {
         match output {
@@ -636,101 +676,109 @@ fn put_out(node: &mut Node) -> (Option<u64>, Option<u64>, Vec<u64>) {
     (installed, persisted, confirmed)
 }
 
-/// The number to report for what is to be written.
-fn to_persist(outputs: &[Output]) -> u64 {
+/// Returns the number of the last persist or install request.
+fn persist_number(outputs: &[Output]) -> u64 {
     let numbers = outputs.iter().filter_map(|output| match output {
         Output::Persist { number, .. } | Output::Install { number, .. } => Some(*number),
         _ => None,
     });
-    numbers.last().expect("something is to be written")
+    numbers.last().expect("there should be a write request")
 }
 
-/// A leader's announcement of a snapshot, and what of it each node's input needs.
-fn announced(index: u64) -> (RaftMessage, SnapshotMeta) {
+/// Returns a leader's snapshot message and the matching metadata.
+fn snapshot_message(index: u64) -> (RaftMessage, SnapshotMeta) {
     let meta = SnapshotMeta {
         index,
         term: 4,
-        membership: Membership::of_voters(&VOTERS),
+        membership: Membership::with_voters(&VOTERS),
         bytes: 0,
         checksum: 0,
     };
     let metadata = Some(wire::SnapshotMetadata::from_meta(&meta));
-    let snapshot = Some(wire::Snapshot { data: Bytes::new(), metadata });
-    (RaftMessage { msg_type: SNAPSHOT, snapshot, ..of_leader() }, meta)
+    let snapshot = Some(wire::RaftSnapshot { data: Bytes::new(), metadata });
+    (RaftMessage { msg_type: SNAPSHOT, snapshot, ..leader_message() }, meta)
 }
 
-/// What all messages of node 2 say, which leads in term 5.
-fn of_leader() -> RaftMessage {
+/// Returns a base message from node 2, the leader of term 5.
+fn leader_message() -> RaftMessage {
     RaftMessage { from: 2, to: 1, term: 5, ..RaftMessage::default() }
 }
 
-/// An entry of term 5 behind an entry of another term.
-fn appended(index: u64, log_term: u64, data: &[u8]) -> Input {
+/// Returns an append with a single term-5 entry. `log_term` is the term of the preceding entry.
+fn append_input(index: u64, log_term: u64, data: &[u8]) -> Input {
     let data = Bytes::copy_from_slice(data);
-    let entry = wire::Entry { term: 5, index, data, ..wire::Entry::default() };
+    let entry = wire::RaftEntry { term: 5, index, data, ..wire::RaftEntry::default() };
     let (index, entries) = (index - 1, vec![entry]);
-    let message = RaftMessage { msg_type: APPEND, log_term, index, entries, ..of_leader() };
-    Input::Peer { message, word: None }
+    let message = RaftMessage { msg_type: APPEND, log_term, index, entries, ..leader_message() };
+    Input::Peer { message, time_sample: None }
 }
 
-/// A snapshot and entries behind it may come in one turn: that the snapshot is durable does not confirm the entries.
+/// A snapshot and the entries after it may arrive before one flush. The entries must not be
+/// acknowledged when only the snapshot is durable.
 #[test]
-fn entries_behind_a_snapshot_are_confirmed_when_they_are_durable() {
-    let mut world = World::new(1);
-    let node = &mut world.processes.get_mut(&1).expect("it runs").node;
+fn entries_after_snapshot_are_acknowledged_only_when_durable() {
+    let mut cluster = TestCluster::new(1);
+    let node = &mut cluster.processes.get_mut(&1).expect("node should be running").node;
     let now = Duration::from_secs(1);
-    let (message, meta) = announced(100);
+    let (message, meta) = snapshot_message(100);
     node.step(now, 1000, Input::SnapshotReceived { message, meta, received: 1 });
-    node.step(now, 1000, appended(101, 4, b""));
-    node.turn(now, 1000);
-    let (installed, persisted, _) = put_out(node);
-    let (installed, persisted) = (installed.expect("it came"), persisted.expect("they came"));
+    node.step(now, 1000, append_input(101, 4, b""));
+    node.flush(now, 1000);
+    let (installed, persisted, _) = drain_outputs(node);
+    let (installed, persisted) = (
+        installed.expect("the snapshot should be installed"),
+        persisted.expect("the entries should be persisted"),
+    );
     node.step(now, 1000, Input::Persisted { number: installed });
-    node.turn(now, 1000);
-    assert!(put_out(node).2.iter().all(|index| *index <= 100));
+    node.flush(now, 1000);
+    assert!(drain_outputs(node).2.iter().all(|index| *index <= 100));
     node.step(now, 1000, Input::Persisted { number: persisted });
-    node.turn(now, 1000);
-    assert!(put_out(node).2.contains(&101));
+    node.flush(now, 1000);
+    assert!(drain_outputs(node).2.contains(&101));
 }
 
-/// Answers to heartbeats wait for their term to be durable, and for nothing else.
 #[test]
-fn heartbeats_are_answered_in_durable_terms() {
-    let mut world = World::new(1);
-    let node = &mut world.processes.get_mut(&1).expect("it runs").node;
-    let answers = |outputs: &[Output]| {
+fn heartbeat_response_waits_only_for_durable_term() {
+    let mut cluster = TestCluster::new(1);
+    let node = &mut cluster.processes.get_mut(&1).expect("node should be running").node;
+    let responses = |outputs: &[Output]| {
         let answers = outputs.iter().filter(|output| {
             let Output::Send { message, .. } = output else { return false };
             message.msg_type == HEARTBEAT_RESPONSE
         });
         answers.count()
     };
-    let beat = || {
-        let message = RaftMessage { msg_type: HEARTBEAT, ..of_leader() };
-        Input::Peer { message, word: None }
+    let heartbeat = || {
+        let message = RaftMessage { msg_type: HEARTBEAT, ..leader_message() };
+        Input::Peer { message, time_sample: None }
     };
-    let outputs = turn(node, beat());
-    assert_eq!(answers(&outputs), 0, "its term is not durable");
-    let number = to_persist(&outputs);
-    assert_eq!(answers(&turn(node, beat())), 0, "nor now");
-    assert_eq!(answers(&turn(node, Input::Persisted { number })), 2);
-    to_persist(&turn(node, appended(1, 0, b"")));
-    assert_eq!(answers(&turn(node, beat())), 1, "the entry is not durable, the term is");
+    let outputs = step_and_flush(node, heartbeat());
+    assert_eq!(responses(&outputs), 0, "the term is not durable");
+    let number = persist_number(&outputs);
+    assert_eq!(responses(&step_and_flush(node, heartbeat())), 0, "the term is still not durable");
+    assert_eq!(responses(&step_and_flush(node, Input::Persisted { number })), 2);
+    persist_number(&step_and_flush(node, append_input(1, 0, b"")));
+    assert_eq!(
+        responses(&step_and_flush(node, heartbeat())),
+        1,
+        "the term is durable, although the entry is not"
+    );
 }
 
-/// Two snapshots may come in one turn, when the first was long under way. The one that raft takes on is installed, with its own state.
+/// Two snapshots may arrive before one flush if the first was delayed. The one that Raft accepts is
+/// installed, with its own state.
 #[test]
-fn of_two_snapshots_the_newer_is_installed() {
+fn newer_of_two_snapshots_is_installed() {
     for order in [[100, 120], [120, 100]] {
-        let mut world = World::new(1);
-        let node = &mut world.processes.get_mut(&1).expect("it runs").node;
+        let mut cluster = TestCluster::new(1);
+        let node = &mut cluster.processes.get_mut(&1).expect("node should be running").node;
         let now = Duration::from_secs(1);
         for index in order {
-            let (message, meta) = announced(index);
+            let (message, meta) = snapshot_message(index);
             let received = index + 1;
             node.step(now, 1000, Input::SnapshotReceived { message, meta, received });
         }
-        node.turn(now, 1000);
+        node.flush(now, 1000);
         let installs = std::iter::from_fn(|| node.poll()).filter_map(|output| match output {
             Output::Install { meta, received, .. } => Some((meta.index, received)),
             _ => None,
@@ -739,36 +787,37 @@ fn of_two_snapshots_the_newer_is_installed() {
     }
 }
 
-/// An own snapshot may still be on its way to the disk when a leader's newer one is taken on: it does not become the newest again. The log
-/// does not reach back to it, and with it the old state would be asked for at once, again and again.
+/// A node may accept a newer snapshot from the leader while it is still writing a local one. The
+/// local snapshot must not become the latest: the log no longer reaches back to it, so the node
+/// would keep requesting snapshots of the old state.
 #[test]
-fn an_own_snapshot_does_not_replace_a_newer_one() {
-    let mut world = World::new(1);
-    let node = &mut world.processes.get_mut(&1).expect("it runs").node;
-    let is_asked_for =
+fn local_snapshot_does_not_replace_newer_installed_one() {
+    let mut cluster = TestCluster::new(1);
+    let node = &mut cluster.processes.get_mut(&1).expect("node should be running").node;
+    let requests_snapshot =
         |outputs: &[Output]| outputs.iter().any(|output| matches!(output, Output::TakeSnapshot));
-    let mut asked = false;
+    let mut requested = false;
     for index in 1..=2 {
-        let mut input = appended(index, 5 * (index - 1), &[b'x'; 2000]);
+        let mut input = append_input(index, 5 * (index - 1), &[b'x'; 2000]);
         if let Input::Peer { message, .. } = &mut input {
             message.commit = index;
         }
-        let outputs = turn(node, input);
-        asked |= is_asked_for(&outputs);
-        turn(node, Input::Persisted { number: to_persist(&outputs) });
-        turn(node, Input::Applied { index, passed: 0, registered: false });
+        let outputs = step_and_flush(node, input);
+        requested |= requests_snapshot(&outputs);
+        step_and_flush(node, Input::Persisted { number: persist_number(&outputs) });
+        step_and_flush(node, Input::Applied { index, applied_sequence: 0, registered: false });
     }
-    assert!(asked, "there is log enough for a snapshot");
-    let saved = turn(node, Input::SnapshotBegun { index: 1 });
-    let own = saved.into_iter().find_map(|output| match output {
+    assert!(requested, "the log should be long enough for a snapshot");
+    let saved = step_and_flush(node, Input::SnapshotStarted { index: 1 });
+    let local = saved.into_iter().find_map(|output| match output {
         Output::SaveSnapshot { meta, .. } => Some(meta),
         _ => None,
     });
-    let (message, meta) = announced(100);
-    turn(node, Input::SnapshotReceived { message, meta, received: 1 });
-    turn(node, appended(101, 4, &[b'x'; 4000]));
-    let own = own.expect("the state was encoded");
-    let outputs = turn(node, Input::SnapshotSaved { meta: own, compacted_to: 0 });
+    let (message, meta) = snapshot_message(100);
+    step_and_flush(node, Input::SnapshotReceived { message, meta, received: 1 });
+    step_and_flush(node, append_input(101, 4, &[b'x'; 4000]));
+    let own = local.expect("the snapshot should be saved");
+    let outputs = step_and_flush(node, Input::SnapshotSaved { meta: own, compacted_to: 0 });
     assert_eq!(node.snapshot_index(), 100);
-    assert!(!is_asked_for(&outputs));
+    assert!(!requests_snapshot(&outputs));
 }

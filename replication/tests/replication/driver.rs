@@ -1,37 +1,40 @@
-//! Whole nodes (driver, log writer, links) without a server around them: from a data directory to applied parcels.
+//! Tests of complete nodes (driver, log writer and links) without a server, from the data directory
+//! to the applied proposals.
 
 use std::time::Duration;
 
-use steadfast_core::entry::{self, Part};
-use steadfast_replication::api::Intake;
+use steadfast_core::entry::{self, BatchPart};
+use steadfast_replication::api::DriverRequest;
 use steadfast_replication::ports::Disk as _;
-use steadfast_replication::storage::memory::{Failure, MemoryDisk};
-use steadfast_replication::types::PARCEL_BYTES_MAX;
+use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
+use steadfast_replication::types::PROPOSAL_BYTES_MAX;
 use steadfast_replication::{driver, storage};
 use tokio::time::sleep;
 
-use crate::world::{
-    MemoryNet, Running, Seen, THREE, config, equal, run, start, start_three, wait_for,
+use crate::harness::{
+    MemoryNet, NODE_IDS, ObservedEvents, RunningNode, config, run, start, start_three, wait_for,
+    wait_until_equal,
 };
 
-async fn leader_of(nodes: &[Running]) -> usize {
-    wait_for("one leads", || nodes.iter().any(Running::is_leader)).await;
-    nodes.iter().position(Running::is_leader).expect("one leads")
+async fn leader_of(nodes: &[RunningNode]) -> usize {
+    wait_for("a leader is elected", || nodes.iter().any(RunningNode::is_leader)).await;
+    nodes.iter().position(RunningNode::is_leader).expect("there should be a leader")
 }
 
-/// All that was handed over is applied, once, everywhere, in the same order.
-async fn assert_settled(nodes: &[Running]) {
-    wait_for("all parcels are applied", || nodes.iter().all(Running::is_settled)).await;
-    equal(nodes).await;
+/// Asserts that all nodes apply every submitted proposal exactly once and in the same order.
+async fn assert_settled(nodes: &[RunningNode]) {
+    wait_for("all proposals are applied", || nodes.iter().all(RunningNode::has_applied_all)).await;
+    wait_until_equal(nodes).await;
     let applied = nodes[0].machine().applied;
     let mut once = applied.clone();
     once.sort_unstable();
     once.dedup();
-    assert_eq!(once.len(), applied.len(), "nothing was applied twice");
+    assert_eq!(once.len(), applied.len(), "a proposal was applied twice");
     assert_eq!(nodes[0].machine().bootstraps, 1);
 }
 
-/// A node on its own: opens, leads, applies in order, keeps everything over a stop and over a power cut, counts its starts.
+/// A single node elects itself, applies proposals in order, keeps them across clean stops and power
+/// cuts, and counts its restarts.
 #[test]
 fn one_node_end_to_end() {
     run(async {
@@ -39,18 +42,23 @@ fn one_node_end_to_end() {
         let mut disk = MemoryDisk::default();
         let mut kept = Vec::new();
         for start in 1..=4 {
-            let mut node = Running::start(&net, config(1, &[]), disk).await.expect("it opens");
-            assert_eq!(node.incarnation >> 32, start, "starts are counted");
-            wait_for("it is registered", || node.is_registered()).await;
+            let mut node =
+                RunningNode::start(&net, config(1, &[]), disk).await.expect("open should succeed");
+            assert_eq!(node.incarnation >> 32, start, "the incarnation should count restarts");
+            wait_for("the node is registered", || node.is_registered()).await;
             assert!(node.status.sole_voter() && node.is_leader());
-            assert_eq!(node.machine().applied, kept, "what was applied before is there");
+            assert_eq!(
+                node.machine().applied,
+                kept,
+                "earlier proposals should survive the restart"
+            );
             (0..20).for_each(|_| node.submit(100));
-            wait_for("all is applied", || node.is_settled()).await;
+            wait_for("all proposals are applied", || node.has_applied_all()).await;
             kept = node.machine().applied;
             assert_eq!(kept.len() as u64, start * 20);
-            node.send(Intake::Read { round: 7 });
-            wait_for("the round is answered", || {
-                node.seen.borrow().read_indexes.iter().any(|(round, _)| *round == 7)
+            node.send(DriverRequest::Read { round: 7 });
+            wait_for("the read index arrives", || {
+                node.observed.borrow().read_indexes.iter().any(|(round, _)| *round == 7)
             })
             .await;
             disk = if start % 2 == 0 { node.crash().await } else { node.stop().await };
@@ -58,15 +66,17 @@ fn one_node_end_to_end() {
     });
 }
 
-/// How far the log is committed gets onto the disk also where no write follows: when the node stops, or has been idle for a while.
+/// The commit index is persisted even if no write follows: when the node stops, or after it has
+/// been idle for a while.
 #[test]
 fn the_commit_index_reaches_the_disk() {
     run(async {
         for stops in [true, false] {
             let (net, disk) = (MemoryNet::new(), MemoryDisk::default());
-            let mut node = Running::start(&net, config(1, &[]), disk).await.expect("it opens");
+            let mut node =
+                RunningNode::start(&net, config(1, &[]), disk).await.expect("open should succeed");
             node.submit(100);
-            wait_for("it is applied", || node.is_settled()).await;
+            wait_for("the proposal is applied", || node.has_applied_all()).await;
             let committed = node.status.commit_index();
             let disk = if stops {
                 node.stop().await
@@ -74,13 +84,15 @@ fn the_commit_index_reaches_the_disk() {
                 sleep(Duration::from_millis(500)).await;
                 node.crash().await
             };
-            let (_, found) = storage::open(disk, config(1, &[]).log).await.expect("it opens");
+            let (_, found) =
+                storage::open(disk, config(1, &[]).log).await.expect("open should succeed");
             assert_eq!(found.hard_state.commit, committed, "stops: {stops}");
         }
     });
 }
 
-/// Also where it becomes known long after the last write: what is exported from a stopped node's directory would lack that write.
+/// The commit index is also persisted if it advances long after the last write. Otherwise an export
+/// from the stopped node's directory would lack that write.
 #[test]
 fn a_late_commit_reaches_the_disk() {
     run(async {
@@ -90,19 +102,20 @@ fn a_late_commit_reaches_the_disk() {
         let mut leader = nodes.remove(leader_of(&nodes).await);
         sleep(Duration::from_secs(1)).await;
         leader.submit(35_000);
-        sleep(Duration::from_millis(250)).await; // the log has been sealed, and nobody misses the leader yet
+        // the log is sealed, and no election timeout has passed yet
+        sleep(Duration::from_millis(250)).await;
         let (written, term) = (leader.status.last_index(), leader.status.term());
         assert!(leader.status.commit_index() < written);
-        wait_for("it is applied", || leader.is_settled()).await;
+        wait_for("the proposal is applied", || leader.has_applied_all()).await;
         sleep(Duration::from_millis(500)).await;
         assert_eq!((leader.status.last_index(), leader.status.term()), (written, term));
-        let found = storage::open(leader.crash().await, config(1, &THREE).log).await;
-        assert_eq!(found.expect("it opens").1.hard_state.commit, written);
+        let found = storage::open(leader.crash().await, config(1, &NODE_IDS).log).await;
+        assert_eq!(found.expect("open should succeed").1.hard_state.commit, written);
     });
 }
 
-/// Parcels of all three gateways reach the log through whoever leads; a read index on a follower covers what was applied
-/// anywhere before it was asked for.
+/// The proposals of all three gateways reach the log through the leader. A follower's read index
+/// covers everything applied on any node before the read.
 #[test]
 fn three_nodes_apply_everything_once() {
     run(async {
@@ -117,55 +130,59 @@ fn three_nodes_apply_everything_once() {
         let leader = leader_of(&nodes).await;
         let follower = (leader + 1) % 3;
         nodes[leader].submit(10);
-        wait_for("the leader has applied it", || nodes[leader].is_settled()).await;
+        wait_for("the leader has applied the proposal", || nodes[leader].has_applied_all()).await;
         let index = nodes[leader].machine().index;
-        nodes[follower].send(Intake::Read { round: 1 });
-        wait_for("the round is answered", || {
-            !nodes[follower].seen.borrow().read_indexes.is_empty()
+        nodes[follower].send(DriverRequest::Read { round: 1 });
+        wait_for("the read index arrives", || {
+            !nodes[follower].observed.borrow().read_indexes.is_empty()
         })
         .await;
-        assert!(nodes[follower].seen.borrow().read_indexes[0].1 >= index);
+        assert!(nodes[follower].observed.borrow().read_indexes[0].1 >= index);
     });
 }
 
-/// Any node can tell who has how much of the log on disk. One that is cut off counts for what it has confirmed, and for the rest once it
-/// is back.
+/// A partitioned node counts only for the entries that it has acknowledged, and for the rest once
+/// it reconnects.
 #[test]
-fn every_node_learns_who_has_what() {
+fn any_node_can_query_match_indexes() {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = start_three(&net).await;
         let leader = leader_of(&nodes).await;
-        let (asks, cut) = ((leader + 1) % 3, (leader + 2) % 3);
-        for other in [leader, asks] {
+        let (asker, cut) = ((leader + 1) % 3, (leader + 2) % 3);
+        for other in [leader, asker] {
             net.cut(nodes[cut].id, nodes[other].id);
         }
-        nodes[asks].submit(100);
-        wait_for("it is applied", || nodes[asks].is_settled() && nodes[leader].is_settled()).await;
-        let index = nodes[asks].machine().index;
-        let holders = async |node: &Running, expected: &[u64]| {
-            let have = |seen: &Seen| {
-                let holds = seen.holders.iter().filter(|(_, held)| *held >= index);
+        nodes[asker].submit(100);
+        wait_for("the proposal is applied", || {
+            nodes[asker].has_applied_all() && nodes[leader].has_applied_all()
+        })
+        .await;
+        let index = nodes[asker].machine().index;
+        let wait_for_replicas = async |node: &RunningNode, expected: &[u64]| {
+            let replica_ids = |observed: &ObservedEvents| {
+                let holds = observed.match_indexes.iter().filter(|(_, held)| *held >= index);
                 holds.map(|(id, _)| *id).collect::<Vec<_>>()
             };
-            wait_for("it is told", || {
-                node.send(Intake::Holders { question: 1 });
-                have(&node.seen.borrow()) == expected
+            wait_for("the expected match indexes arrive", || {
+                node.send(DriverRequest::MatchIndexes { query_id: 1 });
+                replica_ids(&node.observed.borrow()) == expected
             })
             .await;
         };
-        let mut two = [nodes[leader].id, nodes[asks].id];
+        let mut two = [nodes[leader].id, nodes[asker].id];
         two.sort_unstable();
-        holders(&nodes[leader], &two).await;
-        holders(&nodes[asks], &two).await;
+        wait_for_replicas(&nodes[leader], &two).await;
+        wait_for_replicas(&nodes[asker], &two).await;
         net.heal();
-        holders(&nodes[asks], &THREE).await;
+        wait_for_replicas(&nodes[asker], &NODE_IDS).await;
     });
 }
 
-/// The leader loses its power again and again: the others go on, and it comes back with all that it had promised.
+/// The leader repeatedly loses power. The other nodes continue, and it restarts with everything
+/// that it acknowledged.
 #[test]
-fn the_leader_dies() {
+fn cluster_survives_leader_crashes() {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = start_three(&net).await;
@@ -175,135 +192,172 @@ fn the_leader_dies() {
             let dead = nodes.remove(leader);
             let (id, disk) = (dead.id, dead.crash().await);
             nodes.iter_mut().for_each(|node| node.submit(1000));
-            wait_for("the survivors go on", || nodes.iter().all(Running::is_settled)).await;
+            wait_for("the surviving nodes apply their proposals", || {
+                nodes.iter().all(RunningNode::has_applied_all)
+            })
+            .await;
             nodes.push(start(&net, id, disk).await);
-            wait_for("it is registered anew", || nodes.iter().all(Running::is_registered)).await;
+            wait_for("the restarted node is registered", || {
+                nodes.iter().all(RunningNode::is_registered)
+            })
+            .await;
         }
         assert_settled(&nodes).await;
     });
 }
 
-/// What no replica could read never gets into the log, where every node would stop at it; the others' parcels do.
+/// A batch that cannot be decoded never enters the log, where it would stop every node.
 #[test]
 fn an_unreadable_batch_is_not_logged() {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = start_three(&net).await;
         for node in &mut nodes {
-            let op = entry::encode_parcel(node.id, node.incarnation, 1, Part::Whole, b"garbage");
-            node.send(Intake::Parcel { sequence: 1, op: op.into() });
+            let op =
+                entry::encode_proposal(node.id, node.incarnation, 1, BatchPart::Whole, b"garbage");
+            node.send(DriverRequest::Proposal { sequence: 1, op: op.into() });
         }
-        let logged = |node: &Running| node.status.last_index();
+        let logged = |node: &RunningNode| node.status.last_index();
         let before: Vec<u64> = nodes.iter().map(logged).collect();
-        sleep(Duration::from_secs(5)).await; // of simulated time: it is sent again and again
+        // simulated time, during which the proposal is retried repeatedly
+        sleep(Duration::from_secs(5)).await;
         assert_eq!(nodes.iter().map(logged).collect::<Vec<_>>(), before);
-        assert!(nodes.iter().all(|node| node.seen.borrow().end.is_none()));
+        assert!(nodes.iter().all(|node| node.observed.borrow().exit_result.is_none()));
     });
 }
 
-/// A leader that is asked to stop hands over first: the others do not wait for an election timeout.
+/// A leader that shuts down transfers leadership first, so the other nodes do not wait for an
+/// election timeout.
 #[test]
-fn a_leader_that_stops_hands_over() {
+fn stopping_leader_transfers_leadership() {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = Vec::new();
-        let patient = |id| {
-            let mut config = config(id, &THREE);
+        let slow_election_config = |id| {
+            let mut config = config(id, &NODE_IDS);
             config.election_ticks = 600; // half a minute
             config
         };
-        for id in THREE {
+        for id in NODE_IDS {
             let disk = MemoryDisk::default();
-            nodes.push(Running::start(&net, patient(id), disk).await.expect("it opens"));
+            nodes.push(
+                RunningNode::start(&net, slow_election_config(id), disk)
+                    .await
+                    .expect("open should succeed"),
+            );
         }
-        wait_for("all gateways are registered", || nodes.iter().all(Running::is_registered)).await;
+        wait_for("all gateways are registered", || nodes.iter().all(RunningNode::is_registered))
+            .await;
         for _ in 0..2 {
             let leader = leader_of(&nodes).await;
             nodes.iter_mut().for_each(|node| node.submit(100));
-            wait_for("all is applied", || nodes.iter().all(Running::is_settled)).await;
-            let asked = tokio::time::Instant::now();
+            wait_for("all proposals are applied", || {
+                nodes.iter().all(RunningNode::has_applied_all)
+            })
+            .await;
+            let stopped_at = tokio::time::Instant::now();
             let id = nodes[leader].id;
             let disk = nodes.remove(leader).stop().await;
             leader_of(&nodes).await;
-            assert!(asked.elapsed().as_secs() < 30, "on simulated time");
-            nodes.push(Running::start(&net, patient(id), disk).await.expect("it opens"));
-            wait_for("it is back", || nodes.iter().all(Running::is_registered)).await;
+            assert!(
+                stopped_at.elapsed().as_secs() < 30,
+                "a new leader should be elected before the election timeout"
+            );
+            nodes.push(
+                RunningNode::start(&net, slow_election_config(id), disk)
+                    .await
+                    .expect("open should succeed"),
+            );
+            wait_for("the restarted node is registered", || {
+                nodes.iter().all(RunningNode::is_registered)
+            })
+            .await;
         }
         assert_settled(&nodes).await;
     });
 }
 
-/// The leader's streams die without a word: the others elect, its own parcels are applied once the net is whole again.
+/// The leader's streams fail silently. The other nodes elect a new leader, and the old leader's
+/// proposals are applied once the partition heals.
 #[test]
-fn the_leader_is_cut_off() {
+fn cluster_survives_leader_partition() {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = start_three(&net).await;
         let leader = leader_of(&nodes).await;
-        let own = nodes[leader].id;
-        THREE.into_iter().filter(|id| *id != own).for_each(|id| net.cut(own, id));
+        let leader_id = nodes[leader].id;
+        NODE_IDS.into_iter().filter(|id| *id != leader_id).for_each(|id| net.cut(leader_id, id));
         (0..10).for_each(|_| nodes.iter_mut().for_each(|node| node.submit(100)));
-        wait_for("the others go on", || {
-            nodes.iter().filter(|node| node.id != own).all(Running::is_settled)
+        wait_for("the other nodes apply their proposals", || {
+            nodes.iter().filter(|node| node.id != leader_id).all(RunningNode::has_applied_all)
         })
         .await;
         wait_for("the old leader steps down", || !nodes[leader].is_leader()).await;
-        assert!(!nodes[leader].is_settled());
+        assert!(!nodes[leader].has_applied_all());
         net.heal();
         assert_settled(&nodes).await;
         assert_eq!(nodes[0].machine().applied.len(), 30);
     });
 }
 
-/// A follower that was away for longer than the log reaches back gets the state, and goes on from there.
+/// A follower whose missing entries have been compacted receives a snapshot and continues from
+/// there.
 #[test]
 fn a_follower_far_behind_gets_a_snapshot() {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = start_three(&net).await;
         let leader = leader_of(&nodes).await;
-        let away = nodes.remove((leader + 1) % 3);
-        let reached = away.status.last_index();
-        let (id, disk) = (away.id, away.stop().await);
+        let lagging = nodes.remove((leader + 1) % 3);
+        let reached = lagging.status.last_index();
+        let (id, disk) = (lagging.id, lagging.stop().await);
         for node in std::mem::take(&mut nodes) {
             let (id, disk) = (node.id, node.stop().await);
             let config = driver_config_with_snapshots(id);
-            nodes.push(Running::start(&net, config, disk).await.expect("it opens"));
+            nodes.push(RunningNode::start(&net, config, disk).await.expect("open should succeed"));
         }
-        wait_for("both are registered", || nodes.iter().all(Running::is_registered)).await;
+        wait_for("both nodes are registered", || nodes.iter().all(RunningNode::is_registered))
+            .await;
         for _ in 0..20 {
             (0..8).for_each(|_| nodes.iter_mut().for_each(|node| node.submit(4000)));
-            wait_for("all is applied", || nodes.iter().all(Running::is_settled)).await;
+            wait_for("all proposals are applied", || {
+                nodes.iter().all(RunningNode::has_applied_all)
+            })
+            .await;
         }
         wait_for("snapshots are taken", || {
             nodes.iter().all(|node| node.status.snapshot_index() > reached)
         })
         .await;
         let config = driver_config_with_snapshots(id);
-        nodes.push(Running::start(&net, config, disk).await.expect("it opens"));
-        wait_for("it is registered", || nodes.iter().all(Running::is_registered)).await;
-        assert_eq!(nodes[2].seen.borrow().restores, 1, "the state came whole");
+        nodes.push(RunningNode::start(&net, config, disk).await.expect("open should succeed"));
+        wait_for("the node is registered", || nodes.iter().all(RunningNode::is_registered)).await;
+        assert_eq!(
+            nodes[2].observed.borrow().restores,
+            1,
+            "the follower should restore one snapshot"
+        );
         nodes.iter_mut().for_each(|node| node.submit(10));
         assert_settled(&nodes).await;
 
-        // What it was sent is on its disk.
+        // The received snapshot must be on the follower's disk.
         let last = nodes.remove(2);
         let (machine, disk) = (last.machine(), last.crash().await);
         let config = driver_config_with_snapshots(id);
-        nodes.push(Running::start(&net, config, disk).await.expect("it opens"));
-        wait_for("it is registered", || nodes.iter().all(Running::is_registered)).await;
+        nodes.push(RunningNode::start(&net, config, disk).await.expect("open should succeed"));
+        wait_for("the node is registered", || nodes.iter().all(RunningNode::is_registered)).await;
         assert!(nodes[2].machine().applied.starts_with(&machine.applied));
         assert_settled(&nodes).await;
     });
 }
 
 fn driver_config_with_snapshots(id: u64) -> driver::ReplicationConfig {
-    let mut config = config(id, &THREE);
+    let mut config = config(id, &NODE_IDS);
     config.snapshot_log_bytes = 128 << 10;
     config
 }
 
-/// Values of many parcels between nodes with a slow network are applied everywhere, and nobody misses the leader over them.
+/// Values that span many proposals are replicated over a slow network without causing an election.
 #[test]
 fn slow_networks_carry_large_values() {
     run(async {
@@ -313,47 +367,48 @@ fn slow_networks_carry_large_values() {
         let leader = leader_of(&nodes).await;
         let term = nodes[leader].status.term();
         for at in [leader, (leader + 1) % 3] {
-            (0..32).for_each(|_| nodes[at].submit(PARCEL_BYTES_MAX - 100));
+            (0..32).for_each(|_| nodes[at].submit(PROPOSAL_BYTES_MAX - 100));
         }
         for _ in 0..4 {
-            sleep(Duration::from_secs(30)).await; // of simulated time: 16 MiB need 42 s
+            sleep(Duration::from_secs(30)).await; // simulated time: 16 MiB take 42 s
         }
         assert_settled(&nodes).await;
-        assert!(nodes.iter().all(|node| node.status.term() == term), "nobody stood for leader");
+        assert!(nodes.iter().all(|node| node.status.term() == term), "there should be no election");
     });
 }
 
-/// A node waits for the members it has not heard of, names them, and forms when the last one comes.
+/// A node waits for the initial members that it has not reached, and lists them. The cluster forms
+/// when the last one starts.
 #[test]
-fn formation_waits_for_everybody() {
+fn formation_waits_for_all_members() {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = vec![start(&net, 1, MemoryDisk::default()).await];
-        wait_for("it waits for both", || {
-            nodes[0].status.waiting().contains("waits for node 2 and 3")
+        wait_for("node 1 waits for both peers", || {
+            nodes[0].status.wait_reason().contains("waits for node 2 and 3")
         })
         .await;
         nodes.push(start(&net, 2, MemoryDisk::default()).await);
-        wait_for("they wait for the third", || {
-            nodes.iter().all(|node| node.status.waiting().contains("waits for node 3 "))
+        wait_for("both nodes wait for node 3", || {
+            nodes.iter().all(|node| node.status.wait_reason().contains("waits for node 3 "))
         })
         .await;
         assert!(
             nodes.iter().all(|node| node.status.term() == 0),
-            "no raft before the cluster forms"
+            "Raft should not start before the cluster forms"
         );
-        // A power cut while forming changes nothing: the disk keeps its id.
+        // A power cut during formation is harmless, because the disk keeps its storage id.
         let disk = nodes.remove(0).crash().await;
         nodes.insert(0, start(&net, 1, disk).await);
         nodes.push(start(&net, 3, MemoryDisk::default()).await);
-        wait_for("it forms", || nodes.iter().all(Running::is_registered)).await;
-        assert!(nodes.iter().all(|node| node.status.waiting().is_empty()));
+        wait_for("the cluster forms", || nodes.iter().all(RunningNode::is_registered)).await;
+        assert!(nodes.iter().all(|node| node.status.wait_reason().is_empty()));
         assert_settled(&nodes).await;
     });
 }
 
-/// Two of three disks are wiped: neither the wiped nodes nor the third serve, and the wiped ones say why. With one disk
-/// back there is a quorum again, and the node that stays wiped still waits.
+/// With two of three disks wiped, no node serves, and the wiped nodes report the reason. Restoring
+/// one disk restores the quorum, while the node that is still wiped keeps waiting.
 #[test]
 fn wiped_nodes_never_vote() {
     run(async {
@@ -366,45 +421,54 @@ fn wiped_nodes_never_vote() {
             disks.push(node.stop().await);
         }
         let one = start(&net, 1, disks.remove(0)).await;
-        let mut wiped_config = config(2, &THREE);
-        wiped_config.seed = 4711; // another start draws another storage id
-        let two =
-            Running::start(&net, wiped_config, MemoryDisk::default()).await.expect("it opens");
-        let mut wiped_config = config(3, &THREE);
+        let mut wiped_config = config(2, &NODE_IDS);
+        wiped_config.seed = 4711; // a different seed generates a different storage id
+        let two = RunningNode::start(&net, wiped_config, MemoryDisk::default())
+            .await
+            .expect("open should succeed");
+        let mut wiped_config = config(3, &NODE_IDS);
         wiped_config.seed = 4712;
-        let three =
-            Running::start(&net, wiped_config, MemoryDisk::default()).await.expect("it opens");
+        let three = RunningNode::start(&net, wiped_config, MemoryDisk::default())
+            .await
+            .expect("open should succeed");
         for wiped in [&two, &three] {
-            wait_for("it says why", || wiped.status.waiting().contains("another disk")).await;
+            wait_for("the node reports the reason", || {
+                wiped.status.wait_reason().contains("another disk")
+            })
+            .await;
         }
         sleep(Duration::from_secs(30)).await;
-        assert!(!one.is_leader() && !one.is_registered(), "one of three is no quorum");
+        assert!(!one.is_leader() && !one.is_registered(), "one of three nodes is not a quorum");
         assert_eq!((two.status.term(), three.status.term()), (0, 0));
 
         drop(two.crash().await);
         let two = start(&net, 2, disks.remove(0)).await;
-        wait_for("the two serve", || one.is_registered() && two.is_registered()).await;
-        assert_eq!(two.machine().applied.len(), 1, "nothing was lost");
-        assert!(three.status.waiting().contains("another disk") && three.status.term() == 0);
+        wait_for("the two intact nodes serve", || one.is_registered() && two.is_registered()).await;
+        assert_eq!(two.machine().applied.len(), 1, "no write should be lost");
+        assert!(three.status.wait_reason().contains("another disk") && three.status.term() == 0);
     });
 }
 
-/// Where the system draws a name for a new directory, that is it, and nothing that could be computed from the seed.
+/// If the system provides a random storage id for a new directory, that id is used instead of one
+/// derived from the seed.
 #[test]
-fn a_directory_is_named_by_what_its_disk_draws() {
+fn storage_id_comes_from_disk_not_seed() {
     run(async {
-        let disk = MemoryDisk::default().drawing(0xF00D << 100);
+        let disk = MemoryDisk::default().with_storage_id(0xF00D << 100);
         for seed in [1, 2] {
             let mut config = config(1, &[]);
             config.seed = seed;
-            drop(driver::open(config, disk.clone()).await.expect("it opens"));
-            let meta = storage::identity(&disk).expect("it is whole").expect("it is there");
+            drop(driver::open(config, disk.clone()).await.expect("open should succeed"));
+            let meta = storage::read_meta(&disk)
+                .expect("data should be intact")
+                .expect("metadata should exist");
             assert_eq!(meta.storage_id, 0xF00D << 100);
         }
     });
 }
 
-/// An older copy of a member's directory gets no word with the others, also when they have just started: their log knows.
+/// The other members reject an older copy of a member's directory, even right after a restart,
+/// because their log records its latest incarnation.
 #[test]
 fn an_older_copy_of_a_member_is_refused() {
     run(async {
@@ -414,7 +478,8 @@ fn an_older_copy_of_a_member_is_refused() {
         for _ in 0..2 {
             let disk = nodes.remove(1).stop().await;
             nodes.insert(1, start(&net, 2, disk).await);
-            wait_for("it is registered", || nodes.iter().all(Running::is_registered)).await;
+            wait_for("the node is registered", || nodes.iter().all(RunningNode::is_registered))
+                .await;
         }
         assert_settled(&nodes).await;
         let mut disks = Vec::new();
@@ -423,139 +488,157 @@ fn an_older_copy_of_a_member_is_refused() {
         }
         let old = start(&net, 2, copy).await;
         let one = start(&net, 1, disks.remove(0)).await;
-        sleep(Duration::from_secs(30)).await; // of simulated time
-        assert!(!one.is_registered() && !one.is_leader(), "a copy's vote is none");
+        sleep(Duration::from_secs(30)).await; // simulated time
+        assert!(!one.is_registered() && !one.is_leader(), "the copy's vote should not count");
         let three = start(&net, 3, disks.remove(1)).await;
-        wait_for("the others go on", || one.is_registered() && three.is_registered()).await;
+        wait_for("the other nodes are registered", || one.is_registered() && three.is_registered())
+            .await;
         assert!(!old.is_registered() && !old.is_leader());
         drop(old.crash().await);
         let two = start(&net, 2, disks.remove(0)).await;
-        wait_for("the newest one is let in", || two.is_registered()).await;
+        wait_for("the latest directory is accepted", || two.is_registered()).await;
     });
 }
 
-/// A copy that was made since a member's last start counts the same starts as the member: its files tell. It is opened if that is said,
-/// once; then it is the original. A node on its own takes copies as they are.
+/// A copy made since a member's last restart has the same restart count, so it is detected by its
+/// file creation times. It opens only with `--adopt-copy`, and then counts as the original. A
+/// single node accepts copies without that option.
 #[test]
 fn a_copy_of_a_member_does_not_start() {
     run(async {
         let net = MemoryNet::new();
-        let born = |birth| MemoryDisk::default().born(birth);
+        let disk_created_at =
+            |creation_time| MemoryDisk::default().with_creation_times(creation_time);
         let mut nodes = Vec::new();
-        for id in THREE {
-            nodes.push(start(&net, id, born(1)).await);
+        for id in NODE_IDS {
+            nodes.push(start(&net, id, disk_created_at(1)).await);
         }
-        wait_for("all are registered", || nodes.iter().all(Running::is_registered)).await;
+        wait_for("all nodes are registered", || nodes.iter().all(RunningNode::is_registered)).await;
         let original = nodes.remove(0).stop().await;
-        let copy = MemoryDisk::with_files(original.files()).born(2);
+        let copy = MemoryDisk::with_files(original.files()).with_creation_times(2);
         let before = copy.files();
-        let opened = Running::start(&net, config(1, &THREE), copy.clone()).await;
-        let said = opened.err().expect("it is a copy").to_string();
-        assert!(said.contains("is a copy") && said.contains("--adopt-copy"), "{said}");
-        assert!(copy.files() == before, "nothing was changed");
-        let adopting = driver::ReplicationConfig { adopt_copy: true, ..config(1, &THREE) };
-        let adopted = Running::start(&net, adopting, copy).await.expect("it was said");
+        let opened = RunningNode::start(&net, config(1, &NODE_IDS), copy.clone()).await;
+        let message = opened.err().expect("the copy should be rejected").to_string();
+        assert!(message.contains("is a copy") && message.contains("--adopt-copy"), "{message}");
+        assert!(copy.files() == before, "the directory should be unchanged");
+        let adopting = driver::ReplicationConfig { adopt_copy: true, ..config(1, &NODE_IDS) };
+        let adopted =
+            RunningNode::start(&net, adopting, copy).await.expect("the copy should be adopted");
         let disk = adopted.stop().await;
         drop(start(&net, 1, disk).await.stop().await);
         drop(nodes.remove(0).stop().await);
 
-        let alone = Running::start(&net, config(1, &[]), born(1)).await.expect("it opens");
-        let copy = MemoryDisk::with_files(alone.stop().await.files()).born(2);
-        drop(Running::start(&net, config(1, &[]), copy).await.expect("it opens").stop().await);
+        let alone = RunningNode::start(&net, config(1, &[]), disk_created_at(1))
+            .await
+            .expect("open should succeed");
+        let copy = MemoryDisk::with_files(alone.stop().await.files()).with_creation_times(2);
+        drop(
+            RunningNode::start(&net, config(1, &[]), copy)
+                .await
+                .expect("open should succeed")
+                .stop()
+                .await,
+        );
     });
 }
 
-/// A directory of one node or cluster is not taken by another.
+/// A node rejects a directory that belongs to another node or cluster.
 #[test]
 fn foreign_directories_are_refused() {
     run(async {
         let net = MemoryNet::new();
-        let node = Running::start(&net, config(1, &[]), MemoryDisk::default()).await;
-        let disk = node.expect("it opens").stop().await;
-        let refusal = |id: u64, members: Vec<u64>| {
+        let node = RunningNode::start(&net, config(1, &[]), MemoryDisk::default()).await;
+        let disk = node.expect("open should succeed").stop().await;
+        let open_error = |id: u64, members: Vec<u64>| {
             let (net, disk) = (net.clone(), disk.clone());
             async move {
-                let started = Running::start(&net, config(id, &members), disk).await;
-                started.err().expect("it must be refused").to_string()
+                let started = RunningNode::start(&net, config(id, &members), disk).await;
+                started.err().expect("the directory should be rejected").to_string()
             }
         };
-        assert!(refusal(2, vec![]).await.contains("belongs to node 1"));
-        assert!(refusal(1, vec![1, 2, 3]).await.contains("[1, 2, 3]"));
-        disk.create("meta.part").expect("there is room"); // what an opened directory would lose first
+        assert!(open_error(2, vec![]).await.contains("belongs to node 1"));
+        assert!(open_error(1, vec![1, 2, 3]).await.contains("[1, 2, 3]"));
+        // opening the directory would delete this file first
+        disk.create("meta.part").expect("write should succeed");
         let before = disk.files();
-        assert!(refusal(2, vec![]).await.contains("Nothing was changed"));
-        assert!(disk.files() == before, "as it says");
+        assert!(open_error(2, vec![]).await.contains("Nothing was changed"));
+        assert!(disk.files() == before, "the directory should be unchanged");
     });
 }
 
-/// A member list that cannot be decoded is refused. Read as empty, it would make a member of several nodes act as if it were alone.
+/// A member list that cannot be decoded is rejected. Treating it as empty would make a cluster
+/// member act as a single node.
 #[test]
 fn an_unknown_member_list_is_refused() {
     run(async {
         let net = MemoryNet::new();
-        let node = Running::start(&net, config(1, &[]), MemoryDisk::default()).await;
-        let disk = node.expect("it opens").stop().await;
+        let node = RunningNode::start(&net, config(1, &[]), MemoryDisk::default()).await;
+        let disk = node.expect("open should succeed").stop().await;
         let opened = storage::open(disk.clone(), config(1, &[]).log).await;
-        let (mut store, _) = opened.expect("it is intact");
-        let meta = storage::NodeMeta { roster: b"unknown".to_vec(), ..store.meta().clone() };
-        store.save_meta(meta).await.expect("there is room");
-        let started = Running::start(&net, config(1, &[]), disk).await;
+        let (mut store, _) = opened.expect("log should be intact");
+        let meta = storage::NodeMeta { member_list: b"unknown".to_vec(), ..store.meta().clone() };
+        store.save_meta(meta).await.expect("write should succeed");
+        let started = RunningNode::start(&net, config(1, &[]), disk).await;
         assert!(matches!(started, Err(driver::OpenError::UnknownMembers)));
     });
 }
 
-/// A disk that became full keeps no node from starting, again and again: what it kept for this is enough. Without that it says
-/// what is the matter, and no word that would lead to a second data directory.
+/// The reserve file lets a node start repeatedly on a full disk. Without the reserve, the error
+/// explains the problem and does not suggest a second data directory.
 #[test]
-fn a_full_disk_keeps_no_node_from_starting() {
+fn node_starts_on_full_disk() {
     run(async {
         let net = MemoryNet::new();
         let mut disk = MemoryDisk::default();
         for full in [false, true, true, true] {
             let used = disk.files().values().map(|bytes| bytes.len() as u64).sum();
             disk.set_capacity(full.then_some(used));
-            let mut node = Running::start(&net, config(1, &[]), disk).await.expect("it opens");
-            wait_for("it is registered", || node.is_registered()).await;
+            let mut node =
+                RunningNode::start(&net, config(1, &[]), disk).await.expect("open should succeed");
+            wait_for("the node is registered", || node.is_registered()).await;
             node.submit(10);
-            wait_for("it is applied", || node.is_settled()).await;
+            wait_for("the proposal is applied", || node.has_applied_all()).await;
             disk = node.crash().await;
         }
-        disk.remove("reserve").expect("it is there");
+        disk.remove("reserve").expect("file should exist");
         let used = disk.files().values().map(|bytes| bytes.len() as u64).sum();
         disk.set_capacity(Some(used));
-        let refused = Running::start(&net, config(1, &[]), disk.clone()).await;
-        let text = refused.err().expect("there is no room").to_string();
-        for part in ["is full", "Nothing acknowledged was lost", "Make room"] {
+        let result = RunningNode::start(&net, config(1, &[]), disk.clone()).await;
+        let text = result.err().expect("startup should fail on a full disk").to_string();
+        for part in ["is full", "No acknowledged writes were lost", "Free some space"] {
             assert!(text.contains(part), "{text}");
         }
         assert!(!text.contains("--dir"), "{text}");
         disk.set_capacity(None);
-        let node = Running::start(&net, config(1, &[]), disk).await.expect("it opens");
-        wait_for("it is registered", || node.is_registered()).await;
-        assert_eq!(node.machine().applied.len(), 4, "nothing was lost");
+        let node =
+            RunningNode::start(&net, config(1, &[]), disk).await.expect("open should succeed");
+        wait_for("the node is registered", || node.is_registered()).await;
+        assert_eq!(node.machine().applied.len(), 4, "no write should be lost");
     });
 }
 
-/// A sync that fails ends the node with a sentence; what was acknowledged is there at the next start.
+/// A failed sync stops the node with an error message. Acknowledged writes survive the restart.
 #[test]
-fn a_failed_sync_is_the_end() {
+fn failed_sync_stops_node() {
     run(async {
         let net = MemoryNet::new();
         let disk = MemoryDisk::default();
-        let mut node = Running::start(&net, config(1, &[]), disk).await.expect("it opens");
-        wait_for("it is registered", || node.is_registered()).await;
+        let mut node =
+            RunningNode::start(&net, config(1, &[]), disk).await.expect("open should succeed");
+        wait_for("the node is registered", || node.is_registered()).await;
         node.submit(10);
-        wait_for("it is applied", || node.is_settled()).await;
-        node.disk.fail_at(node.disk.operations() + 1, Failure::Sync);
+        wait_for("the proposal is applied", || node.has_applied_all()).await;
+        node.disk.fail_at(node.disk.operations() + 1, InjectedFailure::Sync);
         node.submit(10);
-        wait_for("it ends", || node.seen.borrow().end.is_some()).await;
-        assert!(!node.is_settled(), "what is not durable is not applied");
-        let end = node.seen.borrow().end.clone();
-        let Some(Err(text)) = end else { panic!("it must say why") };
-        assert!(text.contains("could not sync"), "{text}");
-        let node =
-            Running::start(&net, config(1, &[]), node.crash().await).await.expect("it opens");
-        wait_for("it is registered", || node.is_registered()).await;
-        assert!(!node.machine().applied.is_empty(), "the acknowledged one is there");
+        wait_for("the node stops", || node.observed.borrow().exit_result.is_some()).await;
+        assert!(!node.has_applied_all(), "an entry that is not durable should not be applied");
+        let end = node.observed.borrow().exit_result.clone();
+        let Some(Err(text)) = end else { panic!("the node should exit with an error") };
+        assert!(text.contains("injected sync failure"), "{text}");
+        let node = RunningNode::start(&net, config(1, &[]), node.crash().await)
+            .await
+            .expect("open should succeed");
+        wait_for("the node is registered", || node.is_registered()).await;
+        assert!(!node.machine().applied.is_empty(), "the acknowledged write should survive");
     });
 }

@@ -1,4 +1,5 @@
-//! Mistakes in the flags of a first start: no node records a cluster, and the same ids and directories work once the flags are right.
+//! Mistakes in the flags of the first startup. No node records a cluster, and the same ids and
+//! directories work once the flags are corrected.
 
 use std::time::Duration;
 
@@ -6,44 +7,50 @@ use steadfast_replication::driver::ReplicationConfig;
 use steadfast_replication::storage::memory::MemoryDisk;
 use tokio::time::sleep;
 
-use crate::authentication::{all_serve, stored, with_secret};
-use crate::world::{MemoryNet, Running, THREE, run};
+use crate::authentication::{stored_meta, wait_until_serving, with_secret};
+use crate::harness::{MemoryNet, NODE_IDS, RunningNode, run};
 
-const RIGHT: &str = "--cluster 1=node-1:1,2=node-2:2,3=node-3:3";
-/// A generated secret, and a configured one.
+const CORRECT_FLAG: &str = "--cluster 1=node-1:1,2=node-2:2,3=node-3:3";
+/// An empty string, which makes the cluster generate a secret, and a configured secret.
 const SECRETS: [&str; 2] = ["", "configured"];
 
-async fn start(net: &MemoryNet, config: ReplicationConfig, disk: MemoryDisk) -> Running {
-    Running::start(net, config, disk).await.expect("it opens")
+async fn start(net: &MemoryNet, config: ReplicationConfig, disk: MemoryDisk) -> RunningNode {
+    RunningNode::start(net, config, disk).await.expect("open should succeed")
 }
 
-/// Starts three nodes, node `id` with `wrong`, whose list is printed as `printed`. Then corrects it.
-async fn corrects(id: u64, wrong: ReplicationConfig, printed: &str, secret: &str) {
+/// Starts three nodes, of which node `id` has the settings `wrong`. Checks that all of them report
+/// its list as `printed`, and that the cluster forms after the correction.
+async fn check_wrong_list_can_be_corrected(
+    id: u64,
+    wrong: ReplicationConfig,
+    printed: &str,
+    secret: &str,
+) {
     let net = MemoryNet::new();
     let mut nodes = Vec::new();
-    for other in THREE.into_iter().filter(|other| *other != id) {
-        nodes.push(start(&net, with_secret(other, &THREE, secret), MemoryDisk::default()).await);
+    for other in NODE_IDS.into_iter().filter(|other| *other != id) {
+        nodes.push(start(&net, with_secret(other, &NODE_IDS, secret), MemoryDisk::default()).await);
     }
     nodes.push(start(&net, wrong, MemoryDisk::default()).await);
     sleep(Duration::from_secs(20)).await;
     for node in &nodes {
-        let (meta, waiting) = (stored(node), node.status.waiting());
+        let (meta, waiting) = (stored_meta(node), node.status.wait_reason());
         assert!(meta.formation.is_empty() && meta.secret.is_empty(), "{printed}: {meta:?}");
         let shows =
             |list: &str| [", ", ". "].iter().any(|end| waiting.contains(&format!("{list}{end}")));
-        assert!(shows(RIGHT) && shows(printed), "{printed}: {waiting}");
+        assert!(shows(CORRECT_FLAG) && shows(printed), "{printed}: {waiting}");
     }
     let disk = nodes.remove(2).stop().await;
-    nodes.push(start(&net, with_secret(id, &THREE, secret), disk).await);
-    all_serve(&nodes).await;
+    nodes.push(start(&net, with_secret(id, &NODE_IDS, secret), disk).await);
+    wait_until_serving(&nodes).await;
 }
 
 #[test]
-fn a_wrong_list_uses_up_no_id() {
+fn wrong_member_list_can_be_corrected() {
     for secret in SECRETS {
-        let mut wrong_port = with_secret(1, &THREE, secret);
+        let mut wrong_port = with_secret(1, &NODE_IDS, secret);
         wrong_port.members[2].port = 9;
-        let mut wrong_own_port = with_secret(3, &THREE, secret);
+        let mut wrong_own_port = with_secret(3, &NODE_IDS, secret);
         wrong_own_port.members[2].port = 9;
         for (wrong, printed) in [
             (with_secret(1, &[1], secret), "--cluster 1=node-1:1"),
@@ -53,25 +60,26 @@ fn a_wrong_list_uses_up_no_id() {
             (wrong_port, "3=node-3:9"),
             (wrong_own_port, "3=node-3:9"),
         ] {
-            run(corrects(wrong.node_id, wrong, printed, secret));
+            run(check_wrong_list_can_be_corrected(wrong.node_id, wrong, printed, secret));
         }
     }
 }
 
-/// The order of a list does not matter, and addresses may differ if they all lead to the right nodes.
+/// The order of a list does not matter, and addresses may differ if they all lead to the right
+/// nodes.
 #[test]
 fn lists_that_name_the_same_nodes_differently_form_a_cluster() {
     for secret in SECRETS {
         run(async {
             let net = MemoryNet::new();
             let mut nodes = Vec::new();
-            for id in THREE {
-                let mut config = with_secret(id, &THREE, secret);
+            for id in NODE_IDS {
+                let mut config = with_secret(id, &NODE_IDS, secret);
                 "0.0.0.0".clone_into(&mut config.members[id as usize - 1].host);
                 config.members.rotate_left(id as usize);
                 nodes.push(start(&net, config, MemoryDisk::default()).await);
             }
-            all_serve(&nodes).await;
+            wait_until_serving(&nodes).await;
         });
     }
 }
@@ -81,14 +89,16 @@ fn lists_that_name_the_same_nodes_differently_form_a_cluster() {
 fn a_wrong_node_id_can_be_corrected() {
     run(async {
         let net = MemoryNet::new();
-        let mut disk = start(&net, with_secret(2, &THREE, ""), MemoryDisk::default().drawing(77))
-            .await
-            .stop()
-            .await;
+        let mut disk =
+            start(&net, with_secret(2, &NODE_IDS, ""), MemoryDisk::default().with_storage_id(77))
+                .await
+                .stop()
+                .await;
         let mut nodes = Vec::new();
-        for id in THREE {
-            nodes.push(start(&net, with_secret(id, &THREE, ""), std::mem::take(&mut disk)).await);
+        for id in NODE_IDS {
+            nodes
+                .push(start(&net, with_secret(id, &NODE_IDS, ""), std::mem::take(&mut disk)).await);
         }
-        all_serve(&nodes).await;
+        wait_until_serving(&nodes).await;
     });
 }

@@ -3,15 +3,15 @@
 #![allow(unreachable_pub)] // a test binary exports nothing
 
 mod agreement;
-mod alone;
 mod authentication;
-mod bystanders;
 mod cluster;
 mod driver;
 mod formation;
+mod harness;
+mod instant_cluster;
 mod members;
 mod recovery;
 mod rejoin;
 mod scrub;
+mod single_node;
 mod transport;
-mod world;

@@ -1,7 +1,8 @@
-//! What a log finds again after crashes, power cuts, rot and full disks: everything that was acknowledged, nothing that was
-//! never written, or a refusal that names file and offset.
+//! Tests of log recovery after crashes, power cuts, corruption and full disks. Recovery must either
+//! find everything that was acknowledged and nothing that was never written, or fail with an error
+//! that names the file and offset.
 
-mod world;
+mod log_harness;
 
 mod copies;
 
@@ -18,108 +19,111 @@ mod tails;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use log_harness::{
+    LogHarness, LogOp, LogState, SMALL_SEGMENTS, SplitMix64, entry, from_files, inspect,
+    load_uncached_entries, meta, run, snapshot_meta, state_chunks,
+};
 use proptest::prelude::*;
 use steadfast_replication::driver::OpenError;
-use steadfast_replication::storage::memory::{Failure, MemoryDisk};
+use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
 use steadfast_replication::storage::{
-    Fsync, LogConfig, LogDone, LogRequest, NodeMeta, Recovered, StoreError, open,
+    Fsync, LogConfig, LogEvent, LogRequest, NodeMeta, Recovered, StoreError, open,
     recover_from_bytes,
 };
 use steadfast_replication::types::HardState;
 use tokio::time::timeout;
-use world::{
-    Draw, LogState, Op, SMALL, World, entry, from_files, look, meta, read_again, run,
-    snapshot_meta, state_pieces,
-};
 
-/// Appends over several segments, conflicts, snapshots with compaction, an install over a contradicting log, new identities.
-fn history() -> Vec<Op> {
-    let append = |count, bytes| Op::Append { count, bytes };
-    let install = |ahead, contradicting| Op::Install { ahead, contradicting };
+/// Returns a history with appends over several segments, conflicts, snapshots with compaction, an
+/// install over a conflicting log, and metadata updates.
+fn history() -> Vec<LogOp> {
+    let append = |count, bytes| LogOp::Append { count, bytes };
+    let install = |ahead, contradicting| LogOp::Install { ahead, contradicting };
     vec![
         append(3, 100),
         append(5, 300),
-        Op::NewTerm { replaced: 2 },
+        LogOp::NewTerm { replaced: 2 },
         append(4, 200),
-        Op::Meta,
-        Op::Snapshot { back: 1 },
+        LogOp::SaveMeta,
+        LogOp::Snapshot { back: 1 },
         append(9, 150),
-        Op::Rest,
+        LogOp::Idle,
         append(3, 900),
-        Op::Snapshot { back: 0 },
+        LogOp::Snapshot { back: 0 },
         append(7, 100),
-        Op::Snapshot { back: 3 },
+        LogOp::Snapshot { back: 3 },
         append(6, 10),
         install(2, true),
         append(3, 100),
         install(5, false),
-        Op::NewTerm { replaced: 0 },
+        LogOp::NewTerm { replaced: 0 },
         append(9, 300),
-        Op::Snapshot { back: 0 },
+        LogOp::Snapshot { back: 0 },
         append(8, 120),
-        Op::Snapshot { back: 2 },
+        LogOp::Snapshot { back: 2 },
         append(2, 5),
         append(9, 300),
         append(9, 300),
         append(3, 50),
-        Op::Meta,
+        LogOp::SaveMeta,
     ]
 }
 
-/// Files of a log that went through the history, rested and was closed, and its last state.
-async fn finished(rests: bool) -> (BTreeMap<String, Vec<u8>>, World) {
-    let (mut world, _) = World::start(MemoryDisk::default(), SMALL).await.expect("it is new");
+/// Runs the history, optionally lets the log idle, and closes it. Returns the files and the
+/// harness.
+async fn closed_log(idles: bool) -> (BTreeMap<String, Vec<u8>>, LogHarness) {
+    let (mut harness, _) = LogHarness::start(MemoryDisk::default(), SMALL_SEGMENTS)
+        .await
+        .expect("a new log should open");
     for op in history() {
-        assert!(world.act(&op).await, "{:?}", world.fatal);
+        assert!(harness.execute(&op).await, "{:?}", harness.fatal);
     }
-    if rests {
-        world.act(&Op::Rest).await;
+    if idles {
+        harness.execute(&LogOp::Idle).await;
     }
-    let world = world.close().await;
-    (world.disk.files(), world)
+    let closed = harness.close().await;
+    (closed.disk.files(), closed)
 }
 
-/// Whether a start needs the file. `tails` tests damage to `end-of-log`.
+/// Returns whether startup needs the file. The `tails` module tests damage to `end-of-log`.
 fn holds_data(name: &str) -> bool {
     !["spare", "end-of-log"].contains(&name)
 }
 
 fn damage_at(outcome: Result<Recovered, StoreError>) -> Result<Recovered, (String, u64)> {
     outcome.map_err(|error| match error {
-        StoreError::Damaged { file, offset, why } => {
-            assert!(!why.is_empty());
+        StoreError::Damaged { file, offset, reason } => {
+            assert!(!reason.is_empty());
             (file, offset)
         }
         error => panic!("{error}"),
     })
 }
 
-/// A closed log opens to its last state, twice the same, and opening changes nothing that counts.
+/// A closed log recovers to its last state, and opening it repeatedly gives the same result.
 #[test]
-fn a_closed_log_is_whole() {
+fn closed_log_recovers_completely() {
     run(async {
-        let (files, world) = finished(true).await;
-        let at_end = world.states.len() - 1;
+        let (files, harness) = closed_log(true).await;
+        let at_end = harness.states.len() - 1;
         let disk = MemoryDisk::with_files(files);
         for _ in 0..3 {
-            let (store, mut recovered) = open(disk.clone(), SMALL).await.expect("it is whole");
-            read_again(&store, &mut recovered).expect("it is whole");
-            assert_eq!(world.check(&recovered, at_end), at_end);
+            let (store, mut recovered) =
+                open(disk.clone(), SMALL_SEGMENTS).await.expect("data should be intact");
+            load_uncached_entries(&store, &mut recovered).expect("data should be intact");
+            assert_eq!(harness.check(&recovered, at_end), at_end);
             assert_eq!(recovered.notes, Vec::<String>::new());
-            assert_eq!(store.meta(), recovered.meta.as_ref().expect("it was saved"));
+            assert_eq!(store.meta(), recovered.meta.as_ref().expect("metadata should exist"));
         }
-        assert!(
-            world.snapshots == 5 && disk.files().len() > 4,
-            "the history is not worth its name"
-        );
+        assert!(harness.snapshots == 5 && disk.files().len() > 4, "the history is too short");
     });
 }
 
-/// A file that was cut short is refused, wherever it was cut: a segment has its whole length before it is used.
+/// A truncated file is rejected at any length, because a segment is allocated in full before it is
+/// used.
 #[test]
-fn a_cut_at_any_byte_is_refused() {
+fn truncated_file_is_rejected() {
     run(async {
-        let (files, world) = finished(true).await;
+        let (files, harness) = closed_log(true).await;
         let newest_snapshot = files.keys().rfind(|name| name.starts_with("snapshot-")).cloned();
         for (name, bytes) in files.iter().filter(|(name, _)| holds_data(name)) {
             for cut in 0..bytes.len() {
@@ -131,10 +135,10 @@ fn a_cut_at_any_byte_is_refused() {
                         assert!(offset <= cut as u64);
                     }
                     Ok(recovered) => {
-                        assert!(name.starts_with("snapshot-"), "{name} cut at {cut}");
-                        world.check(&recovered, world.states.len() - 1);
-                        let passed_over = Some(name) == newest_snapshot.as_ref();
-                        assert_eq!(recovered.notes.len(), usize::from(passed_over));
+                        assert!(name.starts_with("snapshot-"), "{name} truncated at {cut}");
+                        harness.check(&recovered, harness.states.len() - 1);
+                        let skipped = Some(name) == newest_snapshot.as_ref();
+                        assert_eq!(recovered.notes.len(), usize::from(skipped));
                     }
                 }
             }
@@ -142,14 +146,15 @@ fn a_cut_at_any_byte_is_refused() {
     });
 }
 
-/// Of a file that is longer than it says of itself, nothing but its head is read: it may be longer than there is memory.
+/// If a file is longer than its header declares, only the header is read, because the file may not
+/// fit in memory.
 #[test]
-fn a_file_longer_than_it_says_is_refused() {
+fn oversized_file_is_rejected() {
     run(async {
-        let (files, world) = finished(true).await;
+        let (files, harness) = closed_log(true).await;
         for name in files.keys().filter(|name| holds_data(name)) {
             let mut files = files.clone();
-            let bytes = files.get_mut(name).expect("it is there");
+            let bytes = files.get_mut(name).expect("file should exist");
             let length = bytes.len();
             bytes.resize(length * 2, 0);
             match damage_at(recover_from_bytes(files)) {
@@ -160,18 +165,18 @@ fn a_file_longer_than_it_says_is_refused() {
                 }
                 Ok(recovered) => {
                     assert!(name.starts_with("snapshot-"), "{name}");
-                    world.check(&recovered, world.states.len() - 1);
+                    harness.check(&recovered, harness.states.len() - 1);
                 }
             }
         }
     });
 }
 
-/// A file that is gone is refused, or was not needed.
+/// A missing file causes an error, unless it was not needed.
 #[test]
 fn a_missing_file_is_noticed() {
     run(async {
-        let (files, world) = finished(true).await;
+        let (files, harness) = closed_log(true).await;
         let mut refused = 0;
         for name in files.keys() {
             let mut files = files.clone();
@@ -179,83 +184,96 @@ fn a_missing_file_is_noticed() {
             match damage_at(recover_from_bytes(files)) {
                 Err(_) => refused += 1,
                 Ok(recovered) => {
-                    world.check(&recovered, world.states.len() - 1);
+                    harness.check(&recovered, harness.states.len() - 1);
                 }
             }
         }
         assert!(refused >= 4, "{refused} of {:?}", files.keys());
         let only_meta = files.into_iter().filter(|(name, _)| name == "meta").collect();
-        damage_at(recover_from_bytes(only_meta)).expect_err("the log is gone");
+        damage_at(recover_from_bytes(only_meta)).expect_err("a missing log should be rejected");
     });
 }
 
-/// A start remembers how far the log reached, and so does a snapshot: from then on a last segment that is gone is missed.
+/// Startup and snapshots both record the end of the log, so that a missing last segment is detected
+/// afterwards.
 #[test]
 fn a_missing_last_segment_is_noticed_after_a_start_or_a_snapshot() {
     run(async {
-        let (files, _) = finished(true).await;
-        let (started, _) = World::start(MemoryDisk::with_files(files), SMALL).await.expect("whole");
-        let (mut world, _) = World::start(MemoryDisk::default(), SMALL).await.expect("it is new");
-        for op in [Op::Append { count: 9, bytes: 300 }, Op::Snapshot { back: 0 }] {
-            assert!(world.act(&op).await);
+        let (files, _) = closed_log(true).await;
+        let (started, _) = LogHarness::start(MemoryDisk::with_files(files), SMALL_SEGMENTS)
+            .await
+            .expect("log should be intact");
+        let (mut harness, _) = LogHarness::start(MemoryDisk::default(), SMALL_SEGMENTS)
+            .await
+            .expect("a new log should open");
+        for op in [LogOp::Append { count: 9, bytes: 300 }, LogOp::Snapshot { back: 0 }] {
+            assert!(harness.execute(&op).await);
         }
-        for mut files in [started.disk.files(), world.disk.files()] {
+        for mut files in [started.disk.files(), harness.disk.files()] {
             files.remove(&last_segment(&files));
-            damage_at(recover_from_bytes(files)).expect_err("it reached further");
+            damage_at(recover_from_bytes(files))
+                .expect_err("the missing segment should be detected");
         }
     });
 }
 
 fn last_segment(files: &BTreeMap<String, Vec<u8>>) -> String {
-    files.keys().rfind(|name| name.starts_with("log-")).expect("it is there").clone()
+    files.keys().rfind(|name| name.starts_with("log-")).expect("file should exist").clone()
 }
 
-/// A flipped bit anywhere costs nothing or is refused, once the log has rested: nothing is lost silently.
+/// Once the log has been idle, a flipped bit anywhere is either harmless or rejected. No data is
+/// lost silently.
 #[test]
 fn a_flipped_bit_is_harmless_or_refused() {
     run(async {
-        let (files, world) = finished(true).await;
+        let (files, harness) = closed_log(true).await;
         let mut refused = 0;
         for (name, bytes) in &files {
             let mut disk = files.clone();
             for at in 0..bytes.len() {
                 let bit = 1 << (at % 8);
-                disk.get_mut(name).expect("it is there")[at] ^= bit;
+                disk.get_mut(name).expect("file should exist")[at] ^= bit;
                 match damage_at(recover_from_bytes(disk.clone())) {
                     Err((file, _)) => {
                         assert_eq!(file, format!("memory/{name}"));
                         refused += 1;
                     }
                     Ok(recovered) => {
-                        world.check(&recovered, world.states.len() - 1);
+                        harness.check(&recovered, harness.states.len() - 1);
                     }
                 }
-                disk.get_mut(name).expect("it is there")[at] ^= bit;
+                disk.get_mut(name).expect("file should exist")[at] ^= bit;
             }
         }
-        assert!(refused > 2000, "only {refused} flips were noticed");
+        assert!(refused > 2000, "only {refused} flips were detected");
     });
 }
 
-/// Without a rest, only the very last write can be taken for a torn one; every other damage is refused.
+/// If the log has not been idle, damage to the last write can be mistaken for a torn write. All
+/// other damage is rejected.
 #[test]
-fn only_the_last_write_can_be_taken_for_torn() {
+fn only_last_write_can_be_treated_as_torn() {
     run(async {
-        let (mut world, _) = World::start(MemoryDisk::default(), SMALL).await.expect("it is new");
+        let (mut harness, _) = LogHarness::start(MemoryDisk::default(), SMALL_SEGMENTS)
+            .await
+            .expect("a new log should open");
         for index in 0..5 {
-            assert!(world.act(&Op::Append { count: 1, bytes: 50 + index }).await);
+            assert!(harness.execute(&LogOp::Append { count: 1, bytes: 50 + index }).await);
         }
-        let files = world.disk.files();
+        let files = harness.disk.files();
         let name = last_segment(&files);
         let mut refused = 0;
         for at in 0..files[&name].len() {
             let mut disk = files.clone();
-            disk.get_mut(&name).expect("it is there")[at] ^= 0x10;
+            disk.get_mut(&name).expect("file should exist")[at] ^= 0x10;
             match damage_at(recover_from_bytes(disk)) {
                 Err(_) => refused += 1,
                 Ok(recovered) => {
-                    let found = world.check(&recovered, world.acked - 1);
-                    assert!(found == world.acked || !recovered.notes.is_empty(), "a silent loss");
+                    let found = harness.check(&recovered, harness.acked - 1);
+                    assert!(
+                        found == harness.acked || !recovered.notes.is_empty(),
+                        "data was lost silently"
+                    );
                 }
             }
         }
@@ -263,176 +281,194 @@ fn only_the_last_write_can_be_taken_for_torn() {
     });
 }
 
-/// What stands behind a crash: of all bytes and names that no sync covered, none, all, or any.
-fn cuts(disk: &MemoryDisk, seed: u64) -> impl Iterator<Item = MemoryDisk> {
+/// Returns possible disks after a power cut. They keep none, all, or a random subset of the
+/// unsynced bytes and file names.
+fn power_cuts(disk: &MemoryDisk, seed: u64) -> impl Iterator<Item = MemoryDisk> {
     let disk = disk.clone();
     (0..5).map(move |cut| {
-        let mut draw = Draw(seed * 16 + cut);
+        let mut rng = SplitMix64(seed * 16 + cut);
         disk.after_power_cut(|| match cut {
             0 => false,
             1 => true,
-            _ => draw.below(2) == 0,
+            _ => rng.below(2) == 0,
         })
     })
 }
 
-/// Crashes during a history at an operation of the disk, and checks what each power cut leaves, twice opened.
-/// Answers whether the history ended before the crash.
-async fn crash_at(operation: u64, config: LogConfig, ops: &[Op]) -> bool {
+/// Runs `ops` with a crash at the given disk operation, and checks recovery after each possible
+/// power cut. Returns whether the history finished before the crash.
+async fn crash_at(operation: u64, config: LogConfig, ops: &[LogOp]) -> bool {
     let disk = MemoryDisk::default();
-    disk.fail_at(operation, Failure::Crash);
-    let Ok((mut world, _)) = World::start(disk.clone(), config).await else {
-        for disk in cuts(&disk, operation) {
-            let recovered = look(&disk, config).await.expect("a first start can be cut short");
+    disk.fail_at(operation, InjectedFailure::Crash);
+    let Ok((mut harness, _)) = LogHarness::start(disk.clone(), config).await else {
+        for disk in power_cuts(&disk, operation) {
+            let recovered =
+                inspect(&disk, config).await.expect("an interrupted first startup should recover");
             assert!(recovered.entries.is_empty() && recovered.snapshot.is_none());
-            let (world, _) = World::start(disk, config).await.expect("and tried again");
-            world.close().await;
+            let (retried, _) =
+                LogHarness::start(disk, config).await.expect("the retry should succeed");
+            retried.close().await;
         }
         return false;
     };
-    let mut whole = true;
+    let mut completed = true;
     for op in ops {
-        whole = world.act(op).await;
-        if !whole {
+        completed = harness.execute(op).await;
+        if !completed {
             break;
         }
     }
-    let at_least = if config.fsync == Fsync::Always { world.acked } else { world.durable };
-    for (cut, after) in cuts(&disk, operation).enumerate() {
-        let recovered = look(&after, config).await;
+    let at_least = if config.fsync == Fsync::Always { harness.acked } else { harness.durable };
+    for (cut, after) in power_cuts(&disk, operation).enumerate() {
+        let recovered = inspect(&after, config).await;
         let recovered =
             recovered.unwrap_or_else(|error| panic!("operation {operation}, cut {cut}: {error}"));
-        let found = world.check(&recovered, at_least);
+        let found = harness.check(&recovered, at_least);
         let notes = &recovered.notes;
         assert!(notes.iter().all(|note| !note.contains("end-of-log")), "false alarm: {notes:?}");
-        crash_again(&after, config, &world, found, operation).await;
-        go_on(after, config, &world.states[found]).await;
+        crash_again(&after, config, &harness, found, operation).await;
+        check_log_continues(after, config, &harness.states[found]).await;
     }
-    // The process was killed, the system lives: everything acknowledged is there, in every mode.
-    let recovered = look(&MemoryDisk::with_files(disk.files()), config).await;
-    world.check(&recovered.expect("a killed process leaves a log that opens"), world.acked);
-    whole
+    // If only the process is killed, everything acknowledged survives in every fsync mode.
+    let recovered = inspect(&MemoryDisk::with_files(disk.files()), config).await;
+    harness.check(&recovered.expect("the log should open after a kill"), harness.acked);
+    completed
 }
 
-/// A crash during recovery changes nothing.
+/// Checks that a crash during recovery does not change the recovered log.
 async fn crash_again(
     after: &MemoryDisk,
     config: LogConfig,
-    world: &World,
+    harness: &LogHarness,
     found: usize,
     seed: u64,
 ) {
     for operation in 1.. {
         let disk = MemoryDisk::with_files(after.files());
-        disk.fail_at(operation, Failure::Crash);
+        disk.fail_at(operation, InjectedFailure::Crash);
         let opened = open(disk.clone(), config).await.is_ok();
-        let mut draw = Draw(seed + operation);
-        let disk = disk.after_power_cut(|| draw.below(2) == 0);
-        let recovered = look(&disk, config).await.expect("it opened before");
-        assert!(world.states[found].is(&recovered), "another recovery finds another log");
+        let mut rng = SplitMix64(seed + operation);
+        let disk = disk.after_power_cut(|| rng.below(2) == 0);
+        let recovered = inspect(&disk, config).await.expect("log should open again");
+        assert!(
+            harness.states[found].matches(&recovered),
+            "the second recovery found a different log"
+        );
         if opened {
             break;
         }
     }
 }
 
-/// A recovered log takes more, and has it after the next start: nothing behind the cut comes back.
-async fn go_on(disk: MemoryDisk, config: LogConfig, found: &LogState) {
-    let (mut world, _) = World::start(disk, config).await.expect("it opened before");
-    assert!(found.entries.ends_with(&world.now().entries));
-    for op in [Op::NewTerm { replaced: 1 }, Op::Append { count: 2, bytes: 33 }] {
-        assert!(world.act(&op).await, "{:?}", world.fatal);
+/// Checks that a recovered log accepts appends and keeps them across a restart, and that no
+/// discarded entry reappears.
+async fn check_log_continues(disk: MemoryDisk, config: LogConfig, found: &LogState) {
+    let (mut harness, _) = LogHarness::start(disk, config).await.expect("log should open again");
+    assert!(found.entries.ends_with(&harness.current().entries));
+    for op in [LogOp::NewTerm { replaced: 1 }, LogOp::Append { count: 2, bytes: 33 }] {
+        assert!(harness.execute(&op).await, "{:?}", harness.fatal);
     }
-    let world = world.close().await;
-    let recovered = look(&world.disk, config).await.expect("it was closed");
-    world.check(&recovered, world.states.len() - 1);
+    let closed = harness.close().await;
+    let recovered = inspect(&closed.disk, config).await.expect("a closed log should open");
+    closed.check(&recovered, closed.states.len() - 1);
 }
 
-/// A power cut at any operation of the disk: rolls, compaction, snapshots, installs, identities, first start.
+/// Covers power cuts during segment rollover, compaction, snapshots, installs, metadata updates and
+/// the first startup.
 #[test]
 fn a_crash_at_any_operation_loses_nothing_acknowledged() {
     run(async {
         let mut operation = 1;
-        while !crash_at(operation, SMALL, &history()).await {
+        while !crash_at(operation, SMALL_SEGMENTS, &history()).await {
             operation += 1;
         }
         assert!(operation > 150, "the history is too short: {operation}");
     });
 }
 
-/// The lazy modes lose at most what they say: a vote, a term and an install never.
+/// The relaxed fsync modes may lose recent entries, but never a vote, a term or an install.
 #[test]
-fn the_lazy_modes_keep_votes_and_whole_prefixes() {
-    let ops: Vec<Op> = history()
+fn relaxed_fsync_modes_keep_votes_and_log_prefix() {
+    let ops: Vec<LogOp> = history()
         .into_iter()
-        .map(|op| if let Op::Snapshot { .. } = op { Op::Snapshot { back: 0 } } else { op })
+        .map(|op| if let LogOp::Snapshot { .. } = op { LogOp::Snapshot { back: 0 } } else { op })
         .collect();
     for fsync in [Fsync::EverySecond, Fsync::No] {
         run(async {
             let mut operation = 1;
-            while !crash_at(operation, LogConfig { fsync, ..SMALL }, &ops).await {
+            while !crash_at(operation, LogConfig { fsync, ..SMALL_SEGMENTS }, &ops).await {
                 operation += 1;
             }
         });
     }
 }
 
-/// An installed snapshot ends the log it contradicts: entries acknowledged after it are found again.
+/// An installed snapshot discards a conflicting log. Entries acknowledged after the install are
+/// recovered.
 #[test]
 fn entries_after_an_install_over_a_contradicting_log_are_kept() {
     run(async {
-        let (mut world, _) = World::start(MemoryDisk::default(), SMALL).await.expect("it is new");
+        let (mut harness, _) = LogHarness::start(MemoryDisk::default(), SMALL_SEGMENTS)
+            .await
+            .expect("a new log should open");
         for op in [
-            Op::Append { count: 8, bytes: 10 },
-            Op::Install { ahead: 2, contradicting: true },
-            Op::Append { count: 2, bytes: 10 },
+            LogOp::Append { count: 8, bytes: 10 },
+            LogOp::Install { ahead: 2, contradicting: true },
+            LogOp::Append { count: 2, bytes: 10 },
         ] {
-            assert!(world.act(&op).await);
+            assert!(harness.execute(&op).await);
         }
-        let recovered = look(&world.disk, SMALL).await.expect("nothing happened to it");
+        let recovered = inspect(&harness.disk, SMALL_SEGMENTS).await.expect("log should be intact");
         assert_eq!(recovered.entries.len(), 2);
-        world.check(&recovered, world.acked);
+        harness.check(&recovered, harness.acked);
     });
 }
 
-/// The vote that comes with an install is durable when the install is reported.
+/// The vote that accompanies an install is durable when the install is reported.
 #[test]
 fn an_install_makes_its_hard_state_durable() {
     run(async {
-        let (mut world, _) = World::start(MemoryDisk::default(), SMALL).await.expect("it is new");
-        assert!(world.act(&Op::Install { ahead: 4, contradicting: false }).await);
-        let expected = world.now().hard_state.term;
-        let recovered = look(&world.disk.after_power_cut(|| false), SMALL).await;
-        assert_eq!(recovered.expect("it was synced").hard_state.term, expected);
+        let (mut harness, _) = LogHarness::start(MemoryDisk::default(), SMALL_SEGMENTS)
+            .await
+            .expect("a new log should open");
+        assert!(harness.execute(&LogOp::Install { ahead: 4, contradicting: false }).await);
+        let expected = harness.current().hard_state.term;
+        let recovered = inspect(&harness.disk.after_power_cut(|| false), SMALL_SEGMENTS).await;
+        assert_eq!(recovered.expect("log should recover").hard_state.term, expected);
     });
 }
 
-/// After a failed sync nothing is acknowledged any more and nothing is tried again: the log says so and ends.
+/// After a failed sync, the log writer acknowledges nothing and retries nothing. It reports the
+/// error and stops.
 #[test]
-fn a_failed_sync_ends_the_log() {
+fn failed_sync_stops_log_writer() {
     run(async {
         let mut operation = 1;
         loop {
             let disk = MemoryDisk::default();
-            disk.fail_at(operation, Failure::Sync);
-            let Ok((mut world, _)) = World::start(disk.clone(), SMALL).await else {
+            disk.fail_at(operation, InjectedFailure::Sync);
+            let Ok((mut harness, _)) = LogHarness::start(disk.clone(), SMALL_SEGMENTS).await else {
                 operation += 1;
                 continue;
             };
-            let mut whole = true;
+            let mut completed = true;
             for op in history() {
-                let before = world.acked;
-                whole = world.act(&op).await;
-                if !whole {
-                    assert!(world.acked == before && world.fatal.is_some(), "{op:?}");
+                let before = harness.acked;
+                completed = harness.execute(&op).await;
+                if !completed {
+                    assert!(harness.acked == before && harness.fatal.is_some(), "{op:?}");
                     let operations = disk.operations();
-                    world.append(vec![entry(1, 1, 1)], None).await;
-                    assert!(!world.settle().await);
-                    assert_eq!(disk.operations(), operations, "it went on after a failed sync");
+                    harness.append(vec![entry(1, 1, 1)], None).await;
+                    assert!(!harness.settle().await);
+                    assert_eq!(
+                        disk.operations(),
+                        operations,
+                        "the writer continued after a failed sync"
+                    );
                     break;
                 }
             }
-            if whole {
+            if completed {
                 break;
             }
             operation += 1;
@@ -440,273 +476,309 @@ fn a_failed_sync_ends_the_log() {
     });
 }
 
-/// After a failed sync the system takes the pages for written. A restart that finds them in memory writes them again before it
-/// relies on them: whatever it found is still there after a power cut.
+/// After a failed sync, the OS marks the pages as clean. A restart that finds them in the page
+/// cache rewrites them before relying on them, so everything that it recovered survives a power
+/// cut.
 #[test]
-fn what_a_failed_sync_left_in_memory_is_written_again() {
+fn restart_rewrites_pages_of_failed_sync() {
     run(async {
         let mut found_in_memory = 0;
         for operation in 1..200 {
             let disk = MemoryDisk::default();
-            disk.fail_at(operation, Failure::Sync);
-            let Ok((mut world, _)) = World::start(disk.clone(), SMALL).await else { continue };
+            disk.fail_at(operation, InjectedFailure::Sync);
+            let Ok((mut harness, _)) = LogHarness::start(disk.clone(), SMALL_SEGMENTS).await else {
+                continue;
+            };
             for op in history() {
-                if !world.act(&op).await {
+                if !harness.execute(&op).await {
                     break;
                 }
             }
-            let acked = world.acked;
-            let (again, recovered) =
-                World::start(disk.clone(), SMALL).await.expect("nothing is damaged");
-            let found = world.check(&recovered, acked);
+            let acked = harness.acked;
+            let (again, recovered) = LogHarness::start(disk.clone(), SMALL_SEGMENTS)
+                .await
+                .expect("log should be intact");
+            let found = harness.check(&recovered, acked);
             found_in_memory += usize::from(found > acked);
             drop(again);
-            let after = look(&disk.after_power_cut(|| false), SMALL).await;
-            world.check(&after.expect("it was durable when the log was opened"), found);
+            let after = inspect(&disk.after_power_cut(|| false), SMALL_SEGMENTS).await;
+            harness.check(&after.expect("recovered data should be durable"), found);
         }
         assert!(found_in_memory > 5, "only {found_in_memory} restarts found more than was synced");
     });
 }
 
-/// A log that was closed in order holds a witness for its last record, in every mode: damage there is refused, not cut off.
+/// In every fsync mode, a cleanly closed log has proof that its last record was complete. Damage to
+/// that record is rejected, not truncated.
 #[test]
-fn a_closed_log_can_not_be_taken_for_torn() {
+fn damage_in_closed_log_is_not_treated_as_torn() {
     run(async {
         for fsync in [Fsync::Always, Fsync::EverySecond, Fsync::No] {
-            let config = LogConfig { fsync, ..SMALL };
+            let config = LogConfig { fsync, ..SMALL_SEGMENTS };
             let disk = MemoryDisk::default();
-            let (mut world, _) = World::start(disk.clone(), config).await.expect("it is new");
+            let (mut harness, _) =
+                LogHarness::start(disk.clone(), config).await.expect("a new log should open");
             for _ in 0..3 {
-                assert!(world.act(&Op::Append { count: 1, bytes: 50 }).await);
+                assert!(harness.execute(&LogOp::Append { count: 1, bytes: 50 }).await);
             }
-            let last = world.now().entries.last().expect("it was appended").payload.clone();
-            world.close().await;
+            let last =
+                harness.current().entries.last().expect("the entry should exist").payload.clone();
+            harness.close().await;
             let mut files = disk.files();
             let segment = files
                 .values_mut()
                 .find(|bytes| bytes.windows(last.len()).any(|window| window == &last[..]));
-            let bytes = segment.expect("the log holds it");
+            let bytes = segment.expect("a segment should contain the payload");
             let at = bytes.windows(last.len()).position(|window| window == &last[..]);
-            bytes[at.expect("it was found")] ^= 1;
-            let opened = look(&from_files(files), config).await;
+            bytes[at.expect("the payload should be found")] ^= 1;
+            let opened = inspect(&from_files(files), config).await;
             assert!(matches!(opened, Err(StoreError::Damaged { .. })), "{fsync:?}");
         }
     });
 }
 
-/// The commit index is no reason for a write of its own, but goes along with the next one.
+/// The commit index does not cause a write of its own, but is included in the next one.
 #[test]
-fn the_commit_index_goes_along() {
+fn commit_index_is_written_with_next_append() {
     run(async {
         let disk = MemoryDisk::default();
-        let (mut world, _) = World::start(disk.clone(), SMALL).await.expect("it is new");
-        assert!(world.act(&Op::Append { count: 5, bytes: 20 }).await);
-        let term = world.now().hard_state.term;
-        world.append(Vec::new(), Some(HardState { term, vote: 0, commit: 4 })).await;
-        assert!(world.settle().await);
-        world.append(vec![entry(6, term, 20)], None).await;
-        assert!(world.settle().await);
-        let recovered = look(&disk.after_power_cut(|| false), SMALL).await.expect("it is whole");
+        let (mut harness, _) =
+            LogHarness::start(disk.clone(), SMALL_SEGMENTS).await.expect("a new log should open");
+        assert!(harness.execute(&LogOp::Append { count: 5, bytes: 20 }).await);
+        let term = harness.current().hard_state.term;
+        harness.append(Vec::new(), Some(HardState { term, vote: 0, commit: 4 })).await;
+        assert!(harness.settle().await);
+        harness.append(vec![entry(6, term, 20)], None).await;
+        assert!(harness.settle().await);
+        let recovered = inspect(&disk.after_power_cut(|| false), SMALL_SEGMENTS)
+            .await
+            .expect("data should be intact");
         assert_eq!(recovered.hard_state.commit, 4);
     });
 }
 
-/// Without room the log says so, keeps what it was given, and goes on by itself when there is room again.
+/// On a full disk, the log writer reports the condition, keeps its pending requests, and resumes
+/// when space is available.
 #[test]
-fn a_full_disk_is_waited_for() {
+fn writer_resumes_after_full_disk() {
     run(async {
         let mut waited = 0;
         for free in (0..16_000).step_by(331) {
-            let (mut world, _) =
-                World::start(MemoryDisk::default(), SMALL).await.expect("it is new");
-            world.disk.set_free_bytes(Some(free));
+            let (mut harness, _) = LogHarness::start(MemoryDisk::default(), SMALL_SEGMENTS)
+                .await
+                .expect("a new log should open");
+            harness.disk.set_free_bytes(Some(free));
             for op in history() {
-                assert!(world.act(&op).await, "{free} {op:?} {:?}", world.fatal);
+                assert!(harness.execute(&op).await, "{free} {op:?} {:?}", harness.fatal);
             }
-            let world = world.close().await;
-            assert!(world.full - world.returned <= 1, "{} {}", world.full, world.returned);
-            waited += world.full;
-            let recovered = look(&world.disk, SMALL).await.expect("it was closed");
-            world.check(&recovered, world.states.len() - 1);
+            let closed = harness.close().await;
+            assert!(
+                closed.no_space_events - closed.space_available_events <= 1,
+                "{} {}",
+                closed.no_space_events,
+                closed.space_available_events
+            );
+            waited += closed.no_space_events;
+            let recovered =
+                inspect(&closed.disk, SMALL_SEGMENTS).await.expect("a closed log should open");
+            closed.check(&recovered, closed.states.len() - 1);
         }
         assert!(waited > 20, "{waited}");
     });
 }
 
-/// An install that finds no room is carried out when there is room.
 #[test]
-fn an_install_waits_for_room() {
+fn install_waits_for_disk_space() {
     run(async {
         for free in (0..2_000).step_by(97) {
             let disk = MemoryDisk::default();
-            let (mut world, _) = World::start(disk.clone(), SMALL).await.expect("it is new");
-            assert!(world.act(&Op::Append { count: 5, bytes: 300 }).await);
+            let (mut harness, _) = LogHarness::start(disk.clone(), SMALL_SEGMENTS)
+                .await
+                .expect("a new log should open");
+            assert!(harness.execute(&LogOp::Append { count: 5, bytes: 300 }).await);
             disk.set_free_bytes(Some(free));
-            let giver = tokio::task::spawn_local(async move {
+            let free_space = tokio::task::spawn_local(async move {
                 tokio::time::sleep(Duration::from_secs(3)).await;
                 disk.set_free_bytes(None);
             });
-            for op in
-                [Op::Install { ahead: 3, contradicting: false }, Op::Append { count: 2, bytes: 10 }]
-            {
-                assert!(world.act(&op).await, "{free}: {:?}", world.fatal);
+            for op in [
+                LogOp::Install { ahead: 3, contradicting: false },
+                LogOp::Append { count: 2, bytes: 10 },
+            ] {
+                assert!(harness.execute(&op).await, "{free}: {:?}", harness.fatal);
             }
-            giver.await.expect("it only sleeps");
-            let world = world.close().await;
-            let recovered = look(&world.disk, SMALL).await.expect("it was closed");
-            world.check(&recovered, world.states.len() - 1);
+            free_space.await.expect("task should not panic");
+            let closed = harness.close().await;
+            let recovered =
+                inspect(&closed.disk, SMALL_SEGMENTS).await.expect("a closed log should open");
+            closed.check(&recovered, closed.states.len() - 1);
         }
     });
 }
 
-/// On a full disk a snapshot lets the log go, down to the snapshot itself, and what waited for room is written by itself.
+/// On a full disk, a snapshot compacts the log up to the snapshot's own index, and the pending
+/// appends then complete.
 #[test]
-fn a_snapshot_makes_room_on_a_full_disk() {
+fn snapshot_frees_space_on_full_disk() {
     run(async {
         let disk = MemoryDisk::default();
-        let (mut world, _) = World::start(disk.clone(), SMALL).await.expect("it is new");
+        let (mut harness, _) =
+            LogHarness::start(disk.clone(), SMALL_SEGMENTS).await.expect("a new log should open");
         let used = |disk: &MemoryDisk| disk.files().values().map(|f| f.len() as u64).sum::<u64>();
-        disk.set_capacity(Some(used(&disk) + 4 * SMALL.segment_bytes + 1500));
-        assert!(world.act(&Op::Append { count: 1, bytes: 10 }).await);
+        disk.set_capacity(Some(used(&disk) + 4 * SMALL_SEGMENTS.segment_bytes + 1500));
+        assert!(harness.execute(&LogOp::Append { count: 1, bytes: 10 }).await);
         for round in 1..=5 {
-            while world.full < round {
-                let (last, _) = world.now().last();
-                world.append(vec![entry(last + 1, 1, 300)], None).await;
-                let report = timeout(Duration::from_secs(60), world.report()).await;
-                report.expect("it is written, or there is no room").expect("the log goes on");
+            while harness.no_space_events < round {
+                let (last, _) = harness.current().last();
+                harness.append(vec![entry(last + 1, 1, 300)], None).await;
+                let report = timeout(Duration::from_secs(60), harness.next_event()).await;
+                report
+                    .expect("the append should complete or report a full disk")
+                    .expect("log writer should be running");
             }
-            let written = &world.states[world.acked].entries;
-            let index = written.last().expect("there was room at first").index;
-            let (mut meta, pieces) = (snapshot_meta(index, 1), state_pieces(index, 1));
-            (meta.bytes, meta.checksum) = (0, 0); // the log fills them in
-            world.ask(LogRequest::SaveSnapshot { meta, pieces, compact_to: index }).await;
-            while world.returned < round {
-                let report = timeout(Duration::from_secs(60), world.report()).await;
-                report.expect("there is room again").expect("the log goes on");
+            let written = &harness.states[harness.acked].entries;
+            let index = written.last().expect("the first entries should fit").index;
+            let (mut meta, chunks) = (snapshot_meta(index, 1), state_chunks(index, 1));
+            (meta.bytes, meta.checksum) = (0, 0); // the log writer fills these in
+            harness.send(LogRequest::SaveSnapshot { meta, chunks, compact_to: index }).await;
+            while harness.space_available_events < round {
+                let report = timeout(Duration::from_secs(60), harness.next_event()).await;
+                report
+                    .expect("space should become available")
+                    .expect("log writer should be running");
             }
-            assert!(world.settle().await, "what waited is written");
+            assert!(harness.settle().await, "the pending appends should complete");
         }
-        assert_eq!(world.snapshots, 5);
-        let recovered = look(&disk, SMALL).await.expect("nothing happened to it");
-        world.check(&recovered, world.states.len() - 1);
+        assert_eq!(harness.snapshots, 5);
+        let recovered = inspect(&disk, SMALL_SEGMENTS).await.expect("log should be intact");
+        harness.check(&recovered, harness.states.len() - 1);
     });
 }
 
-/// What waited for room is written in groups of a bounded size, each with a sync and a report of its own: room for one of them
-/// is enough for some progress, and no segment becomes as large as all that waited.
+/// Appends that waited for disk space are written in groups of bounded size, each with its own sync
+/// and event. Space for one group is then enough for progress, and no segment grows to the size of
+/// the whole backlog.
 #[test]
-fn what_waited_is_written_in_groups() {
+fn backlog_is_written_in_bounded_groups() {
     run(async {
         let disk = MemoryDisk::default();
-        let (mut world, _) = World::start(disk.clone(), SMALL).await.expect("it is new");
+        let (mut harness, _) =
+            LogHarness::start(disk.clone(), SMALL_SEGMENTS).await.expect("a new log should open");
         let used = disk.files().values().map(|bytes| bytes.len() as u64).sum();
         disk.set_capacity(Some(used));
         for index in 1..=40 {
-            // Some of them replace what waits.
+            // Some appends replace pending entries.
             let index = if index > 20 { index - 3 } else { index };
             let term = if index > 17 { 2 } else { 1 };
             let hard_state = HardState { term, vote: 1, commit: 0 };
-            world.append(vec![entry(index, term, 1 << 20)], Some(hard_state)).await;
+            harness.append(vec![entry(index, term, 1 << 20)], Some(hard_state)).await;
         }
-        while world.full == 0 {
-            world.report().await.expect("the log waits");
+        while harness.no_space_events == 0 {
+            harness.next_event().await.expect("the log writer should keep running");
         }
         disk.set_capacity(Some(used + (20 << 20)));
-        let report = timeout(Duration::from_secs(60), world.report()).await;
-        let report = report.expect("some of it has room").expect("the log goes on");
-        let LogDone::Appended { number } = report else { panic!("{report:?}") };
+        let report = timeout(Duration::from_secs(60), harness.next_event()).await;
+        let report =
+            report.expect("the first group should fit").expect("log writer should be running");
+        let LogEvent::Appended { number } = report else { panic!("{report:?}") };
         assert!((5..15).contains(&number), "{number}");
         disk.set_capacity(None);
-        assert!(world.settle().await, "{:?}", world.fatal);
+        assert!(harness.settle().await, "{:?}", harness.fatal);
         assert!(disk.files().values().all(|bytes| bytes.len() < 10 << 20));
-        let recovered = look(&disk.after_power_cut(|| false), SMALL).await.expect("it is whole");
-        world.check(&recovered, world.states.len() - 1);
+        let recovered = inspect(&disk.after_power_cut(|| false), SMALL_SEGMENTS)
+            .await
+            .expect("data should be intact");
+        harness.check(&recovered, harness.states.len() - 1);
     });
 }
 
-/// The message of a refusal says what happened, what was not lost and what to do.
+/// The error message states what happened, what was not changed, and what to do.
 #[test]
-fn a_refusal_speaks_to_a_person() {
+fn damage_error_is_actionable() {
     let damaged =
-        StoreError::Damaged { file: "/data/log-1".into(), offset: 77, why: "gone".into() };
+        StoreError::Damaged { file: "/data/log-1".into(), offset: 77, reason: "gone".into() };
     let text = OpenError::Store(damaged).to_string();
     for part in ["/data/log-1", "byte 77", "gone", "no file was changed", "restore a backup"] {
         assert!(text.contains(part), "{text}");
     }
 }
 
-/// Another directory's files are not taken for this one's.
 #[test]
 fn foreign_files_are_refused() {
     run(async {
-        let (files, _) = finished(true).await;
+        let (files, _) = closed_log(true).await;
         let last = last_segment(&files);
         let logs = || files.keys().filter(|name| name.starts_with("log-") && **name != last);
         let mut swapped = files.clone();
-        swapped.insert(logs().next_back().expect("there are many").clone(), files[&last].clone());
-        damage_at(recover_from_bytes(swapped)).expect_err("a segment in another's place");
+        swapped.insert(
+            logs().next_back().expect("there should be several segments").clone(),
+            files[&last].clone(),
+        );
+        damage_at(recover_from_bytes(swapped)).expect_err("a misplaced segment should be rejected");
         let other = MemoryDisk::default();
-        let (mut store, _) = open(other.clone(), SMALL).await.expect("it is new");
-        let identity = NodeMeta { storage_id: 5, ..meta(1) };
-        store.save_meta(identity).await.expect("there is room");
+        let (mut store, _) =
+            open(other.clone(), SMALL_SEGMENTS).await.expect("a new log should open");
+        let other_meta = NodeMeta { storage_id: 5, ..meta(1) };
+        store.save_meta(other_meta).await.expect("write should succeed");
         let foreign = other.files();
         for (name, bytes) in
             [("meta", &foreign["meta"]), (&last, &foreign[&last_segment(&foreign)])]
         {
             let mut files = files.clone();
             files.insert(name.to_owned(), bytes.clone());
-            damage_at(recover_from_bytes(files)).expect_err("a file of another directory");
+            damage_at(recover_from_bytes(files))
+                .expect_err("a file from another directory should be rejected");
         }
     });
 }
 
-fn any_op() -> impl Strategy<Value = Op> {
+fn any_op() -> impl Strategy<Value = LogOp> {
     prop_oneof![
-        6 => (1..6_u64, 0..600_usize).prop_map(|(count, bytes)| Op::Append { count, bytes }),
-        2 => (0..4_u64).prop_map(|replaced| Op::NewTerm { replaced }),
-        2 => (0..4_u64).prop_map(|back| Op::Snapshot { back }),
+        6 => (1..6_u64, 0..600_usize).prop_map(|(count, bytes)| LogOp::Append { count, bytes }),
+        2 => (0..4_u64).prop_map(|replaced| LogOp::NewTerm { replaced }),
+        2 => (0..4_u64).prop_map(|back| LogOp::Snapshot { back }),
         1 => (0..5_u64, any::<bool>())
-            .prop_map(|(ahead, contradicting)| Op::Install { ahead, contradicting }),
-        1 => Just(Op::Meta),
-        1 => Just(Op::Rest),
+            .prop_map(|(ahead, contradicting)| LogOp::Install { ahead, contradicting }),
+        1 => Just(LogOp::SaveMeta),
+        1 => Just(LogOp::Idle),
     ]
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Random histories, crashes and power cuts: what was acknowledged is found.
+    /// Acknowledged data survives random histories, crashes and power cuts.
     #[test]
     fn random_histories_survive_a_crash(
         ops in prop::collection::vec(any_op(), 1..30),
         operation in 1..400_u64,
         small in 300..3000_u64,
     ) {
-        run(crash_at(operation, LogConfig { segment_bytes: small, ..SMALL }, &ops));
+        run(crash_at(operation, LogConfig { segment_bytes: small, ..SMALL_SEGMENTS }, &ops));
     }
 
-    /// Random damage to a rested log: refused, or nothing is missing.
+    /// Random damage to an idle log is either rejected or loses nothing.
     #[test]
     fn random_damage_is_harmless_or_refused(
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), 1..=255_u8, 1..600_usize), 1..4),
     ) {
         run(async {
-            let (mut files, world) = finished(true).await;
+            let (mut files, harness) = closed_log(true).await;
             let names: Vec<String> = files.keys().cloned().collect();
             for (name, at, value, length) in changes {
                 let name = name.get(&names);
-                let bytes = files.get_mut(name).expect("it is there");
+                let bytes = files.get_mut(name).expect("file should exist");
                 let at = at.index(bytes.len());
                 let end = (at + length).min(bytes.len());
                 bytes[at..end].iter_mut().for_each(|byte| *byte ^= value);
             }
             if let Ok(recovered) = recover_from_bytes(files) {
-                world.check(&recovered, world.states.len() - 1);
+                harness.check(&recovered, harness.states.len() - 1);
             }
         });
     }
 
-    /// Arbitrary bytes under the names of the log never panic.
+    /// Arbitrary bytes in the log's files never cause a panic.
     #[test]
     fn arbitrary_files_never_panic(
         files in prop::collection::btree_map("(meta|log-000000000000000[1-3]|snapshot-000000000000000[1-3]|spare)", prop::collection::vec(any::<u8>(), 0..200), 0..5),

@@ -1,46 +1,51 @@
-//! A member of three whose directory is damaged starts anew, gets its data back from the others, and votes again only then.
+//! A member of a three-node cluster whose directory is damaged starts empty, recovers its data from
+//! its peers, and votes again only after that.
 
 use std::time::Duration;
 
 use steadfast_replication::driver::{self, OpenError};
 use steadfast_replication::ports::{Disk as _, File as _};
-use steadfast_replication::storage::memory::{Failure, MemoryDisk};
-use steadfast_replication::storage::{self, Copies, Damage, LogConfig, Rejoin};
+use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
+use steadfast_replication::storage::{self, CopyPolicy, DamagePolicy, LogConfig, RejoinState};
 use tokio::time::sleep;
 
-use crate::world::{MemoryNet, Running, THREE, config, equal, run, start, start_three, wait_for};
+use crate::harness::{
+    MemoryNet, NODE_IDS, RunningNode, config, run, start, start_three, wait_for, wait_until_equal,
+};
 
-/// Flips a byte in the middle of what the first segment holds.
+/// Corrupts a byte in the middle of the first segment's data.
 fn damage(disk: &MemoryDisk) {
-    let mut file = disk.open("log-0000000000000001").expect("it is there");
+    let mut file = disk.open("log-0000000000000001").expect("file should exist");
     let mut byte = [0];
-    file.read_at(&mut byte, 4500).expect("it can be read");
-    file.write_at(&[byte[0] ^ 0x55], 4500).expect("it can be written");
+    file.read_at(&mut byte, 4500).expect("read should succeed");
+    file.write_at(&[byte[0] ^ 0x55], 4500).expect("write should succeed");
 }
 
-fn rejoin(disk: &MemoryDisk) -> Rejoin {
-    storage::identity(disk).expect("it can be read").expect("there is one").rejoin
+fn rejoin(disk: &MemoryDisk) -> RejoinState {
+    storage::read_meta(disk).expect("read should succeed").expect("metadata should exist").rejoin
 }
 
-/// Of a store that sets damage aside.
-fn taken_apart() -> LogConfig {
-    LogConfig { damage: Damage::SetAside, ..config(2, &THREE).log }
+/// Returns log settings that quarantine damaged files.
+fn quarantine_config() -> LogConfig {
+    LogConfig { damage: DamagePolicy::Quarantine, ..config(2, &NODE_IDS).log }
 }
 
-fn aside(disk: &MemoryDisk) -> usize {
-    let names = disk.list().expect("it can be listed");
+fn quarantined_files(disk: &MemoryDisk) -> usize {
+    let names = disk.list().expect("directory should be readable");
     names.iter().filter(|name| name.starts_with("damaged-")).count()
 }
 
-async fn write(nodes: &mut [Running], parcels: usize) {
-    for _ in 0..parcels {
+async fn write(nodes: &mut [RunningNode], proposals: usize) {
+    for _ in 0..proposals {
         nodes.iter_mut().for_each(|node| node.submit(300));
-        wait_for("all is applied", || nodes.iter().all(Running::is_settled)).await;
+        wait_for("all proposals are applied", || nodes.iter().all(RunningNode::has_applied_all))
+            .await;
     }
 }
 
-/// Three nodes that have written something; the second has ended since, and its log is damaged.
-async fn damaged_second(net: &MemoryNet) -> (Vec<Running>, MemoryDisk) {
+/// Starts three nodes, writes to them, then crashes node 2 and damages its log. Returns the other
+/// nodes and the disk of node 2.
+async fn cluster_with_damaged_node(net: &MemoryNet) -> (Vec<RunningNode>, MemoryDisk) {
     let mut nodes = start_three(net).await;
     write(&mut nodes, 20).await;
     let disk = nodes.remove(1).crash().await;
@@ -49,27 +54,31 @@ async fn damaged_second(net: &MemoryNet) -> (Vec<Running>, MemoryDisk) {
 }
 
 #[test]
-fn a_damaged_log_is_made_good() {
+fn damaged_log_is_restored_from_peers() {
     run(async {
         let net = MemoryNet::new();
-        let (mut nodes, disk) = damaged_second(&net).await;
+        let (mut nodes, disk) = cluster_with_damaged_node(&net).await;
         let node = start(&net, 2, disk).await;
-        assert_eq!(rejoin(&node.disk), Rejoin::UnderWay);
-        assert!(aside(&node.disk) > 0, "what was damaged is kept");
-        wait_for("it has rejoined", || rejoin(&node.disk) == Rejoin::Needless).await;
+        assert_eq!(rejoin(&node.disk), RejoinState::InProgress);
+        assert!(quarantined_files(&node.disk) > 0, "the damaged files should be kept");
+        wait_for("the node has rejoined", || rejoin(&node.disk) == RejoinState::NotNeeded).await;
         nodes.push(node);
         write(&mut nodes, 3).await;
-        equal(&nodes).await;
-        // It is a member like any other: with it and one more there is a quorum, and it may lead.
-        let gone = nodes.remove(0).crash().await;
+        wait_until_equal(&nodes).await;
+        // The node is a full member again: it forms a quorum with one other node, and may become
+        // the leader.
+        let crashed_disk = nodes.remove(0).crash().await;
         write(&mut nodes, 3).await;
-        nodes.push(start(&net, 1, gone).await);
-        equal(&nodes).await;
-        // The next start has no use any more for what was set aside.
+        nodes.push(start(&net, 1, crashed_disk).await);
+        wait_until_equal(&nodes).await;
+        // The next startup deletes the quarantined files.
         let kept = nodes[1].machine().applied.len();
         let again = start(&net, 2, nodes.remove(1).crash().await).await;
-        assert_eq!((aside(&again.disk), rejoin(&again.disk)), (0, Rejoin::Needless));
-        wait_for("it has its log", || again.machine().applied.len() >= kept).await;
+        assert_eq!(
+            (quarantined_files(&again.disk), rejoin(&again.disk)),
+            (0, RejoinState::NotNeeded)
+        );
+        wait_for("the node has replayed its log", || again.machine().applied.len() >= kept).await;
     });
 }
 
@@ -79,55 +88,60 @@ fn a_member_without_its_last_segment_rejoins() {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = Vec::new();
-        for id in THREE {
-            nodes.push(start(&net, id, MemoryDisk::default().born(id.into())).await);
+        for id in NODE_IDS {
+            nodes.push(start(&net, id, MemoryDisk::default().with_creation_times(id.into())).await);
         }
-        wait_for("all are registered", || nodes.iter().all(Running::is_registered)).await;
+        wait_for("all nodes are registered", || nodes.iter().all(RunningNode::is_registered)).await;
         write(&mut nodes, 80).await;
         let disk = nodes.remove(1).crash().await;
         let segments: Vec<String> =
             disk.files().into_keys().filter(|name| name.starts_with("log-")).collect();
         assert!(segments.len() > 1, "{segments:?}");
-        disk.remove(&segments[segments.len() - 1]).expect("it is there");
+        disk.remove(&segments[segments.len() - 1]).expect("file should exist");
         let node = start(&net, 2, disk).await;
-        assert_eq!(rejoin(&node.disk), Rejoin::UnderWay);
-        wait_for("it has rejoined", || rejoin(&node.disk) == Rejoin::Needless).await;
+        assert_eq!(rejoin(&node.disk), RejoinState::InProgress);
+        wait_for("the node has rejoined", || rejoin(&node.disk) == RejoinState::NotNeeded).await;
         nodes.push(node);
         write(&mut nodes, 3).await;
-        equal(&nodes).await;
+        wait_until_equal(&nodes).await;
     });
 }
 
-/// A member whose log is damaged starts on a full disk, repeatedly, and rejoins by itself once there is room. Seed 268767022 at dabf108
-/// exited, because the new log's first segment did not fit.
+/// A member whose log is damaged starts on a full disk, repeatedly, and rejoins once space is
+/// available. Regression test: seed 268767022 at dabf108 exited because the new log's first segment
+/// did not fit.
 #[test]
 fn a_damaged_member_starts_on_a_full_disk() {
     run(async {
         let net = MemoryNet::new();
-        let (mut nodes, disk) = damaged_second(&net).await;
+        let (mut nodes, disk) = cluster_with_damaged_node(&net).await;
         write(&mut nodes, 40).await; // more than the small first segment holds
         let fill = |disk: &MemoryDisk| {
             disk.set_capacity(Some(disk.files().values().map(|bytes| bytes.len() as u64).sum()));
         };
         fill(&disk);
         let node = start(&net, 2, disk).await;
-        wait_for("it reports the full disk", || node.status.disk_full()).await;
+        wait_for("the node reports the full disk", || node.status.disk_full()).await;
         let disk = node.crash().await;
         fill(&disk);
         let node = start(&net, 2, disk).await;
-        wait_for("it reports the full disk again", || node.status.disk_full()).await;
-        assert_eq!((rejoin(&node.disk), aside(&node.disk)), (Rejoin::UnderWay, 1));
+        wait_for("the node reports the full disk again", || node.status.disk_full()).await;
+        assert_eq!(
+            (rejoin(&node.disk), quarantined_files(&node.disk)),
+            (RejoinState::InProgress, 1)
+        );
         node.disk.set_capacity(None);
-        wait_for("it has rejoined", || rejoin(&node.disk) == Rejoin::Needless).await;
+        wait_for("the node has rejoined", || rejoin(&node.disk) == RejoinState::NotNeeded).await;
         nodes.push(node);
         write(&mut nodes, 3).await;
-        equal(&nodes).await;
+        wait_until_equal(&nodes).await;
     });
 }
 
-/// As long as one voter has said nothing it listens to nobody: two that have lost their logs, or one and one that is away, elect nobody.
+/// A rejoining node ignores Raft messages until every voter has replied. No leader is elected if
+/// two nodes have lost their logs, or if one has and another is down.
 #[test]
-fn it_waits_for_all_voters() {
+fn rejoin_waits_for_all_voters() {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = start_three(&net).await;
@@ -136,135 +150,149 @@ fn it_waits_for_all_voters() {
         for node in nodes {
             disks.push(node.crash().await);
         }
-        let [one, two, three] = <[MemoryDisk; 3]>::try_from(disks).expect("there are three");
+        let [one, two, three] =
+            <[MemoryDisk; 3]>::try_from(disks).expect("there should be three disks");
         damage(&two);
         damage(&three);
         let mut nodes = vec![start(&net, 1, one).await];
         for (id, disk) in [(2, two), (3, three)] {
             nodes.push(start(&net, id, disk).await);
         }
-        wait_for("all are connected", || {
-            THREE[1..].iter().all(|id| nodes[0].status.is_connected(*id))
+        wait_for("all nodes are connected", || {
+            NODE_IDS[1..].iter().all(|id| nodes[0].status.is_connected(*id))
         })
         .await;
-        wait_for("they say whom they wait for", || {
-            let says = |node: usize, of: &str| nodes[node].status.waiting().contains(of);
-            says(1, "node 3") && says(2, "node 2")
+        wait_for("each damaged node reports that it waits for the other", || {
+            let reports = |node: usize, peer: &str| nodes[node].status.wait_reason().contains(peer);
+            reports(1, "node 3") && reports(2, "node 2")
         })
         .await;
-        sleep(Duration::from_secs(30)).await; // of the test's own time: many election timeouts
+        sleep(Duration::from_secs(30)).await; // simulated time: many election timeouts
         assert!(nodes.iter().all(|node| node.status.leader_id() == 0));
-        assert!(nodes[1..].iter().all(|node| rejoin(&node.disk) == Rejoin::UnderWay));
+        assert!(nodes[1..].iter().all(|node| rejoin(&node.disk) == RejoinState::InProgress));
     });
 }
 
-/// One of two could not do without the other: it refuses to start, and changes nothing.
+/// In a two-node cluster, neither node can recover without the other's vote. A damaged node refuses
+/// to start and changes nothing.
 #[test]
-fn one_of_two_refuses() {
+fn damaged_member_of_two_refuses_to_start() {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = Vec::new();
         for id in [1, 2] {
-            let node = Running::start(&net, config(id, &[1, 2]), MemoryDisk::default()).await;
-            nodes.push(node.expect("it opens"));
+            let node = RunningNode::start(&net, config(id, &[1, 2]), MemoryDisk::default()).await;
+            nodes.push(node.expect("open should succeed"));
         }
-        wait_for("both are registered", || nodes.iter().all(Running::is_registered)).await;
+        wait_for("both nodes are registered", || nodes.iter().all(RunningNode::is_registered))
+            .await;
         write(&mut nodes, 20).await;
         let disk = nodes.remove(1).crash().await;
         damage(&disk);
         let before = disk.files();
-        let refused = Running::start(&net, config(2, &[1, 2]), disk.clone()).await;
-        assert!(matches!(refused, Err(OpenError::Store(storage::StoreError::Damaged { .. }))));
+        let result = RunningNode::start(&net, config(2, &[1, 2]), disk.clone()).await;
+        assert!(matches!(result, Err(OpenError::Store(storage::StoreError::Damaged { .. }))));
         assert_eq!(disk.files(), before);
     });
 }
 
-/// What a later damage is about is set aside in the place of what an earlier one left behind.
+/// A new quarantine replaces the files of an earlier one.
 #[test]
 fn the_newest_damage_is_kept() {
     run(async {
         let net = MemoryNet::new();
-        let (_nodes, disk) = damaged_second(&net).await;
-        for (rejoin, before) in [(Rejoin::Needless, "older"), (Rejoin::Due, "old")] {
+        let (_nodes, disk) = cluster_with_damaged_node(&net).await;
+        for (rejoin, before) in [(RejoinState::NotNeeded, "older"), (RejoinState::Required, "old")]
+        {
             let disk = MemoryDisk::with_files(disk.files());
             let old = disk.create("damaged-log-0000000000000001");
-            old.and_then(|mut file| file.write_at(before.as_bytes(), 0)).expect("it is written");
-            let now = disk.files().remove("log-0000000000000001").expect("it is there");
-            let (mut store, recovered) =
-                storage::open(disk.clone(), taken_apart()).await.expect("it opens");
+            old.and_then(|mut file| file.write_at(before.as_bytes(), 0))
+                .expect("write should succeed");
+            let now = disk.files().remove("log-0000000000000001").expect("file should exist");
+            let (mut store, recovered) = storage::open(disk.clone(), quarantine_config())
+                .await
+                .expect("open should succeed");
             assert_eq!(disk.files().get("damaged-log-0000000000000001"), Some(&now));
-            // The same, if the node had found out itself that something is missing.
-            let meta = recovered.meta.expect("there is one");
-            store.save_meta(storage::NodeMeta { rejoin, ..meta }).await.expect("it is saved");
-            let now = disk.files().remove("log-0000000000000001").expect("it is there");
-            if rejoin == Rejoin::Due {
-                storage::open(disk.clone(), taken_apart()).await.expect("it opens");
+            // This also holds if the node itself detected that entries are missing.
+            let meta = recovered.meta.expect("metadata should exist");
+            store
+                .save_meta(storage::NodeMeta { rejoin, ..meta })
+                .await
+                .expect("metadata should be saved");
+            let now = disk.files().remove("log-0000000000000001").expect("file should exist");
+            if rejoin == RejoinState::Required {
+                storage::open(disk.clone(), quarantine_config())
+                    .await
+                    .expect("open should succeed");
                 assert_eq!(disk.files().get("damaged-log-0000000000000001"), Some(&now));
             }
         }
     });
 }
 
-/// A copy is none the less a copy because its log is to be set aside.
 #[test]
-fn a_copy_that_is_to_be_set_aside_is_refused() {
+fn copy_is_rejected_despite_pending_quarantine() {
     run(async {
         let net = MemoryNet::new();
-        let (_nodes, disk) = damaged_second(&net).await;
-        for rejoin in [Rejoin::Due, Rejoin::SettingAside] {
-            let disk = MemoryDisk::with_files(disk.files()).born(1);
-            let (mut store, recovered) =
-                storage::open(disk.clone(), taken_apart()).await.expect("it opens");
-            let meta = recovered.meta.expect("there is one");
-            store.save_meta(storage::NodeMeta { rejoin, ..meta }).await.expect("it is saved");
-            let copy = MemoryDisk::with_files(disk.files()).born(2);
+        let (_nodes, disk) = cluster_with_damaged_node(&net).await;
+        for rejoin in [RejoinState::Required, RejoinState::Quarantining] {
+            let disk = MemoryDisk::with_files(disk.files()).with_creation_times(1);
+            let (mut store, recovered) = storage::open(disk.clone(), quarantine_config())
+                .await
+                .expect("open should succeed");
+            let meta = recovered.meta.expect("metadata should exist");
+            store
+                .save_meta(storage::NodeMeta { rejoin, ..meta })
+                .await
+                .expect("metadata should be saved");
+            let copy = MemoryDisk::with_files(disk.files()).with_creation_times(2);
             let before = copy.files();
-            let config = LogConfig { copies: Copies::Refused, ..taken_apart() };
-            let refused = storage::open(copy.clone(), config).await.err();
-            assert!(matches!(refused, Some(storage::StoreError::Copied { .. })), "{rejoin:?}");
+            let config = LogConfig { copies: CopyPolicy::Reject, ..quarantine_config() };
+            let result = storage::open(copy.clone(), config).await.err();
+            assert!(matches!(result, Some(storage::StoreError::Copied { .. })), "{rejoin:?}");
             assert_eq!(copy.files(), before);
         }
     });
 }
 
-/// Beside its log each node writes down who votes: with less than three its log is not set aside.
+/// Each node saves the voter set in its metadata, because a log is not quarantined if there are
+/// fewer than three voters.
 #[test]
-fn who_votes_is_written_down() {
+fn voter_set_is_persisted() {
     run(async {
         let net = MemoryNet::new();
         for node in start_three(&net).await {
-            let identity = storage::identity(&node.disk).expect("it can be read");
-            assert_eq!(identity.expect("there is one").electorate.voters, THREE);
+            let meta = storage::read_meta(&node.disk).expect("read should succeed");
+            assert_eq!(meta.expect("metadata should exist").voter_set.voters, NODE_IDS);
         }
     });
 }
 
-/// A crash while the damaged files are set aside: the next start goes on with it.
 #[test]
-fn setting_aside_goes_on_after_a_crash() {
+fn quarantine_resumes_after_crash() {
     run(async {
         let net = MemoryNet::new();
-        let (mut nodes, disk) = damaged_second(&net).await;
+        let (mut nodes, disk) = cluster_with_damaged_node(&net).await;
         let mut operation = 0;
         let disk = loop {
             operation += 1;
-            let cut_short = MemoryDisk::with_files(disk.files());
-            cut_short.fail_at(operation, Failure::Crash);
-            if driver::open(config(2, &THREE), cut_short.clone()).await.is_ok() {
-                break cut_short;
+            let interrupted = MemoryDisk::with_files(disk.files());
+            interrupted.fail_at(operation, InjectedFailure::Crash);
+            if driver::open(config(2, &NODE_IDS), interrupted.clone()).await.is_ok() {
+                break interrupted;
             }
-            let after = cut_short.after_power_cut(|| operation % 2 == 0);
-            let opened = driver::open(config(2, &THREE), after.clone()).await;
-            opened.expect("the next start opens it");
-            assert_eq!(rejoin(&after), Rejoin::UnderWay, "{operation}");
-            assert!(aside(&after) > 0, "{operation}");
+            let after = interrupted.after_power_cut(|| operation % 2 == 0);
+            let opened = driver::open(config(2, &NODE_IDS), after.clone()).await;
+            opened.expect("the next startup should succeed");
+            assert_eq!(rejoin(&after), RejoinState::InProgress, "{operation}");
+            assert!(quarantined_files(&after) > 0, "{operation}");
         };
-        assert!(operation > 10, "only {operation} places to crash at");
+        assert!(operation > 10, "only {operation} crash points");
         let disk = MemoryDisk::with_files(disk.files());
         let node = start(&net, 2, disk).await;
-        wait_for("it has rejoined", || rejoin(&node.disk) == Rejoin::Needless).await;
+        wait_for("the node has rejoined", || rejoin(&node.disk) == RejoinState::NotNeeded).await;
         nodes.push(node);
         write(&mut nodes, 3).await;
-        equal(&nodes).await;
+        wait_until_equal(&nodes).await;
     });
 }

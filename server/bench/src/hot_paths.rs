@@ -1,37 +1,39 @@
-//! Runs the code paths of a request without sockets and threads, so that `instructions.py` can count their instructions.
+//! Runs the request code paths with no sockets or threads, so that `instructions.py` can count
+//! their instructions.
 //!
-//! Usage: `hot_paths NAME TIMES`. The setup does not depend on TIMES, so a run with 0 measures only the setup.
+//! Usage: `hot_paths NAME TIMES`. The setup does not depend on TIMES, so a run with TIMES=0
+//! measures only the setup.
 
 use std::error::Error;
 use std::hint::black_box;
 
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{
-    Part, encode_bootstrap, encode_entry, encode_parcel, encode_register, push_command,
+    BatchPart, encode_bootstrap, encode_entry, encode_proposal, encode_register, push_command,
 };
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, StateMachine};
-use steadfast_replication::storage::{LogConfig, NodeMeta, example};
+use steadfast_replication::storage::{LogConfig, NodeMeta, example_log_files};
 use steadfast_replication::types::LogEntry;
 use steadfast_server::os::SpillingAllocator;
-use steadfast_server::replica::sandbox::LuaSurroundings;
-use steadfast_server::resp::{Decoded, Decoder, Limits, Protocol, encode, encode_command};
+use steadfast_server::replica::sandbox::LuaSandbox;
+use steadfast_server::resp::{Decoded, Decoder, Protocol, RequestLimits, encode, encode_command};
 
-/// The allocator of the server. Its limit is never reached.
+/// The same allocator that the server uses. The benchmarks never reach its limit.
 #[global_allocator]
 static ALLOCATOR: SpillingAllocator = SpillingAllocator::new();
 
-/// Keys that there are, and those that are written to.
+/// Number of keys that the setup creates and the benchmarks access.
 const KEYS: usize = 10_000;
-/// Requests of an entry.
+/// Number of requests per entry.
 const BATCH: usize = 50;
 const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
 
-/// Replies as a node makes them of outcomes, and takes them from there.
+/// A sink that encodes replies as a node does, and then discards them.
 #[derive(Default)]
 struct Replies(Vec<u8>);
 
 impl Sink for Replies {
-    fn wants(&self, _node: u64, _incarnation: u64) -> bool {
+    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
         true
     }
 
@@ -41,16 +43,16 @@ impl Sink for Replies {
         }
     }
 
-    fn passed(&mut self, _sequence: u64) {
+    fn proposal_applied(&mut self, _sequence: u64) {
         black_box(&self.0);
         self.0.clear();
     }
 }
 
-/// A node's state, and what feeds it.
+/// A state machine and everything needed to apply entries to it.
 struct Node {
     machine: StateMachine,
-    surroundings: LuaSurroundings,
+    sandbox: LuaSandbox,
     replies: Replies,
     sequence: u64,
 }
@@ -59,7 +61,7 @@ impl Node {
     fn new() -> Self {
         let mut node = Self {
             machine: StateMachine::new(),
-            surroundings: LuaSurroundings::new(),
+            sandbox: LuaSandbox::new(),
             replies: Replies::default(),
             sequence: 0,
         };
@@ -71,44 +73,44 @@ impl Node {
     fn apply(&mut self, ops: &[Vec<u8>]) {
         let entry = encode_entry(Stamp::new(NOW, 5), ops.iter().map(Vec::as_slice));
         let index = self.machine.applied_index() + 1;
-        let applied = self.machine.apply(index, &entry, &mut self.surroundings, &mut self.replies);
+        let applied = self.machine.apply(index, &entry, &mut self.sandbox, &mut self.replies);
         applied.expect("the entry is well formed");
     }
 
-    /// Applies so many requests, of these batches in turns.
+    /// Applies `times` requests, cycling through `batches`.
     fn run(&mut self, times: usize, batches: &[Vec<u8>]) {
         for batch in batches.iter().cycle().take(times / BATCH) {
             self.sequence += 1;
-            self.apply(&[encode_parcel(1, 1, self.sequence, Part::Whole, batch)]);
+            self.apply(&[encode_proposal(1, 1, self.sequence, BatchPart::Whole, batch)]);
         }
     }
 }
 
-/// A command for each key, as they come out of clients' requests.
+/// Returns encoded batches that contain one command for each key.
 fn batches(command: impl Fn(usize) -> Vec<String>) -> Vec<Vec<u8>> {
     let batch = |first| {
         let mut batch = Vec::new();
         for number in first..first + BATCH {
-            let words = command(number * 7919 % KEYS);
-            let words: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
-            push_command(&mut batch, 7, UnixMillis(u64::MAX), 0, &words);
+            let args = command(number * 7919 % KEYS);
+            let argv: Vec<&[u8]> = args.iter().map(String::as_bytes).collect();
+            push_command(&mut batch, 7, UnixMillis(u64::MAX), 0, &argv);
         }
         batch
     };
     (0..KEYS).step_by(BATCH).map(batch).collect()
 }
 
-/// Makes entries of so many requests.
+/// Encodes `times` requests into entries.
 fn encode_entries(times: usize, value: &str) {
     let mut batch = Vec::new();
     for _ in 0..times / BATCH {
-        batch.clear(); // a node keeps its room, too
+        batch.clear(); // a real node also reuses its buffer
         for _ in 0..BATCH {
             let command = [&b"SET"[..], b"key:000000000005", value.as_bytes()];
             push_command(&mut batch, 7, UnixMillis(u64::MAX), 0, &command);
         }
-        let parcel = encode_parcel(1, 1, 1, Part::Whole, &batch);
-        black_box(encode_entry(Stamp::new(NOW, 5), [&parcel[..]]));
+        let proposal = encode_proposal(1, 1, 1, BatchPart::Whole, &batch);
+        black_box(encode_entry(Stamp::new(NOW, 5), [&proposal[..]]));
     }
 }
 
@@ -116,7 +118,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     ALLOCATOR.set_limit(2 << 30, &std::env::temp_dir())?;
     let mut arguments = std::env::args().skip(1);
     let name = arguments.next().ok_or("usage: hot_paths NAME TIMES")?;
-    let times: usize = arguments.next().ok_or("how often?")?.parse()?;
+    let times: usize = arguments.next().ok_or("missing argument TIMES")?.parse()?;
     let value = "v".repeat(64);
     let command = |name: &str, number: usize, phase: usize| {
         let line = match name {
@@ -131,19 +133,19 @@ fn main() -> Result<(), Box<dyn Error>> {
         line.split(' ').map(str::to_owned).collect::<Vec<_>>()
     };
     let mut node = Node::new();
-    let before = match &*name {
+    let setup_command = match &*name {
         "get" | "eval" => "set",
         "rpop" => "lpush",
         name => name,
     };
-    node.run(KEYS, &batches(|number| command(before, number, 0)));
+    node.run(KEYS, &batches(|number| command(setup_command, number, 0)));
     let keys: Vec<String> = (0..KEYS).map(|number| format!("key:{number:012}")).collect();
-    let own = batches(|number| command(&name, number, 1));
+    let measured_batches = batches(|number| command(&name, number, 1));
     match &*name {
         "parse" => {
             let mut stream = Vec::new();
             encode_command(&command("set", 5, 1), &mut stream);
-            let limits = Limits { bulk_bytes_max: 1 << 20, request_bytes_max: 1 << 20 };
+            let limits = RequestLimits { bulk_bytes_max: 1 << 20, request_bytes_max: 1 << 20 };
             let mut decoder = Decoder::new(limits);
             for _ in 0..times {
                 assert!(matches!(decoder.decode(black_box(&stream)), Decoded::Command { .. }));
@@ -154,14 +156,16 @@ fn main() -> Result<(), Box<dyn Error>> {
             for key in keys.iter().cycle().take(times) {
                 let read = node.machine.read(0, &[b"GET", key.as_bytes()], NOW, 1);
                 let ReadOutcome::Reply(reply) = read else {
-                    return Err("it has no deadline".into());
+                    return Err("the read unexpectedly waits for a stamp".into());
                 };
                 encode(&reply, Protocol::Resp2, &mut out);
                 black_box(&out);
                 out.clear();
             }
         }
-        "set" | "incr" | "hset" | "zadd" | "lpush" | "rpop" | "eval" => node.run(times, &own),
+        "set" | "incr" | "hset" | "zadd" | "lpush" | "rpop" | "eval" => {
+            node.run(times, &measured_batches)
+        }
         "encode" => encode_entries(times, &value),
         "log" => {
             let payload: bytes::Bytes = vec![7; 100 * BATCH].into();
@@ -169,9 +173,9 @@ fn main() -> Result<(), Box<dyn Error>> {
             let entries = (1..=(times / BATCH) as u64).map(entry);
             let meta =
                 NodeMeta { node_id: 1, storage_id: 5, incarnation: 1, ..NodeMeta::default() };
-            black_box(example(meta, LogConfig::default(), entries));
+            black_box(example_log_files(meta, LogConfig::default(), entries));
         }
-        _ => return Err("there is no such path".into()),
+        _ => return Err("unknown benchmark name".into()),
     }
     Ok(())
 }

@@ -1,32 +1,33 @@
-//! The flags with which a tool names a running node and logs in.
+//! The connection and authentication flags that the tools share.
 
 use clap::Args;
 
 use super::tls::TlsArgs;
 
-/// A running node, and who speaks to it.
+/// The address of a running node, and the credentials to use.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NodeArgs {
-    /// Any node: those of a cluster are found from it, where they announce themselves to clients.
+    /// The host of any node in the cluster. The other members are discovered through this node and
+    /// contacted at their announced client addresses.
     #[arg(long, global = true, default_value = "127.0.0.1")]
     pub(crate) host: String,
-    /// Its port for clients.
+    /// The node's client port.
     #[arg(short, long, global = true, default_value_t = 6379)]
     pub(crate) port: u16,
-    /// Password; without it that of the environment, in REDISCLI_AUTH or REDIS_PASSWORD.
+    /// The password. Defaults to the environment variable REDISCLI_AUTH or REDIS_PASSWORD.
     #[arg(short = 'a', long = "pass", global = true)]
     pub(crate) password: Option<String>,
-    /// The user whose password it is.
+    /// The ACL user to authenticate as.
     #[arg(long, global = true)]
     pub(crate) user: Option<String>,
-    /// How to speak to it.
+    /// TLS options.
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
 }
 
-/// The password that a client is given, or else that of the environment.
-pub(crate) fn password(given: Option<&String>) -> Option<String> {
-    let of_environment = |name: &&str| std::env::var(name).ok().filter(|text| !text.is_empty());
-    let found = || ["REDISCLI_AUTH", "REDIS_PASSWORD"].iter().find_map(of_environment);
-    given.cloned().or_else(found)
+/// Returns the explicit password, falling back to `REDISCLI_AUTH` and then `REDIS_PASSWORD`.
+pub(crate) fn password(explicit: Option<&String>) -> Option<String> {
+    let from_env = |name: &&str| std::env::var(name).ok().filter(|text| !text.is_empty());
+    let env_password = || ["REDISCLI_AUTH", "REDIS_PASSWORD"].iter().find_map(from_env);
+    explicit.cloned().or_else(env_password)
 }

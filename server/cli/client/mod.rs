@@ -14,40 +14,39 @@ use rustix::net::sockopt;
 use steadfast_server::config::address;
 use steadfast_server::resp::{Frame, FrameReader, encode_command};
 
-use tls::{Secure, TlsArgs, shake};
+use tls::{TlsArgs, TlsStream, handshake};
 
-/// After this long without a word the connection is tried: long commands are no reason to believe in a server that is gone.
+/// The idle time before TCP keepalive probes start. The probes detect a dead server during a long
+/// command.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
-/// How long the other end may take for its part of a TLS handshake.
-const SHAKEN_WITHIN: Duration = Duration::from_secs(10);
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where a server is, and how to reach it.
+/// A server's address and the options for connecting to it.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct Endpoint {
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// A Unix socket, which goes first.
+    /// A Unix socket path. Takes precedence over the host and port.
     pub(crate) socket: Option<PathBuf>,
     pub(crate) tls: TlsArgs,
-    /// How long connecting may take.
-    pub(crate) patience: Option<Duration>,
-    /// How long an answer may take: commands wait for ever, if they are told to.
-    pub(crate) answers_within: Option<Duration>,
-    /// Of a host's addresses, those of IPv4 (or of IPv6) first.
+    pub(crate) connect_timeout: Option<Duration>,
+    /// The socket read and write timeout. With `None`, blocking commands can wait indefinitely.
+    pub(crate) reply_timeout: Option<Duration>,
+    /// Whether to try the host's IPv4 (`true`) or IPv6 (`false`) addresses first.
     pub(crate) prefers_ipv4: Option<bool>,
 }
 
-impl Place {
-    /// As people are told of it.
-    pub(crate) fn shown(&self) -> String {
+impl Endpoint {
+    /// Formats the address for messages.
+    pub(crate) fn display_address(&self) -> String {
         match &self.socket {
             Some(path) => path.display().to_string(),
             None => format!("{}:{}", self.host, self.port),
         }
     }
 
-    /// As the prompt has it.
+    /// Formats the address for the interactive prompt.
     pub(super) fn prompt(&self) -> String {
         match &self.socket {
             Some(path) => format!("redis {}", path.display()),
@@ -59,15 +58,15 @@ impl Place {
         if let Some(path) = &self.socket {
             return UnixStream::connect(path).map(Socket::Unix);
         }
-        let mut found: Vec<_> = (self.host.as_str(), self.port).to_socket_addrs()?.collect();
+        let mut addresses: Vec<_> = (self.host.as_str(), self.port).to_socket_addrs()?.collect();
         if let Some(prefers_ipv4) = self.prefers_ipv4 {
-            found.sort_by_key(|place| place.is_ipv4() != prefers_ipv4);
+            addresses.sort_by_key(|address| address.is_ipv4() != prefers_ipv4);
         }
-        let mut failed = io::Error::other("the name has no address");
-        for place in found {
-            let stream = match self.patience {
-                Some(patience) => TcpStream::connect_timeout(&place, patience),
-                None => TcpStream::connect(place),
+        let mut last_error = io::Error::other("the host name resolved to no addresses");
+        for address in addresses {
+            let stream = match self.connect_timeout {
+                Some(connect_timeout) => TcpStream::connect_timeout(&address, connect_timeout),
+                None => TcpStream::connect(address),
             };
             match stream {
                 Ok(stream) => {
@@ -78,18 +77,18 @@ impl Place {
                     sockopt::set_tcp_keepcnt(&stream, 3)?;
                     return Ok(Socket::Tcp(stream));
                 }
-                Err(error) => failed = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(failed)
+        Err(last_error)
     }
 }
 
-/// What an operating system says went wrong, without its numbers and without whom it asked.
-pub(crate) fn plain(error: &io::Error) -> String {
+/// Formats an I/O error for the user, without the OS error code or the resolver's prefix.
+pub(crate) fn io_error_message(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => return "Server closed the connection".to_owned(),
-        io::ErrorKind::WouldBlock => return "it does not answer in time".to_owned(),
+        io::ErrorKind::WouldBlock => return "timed out waiting for a reply".to_owned(),
         _ => {}
     }
     let text = error.to_string();
@@ -98,7 +97,7 @@ pub(crate) fn plain(error: &io::Error) -> String {
     text.to_owned()
 }
 
-/// The socket below.
+/// A TCP or Unix socket.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Tcp(TcpStream),
@@ -106,31 +105,31 @@ pub(crate) enum Socket {
 }
 
 impl Socket {
-    /// The same socket, for another thread.
-    pub(super) fn same(&self) -> io::Result<Self> {
+    /// Duplicates the handle, for use by another thread.
+    pub(super) fn try_clone(&self) -> io::Result<Self> {
         match self {
             Self::Tcp(stream) => stream.try_clone().map(Self::Tcp),
             Self::Unix(stream) => stream.try_clone().map(Self::Unix),
         }
     }
 
-    /// Ends it: whoever reads from it is told so.
-    pub(super) fn end(&self) {
+    /// Shuts down both directions, which wakes a blocked reader.
+    pub(super) fn shutdown(&self) {
         let _ = match self {
             Self::Tcp(stream) => stream.shutdown(Shutdown::Both),
             Self::Unix(stream) => stream.shutdown(Shutdown::Both),
-        }; // one that has ended already is as good
+        }; // it may already be closed
     }
 
-    pub(crate) fn set_patience(&self, patience: Option<Duration>) -> io::Result<()> {
+    pub(crate) fn set_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => {
-                stream.set_read_timeout(patience)?;
-                stream.set_write_timeout(patience)
+                stream.set_read_timeout(timeout)?;
+                stream.set_write_timeout(timeout)
             }
             Self::Unix(stream) => {
-                stream.set_read_timeout(patience)?;
-                stream.set_write_timeout(patience)
+                stream.set_read_timeout(timeout)?;
+                stream.set_write_timeout(timeout)
             }
         }
     }
@@ -174,18 +173,18 @@ impl Write for Socket {
     }
 }
 
-/// A socket, or TLS on one.
+/// A plain or TLS stream.
 #[derive(Debug)]
 pub(crate) enum Stream {
     Plain(Socket),
-    Secure(Box<Secure>),
+    Tls(Box<TlsStream>),
 }
 
 impl Stream {
     pub(crate) fn socket(&self) -> &Socket {
         match self {
             Self::Plain(socket) => socket,
-            Self::Secure(session) => &session.sock,
+            Self::Tls(session) => &session.sock,
         }
     }
 }
@@ -194,7 +193,7 @@ impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Plain(socket) => socket.read(buffer),
-            Self::Secure(session) => session.read(buffer),
+            Self::Tls(session) => session.read(buffer),
         }
     }
 }
@@ -203,46 +202,46 @@ impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Plain(socket) => socket.write(bytes),
-            Self::Secure(session) => session.write(bytes),
+            Self::Tls(session) => session.write(bytes),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Self::Plain(_) => Ok(()),
-            Self::Secure(session) => session.flush(),
+            Self::Tls(session) => session.flush(),
         }
     }
 }
 
-/// See the file's head.
+/// A blocking RESP connection to a server.
 #[derive(Debug)]
-pub(crate) struct Link(FrameReader<Stream>);
+pub(crate) struct Connection(FrameReader<Stream>);
 
-impl Link {
-    /// Connects, and shakes hands if there is TLS.
-    pub(crate) fn open(place: &Place) -> Result<Self, Unreached> {
-        let socket = place.dial().map_err(Unreached::Socket)?;
-        let stream = if place.tls.tls {
-            // A server without TLS waits for more of what it takes for a command.
-            socket.set_patience(Some(SHAKEN_WITHIN)).map_err(Unreached::Socket)?;
-            let session = place.tls.session(&place.host).map_err(Unreached::Tls)?;
-            Stream::Secure(Box::new(shake(session, socket).map_err(Unreached::Socket)?))
+impl Connection {
+    /// Connects, and completes the TLS handshake if TLS is enabled.
+    pub(crate) fn open(endpoint: &Endpoint) -> Result<Self, ConnectError> {
+        let socket = endpoint.dial().map_err(ConnectError::Socket)?;
+        let stream = if endpoint.tls.tls {
+            // A server without TLS treats the handshake as an incomplete command and never replies.
+            socket.set_timeout(Some(TLS_HANDSHAKE_TIMEOUT)).map_err(ConnectError::Socket)?;
+            let session = endpoint.tls.session(&endpoint.host).map_err(ConnectError::Tls)?;
+            Stream::Tls(Box::new(handshake(session, socket).map_err(ConnectError::Socket)?))
         } else {
             Stream::Plain(socket)
         };
-        stream.socket().set_patience(place.answers_within).map_err(Unreached::Socket)?;
+        stream.socket().set_timeout(endpoint.reply_timeout).map_err(ConnectError::Socket)?;
         Ok(Self(FrameReader::new(stream)))
     }
 
     /// Sends a command.
-    pub(crate) fn send<W: AsRef<[u8]>>(&mut self, words: &[W]) -> io::Result<()> {
+    pub(crate) fn send<W: AsRef<[u8]>>(&mut self, args: &[W]) -> io::Result<()> {
         let mut request = Vec::new();
-        encode_command(words, &mut request);
+        encode_command(args, &mut request);
         self.write(&request)
     }
 
-    /// Sends what `encode_command` has made.
+    /// Sends a request that was encoded with `encode_command`.
     pub(super) fn write(&mut self, request: &[u8]) -> io::Result<()> {
         let stream = self.0.stream();
         stream.write_all(request).and_then(|()| stream.flush())
@@ -252,43 +251,45 @@ impl Link {
         self.0.read()
     }
 
-    /// Sends a command, and reads one answer. A server that ends the connection may have said why before.
-    pub(crate) fn call<W: AsRef<[u8]>>(&mut self, words: &[W]) -> io::Result<Frame> {
-        match self.send(words) {
+    /// Sends a command and reads one reply. Attempts the read even if the send fails, because the
+    /// server may have sent an error before closing the connection.
+    pub(crate) fn call<W: AsRef<[u8]>>(&mut self, args: &[W]) -> io::Result<Frame> {
+        match self.send(args) {
             Ok(()) => self.receive(),
-            Err(why) => self.receive().map_err(|_| why),
+            Err(error) => self.receive().map_err(|_| error),
         }
     }
 
-    /// Its bytes as they come.
+    /// Returns a reader of the unparsed input.
     pub(super) fn raw(&mut self) -> &mut impl BufRead {
         self.0.raw()
     }
 
-    /// The socket, to end it from elsewhere.
+    /// Returns the underlying socket.
     pub(super) fn socket(&mut self) -> &Socket {
         self.0.stream().socket()
     }
 
-    /// The stream. Nothing may be on its way.
+    /// Returns the underlying stream, discarding any buffered input. There must be no outstanding
+    /// replies.
     pub(crate) fn into_stream(self) -> Stream {
         self.0.into_stream()
     }
 }
 
-/// Why there is no connection.
+/// An error from opening a connection.
 #[derive(Debug)]
-pub(crate) enum Unreached {
-    /// Nobody is there, or not whom one trusts.
+pub(crate) enum ConnectError {
+    /// The server is unreachable, or the TLS handshake failed.
     Socket(io::Error),
-    /// What was said about TLS can't be used.
+    /// The TLS options are invalid.
     Tls(io::Error),
 }
 
-impl From<Unreached> for io::Error {
-    fn from(why: Unreached) -> Self {
-        match why {
-            Unreached::Socket(why) | Unreached::Tls(why) => why,
+impl From<ConnectError> for io::Error {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::Socket(error) | ConnectError::Tls(error) => error,
         }
     }
 }

@@ -1,8 +1,9 @@
-//! TLS to a server, by the options that redis-cli has for it.
+//! Client-side TLS, configured with redis-cli's options.
 //!
-//! Like redis-cli it asks whether a certificate is of an authority that was named (`--cacert`), not whether it is of the host that was
-//! called: authorities made for Redis sign certificates without hosts. Where any authority of the system will do, the host must be the
-//! right one, or anybody's certificate would.
+//! With an explicit CA (`--cacert`), the certificate chain is verified but the host name is not.
+//! This matches redis-cli, and certificates issued for Redis often contain no host names. With the
+//! system trust store, the host name is also verified. Otherwise, any publicly trusted certificate
+//! would be accepted.
 
 use std::io;
 use std::path::PathBuf;
@@ -22,82 +23,88 @@ use tokio_rustls::rustls::{
 
 use super::Socket;
 
-/// What is said about TLS on a command line.
+/// The TLS flags.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct TlsArgs {
-    /// Speak TLS.
+    /// Connect with TLS.
     #[arg(long, global = true)]
     pub(crate) tls: bool,
-    /// The name that the server is asked for, if it is not its host.
+    /// The server name to request (SNI). Defaults to the host.
     #[arg(long, global = true, value_name = "HOST")]
     pub(crate) sni: Option<String>,
-    /// A file with the certificates of the authorities to believe; without one, those of the system.
+    /// A file of trusted CA certificates. Defaults to the system's trust store.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) cacert: Option<PathBuf>,
-    /// A directory with such files.
+    /// A directory of trusted CA certificates.
     #[arg(long, global = true, value_name = "DIR")]
     pub(crate) cacertdir: Option<PathBuf>,
-    /// Believe any certificate.
+    /// Do not verify the server's certificate.
     #[arg(long, global = true)]
     pub(crate) insecure: bool,
-    /// A certificate to show to the server.
+    /// The client certificate to present to the server.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,
-    /// Its private key.
+    /// The private key of the client certificate.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
 }
 
-/// A socket with TLS on it.
-pub(crate) type Secure = StreamOwned<ClientConnection, Socket>;
+/// A TLS stream over a socket.
+pub(crate) type TlsStream = StreamOwned<ClientConnection, Socket>;
 
-/// Shakes hands.
+/// Completes the TLS handshake.
 ///
 /// # Errors
-/// One side does not trust the other, or is none for TLS.
-pub(super) fn shake(mut session: ClientConnection, mut socket: Socket) -> io::Result<Secure> {
+/// Fails if either side rejects the other's certificate, or if the server does not use TLS.
+pub(super) fn handshake(
+    mut session: ClientConnection,
+    mut socket: Socket,
+) -> io::Result<TlsStream> {
     while session.is_handshaking() {
-        session.complete_io(&mut socket).map_err(explained)?;
+        session.complete_io(&mut socket).map_err(explain_certificate_error)?;
     }
     Ok(StreamOwned::new(session, socket))
 }
 
-/// What is wrong with a server's certificate, and which option helps.
-fn explained(error: io::Error) -> io::Error {
+/// Rewrites common certificate errors to name the option that fixes them.
+fn explain_certificate_error(error: io::Error) -> io::Error {
     let found = error.get_ref().and_then(|source| source.downcast_ref::<Error>());
-    let why = match found {
+    let message = match found {
         Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            "the server's certificate is of no authority that is believed here. Name a file with that one's certificate: --cacert"
+            "the server's certificate is not signed by a trusted CA. Pass the CA certificate with \
+             --cacert"
         }
         Some(Error::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         )) => {
-            "the server's certificate is of another host. Name the authority to believe (--cacert), or the host that it is of (--sni)"
+            "the server's certificate is for a different host. Pass the CA certificate with \
+             --cacert, or the certificate's host name with --sni"
         }
         _ => return error,
     };
-    io::Error::other(why)
+    io::Error::other(message)
 }
 
-fn unusable(path: &std::path::Path, why: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!("cannot use {}: {why}", path.display()))
+fn file_error(path: &std::path::Path, error: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!("cannot use {}: {error}", path.display()))
 }
 
 impl TlsArgs {
-    /// A session that has not begun.
+    /// Creates a TLS session that is ready for the handshake.
     ///
     /// # Errors
-    /// A file can't be used.
+    /// Fails if a certificate or key file is unreadable or invalid.
     pub(super) fn session(&self, host: &str) -> io::Result<ClientConnection> {
-        let (config, name) = self.client(host)?;
+        let (config, name) = self.client_config(host)?;
         ClientConnection::new(config, name).map_err(io::Error::other)
     }
 
-    /// Whom to believe and what to show, and the name that the server is asked for.
+    /// Returns the rustls configuration and the server name to request.
     ///
     /// # Errors
-    /// A file can't be used, or the host is none that a certificate could name.
-    pub(crate) fn client(
+    /// Fails if a certificate or key file is unreadable or invalid, or if the host is not a valid
+    /// server name.
+    pub(crate) fn client_config(
         &self,
         host: &str,
     ) -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> {
@@ -112,24 +119,31 @@ impl TlsArgs {
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?;
         let verifier: Arc<dyn ServerCertVerifier> = if self.insecure {
-            Arc::new(Lenient { by: Judge::Nobody(provider) })
+            Arc::new(LenientVerifier { policy: TrustPolicy::Insecure(provider) })
         } else {
             let roots = Arc::new(self.roots()?);
             let strict = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
             let strict = strict.map_err(io::Error::other)?;
-            let is_own = self.cacert.is_some() || self.cacertdir.is_some();
-            if is_own { Arc::new(Lenient { by: Judge::Authority(strict) }) } else { strict }
+            let has_custom_ca = self.cacert.is_some() || self.cacertdir.is_some();
+            if has_custom_ca {
+                Arc::new(LenientVerifier { policy: TrustPolicy::Authority(strict) })
+            } else {
+                strict
+            }
         };
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         match (&self.cert, &self.key) {
             (None, None) => Ok(builder.with_no_client_auth()),
             (Some(cert), Some(key)) => {
                 let chain = CertificateDer::pem_file_iter(cert).and_then(Iterator::collect);
-                let chain = chain.map_err(|why| unusable(cert, why))?;
-                let secret = PrivateKeyDer::from_pem_file(key).map_err(|why| unusable(key, why))?;
-                builder.with_client_auth_cert(chain, secret).map_err(|why| unusable(cert, why))
+                let chain = chain.map_err(|error| file_error(cert, error))?;
+                let secret =
+                    PrivateKeyDer::from_pem_file(key).map_err(|error| file_error(key, error))?;
+                builder
+                    .with_client_auth_cert(chain, secret)
+                    .map_err(|error| file_error(cert, error))
             }
-            _ => Err(io::Error::other("--cert and --key need each other")),
+            _ => Err(io::Error::other("--cert and --key must be used together")),
         }
     }
 
@@ -137,7 +151,7 @@ impl TlsArgs {
         let mut roots = RootCertStore::empty();
         let mut files: Vec<PathBuf> = self.cacert.iter().cloned().collect();
         if let Some(dir) = &self.cacertdir {
-            let entries = std::fs::read_dir(dir).map_err(|why| unusable(dir, why))?;
+            let entries = std::fs::read_dir(dir).map_err(|error| file_error(dir, error))?;
             files.extend(entries.filter_map(|entry| Some(entry.ok()?.path())));
         }
         if files.is_empty() {
@@ -148,49 +162,52 @@ impl TlsArgs {
             let found: Result<Vec<_>, _> = found.and_then(Iterator::collect);
             match found {
                 Ok(found) => drop(roots.add_parsable_certificates(found)),
-                Err(why) if self.cacert.as_ref() == Some(file) => return Err(unusable(file, why)),
-                Err(_) => {} // a directory may hold other things
+                Err(error) if self.cacert.as_ref() == Some(file) => {
+                    return Err(file_error(file, error));
+                }
+                Err(_) => {} // the directory may contain other files
             }
         }
         if roots.is_empty() {
-            let why =
-                "there is no certificate of an authority to believe: name a file with --cacert";
-            return Err(io::Error::other(why));
+            let error = "no trusted CA certificates found; specify a file with --cacert";
+            return Err(io::Error::other(error));
         }
         Ok(roots)
     }
 }
 
-/// Believes more than rustls would by itself.
+/// A certificate verifier that skips some of the standard rustls checks.
 #[derive(Debug)]
-struct Lenient {
-    by: Judge,
+struct LenientVerifier {
+    policy: TrustPolicy,
 }
 
 #[derive(Debug)]
-enum Judge {
-    /// Whoever's certificate an authority has signed.
+enum TrustPolicy {
+    /// Accepts any certificate that a trusted CA has signed, regardless of its host name.
     Authority(Arc<WebPkiServerVerifier>),
-    /// Everybody's.
-    Nobody(Arc<crypto::CryptoProvider>),
+    /// Accepts any certificate.
+    Insecure(Arc<crypto::CryptoProvider>),
 }
 
-impl ServerCertVerifier for Lenient {
+impl ServerCertVerifier for LenientVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         status: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Judge::Authority(judge) = &self.by else { return Ok(ServerCertVerified::assertion()) };
-        // The name is looked at last: a certificate that fails by it alone is one of the authority's.
-        match judge.verify_server_cert(certificate, between, name, status, now) {
+        let TrustPolicy::Authority(verifier) = &self.policy else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        // The name is checked last, so a name mismatch implies that the chain is valid.
+        match verifier.verify_server_cert(certificate, intermediates, name, status, now) {
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => Ok(ServerCertVerified::assertion()),
-            judged => judged,
+            result => result,
         }
     }
 
@@ -200,11 +217,13 @@ impl ServerCertVerifier for Lenient {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match &self.by {
-            Judge::Authority(judge) => judge.verify_tls12_signature(message, certificate, signed),
-            Judge::Nobody(provider) => {
-                let known = &provider.signature_verification_algorithms;
-                crypto::verify_tls12_signature(message, certificate, signed, known)
+        match &self.policy {
+            TrustPolicy::Authority(verifier) => {
+                verifier.verify_tls12_signature(message, certificate, signed)
+            }
+            TrustPolicy::Insecure(provider) => {
+                let algorithms = &provider.signature_verification_algorithms;
+                crypto::verify_tls12_signature(message, certificate, signed, algorithms)
             }
         }
     }
@@ -215,19 +234,21 @@ impl ServerCertVerifier for Lenient {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match &self.by {
-            Judge::Authority(judge) => judge.verify_tls13_signature(message, certificate, signed),
-            Judge::Nobody(provider) => {
-                let known = &provider.signature_verification_algorithms;
-                crypto::verify_tls13_signature(message, certificate, signed, known)
+        match &self.policy {
+            TrustPolicy::Authority(verifier) => {
+                verifier.verify_tls13_signature(message, certificate, signed)
+            }
+            TrustPolicy::Insecure(provider) => {
+                let algorithms = &provider.signature_verification_algorithms;
+                crypto::verify_tls13_signature(message, certificate, signed, algorithms)
             }
         }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        match &self.by {
-            Judge::Authority(judge) => judge.supported_verify_schemes(),
-            Judge::Nobody(provider) => {
+        match &self.policy {
+            TrustPolicy::Authority(verifier) => verifier.supported_verify_schemes(),
+            TrustPolicy::Insecure(provider) => {
                 provider.signature_verification_algorithms.supported_schemes()
             }
         }

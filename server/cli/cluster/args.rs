@@ -7,61 +7,66 @@ use crate::client::args::NodeArgs;
 /// Flags of `steadfast cluster`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ClusterArgs {
-    /// Whom to ask.
+    /// The node to contact.
     #[command(flatten)]
     pub(crate) node: NodeArgs,
-    /// What to do.
+    /// The action to perform.
     #[command(subcommand)]
     pub(crate) action: ClusterAction,
 }
 
-/// What `steadfast cluster` can do.
+/// The subcommands of `steadfast cluster`.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum ClusterAction {
-    /// Print the nodes and the health of the cluster. Exits with 0 if it is healthy, 1 if degraded, 2 if critical and 3 if unknown.
+    /// Print the nodes and the health of the cluster. Exits with 0 if it is healthy, 1 if degraded,
+    /// 2 if critical and 3 if unknown.
     Status {
         /// Print one JSON object instead of the table.
         #[arg(long)]
         json: bool,
     },
-    /// Print the cluster secret, which a new node needs. Run it on a member; the node may be running.
+    /// Print the cluster secret, which a new node needs in order to join. Run this on an existing
+    /// member. The node does not need to be stopped.
     Secret {
         /// The member's data directory.
         dir: String,
     },
-    /// Have the given node lead.
+    /// Transfer leadership to the given node.
     Transfer {
-        /// Its id in --cluster.
+        /// The node ID, as in --cluster.
         node: u64,
     },
-    /// Have another node lead than the one that does.
+    /// Transfer leadership to any other node.
     Stepdown,
-    /// Add a new node, which was started with --join and the cluster secret: it learns, and votes once it has caught up.
+    /// Add a new node that was started with --join and the cluster secret. It joins as a learner
+    /// and becomes a voter once it has caught up.
     ///
-    /// `steadfast cluster secret DIR` prints the secret on a member. Give it to the new node with --cluster-secret-file or in the
-    /// environment variable STEADFAST_CLUSTER_SECRET.
+    /// To get the secret, run `steadfast cluster secret DIR` on a member. Pass it to the new node
+    /// with --cluster-secret-file or in the environment variable STEADFAST_CLUSTER_SECRET.
     Add {
-        /// Its id, never used before, and where its peers reach it: 4=host:port.
+        /// A node ID that has never been used, and the peer address: 4=host:port.
         node: String,
-        /// Keep it a learner: it serves clients, and does not count for a majority.
+        /// Keep the node as a learner. A learner serves clients but does not count toward a
+        /// majority.
         #[arg(long)]
         learner: bool,
     },
-    /// Make a learner a voter.
+    /// Promote a learner to a voter.
     Promote {
-        /// Its id.
+        /// The node ID.
         node: u64,
     },
-    /// Remove a node for ever. One that leads hands over first.
+    /// Remove a node permanently. If it is the leader, it transfers leadership first.
     Remove {
-        /// Its id.
+        /// The node ID.
         node: u64,
     },
-    /// Put a new node, which was started with --join and the cluster secret, in the place of another one, which may be lost.
+    /// Replace a member with a new node that was started with --join and the cluster secret. The
+    /// old member may be down.
     Replace {
-        /// The id of the one that goes.
+        /// The ID of the node to remove.
         old: u64,
-        /// The new one: 4=host:port.
+        /// The new node's ID and peer address: 4=host:port.
         new: String,
     },
 }

@@ -1,5 +1,8 @@
-//! How the tool sees a cluster: by the node that it was told of, at the address that it was given, and by the others where they announce
-//! themselves to clients. From where the tool runs these may be out of reach; who leads is known all the same.
+//! Discovers the nodes of a cluster, starting from the seed node given on the command line.
+//!
+//! The seed is contacted at the given address, and the other nodes at their announced client
+//! addresses. Even if those addresses are unreachable from this machine, the tool can still
+//! identify the leader.
 
 use std::io;
 use std::time::Duration;
@@ -10,226 +13,233 @@ use steadfast_server::resp::Frame;
 use super::args::ClusterArgs;
 use super::error::ClusterError;
 use crate::client::args::{NodeArgs, password};
-use crate::client::{Link, Place, plain};
+use crate::client::{Connection, Endpoint, io_error_message};
 
-/// How long a node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// The kind of error for a node that accepts the connection but does not report its state. With any other kind it may just be unreachable
-/// from here.
+/// The timeout for connecting to a node, and for each reply.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The error kind used when a node accepts the connection but does not report its state. Any other
+/// kind may simply mean that the node is unreachable from this machine.
 pub(super) const NO_REPORT: io::ErrorKind = io::ErrorKind::ResourceBusy;
 
-/// A node, by its line of RAFT NODES.
+/// A node as listed by `RAFT NODES`.
 #[derive(Debug)]
-pub(super) struct Listed {
+pub(super) struct ListedNode {
     pub(super) id: u64,
-    /// Where it was reached, or would be.
-    pub(super) place: (String, u16),
-    /// Whether it is the one that was asked.
-    is_asked: bool,
+    /// The address at which the tool contacts the node.
+    pub(super) host_port: (String, u16),
+    /// Whether this is the seed node.
+    is_seed: bool,
 }
 
-impl Listed {
-    /// One that was not asked for the others.
+impl ListedNode {
+    /// Creates a node that is not the seed.
     #[cfg(test)]
     pub(super) fn at(id: u64, host: &str) -> Self {
-        Self { id, place: (host.to_owned(), 6379), is_asked: false }
+        Self { id, host_port: (host.to_owned(), 6379), is_seed: false }
     }
 
-    /// `host:port`.
+    /// Returns `host:port`.
     pub(super) fn address(&self) -> String {
-        address(&self.place.0, self.place.1)
+        address(&self.host_port.0, self.host_port.1)
     }
 }
 
-/// What a node says of itself.
+/// The state that a node reports in `INFO`.
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(super) struct NodeReport {
     pub(super) id: u64,
     pub(super) role: String,
     pub(super) term: u64,
-    /// Whom it follows (itself, if it leads), 0 for nobody.
+    /// The ID of the leader according to this node, or 0 if it knows of no leader.
     pub(super) leader: u64,
     pub(super) applied: u64,
     pub(super) digest: String,
-    /// Its release: digests of different ones may not be comparable.
+    /// The Steadfast version. Digests of different versions may not be comparable.
     pub(super) release: String,
-    /// The members as it knows them, and whether they vote.
+    /// The ID of each member, and whether it is a voter.
     pub(super) members: Vec<(u64, bool)>,
-    /// Changes of members that it did not make, by ticket, and why.
-    pub(super) refusals: Vec<(i64, String)>,
-    /// The members to which it has no link.
+    /// The ticket and reason of each membership change that the node rejected.
+    pub(super) rejected_changes: Vec<(i64, String)>,
+    /// The members that the node is not connected to.
     pub(super) links_down: Vec<u64>,
-    /// Why it refuses clients, if it does.
+    /// The reason why the node rejects clients, if it does.
     pub(super) not_serving: Option<String>,
-    /// Whether it is getting its log back from the others, and does not vote until then.
+    /// Whether the node is restoring its log from its peers. It does not vote until that is
+    /// complete.
     pub(super) is_rejoining: bool,
-    /// Whether it refuses writes because its disk is full.
+    /// Whether the node rejects writes because its disk is full.
     pub(super) is_disk_full: bool,
 }
 
-impl Report {
-    pub(super) fn leads(&self) -> bool {
+impl NodeReport {
+    pub(super) fn is_leader(&self) -> bool {
         self.role == "leader"
     }
 }
 
-/// A node, and what it says, or why it says nothing.
-pub(super) type Seen = (Listed, io::Result<Report>);
+/// A node, and its report or the error from fetching it.
+pub(super) type ProbedNode = (ListedNode, io::Result<NodeReport>);
 
-/// A line to the node that leads, and what it said last.
+/// A connection to the leader, and the report that the leader sent when the connection was opened.
 pub(super) struct Leader {
     pub(super) id: u64,
-    pub(super) report: Report,
-    connection: Link,
+    pub(super) report: NodeReport,
+    connection: Connection,
 }
 
 impl Leader {
-    /// Has it do something.
-    pub(super) fn call(&mut self, words: &[&str]) -> Result<Frame, ClusterError> {
+    /// Sends a command to the leader and returns the reply.
+    pub(super) fn call(&mut self, command: &[&str]) -> Result<Frame, ClusterError> {
         self.connection
-            .call(words)
+            .call(command)
             .map_err(|source| ClusterError::LeaderLost { id: self.id, source })
     }
 
-    /// Asks it again.
-    pub(super) fn ask(&mut self) -> Result<Report, ClusterError> {
-        ask(&mut self.connection).map_err(|source| ClusterError::LeaderLost { id: self.id, source })
+    /// Fetches a new report from the leader.
+    pub(super) fn refresh(&mut self) -> Result<NodeReport, ClusterError> {
+        fetch_report(&mut self.connection)
+            .map_err(|source| ClusterError::LeaderLost { id: self.id, source })
     }
 }
 
-/// All nodes in the order of their ids, as the one that was named lists them, and what each says.
-pub(super) fn all(args: &ClusterArgs) -> Result<Vec<Seen>, ClusterError> {
-    let (mut connection, own) = named(args)?;
+/// Returns all nodes that the seed lists, with their reports, ordered by ID.
+pub(super) fn probe_all(args: &ClusterArgs) -> Result<Vec<ProbedNode>, ClusterError> {
+    let (mut connection, seed_report) = connect_to_seed(args)?;
     let nodes = nodes(args, &mut connection)?;
-    let mut own = Some(own);
-    let say = |node: Listed| {
-        let own = if node.is_asked { own.take() } else { None };
-        let said = own.map_or_else(|| reach(args, &node).map(|(_, report)| report), Ok);
-        (node, said)
+    let mut unused_seed_report = Some(seed_report);
+    let with_report = |node: ListedNode| {
+        let seed_report = if node.is_seed { unused_seed_report.take() } else { None };
+        let result = seed_report.map_or_else(|| probe(args, &node).map(|(_, report)| report), Ok);
+        (node, result)
     };
-    Ok(nodes.into_iter().map(say).collect())
+    Ok(nodes.into_iter().map(with_report).collect())
 }
 
-/// Who leads: the node that was named, more often than not, or whom it follows, or any other that says so.
+/// Connects to the leader. Tries the seed, then the leader that the seed reports, then all other
+/// nodes.
 ///
 /// # Errors
-/// The named node does not answer, there is no leader, or the leader cannot be reached from here.
+/// Fails if the seed does not respond, there is no leader, or the leader is unreachable from here.
 pub(super) fn leader(args: &ClusterArgs) -> Result<Leader, ClusterError> {
-    let (mut connection, report) = named(args)?;
-    if report.leads() {
+    let (mut connection, report) = connect_to_seed(args)?;
+    if report.is_leader() {
         return Ok(Leader { id: report.id, report, connection });
     }
     let mut others = nodes(args, &mut connection)?;
-    others.retain(|node| !node.is_asked);
+    others.retain(|node| !node.is_seed);
     others.sort_by_key(|node| (node.id != report.leader, node.id));
-    let mut seen = Vec::new();
+    let mut probed = Vec::new();
     for node in others {
-        let said = match reach(args, &node) {
-            Ok((connection, report)) if report.leads() => {
+        let result = match probe(args, &node) {
+            Ok((connection, report)) if report.is_leader() => {
                 return Ok(Leader { id: report.id, report, connection });
             }
-            said => said.map(|(_, report)| report),
+            other => other.map(|(_, report)| report),
         };
-        seen.push((node, said));
+        probed.push((node, result));
     }
-    let by_hearsay = followed(&seen, Some(&report));
-    Err(by_hearsay.map_or(ClusterError::NoLeader, |(node, why)| out_of_reach(node, why)))
+    let reported_leader = unreachable_leader(&probed, Some(&report));
+    Err(reported_leader
+        .map_or(ClusterError::NoLeader, |(node, error)| leader_unreachable_error(node, error)))
 }
 
-/// Whom the others follow though it can't be reached from here, and why not. Who answers is believed before those who speak of it; of
-/// those the one with the latest term is.
-pub(super) fn followed<'a>(
-    seen: &'a [Seen],
-    named: Option<&Report>,
-) -> Option<(&'a Listed, &'a io::Error)> {
-    let reports = seen.iter().filter_map(|(_, said)| said.as_ref().ok()).chain(named);
+/// If the leader is unreachable from this machine, returns it along with its connection error. Of
+/// the reports that name a leader, the one with the highest term is used.
+pub(super) fn unreachable_leader<'a>(
+    probed: &'a [ProbedNode],
+    seed: Option<&NodeReport>,
+) -> Option<(&'a ListedNode, &'a io::Error)> {
+    let reports = probed.iter().filter_map(|(_, result)| result.as_ref().ok()).chain(seed);
     let latest = reports.filter(|report| report.leader != 0).max_by_key(|report| report.term)?;
-    let (node, said) = seen.iter().find(|(node, _)| node.id == latest.leader)?;
-    said.as_ref().err().map(|why| (node, why))
+    let (node, result) = probed.iter().find(|(node, _)| node.id == latest.leader)?;
+    result.as_ref().err().map(|error| (node, error))
 }
 
-/// What to do about a leader that can't be reached.
-pub(super) fn out_of_reach(node: &Listed, why: &io::Error) -> ClusterError {
+pub(super) fn leader_unreachable_error(node: &ListedNode, error: &io::Error) -> ClusterError {
     ClusterError::LeaderUnreachable {
         id: node.id,
         address: node.address(),
-        reason: why.to_string(),
+        reason: error.to_string(),
     }
 }
 
-/// The cluster as a node sees it that is to stay, where one can be reached: who goes says nothing any more in the end.
-pub(super) fn without(args: &ClusterArgs, leaving: u64) -> ClusterArgs {
-    let others = named(args).and_then(|(mut connection, report)| {
+/// Returns a copy of `args` whose seed is not the node `leaving`, if another node is reachable.
+/// This is needed because a node stops responding once it is removed.
+pub(super) fn avoid_node(args: &ClusterArgs, leaving: u64) -> ClusterArgs {
+    let others = connect_to_seed(args).and_then(|(mut connection, report)| {
         if report.id == leaving { nodes(args, &mut connection) } else { Ok(Vec::new()) }
     });
-    let mut others = others.unwrap_or_default().into_iter().filter(|node| !node.is_asked);
-    let staying = others.find(|node| reach(args, node).is_ok());
+    let mut others = others.unwrap_or_default().into_iter().filter(|node| !node.is_seed);
+    let staying = others.find(|node| probe(args, node).is_ok());
     let (host, port) =
-        staying.map_or_else(|| (args.node.host.clone(), args.node.port), |node| node.place);
+        staying.map_or_else(|| (args.node.host.clone(), args.node.port), |node| node.host_port);
     ClusterArgs { node: NodeArgs { host, port, ..args.node.clone() }, ..args.clone() }
 }
 
-/// The node that was named, and what it says.
-fn named(args: &ClusterArgs) -> Result<(Link, Report), ClusterError> {
-    let answer = connect(args, &args.node.host, args.node.port).and_then(|mut connection| {
-        let report = ask(&mut connection)?;
+/// Connects to the seed node and fetches its report.
+fn connect_to_seed(args: &ClusterArgs) -> Result<(Connection, NodeReport), ClusterError> {
+    let reply = connect(args, &args.node.host, args.node.port).and_then(|mut connection| {
+        let report = fetch_report(&mut connection)?;
         Ok((connection, report))
     });
-    answer.map_err(|why| tells_nothing(args, why))
+    reply.map_err(|error| seed_error(args, error))
 }
 
-fn tells_nothing(args: &ClusterArgs, source: io::Error) -> ClusterError {
+fn seed_error(args: &ClusterArgs, source: io::Error) -> ClusterError {
     let address = address(&args.node.host, args.node.port);
-    match reason_of_loading(&source.to_string()) {
+    match parse_loading_error(&source.to_string()) {
         Some(reason) => ClusterError::Loading { address, reason: reason.to_owned() },
         None => ClusterError::NoNodeList { address, source },
     }
 }
 
-/// The nodes by the one that was named, in the order of their ids.
-fn nodes(args: &ClusterArgs, connection: &mut Link) -> Result<Vec<Listed>, ClusterError> {
-    let text = text_of(connection, &["RAFT", "NODES"]);
-    let text = text.map_err(|why| tells_nothing(args, why))?;
-    let mut nodes: Vec<Listed> = text.lines().filter_map(listed).collect();
-    // It was reached where it was named, whatever it announces.
-    let asked = nodes.iter_mut().filter(|node| node.is_asked);
-    asked.for_each(|node| node.place = (args.node.host.clone(), args.node.port));
+/// Returns the nodes that the seed lists, ordered by ID.
+fn nodes(args: &ClusterArgs, connection: &mut Connection) -> Result<Vec<ListedNode>, ClusterError> {
+    let text = query_text(connection, &["RAFT", "NODES"]);
+    let text = text.map_err(|error| seed_error(args, error))?;
+    let mut nodes: Vec<ListedNode> = text.lines().filter_map(parse_node_line).collect();
+    // Keep using the seed's address from the command line, not the address that it announces.
+    let seeds = nodes.iter_mut().filter(|node| node.is_seed);
+    seeds.for_each(|node| node.host_port = (args.node.host.clone(), args.node.port));
     nodes.sort_by_key(|node| node.id);
     Ok(nodes)
 }
 
-/// `name host:port@port flags ...`; a name ends with the id of its node.
-fn listed(line: &str) -> Option<Listed> {
-    let mut words = line.split(' ');
-    let (name, place, flags) = (words.next()?, words.next()?, words.next()?);
+/// Parses `name host:port@port flags ...`. The name ends with the node ID in hex.
+fn parse_node_line(line: &str) -> Option<ListedNode> {
+    let mut fields = line.split(' ');
+    let (name, client_address, flags) = (fields.next()?, fields.next()?, fields.next()?);
     let id = u64::from_str_radix(name.get(32..)?, 16).ok()?;
-    let place = parse_address(place.split_once('@')?.0)?;
-    Some(Listed { id, place, is_asked: flags.split(',').any(|flag| flag == "myself") })
+    let host_port = parse_address(client_address.split_once('@')?.0)?;
+    Some(ListedNode { id, host_port, is_seed: flags.split(',').any(|flag| flag == "myself") })
 }
 
-/// A node where it announces itself. Where ports are mapped another one may be there, such as the one that was named.
-fn reach(args: &ClusterArgs, node: &Listed) -> io::Result<(Link, Report)> {
-    let mut connection = connect(args, &node.place.0, node.place.1)?;
-    let report = ask(&mut connection).map_err(|why| io::Error::new(NO_REPORT, why))?;
+/// Connects to a node at its announced address and fetches its report. Also checks the node ID,
+/// because port mapping may route the address to a different node.
+fn probe(args: &ClusterArgs, node: &ListedNode) -> io::Result<(Connection, NodeReport)> {
+    let mut connection = connect(args, &node.host_port.0, node.host_port.1)?;
+    let report = fetch_report(&mut connection).map_err(|error| io::Error::new(NO_REPORT, error))?;
     if report.id != node.id {
-        return Err(io::Error::other(format!("node {} is there", report.id)));
+        return Err(io::Error::other(format!("this address belongs to node {}", report.id)));
     }
     Ok((connection, report))
 }
 
-fn ask(connection: &mut Link) -> io::Result<Report> {
-    let text = text_of(connection, &["INFO", "server", "persistence", "raft"])?;
+fn fetch_report(connection: &mut Connection) -> io::Result<NodeReport> {
+    let text = query_text(connection, &["INFO", "server", "persistence", "raft"])?;
     let field = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        line.map(str::to_owned).ok_or_else(|| io::Error::other(format!("it tells no {name}")))
+        line.map(str::to_owned).ok_or_else(|| io::Error::other(format!("INFO has no field {name}")))
     };
     let number = |name: &str| {
-        field(name)?.parse().map_err(|_| io::Error::other(format!("its {name} is no number")))
+        field(name)?
+            .parse()
+            .map_err(|_| io::Error::other(format!("INFO field {name} is not a number")))
     };
     let is = |name: &str, value: &str| field(name).is_ok_and(|found| found == value);
     let without_link = text.lines().filter(|line| line.contains(",link=down"));
-    let not_serving = is("loading", "1").then(|| loading_reason(connection));
-    Ok(Report {
+    let not_serving = is("loading", "1").then(|| fetch_loading_reason(connection));
+    Ok(NodeReport {
         id: number("raft_node_id")?,
         role: field("raft_role")?,
         term: number("raft_term")?,
@@ -237,78 +247,82 @@ fn ask(connection: &mut Link) -> io::Result<Report> {
         applied: number("raft_applied_index")?,
         digest: field("raft_state_digest")?,
         release: field("steadfast_version")?,
-        members: text.lines().filter_map(member).collect(),
-        refusals: text.lines().filter_map(refusal).collect(),
-        links_down: without_link.filter_map(member).map(|(id, _)| id).collect(),
+        members: text.lines().filter_map(parse_member).collect(),
+        rejected_changes: text.lines().filter_map(parse_rejected_change).collect(),
+        links_down: without_link.filter_map(parse_member).map(|(id, _)| id).collect(),
         not_serving,
         is_rejoining: is("raft_rejoining", "1"),
         is_disk_full: is("aof_last_write_status", "err"),
     })
 }
 
-/// Why a node does not serve, from the error that it gives its clients.
-fn loading_reason(connection: &mut Link) -> String {
+/// Returns the reason why a node is not serving, taken from its error reply to `PING`.
+fn fetch_loading_reason(connection: &mut Connection) -> String {
     let error = match connection.call(&["PING"]) {
         Ok(Frame::Error(text)) => String::from_utf8_lossy(&text).into_owned(),
         _ => String::new(),
     };
-    reason_of_loading(&error).unwrap_or("it is loading its data").to_owned()
+    parse_loading_error(&error).unwrap_or("the node is loading its data").to_owned()
 }
 
-/// What a node waits for, if the error is `LOADING`.
-pub(super) fn reason_of_loading(error: &str) -> Option<&str> {
+/// Extracts the reason from a `LOADING` error. Returns `None` for other errors.
+pub(super) fn parse_loading_error(error: &str) -> Option<&str> {
     error.strip_prefix("LOADING ")?.split("; nothing was applied").next()
 }
 
-/// `raft_member_ID:peer=host:port,link=up,votes=yes`.
-fn member(line: &str) -> Option<(u64, bool)> {
-    let (id, facts) = line.strip_prefix("raft_member_")?.split_once(':')?;
-    Some((id.parse().ok()?, facts.trim_end().ends_with("votes=yes")))
+/// Parses `raft_member_ID:peer=host:port,link=up,votes=yes`.
+fn parse_member(line: &str) -> Option<(u64, bool)> {
+    let (id, fields) = line.strip_prefix("raft_member_")?.split_once(':')?;
+    Some((id.parse().ok()?, fields.trim_end().ends_with("votes=yes")))
 }
 
-/// `raft_change_refused_TICKET:why`.
-fn refusal(line: &str) -> Option<(i64, String)> {
-    let (ticket, why) = line.strip_prefix("raft_change_refused_")?.split_once(':')?;
-    Some((ticket.parse().ok()?, why.trim_end().to_owned()))
+/// Parses `raft_change_refused_TICKET:reason`.
+fn parse_rejected_change(line: &str) -> Option<(i64, String)> {
+    let (ticket, reason) = line.strip_prefix("raft_change_refused_")?.split_once(':')?;
+    Some((ticket.parse().ok()?, reason.trim_end().to_owned()))
 }
 
-/// The text that a command answers.
-fn text_of(connection: &mut Link, words: &[&str]) -> io::Result<String> {
-    let answer = connection.call(words).map_err(|why| io::Error::new(why.kind(), plain(&why)))?;
-    let text = String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned();
-    match answer {
+/// Sends a command and returns its text reply.
+fn query_text(connection: &mut Connection, command: &[&str]) -> io::Result<String> {
+    let reply = connection
+        .call(command)
+        .map_err(|error| io::Error::new(error.kind(), io_error_message(&error)))?;
+    let text = String::from_utf8_lossy(reply.text().unwrap_or_default()).into_owned();
+    match reply {
         Frame::Bulk(_) | Frame::Verbatim(..) => Ok(text),
         Frame::Error(_) => Err(io::Error::other(text)),
-        _ => Err(io::Error::other("it answers something else")),
+        _ => Err(io::Error::other("unexpected reply type")),
     }
 }
 
-fn connect(args: &ClusterArgs, host: &str, port: u16) -> io::Result<Link> {
-    let place = Place {
+fn connect(args: &ClusterArgs, host: &str, port: u16) -> io::Result<Connection> {
+    let endpoint = Endpoint {
         host: host.to_owned(),
         port,
         socket: None,
         tls: args.node.tls.clone(),
-        patience: Some(PATIENCE),
-        answers_within: Some(PATIENCE),
+        connect_timeout: Some(NODE_TIMEOUT),
+        reply_timeout: Some(NODE_TIMEOUT),
         prefers_ipv4: None,
     };
-    let mut connection = Link::open(&place)?;
+    let mut connection = Connection::open(&endpoint)?;
     if let Some(password) = password(args.node.password.as_ref()) {
-        let words = [Some("AUTH"), args.node.user.as_deref(), Some(&password)];
-        let words: Vec<&str> = words.into_iter().flatten().collect();
-        let answer =
-            connection.call(&words).map_err(|why| io::Error::new(NO_REPORT, plain(&why)))?;
-        if let Frame::Error(text) = answer {
+        let command = [Some("AUTH"), args.node.user.as_deref(), Some(&password)];
+        let argv: Vec<&str> = command.into_iter().flatten().collect();
+        let reply = connection
+            .call(&argv)
+            .map_err(|error| io::Error::new(NO_REPORT, io_error_message(&error)))?;
+        if let Frame::Error(text) = reply {
             let error = String::from_utf8_lossy(&text).into_owned();
-            let can_go_on = if reason_of_loading(&error).is_some() {
-                // A starting member checks no password, but one that knows of none answers INFO.
-                text_of(&mut connection, &["INFO", "raft"]).is_ok()
+            let can_continue = if parse_loading_error(&error).is_some() {
+                // A member that is still starting up cannot check passwords. It does serve INFO if
+                // no password is required.
+                query_text(&mut connection, &["INFO", "raft"]).is_ok()
             } else {
-                // A password of the environment may be for another server; this one needs none.
-                args.node.password.is_none() && needs_none(&text)
+                // A password from the environment may be meant for a different server.
+                args.node.password.is_none() && is_no_password_error(&text)
             };
-            if !can_go_on {
+            if !can_continue {
                 return Err(io::Error::new(NO_REPORT, error));
             }
         }
@@ -316,6 +330,6 @@ fn connect(args: &ClusterArgs, host: &str, port: u16) -> io::Result<Link> {
     Ok(connection)
 }
 
-fn needs_none(error: &[u8]) -> bool {
+fn is_no_password_error(error: &[u8]) -> bool {
     error.starts_with(b"ERR AUTH <password> called without any password configured")
 }

@@ -1,4 +1,4 @@
-//! The errors of `steadfast cluster`.
+//! Error types for `steadfast cluster`.
 
 use std::io;
 
@@ -7,54 +7,55 @@ use steadfast_server::config::ValueError;
 use steadfast_server::os::DirectoryError;
 use thiserror::Error;
 
-/// Why the tool could not inspect or change the cluster.
+/// An error from inspecting or changing the cluster.
 #[derive(Debug, Error)]
 pub(super) enum ClusterError {
-    #[error(
-        "{address} does not serve, and accepts no login until it does: {reason}. Ask another node about the cluster."
-    )]
+    #[error("{address} is not serving yet and does not accept logins: {reason}. Try another node.")]
     Loading { address: String, reason: String },
-    #[error("{address} does not say who the nodes are: {source}")]
+    #[error("cannot get the node list from {address}: {source}")]
     NoNodeList { address: String, source: io::Error },
-    #[error("nobody leads.")]
+    #[error("the cluster has no leader.")]
     NoLeader,
     #[error(
-        "node {id} leads, by what the others say, and can't be reached from here at {address}: {reason}. Run this where that address can \
-         be reached, such as on the machine or in the container of a node, or name that node itself with --host and --port."
+        "node {id} is reported to be the leader, but is unreachable from here at {address}: \
+         {reason}. Run this command where that address is reachable, such as on a node's machine \
+         or in its container, or connect to the leader directly with --host and --port."
     )]
     LeaderUnreachable { id: u64, address: String, reason: String },
-    #[error("node {id} does not answer any more: {source}. See `steadfast cluster status`.")]
+    #[error("node {id} stopped responding: {source}. See `steadfast cluster status`.")]
     LeaderLost { id: u64, source: io::Error },
     /// No leader has accepted the request.
     #[error("{0} Nothing was changed.")]
     NotStarted(#[source] Box<Self>),
-    /// The leader's own explanation.
+    /// The leader rejected the request with this message.
     #[error("{0}")]
     Rejected(String),
     #[error("there is no node {id}; the nodes are {known:?}. Nothing was changed.")]
     UnknownNode { id: u64, known: Vec<u64> },
-    #[error("node {id} leads in term {term}, though another was asked for")]
+    #[error("node {id} became the leader in term {term} instead of the requested node")]
     OtherLeader { id: u64, term: u64 },
     #[error(
-        "node {0} still leads: the other may lack entries that it could not get in time, or be out of reach. Nothing was lost; see \
-         `steadfast cluster status`, and ask again."
+        "node {0} is still the leader: the target may be unreachable, or may not have caught up \
+         in time. Nothing was lost. Check `steadfast cluster status` and try again."
     )]
     StillLeader(u64),
     #[error(transparent)]
     MemberSyntax(#[from] ValueError),
-    #[error("`{0}` names more than one node: add one after the other")]
+    #[error("`{0}` specifies more than one node; add them one at a time")]
     SeveralMembers(String),
     #[error(
-        "node {id} was not added yet: it may not be reachable at {address} from the leader. Nothing else was changed; see the leader's \
-         log, and ask again."
+        "node {id} has not been added yet: the leader may be unable to reach it at {address}. \
+         Nothing else was changed. Check the leader's log and try again."
     )]
     NotAdded { id: u64, address: String },
     #[error(
-        "node {0} is a learner and still catches up. It becomes a voter by itself as soon as it has; see `steadfast cluster status`."
+        "node {0} is a learner and is still catching up. It will be promoted automatically once \
+         it has caught up. See `steadfast cluster status`."
     )]
     StillLearner(u64),
     #[error(
-        "node {0} is still a member. Nothing was lost; see `steadfast cluster status`, and ask again."
+        "node {0} is still a member. Nothing was lost. Check `steadfast cluster status` and try \
+         again."
     )]
     StillMember(u64),
     #[error(transparent)]
@@ -62,7 +63,8 @@ pub(super) enum ClusterError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(
-        "{0} holds no cluster secret. Name the data directory of a member that has been started and has joined its cluster."
+        "{0} contains no cluster secret. Specify the data directory of a member that has already \
+         joined its cluster."
     )]
     NoSecret(String),
 }

@@ -1,5 +1,5 @@
-//! Other members. The leader is asked, and then watched until the change has come about; where leadership moves meanwhile, whoever has it
-//! is asked again.
+//! Membership changes. Sends the request to the leader and polls until the change takes effect. If
+//! leadership moves, the request is sent again to the new leader.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -9,16 +9,16 @@ use steadfast_server::config::{address, parse_cluster};
 use steadfast_server::resp::Frame;
 
 use super::args::ClusterArgs;
-use super::discovery::{self, Leader, Report};
+use super::discovery::{self, Leader, NodeReport};
 use super::error::ClusterError::{self, StillLearner, StillMember};
 
-/// How long a new node may take to be found, or a change to be made.
-const CHANGED_WITHIN: Duration = Duration::from_secs(20);
-/// How long it is watched while it catches up.
-const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(600);
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// The time allowed for the leader to reach a new node or to complete a change.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time to wait for a new node to catch up.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Adds a node as a learner, and waits until it votes unless it is to stay a learner.
+/// Adds a node as a learner. Unless `is_learner` is set, waits until it becomes a voter.
 pub(super) fn add(
     args: &ClusterArgs,
     node: &str,
@@ -26,32 +26,36 @@ pub(super) fn add(
 ) -> Result<String, ClusterError> {
     let new = new_member(node)?;
     add_learner(args, &new, if is_learner { &["LEARNER"] } else { &[] })?;
-    if is_learner { Ok(format!("node {} is a learner\n", new.id)) } else { vote(args, new.id) }
+    if is_learner {
+        Ok(format!("node {} is a learner\n", new.id))
+    } else {
+        wait_until_voter(args, new.id)
+    }
 }
 
-/// Makes a learner a voter.
+/// Promotes a learner to a voter.
 pub(super) fn promote(args: &ClusterArgs, id: u64) -> Result<String, ClusterError> {
-    let asked = ["RAFT", "PROMOTE", &id.to_string()];
-    bring_about(args, &asked, |report| votes(report, id), StillLearner(id))?;
+    let command = ["RAFT", "PROMOTE", &id.to_string()];
+    change_membership(args, &command, |report| is_voter(report, id), StillLearner(id))?;
     Ok(format!("node {id} is a voter\n"))
 }
 
-/// Adds a node in place of the member `old`.
+/// Replaces the member `old` with a new node.
 pub(super) fn replace(args: &ClusterArgs, old: u64, new: &str) -> Result<String, ClusterError> {
     let new = new_member(new)?;
-    let args = &discovery::without(args, old);
+    let args = &discovery::avoid_node(args, old);
     add_learner(args, &new, &["REPLACES", &old.to_string()])?;
-    let text = vote(args, new.id)?;
-    watch(args, CHANGED_WITHIN, |report| is_gone(report, old), StillMember(old))?;
-    Ok(format!("{text}node {old} is no member any more\n"))
+    let text = wait_until_voter(args, new.id)?;
+    wait_until(args, CHANGE_TIMEOUT, |report| is_removed(report, old), StillMember(old))?;
+    Ok(format!("{text}node {old} is no longer a member\n"))
 }
 
 /// Removes a member.
 pub(super) fn remove(args: &ClusterArgs, id: u64) -> Result<String, ClusterError> {
-    let asked = ["RAFT", "REMOVE", &id.to_string()];
-    let args = &discovery::without(args, id);
-    bring_about(args, &asked, |report| is_gone(report, id), StillMember(id))?;
-    Ok(format!("node {id} is no member any more\n"))
+    let command = ["RAFT", "REMOVE", &id.to_string()];
+    let args = &discovery::avoid_node(args, id);
+    change_membership(args, &command, |report| is_removed(report, id), StillMember(id))?;
+    Ok(format!("node {id} is no longer a member\n"))
 }
 
 fn new_member(text: &str) -> Result<Member, ClusterError> {
@@ -63,68 +67,76 @@ fn new_member(text: &str) -> Result<Member, ClusterError> {
 }
 
 fn add_learner(args: &ClusterArgs, new: &Member, options: &[&str]) -> Result<(), ClusterError> {
-    let (id, place) = (new.id.to_string(), address(&new.host, new.port));
-    let asked = [&["RAFT", "ADD", &id, &place], options].concat();
-    let listed = |report: &Report| report.members.iter().any(|(id, _)| *id == new.id);
-    bring_about(args, &asked, listed, ClusterError::NotAdded { id: new.id, address: place.clone() })
+    let (id, peer_address) = (new.id.to_string(), address(&new.host, new.port));
+    let command = [&["RAFT", "ADD", &id, &peer_address], options].concat();
+    let is_member = |report: &NodeReport| report.members.iter().any(|(id, _)| *id == new.id);
+    change_membership(
+        args,
+        &command,
+        is_member,
+        ClusterError::NotAdded { id: new.id, address: peer_address.clone() },
+    )
 }
 
-fn vote(args: &ClusterArgs, id: u64) -> Result<String, ClusterError> {
-    watch(args, CAUGHT_UP_WITHIN, |report| votes(report, id), StillLearner(id))?;
+fn wait_until_voter(args: &ClusterArgs, id: u64) -> Result<String, ClusterError> {
+    wait_until(args, CATCH_UP_TIMEOUT, |report| is_voter(report, id), StillLearner(id))?;
     Ok(format!("node {id} is a voter\n"))
 }
 
-fn votes(report: &Report, id: u64) -> bool {
+fn is_voter(report: &NodeReport, id: u64) -> bool {
     report.members.contains(&(id, true))
 }
 
-fn is_gone(report: &Report, id: u64) -> bool {
+fn is_removed(report: &NodeReport, id: u64) -> bool {
     report.members.iter().all(|(other, _)| *other != id)
 }
 
-/// Asks whoever leads until it is done, or says why not.
-fn bring_about(
+/// Sends `command` to the leader, and resends it after each leader change. Stops when `done`
+/// returns true, the change is rejected, or the timeout expires.
+fn change_membership(
     args: &ClusterArgs,
-    words: &[&str],
-    done: impl Fn(&Report) -> bool,
+    command: &[&str],
+    done: impl Fn(&NodeReport) -> bool,
     on_timeout: ClusterError,
 ) -> Result<(), ClusterError> {
-    let began = Instant::now();
-    // The leader that was asked, and its ticket if there is anything to wait for.
-    let mut asked: Option<(u64, Option<i64>)> = None;
-    let mut why_not = None;
-    while began.elapsed() < CHANGED_WITHIN {
+    let started = Instant::now();
+    // The leader that accepted the request, and its ticket if the change is still in progress.
+    let mut pending: Option<(u64, Option<i64>)> = None;
+    let mut last_error = None;
+    while started.elapsed() < CHANGE_TIMEOUT {
         match discovery::leader(args) {
-            Ok(mut leader) => match asked {
+            Ok(mut leader) => match pending {
                 Some((id, ticket)) if id == leader.id => {
                     if done(&leader.report) || ticket.is_none() {
                         return Ok(());
                     }
-                    let refusals = &leader.report.refusals;
-                    if let Some((_, why)) = refusals.iter().find(|(of, _)| Some(*of) == ticket) {
-                        return Err(ClusterError::Rejected(why.clone()));
+                    let rejected = &leader.report.rejected_changes;
+                    if let Some((_, error)) =
+                        rejected.iter().find(|(other, _)| Some(*other) == ticket)
+                    {
+                        return Err(ClusterError::Rejected(error.clone()));
                     }
                 }
-                _ => match demand(&mut leader, words) {
-                    Ok(ticket) => asked = Some((leader.id, ticket)),
-                    // A node that has just started leads before it serves.
+                _ => match request_change(&mut leader, command) {
+                    Ok(ticket) => pending = Some((leader.id, ticket)),
+                    // A node that has just started can become the leader before it serves clients.
                     Err(ClusterError::Rejected(text)) if text.starts_with("LOADING") => {
-                        why_not = Some(ClusterError::Rejected(text));
+                        last_error = Some(ClusterError::Rejected(text));
                     }
-                    Err(why) => return Err(why),
+                    Err(error) => return Err(error),
                 },
             },
-            Err(why) => why_not = Some(why),
+            Err(error) => last_error = Some(error),
         }
-        sleep(LOOK_AGAIN);
+        sleep(POLL_INTERVAL);
     }
-    let nobody_asked = why_not.filter(|_| asked.is_none());
-    Err(nobody_asked.map_or(on_timeout, |why| ClusterError::NotStarted(why.into())))
+    let not_started = last_error.filter(|_| pending.is_none());
+    Err(not_started.map_or(on_timeout, |error| ClusterError::NotStarted(error.into())))
 }
 
-/// Has a leader begin with something; answers its ticket, none if it is so already.
-fn demand(leader: &mut Leader, words: &[&str]) -> Result<Option<i64>, ClusterError> {
-    match leader.call(words)? {
+/// Sends a membership command to the leader. Returns its ticket, or `None` if no change is needed.
+fn request_change(leader: &mut Leader, command: &[&str]) -> Result<Option<i64>, ClusterError> {
+    match leader.call(command)? {
         Frame::Error(text) => {
             let text = String::from_utf8_lossy(&text).into_owned();
             Err(ClusterError::Rejected(format!("{}.", text.strip_prefix("ERR ").unwrap_or(&text))))
@@ -134,20 +146,21 @@ fn demand(leader: &mut Leader, words: &[&str]) -> Result<Option<i64>, ClusterErr
     }
 }
 
-/// Looks at whoever leads until it says so.
-fn watch(
+/// Polls the current leader until its report satisfies `done`.
+fn wait_until(
     args: &ClusterArgs,
-    patience: Duration,
-    done: impl Fn(&Report) -> bool,
+    timeout: Duration,
+    done: impl Fn(&NodeReport) -> bool,
     on_timeout: ClusterError,
 ) -> Result<(), ClusterError> {
-    let began = Instant::now();
-    while began.elapsed() < patience {
-        // Leaders change, and a node that was named may be the one that goes: what does not answer now is asked again.
+    let started = Instant::now();
+    while started.elapsed() < timeout {
+        // Retry on errors: the leader may change, and the seed may be the node that is being
+        // removed.
         if discovery::leader(args).is_ok_and(|leader| done(&leader.report)) {
             return Ok(());
         }
-        sleep(LOOK_AGAIN);
+        sleep(POLL_INTERVAL);
     }
     Err(on_timeout)
 }

@@ -1,7 +1,8 @@
-//! `steadfast cluster`: what an operator asks of the nodes as a whole. It asks one node for the others, and each for itself, as any
-//! client could; it changes nothing by itself. `discovery` holds how it sees them, `status` what it makes of that, `members` what changes
-//! who is a member.
-#![allow(clippy::print_stdout)] // a tool on the command line
+//! `steadfast cluster`: cluster administration through ordinary client commands.
+//!
+//! `discovery` finds the nodes and fetches their reports, `status` assesses the cluster's health,
+//! and `members` changes the membership.
+#![allow(clippy::print_stdout)] // command-line tool
 
 pub(crate) mod args;
 mod discovery;
@@ -20,23 +21,23 @@ use steadfast_server::resp::Frame;
 use args::{ClusterAction, ClusterArgs};
 use error::ClusterError;
 
-/// How long it may take until another leads: some election timeouts.
-const HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+/// The time allowed for a leadership transfer, which spans several election timeouts.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Runs the tool to its end.
+/// Runs `steadfast cluster` and returns its exit code.
 pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
-    let done = match &args.action {
+    let result = match &args.action {
         ClusterAction::Status { json } => return status::run(args, *json),
         ClusterAction::Secret { dir } => stored_secret(dir),
-        ClusterAction::Transfer { node } => hand_over(args, Some(*node)),
-        ClusterAction::Stepdown => hand_over(args, None),
+        ClusterAction::Transfer { node } => transfer_leadership(args, Some(*node)),
+        ClusterAction::Stepdown => transfer_leadership(args, None),
         ClusterAction::Add { node, learner } => members::add(args, node, *learner),
         ClusterAction::Promote { node } => members::promote(args, *node),
         ClusterAction::Replace { old, new } => members::replace(args, *old, new),
         ClusterAction::Remove { node } => members::remove(args, *node),
     };
-    match done {
+    match result {
         Ok(text) => {
             print!("{text}");
             ExitCode::SUCCESS
@@ -48,20 +49,22 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
     }
 }
 
-/// Reads the cluster secret from a data directory. No command returns it, so that a client's password never gives access to the peer port.
+/// Reads the cluster secret from a data directory. No server command returns the secret, so a
+/// client password can never be used to gain access to the peer port.
 fn stored_secret(dir: &str) -> Result<String, ClusterError> {
-    let meta = storage::identity(&FileDisk::unlocked(dir)?)?;
+    let meta = storage::read_meta(&FileDisk::unlocked(dir)?)?;
     match meta.filter(|meta| !meta.formation.is_empty() && !meta.secret.is_empty()) {
-        Some(meta) => Ok(meta.secret.reveal()),
+        Some(meta) => Ok(meta.secret.to_hex()),
         None => Err(ClusterError::NoSecret(dir.to_owned())),
     }
 }
 
-/// Has the given node lead, or any other; answers once somebody else does.
-fn hand_over(args: &ClusterArgs, to: Option<u64>) -> Result<String, ClusterError> {
-    let mut leader = discovery::leader(args).map_err(|why| ClusterError::NotStarted(why.into()))?;
+/// Transfers leadership to `to`, or to any other node, and waits until there is a new leader.
+fn transfer_leadership(args: &ClusterArgs, to: Option<u64>) -> Result<String, ClusterError> {
+    let mut leader =
+        discovery::leader(args).map_err(|error| ClusterError::NotStarted(error.into()))?;
     if to == Some(leader.id) {
-        return Ok(format!("node {} leads already\n", leader.id));
+        return Ok(format!("node {} is already the leader\n", leader.id));
     }
     let known: Vec<u64> = leader.report.members.iter().map(|(id, _)| *id).collect();
     if let Some(to) = to
@@ -70,24 +73,24 @@ fn hand_over(args: &ClusterArgs, to: Option<u64>) -> Result<String, ClusterError
         return Err(ClusterError::UnknownNode { id: to, known });
     }
     let to_id = to.map(|to| to.to_string());
-    let words = match &to_id {
+    let command = match &to_id {
         Some(to) => vec!["RAFT", "TRANSFER", to],
         None => vec!["RAFT", "STEPDOWN"],
     };
-    let began = Instant::now();
-    if let Frame::Error(text) = leader.call(&words)? {
+    let started = Instant::now();
+    if let Frame::Error(text) = leader.call(&command)? {
         return Err(ClusterError::Rejected(String::from_utf8_lossy(&text).into_owned()));
     }
-    while began.elapsed() < HANDED_OVER_WITHIN {
-        let now = leader.ask()?;
-        if now.leader != 0 && now.leader != leader.id {
-            let (id, term, ms) = (now.leader, now.term, began.elapsed().as_millis());
+    while started.elapsed() < TRANSFER_TIMEOUT {
+        let report = leader.refresh()?;
+        if report.leader != 0 && report.leader != leader.id {
+            let (id, term, ms) = (report.leader, report.term, started.elapsed().as_millis());
             if to.is_none_or(|to| to == id) {
-                return Ok(format!("node {id} leads in term {term}, after {ms} ms\n"));
+                return Ok(format!("node {id} is the leader in term {term} (took {ms} ms)\n"));
             }
             return Err(ClusterError::OtherLeader { id, term });
         }
-        sleep(LOOK_AGAIN);
+        sleep(POLL_INTERVAL);
     }
     Err(ClusterError::StillLeader(leader.id))
 }

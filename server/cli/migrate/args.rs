@@ -1,4 +1,4 @@
-//! What `steadfast import`, `restore` and `export` are told.
+//! The flags of `steadfast import`, `restore` and `export`.
 
 use std::path::PathBuf;
 
@@ -8,36 +8,39 @@ use crate::client::args::NodeArgs;
 
 /// Flags of `steadfast import`.
 #[derive(Debug, Clone, Args)]
-#[allow(clippy::struct_excessive_bools)] // each is a flag
+#[allow(clippy::struct_excessive_bools)] // command-line flags
 pub(crate) struct ImportArgs {
-    /// A dump.rdb, an append-only file or its manifest, or the folder in which Redis kept them.
+    /// A dump.rdb, an append-only file or its manifest, or a Redis data directory.
     #[arg(required_unless_present = "from", conflicts_with = "from")]
     pub(crate) path: Option<PathBuf>,
-    /// A running Redis, host:port: copied, and followed until you end this with Ctrl-C.
+    /// Copy a running Redis server (host:port), then replicate its writes until you press Ctrl-C.
     #[arg(long)]
     pub(crate) from: Option<String>,
-    /// Its user.
+    /// The user on the source server.
     #[arg(long, default_value = "", requires = "from")]
     pub(crate) from_user: String,
-    /// Its password; without it that in IMPORT_FROM_PASSWORD.
+    /// The password of the source server. Defaults to the environment variable
+    /// IMPORT_FROM_PASSWORD.
     #[arg(long, requires = "from")]
     pub(crate) from_pass: Option<String>,
-    /// Speak TLS with it, by the certificates that are named for the node.
+    /// Connect to the source server with TLS, using the same certificate options as for the target
+    /// node.
     #[arg(long, requires = "from")]
     pub(crate) from_tls: bool,
-    /// End as soon as everything that the running Redis had at that moment is copied.
+    /// Exit once the initial copy is complete and has caught up with the source.
     #[arg(long, requires = "from")]
     pub(crate) until_synced: bool,
-    /// Where to.
+    /// The target node.
     #[command(flatten)]
     pub(crate) target: NodeArgs,
-    /// Delete all that the node holds first.
+    /// Delete all data on the target node first.
     #[arg(long)]
     pub(crate) empty_first: bool,
-    /// Let what the node holds stay; keys that are in the file take the place of those with their name. Only for an RDB file.
+    /// Keep the existing data. Imported keys overwrite keys of the same name. Only for RDB files.
     #[arg(long, conflicts_with_all = ["empty_first", "from"])]
     pub(crate) keep: bool,
-    /// Go on without what there is not here: functions, values of modules. They are counted and named in any case.
+    /// Skip unsupported data, such as functions and module values, instead of failing. Unsupported
+    /// data is always reported.
     #[arg(long)]
     pub(crate) skip_unsupported: bool,
 }
@@ -45,12 +48,12 @@ pub(crate) struct ImportArgs {
 /// Flags of `steadfast restore`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RestoreArgs {
-    /// What `steadfast backup` has written.
+    /// A file written by `steadfast backup`.
     pub(crate) file: PathBuf,
-    /// Where to.
+    /// The target node.
     #[command(flatten)]
     pub(crate) target: NodeArgs,
-    /// Delete all that the node holds first.
+    /// Delete all data on the target node first.
     #[arg(long)]
     pub(crate) empty_first: bool,
 }
@@ -58,9 +61,9 @@ pub(crate) struct RestoreArgs {
 /// Flags of `steadfast export`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ExportArgs {
-    /// The RDB file to write; it must not be there yet.
+    /// The RDB file to write. It must not exist.
     pub(crate) file: PathBuf,
-    /// The data directory of a node that is stopped, or a copy of one.
+    /// The data directory of a stopped node, or a copy of it.
     #[arg(long)]
     pub(crate) dir: PathBuf,
 }

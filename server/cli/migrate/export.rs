@@ -1,6 +1,6 @@
-//! `steadfast export`: the state in a data directory as a dump.rdb. The directory is read and nothing in it is changed; what stands in the
-//! file is the state as one entry of the log left it.
-#![allow(clippy::print_stdout)] // a tool on the command line
+//! `steadfast export`: writes the state in a data directory to an RDB file. The file is a
+//! point-in-time copy as of a single log entry. The directory is not modified.
+#![allow(clippy::print_stdout)] // command-line tool
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use steadfast_core::machine::StateMachine;
-use steadfast_replication::storage::recovered;
+use steadfast_replication::storage::dry_run_recovery;
 use steadfast_server::os::FileDisk;
 use steadfast_server::private_files::create_private_file;
-use steadfast_server::redis_format::{Reads, write_state};
+use steadfast_server::redis_format::{RdbCompatibility, write_state};
 
 use super::args::ExportArgs;
 use super::report::ExportError;
 use crate::replay::{self, ReplayError};
 
-/// Runs the tool to its end.
+/// Runs `steadfast export` and returns its exit code.
 pub(crate) fn run(args: &ExportArgs) -> ExitCode {
     match export(args) {
         Ok(text) => {
@@ -37,36 +37,39 @@ fn export(args: &ExportArgs) -> Result<String, ExportError> {
     if args.file.exists() {
         return Err(ExportError::FileExists(args.file.clone()));
     }
-    let (machine, note) = state_in(&args.dir)?;
-    let mut part = args.file.clone().into_os_string();
-    part.push(".part");
-    let part = PathBuf::from(part);
+    let (machine, note) = load_state(&args.dir)?;
+    let mut temp_path = args.file.clone().into_os_string();
+    temp_path.push(".part");
+    let part = PathBuf::from(temp_path);
     let written = write(&machine, &part).and_then(|written| {
         fs::rename(&part, &args.file)?;
         Ok(written)
     });
-    let (keys, reads) = written.map_err(|source| {
-        let _ = fs::remove_file(&part); // it may not be there
+    let (keys, compatibility) = written.map_err(|source| {
+        let _ = fs::remove_file(&part); // it may not exist
         ExportError::Write { path: args.file.clone(), source }
     })?;
-    let reads = if reads == Reads::Redis70 { "7.0" } else { "7.4" };
-    Ok(format!("wrote {keys} keys to {file}, for Redis {reads} and later{note}"))
+    let version = if compatibility == RdbCompatibility::Redis70 { "7.0" } else { "7.4" };
+    Ok(format!("wrote {keys} keys to {file}, for Redis {version} and later{note}"))
 }
 
-/// The state after the last entry of a directory's log, and a remark for the operator. The stored commit index is no limit: it lags behind
-/// the acknowledged writes, and no client was told that a later entry was not applied.
-fn state_in(dir: &Path) -> Result<(StateMachine, String), ExportError> {
+/// Replays a directory's entire log. Returns the resulting state and a note for the operator.
+///
+/// The stored commit index is ignored, because it lags behind the acknowledged writes. Applying the
+/// later entries is safe, because no client has been told that they were not applied.
+fn load_state(dir: &Path) -> Result<(StateMachine, String), ExportError> {
     replay::check_import_finished(dir)?;
     let mut log = replay::open(dir)?;
     if !log.is_complete() {
-        // A torn last write and a copy of a running node are incomplete too, but a node would start from them.
+        // An incomplete log is not necessarily damaged. A node can start after a torn final write,
+        // or from a copy of a running node's directory.
         drop(log);
         let disk = FileDisk::existing(&dir.to_string_lossy()).map_err(ReplayError::from)?;
-        recovered(&disk).map_err(ExportError::Damaged)?;
+        dry_run_recovery(&disk).map_err(ExportError::Damaged)?;
         drop(disk); // it holds the directory's lock
         log = replay::open(dir)?;
     }
-    if log.meta().is_some_and(|meta| meta.lost_to.is_some()) {
+    if log.meta().is_some_and(|meta| meta.diverged_from.is_some()) {
         return Err(ExportError::Diverged(dir.into()));
     }
     log.damage().for_each(|damage| eprintln!("{damage}"));
@@ -77,8 +80,9 @@ fn state_in(dir: &Path) -> Result<(StateMachine, String), ExportError> {
     let machine = replay::replay(&log, end, &BTreeSet::new())?.machine;
     let note = if log.voters().ids().count() > 1 {
         format!(
-            ". This is one member's log, up to entry {end}; other members may have later writes. To be sure of all acknowledged writes, \
-             run `steadfast recover` on the directories of a majority, and export the result"
+            ". This is one member's log, up to entry {end}; other members may have later writes. \
+             To include all acknowledged writes, run `steadfast recover` on the directories of a \
+             majority and export the result"
         )
     } else {
         String::new()
@@ -86,13 +90,13 @@ fn state_in(dir: &Path) -> Result<(StateMachine, String), ExportError> {
     Ok((machine, note))
 }
 
-fn write(machine: &StateMachine, path: &Path) -> std::io::Result<(u64, Reads)> {
-    for reads in [Reads::Redis70, Reads::Redis74] {
+fn write(machine: &StateMachine, path: &Path) -> std::io::Result<(u64, RdbCompatibility)> {
+    for compatibility in [RdbCompatibility::Redis70, RdbCompatibility::Redis74] {
         let mut out = BufWriter::new(create_private_file(path)?);
-        if let Some(keys) = write_state(machine, reads, &mut out)? {
+        if let Some(keys) = write_state(machine, compatibility, &mut out)? {
             out.into_inner()?.sync_all()?;
-            return Ok((keys, reads));
+            return Ok((keys, compatibility));
         }
     }
-    Err(std::io::Error::other("a value that no Redis reads"))
+    Err(std::io::Error::other("a value cannot be encoded for any supported Redis version"))
 }

@@ -1,4 +1,5 @@
-//! `steadfast import --from`: a running Redis is copied and followed, until everybody has moved over.
+//! `steadfast import --from`: copies a running Redis server and replicates its writes until the
+//! clients have switched over.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,179 +7,187 @@ use std::time::Duration;
 
 use steadfast_server::config::parse_address;
 use steadfast_server::import::copier::Copier;
-use steadfast_server::import::feed::{self, Batches, Step};
-use steadfast_server::import::{ImportError, REPORTED_EACH};
+use steadfast_server::import::feed::{self, Batches, ImportStep};
+use steadfast_server::import::{ImportError, PROGRESS_INTERVAL};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::signal::ctrl_c;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::args::ImportArgs;
-use super::psync::{LOOK_UP, Progress, Seen, Source};
+use super::psync::{POLL_INTERVAL, PolledOffset, Source, SyncProgress};
 use super::report::{MigrateError, summary};
-use super::{before, connect, judged};
-use crate::client::Place;
+use super::{connect, existing_data_policy, import_result};
+use crate::client::Endpoint;
 use crate::client::tls::TlsArgs;
 
-/// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The Redis that is named.
+/// Builds the connection options for the source server.
 fn source(args: &ImportArgs, from: &str) -> Result<Source, MigrateError> {
     let (host, port) =
         parse_address(from).ok_or_else(|| MigrateError::SourceAddress(from.to_owned()))?;
-    let of_environment = || std::env::var("IMPORT_FROM_PASSWORD").ok();
-    let password = args.from_pass.clone().or_else(of_environment);
-    // `--sni` is the name of the node.
+    let from_env = || std::env::var("IMPORT_FROM_PASSWORD").ok();
+    let password = args.from_pass.clone().or_else(from_env);
+    // `--sni` applies only to the target node.
     let tls = TlsArgs { tls: args.from_tls, sni: None, ..args.target.tls.clone() };
-    let place = Place {
+    let endpoint = Endpoint {
         host,
         port,
         socket: None,
         tls,
-        patience: Some(CONNECT_TIMEOUT),
-        answers_within: Some(LOOK_UP),
+        connect_timeout: Some(CONNECT_TIMEOUT),
+        reply_timeout: Some(POLL_INTERVAL),
         prefers_ipv4: None,
     };
-    Ok(Source { place, user: args.from_user.clone(), password })
+    Ok(Source { endpoint, user: args.from_user.clone(), password })
 }
 
-/// Copies a running Redis and follows it until it is enough.
+/// Copies the source, then replicates its writes until Ctrl-C. With `--until-synced`, stops as soon
+/// as the target has caught up.
 pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, MigrateError> {
     let source = source(args, from)?;
     let mut copier = connect(&args.target, true).await?;
-    copier.begin(before(args)).await?;
-    let progress = Arc::new(Progress::default());
-    let reads = (source.clone(), Arc::clone(&progress));
-    let batches = feed::start(Arc::default(), move |feed| reads.0.follow(&reads.1, feed))?;
-    let (tells, seen) = watch::channel(Seen::default());
-    let watches = Arc::clone(&progress);
-    let watcher = move || source.watch(&watches, &tells);
+    copier.begin(existing_data_policy(args)).await?;
+    let progress = Arc::new(SyncProgress::default());
+    let reader = (source.clone(), Arc::clone(&progress));
+    let batches = feed::start(Arc::default(), move |feed| reader.0.follow(&reader.1, feed))?;
+    let (sender, source_offset) = watch::channel(PolledOffset::default());
+    let watcher_progress = Arc::clone(&progress);
+    let watcher = move || source.poll_offset(&watcher_progress, &sender);
     let started = std::thread::Builder::new().name("steadfast-watch".to_owned()).spawn(watcher);
     started.map_err(ImportError::Thread)?;
 
-    let mut following = Following { batches, seen, copied: false, until: None, lost: false };
-    let followed = following.run(args, &mut copier, &progress).await;
-    progress.ended.store(true, Ordering::Relaxed);
-    let finished = match followed {
+    let mut follower =
+        Follower { batches, source_offset, copied: false, final_poll: None, source_lost: false };
+    let result = follower.run(args, &mut copier, &progress).await;
+    progress.stopped.store(true, Ordering::Relaxed);
+    let finished = match result {
         Ok(()) => copier.finish().await.map_err(MigrateError::from),
-        Err(why) => Err(why),
+        Err(error) => Err(error),
     };
-    let tally = &copier.tally;
-    finished.map_err(|why| why.with_progress(tally))?;
-    let done = format!("copied {}", summary(tally));
-    if following.lost {
-        return Err(MigrateError::SourceLost { done });
+    let stats = &copier.stats;
+    finished.map_err(|error| error.with_progress(stats))?;
+    let message = format!("copied {}", summary(stats));
+    if follower.source_lost {
+        return Err(MigrateError::SourceLost { done: message });
     }
     let done = format!(
-        "{done}. What is written to the old Redis from now on does not come here. If nobody wrote there when this ended, nothing is missing: \
-         let the clients go to this node now"
+        "{message}. Later writes to the old Redis are not replicated. If no client was writing to \
+         it when the import ended, nothing is missing and you can switch the clients to this node \
+         now"
     );
-    judged(args, tally, done)
+    import_result(args, stats, done)
 }
 
-/// How following goes on, and when it is enough.
-struct Following {
+/// The state of the replication loop.
+struct Follower {
     batches: Batches,
-    seen: watch::Receiver<Seen>,
+    source_offset: watch::Receiver<PolledOffset>,
     copied: bool,
-    /// The source is asked once more how far it is, from this question on; that far it goes.
-    until: Option<u64>,
-    /// The source did not answer that.
-    lost: bool,
+    /// Set when the import is stopping. After this many offset polls, the loop exits as soon as the
+    /// target reaches the polled offset.
+    final_poll: Option<u64>,
+    /// Whether the source failed to respond to the final poll.
+    source_lost: bool,
 }
 
-impl Following {
+impl Follower {
     async fn run<S: AsyncRead + AsyncWrite>(
         &mut self,
         args: &ImportArgs,
         copier: &mut Copier<S>,
-        progress: &Progress,
+        progress: &SyncProgress,
     ) -> Result<(), MigrateError> {
-        let mut beat = interval(REPORTED_EACH);
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut asked = Box::pin(asked_to_end());
-        while !self.is_enough(copier.target.confirmed) {
+        let mut ticker = interval(PROGRESS_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut interrupt = Box::pin(wait_for_ctrl_c());
+        while !self.is_finished(copier.target.confirmed_offset) {
             tokio::select! {
-                biased; // who asks is heard first
-                () = &mut asked => {
-                    if !self.copied || self.until.is_some() {
+                biased; // handle Ctrl-C first
+                () = &mut interrupt => {
+                    if !self.copied || self.final_poll.is_some() {
                         return Err(MigrateError::Interrupted);
                     }
-                    eprintln!("asked to end: waiting for what the Redis has written until now. Ask again to end at once");
-                    self.until = Some(self.seen.borrow().asked + 2); // one question may be under way
-                    asked = Box::pin(asked_to_end());
+                    eprintln!("stopping: waiting to catch up with the source. Press Ctrl-C again to \
+                         exit immediately");
+                    self.final_poll = Some(self.source_offset.borrow().polls + 2); // one poll may be in flight
+                    interrupt = Box::pin(wait_for_ctrl_c());
                 }
                 batch = self.batches.recv() => {
                     let batch = batch.ok_or(MigrateError::ReaderEnded)??;
-                    self.take(args, copier, batch).await?;
+                    self.apply_batch(args, copier, batch).await?;
                 }
-                advanced = copier.target.advance(&mut copier.tally), if copier.target.is_owed() => {
+                advanced = copier.target.advance(&mut copier.stats), if copier.target.has_pending_replies() => {
                     advanced?;
                 }
-                _ = self.seen.changed(), if self.until.is_some() => {}
-                _ = beat.tick() => {
-                    copier.look_at_evictions().await?;
+                _ = self.source_offset.changed(), if self.final_poll.is_some() => {}
+                _ = ticker.tick() => {
+                    copier.check_evictions().await?;
                     self.report(copier);
                 }
             }
-            progress.confirmed.store(copier.target.confirmed, Ordering::Release);
-            if !copier.tally.is_whole() && !args.skip_unsupported {
-                return Err(MigrateError::Unsupported(copier.tally.missing()));
+            progress.confirmed.store(copier.target.confirmed_offset, Ordering::Release);
+            if !copier.stats.is_complete() && !args.skip_unsupported {
+                return Err(MigrateError::Unsupported(copier.stats.describe_omitted()));
             }
         }
         Ok(())
     }
 
-    async fn take<S: AsyncRead + AsyncWrite>(
+    async fn apply_batch<S: AsyncRead + AsyncWrite>(
         &mut self,
         args: &ImportArgs,
         copier: &mut Copier<S>,
-        batch: Vec<Step>,
+        batch: Vec<ImportStep>,
     ) -> Result<(), MigrateError> {
         for step in batch {
             match &step {
-                Step::Note(text) => eprintln!("{text}"),
-                Step::Copied(_) => {
+                ImportStep::Notice(text) => eprintln!("{text}"),
+                ImportStep::SnapshotEnd(_) => {
                     eprintln!(
-                        "copied {}; following what is written from now on. To move over without a loss: stop whoever writes to the old Redis (or \
-                         say CLIENT PAUSE 600000 WRITE there), then end this with Ctrl-C; it waits for the last command",
-                        copier.tally
+                        "copied {}; now following what is written to the source. To switch over \
+                         without losing writes, stop all writers of the old Redis (or run CLIENT \
+                         PAUSE 600000 WRITE on it), then press Ctrl-C. The import applies the \
+                         remaining commands before it exits",
+                        copier.stats
                     );
                     self.copied = true;
-                    self.until = args.until_synced.then(|| self.seen.borrow().asked + 2);
+                    self.final_poll =
+                        args.until_synced.then(|| self.source_offset.borrow().polls + 2);
                 }
                 _ => {}
             }
-            copier.take(step).await?;
+            copier.apply_step(step).await?;
         }
         Ok(())
     }
 
-    /// Whether all is here that the source had when it was asked last.
-    fn is_enough(&mut self, confirmed: u64) -> bool {
-        let seen = *self.seen.borrow_and_update();
-        if self.until.is_none_or(|until| seen.asked < until) {
+    /// Returns whether the import can stop. This requires that the final poll either failed or
+    /// returned an offset that the target has confirmed.
+    fn is_finished(&mut self, confirmed: u64) -> bool {
+        let source_offset = *self.source_offset.borrow_and_update();
+        if self.final_poll.is_none_or(|final_poll| source_offset.polls < final_poll) {
             return false;
         }
-        self.lost = seen.offset.is_none();
-        seen.offset.is_none_or(|offset| offset <= confirmed)
+        self.source_lost = source_offset.offset.is_none();
+        source_offset.offset.is_none_or(|offset| offset <= confirmed)
     }
 
     fn report<S: AsyncRead + AsyncWrite>(&self, copier: &Copier<S>) {
-        let how_far = match self.seen.borrow().offset {
-            _ if !self.copied => "copying what is there".to_owned(),
-            None => "the Redis does not answer".to_owned(),
+        let status = match self.source_offset.borrow().offset {
+            _ if !self.copied => "initial copy in progress".to_owned(),
+            None => "the source is not responding".to_owned(),
             Some(offset) => {
-                format!("{} bytes behind", offset.saturating_sub(copier.target.confirmed))
+                format!("{} bytes behind", offset.saturating_sub(copier.target.confirmed_offset))
             }
         };
-        eprintln!("{}; {how_far}", copier.tally);
+        eprintln!("{}; {status}", copier.stats);
     }
 }
 
-/// Resolves at Ctrl-C. Where that can't be heard, never.
-async fn asked_to_end() {
+/// Resolves on Ctrl-C. Never resolves if the signal handler cannot be installed.
+async fn wait_for_ctrl_c() {
     if ctrl_c().await.is_err() {
         std::future::pending::<()>().await;
     }

@@ -1,5 +1,6 @@
-//! The tools that move data into and out of a node: `steadfast import` and `restore` (here), and `steadfast export`.
-#![allow(clippy::print_stdout)] // a tool on the command line
+//! The tools that move data into and out of a node: `steadfast import` and `restore` (here), and
+//! `steadfast export`.
+#![allow(clippy::print_stdout)] // command-line tool
 
 pub(crate) mod args;
 pub(crate) mod export;
@@ -11,26 +12,26 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use steadfast_server::config::address;
-use steadfast_server::import::copier::{Before, Copier};
-use steadfast_server::import::metadata::Shared;
-use steadfast_server::import::report::Tally;
-use steadfast_server::import::{copy, read_through};
-use steadfast_server::redis_format::Files;
+use steadfast_server::import::copier::{Copier, ExistingData};
+use steadfast_server::import::metadata::BackupMetadata;
+use steadfast_server::import::report::ImportStats;
+use steadfast_server::import::{copy, verify_files};
+use steadfast_server::redis_format::RedisFiles;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use args::{ImportArgs, RestoreArgs};
 use follow::follow;
-use report::{MigrateError, remarks, summary};
+use report::{MigrateError, notes, summary};
 
 use crate::client::args::{NodeArgs, password};
 
-/// A connection, whatever it runs on.
-trait Stream: AsyncRead + AsyncWrite + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+/// A plain or TLS stream.
+trait AsyncStream: AsyncRead + AsyncWrite + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncStream for S {}
 
-/// Runs `steadfast import` to its end.
+/// Runs `steadfast import` and returns its exit code.
 pub(crate) fn import(args: &ImportArgs) -> ExitCode {
     run(async {
         match &args.from {
@@ -40,22 +41,22 @@ pub(crate) fn import(args: &ImportArgs) -> ExitCode {
     })
 }
 
-/// Runs `steadfast restore` to its end.
+/// Runs `steadfast restore` and returns its exit code.
 pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
     run(restore_backup(args))
 }
 
 fn run(work: impl Future<Output = Result<String, MigrateError>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let done = match runtime {
+    let result = match runtime {
         Ok(runtime) => {
-            let done = runtime.block_on(work);
-            runtime.shutdown_background(); // it may wait for a signal that nobody sends any more
-            done
+            let outcome = runtime.block_on(work);
+            runtime.shutdown_background(); // a task may still be waiting for a signal
+            outcome
         }
         Err(error) => Err(MigrateError::Runtime(error)),
     };
-    match done {
+    match result {
         Ok(text) => {
             println!("{text}");
             ExitCode::SUCCESS
@@ -68,82 +69,92 @@ fn run(work: impl Future<Output = Result<String, MigrateError>>) -> ExitCode {
 }
 
 async fn import_files(args: &ImportArgs) -> Result<String, MigrateError> {
-    let files = Files::named(args.path.as_deref().unwrap_or_else(|| Path::new(".")))?;
+    let files = RedisFiles::from_path(args.path.as_deref().unwrap_or_else(|| Path::new(".")))?;
     if args.keep && files.has_commands {
         return Err(MigrateError::KeepWithCommands);
     }
     let copier = connect(&args.target, files.has_commands).await?;
-    let tally = bring_in(copier, files, before(args)).await?;
-    judged(args, &tally, format!("imported {}", summary(&tally)))
+    let stats = copy_files(copier, files, existing_data_policy(args)).await?;
+    import_result(args, &stats, format!("imported {}", summary(&stats)))
 }
 
 async fn restore_backup(args: &RestoreArgs) -> Result<String, MigrateError> {
-    let files = Files::rdb(&args.file);
+    let files = RedisFiles::rdb(&args.file);
     let mut copier = connect(&args.target, false).await?;
-    let shared = Shared::new(args.target.user.as_deref().unwrap_or_default());
-    copier.shared = Some(shared.keeping_passwords(copier.has_default_password().await?));
-    let before = if args.empty_first { Before::Emptied } else { Before::MustBeEmpty };
-    let tally = bring_in(copier, files, before).await?;
-    let done = format!("restored {}{}", summary(&tally), remarks(&tally));
-    if tally.is_whole() {
-        return Ok(done);
+    let metadata = BackupMetadata::new(args.target.user.as_deref().unwrap_or_default());
+    copier.metadata = Some(metadata.keeping_passwords(copier.has_default_password().await?));
+    let existing_data_policy =
+        if args.empty_first { ExistingData::Flush } else { ExistingData::MustBeEmpty };
+    let stats = copy_files(copier, files, existing_data_policy).await?;
+    let message = format!("restored {}{}", summary(&stats), notes(&stats));
+    if stats.is_complete() {
+        return Ok(message);
     }
-    Err(MigrateError::IncompleteRestore { done, missing: tally.missing() })
+    Err(MigrateError::IncompleteRestore { done: message, missing: stats.describe_omitted() })
 }
 
-/// Writes what files hold into the node.
-async fn bring_in(
-    mut copier: Copier<Box<dyn Stream>>,
-    files: Files,
-    before: Before,
-) -> Result<Tally, MigrateError> {
-    copier.begin(before).await?;
-    if before == Before::Emptied {
-        read_through(&files).await?;
+/// Copies the contents of `files` to the target node.
+async fn copy_files(
+    mut copier: Copier<Box<dyn AsyncStream>>,
+    files: RedisFiles,
+    existing_data_policy: ExistingData,
+) -> Result<ImportStats, MigrateError> {
+    copier.begin(existing_data_policy).await?;
+    if existing_data_policy == ExistingData::Flush {
+        verify_files(&files).await?;
     }
     for path in &files.paths {
         eprintln!("reading {}", path.display());
     }
     let copied = copy(&mut copier, files, |text| eprintln!("{text}")).await;
-    copied.map_err(|error| MigrateError::from(error).with_progress(&copier.tally))?;
-    Ok(copier.tally)
+    copied.map_err(|error| MigrateError::from(error).with_progress(&copier.stats))?;
+    Ok(copier.stats)
 }
 
-fn before(args: &ImportArgs) -> Before {
+fn existing_data_policy(args: &ImportArgs) -> ExistingData {
     match (args.empty_first, args.keep) {
-        (true, _) => Before::Emptied,
-        (_, true) => Before::Kept,
-        _ => Before::MustBeEmpty,
+        (true, _) => ExistingData::Flush,
+        (_, true) => ExistingData::Keep,
+        _ => ExistingData::MustBeEmpty,
     }
 }
 
-/// What is left out counts as a failure, unless it was said that it does not.
-fn judged(args: &ImportArgs, tally: &Tally, done: String) -> Result<String, MigrateError> {
-    let done = done + &remarks(tally);
-    if tally.is_whole() {
+/// Returns the final message. Unsupported data is an error unless `--skip-unsupported` is set.
+fn import_result(
+    args: &ImportArgs,
+    stats: &ImportStats,
+    message: String,
+) -> Result<String, MigrateError> {
+    let done = message + &notes(stats);
+    if stats.is_complete() {
         return Ok(done);
     }
-    let missing = tally.missing();
+    let missing = stats.describe_omitted();
     if args.skip_unsupported {
-        return Ok(format!("{done}. Left out, because there is no such thing here: {missing}"));
+        return Ok(format!("{done}. Skipped unsupported data: {missing}"));
     }
     Err(MigrateError::IncompleteImport { done, missing })
 }
 
-async fn connect(args: &NodeArgs, puts_off: bool) -> Result<Copier<Box<dyn Stream>>, MigrateError> {
-    let failed = |source| MigrateError::Connect { address: address(&args.host, args.port), source };
-    let stream = TcpStream::connect((args.host.as_str(), args.port)).await.map_err(failed)?;
-    stream.set_nodelay(true).map_err(failed)?;
-    let stream: Box<dyn Stream> = if args.tls.tls {
-        let (config, name) = args.tls.client(&args.host).map_err(failed)?;
-        Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(failed)?)
+async fn connect(
+    args: &NodeArgs,
+    postpones_expiry: bool,
+) -> Result<Copier<Box<dyn AsyncStream>>, MigrateError> {
+    let connect_error =
+        |source| MigrateError::Connect { address: address(&args.host, args.port), source };
+    let stream =
+        TcpStream::connect((args.host.as_str(), args.port)).await.map_err(connect_error)?;
+    stream.set_nodelay(true).map_err(connect_error)?;
+    let stream: Box<dyn AsyncStream> = if args.tls.tls {
+        let (config, name) = args.tls.client_config(&args.host).map_err(connect_error)?;
+        Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(connect_error)?)
     } else {
         Box::new(stream)
     };
-    let mut copier = Copier::new(stream, puts_off);
+    let mut copier = Copier::new(stream, postpones_expiry);
     if let Some(password) = password(args.password.as_ref()) {
         copier.authenticate(args.user.as_deref().unwrap_or_default(), &password).await?;
     }
-    copier.wait_for_service().await?;
+    copier.wait_until_serving().await?;
     Ok(copier)
 }

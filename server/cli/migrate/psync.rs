@@ -1,6 +1,9 @@
-//! A running Redis, as its replicas see it: its whole state, then every command that changes it. The place in that stream is kept here, so
-//! that a link that breaks is taken up where it broke, and nothing is applied twice. What is acknowledged to it is on the disk of the node
-//! that is written to: a WAIT there counts.
+//! A replication client for a running Redis server (`PSYNC`). It receives a full RDB transfer, then
+//! the stream of write commands.
+//!
+//! The client tracks the replication offset, so it can resume after a disconnect without applying
+//! any command twice. It acknowledges only offsets that are durable on the target node, so `WAIT`
+//! on the source can count the target as a replica.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -9,71 +12,74 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use steadfast_server::import::ImportError;
-use steadfast_server::import::feed::{Feed, Step, Stop};
-use steadfast_server::redis_format::{Input, RdbReader, ReadError, next_command};
+use steadfast_server::import::feed::{Feed, FeedError, ImportStep};
+use steadfast_server::redis_format::{InputReader, RdbReader, ReadError, next_command};
 use steadfast_server::resp::encode_command;
 use tokio::sync::watch;
 
-use crate::client::{self, Place, Stream, Unreached};
+use crate::client::{self, ConnectError, Endpoint, Stream};
 
-/// A read is given up after so long, to see whether there is something else to do.
-pub(super) const LOOK_UP: Duration = Duration::from_millis(100);
-const ACKNOWLEDGED_EACH: Duration = Duration::from_secs(1);
-/// A primary says something each ten seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
-const TRY_AGAIN: Duration = Duration::from_millis(500);
-/// Bytes behind a state whose length was not known when it began.
+/// The interval between offset polls. It is also the socket read timeout, so that the reader can
+/// periodically check for other work.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const ACK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the source may be silent before the connection is considered dead. A primary sends a
+/// ping every ten seconds.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+/// The length of the marker that ends an RDB transfer of unknown length.
 const END_MARK_BYTES: usize = 40;
 
-/// Where it is, and how to get in.
+/// The address and credentials of the source server.
 #[derive(Clone)]
 pub(super) struct Source {
-    /// Answers are to be waited for no longer than `LOOK_UP`.
-    pub(super) place: Place,
+    /// The endpoint's reply timeout must not exceed `POLL_INTERVAL`.
+    pub(super) endpoint: Endpoint,
     pub(super) user: String,
     pub(super) password: Option<String>,
 }
 
-/// What the thread that reads and the task that writes tell each other.
+/// State that the reader thread and the writer task share.
 #[derive(Default)]
-pub(super) struct Progress {
-    /// The place in the stream up to which all is on the node's disk.
+pub(super) struct SyncProgress {
+    /// The replication offset up to which all writes are durable on the target node.
     pub(super) confirmed: AtomicU64,
-    /// Nothing more is wanted.
-    pub(super) ended: AtomicBool,
+    /// Set to stop the threads that read from the source.
+    pub(super) stopped: AtomicBool,
 }
 
-/// A connection. While commands come it says each second how far they are applied.
-struct Link {
+/// A connection to the source. While commands are streaming, it acknowledges the confirmed offset
+/// once per second.
+struct ReplicationLink {
     stream: Stream,
-    progress: Arc<Progress>,
-    acknowledges: bool,
-    acknowledged: Instant,
-    heard: Instant,
+    progress: Arc<SyncProgress>,
+    sends_acks: bool,
+    last_ack: Instant,
+    last_received: Instant,
 }
 
-impl Link {
-    fn write(&mut self, words: &[&str]) -> io::Result<()> {
+impl ReplicationLink {
+    fn write(&mut self, args: &[&str]) -> io::Result<()> {
         let mut request = Vec::new();
-        encode_command(words, &mut request);
+        encode_command(args, &mut request);
         self.stream.write_all(&request)?;
         self.stream.flush()
     }
 
     fn acknowledge(&mut self) -> io::Result<()> {
-        self.acknowledged = Instant::now();
+        self.last_ack = Instant::now();
         let confirmed = self.progress.confirmed.load(Ordering::Acquire);
         self.write(&["REPLCONF", "ACK", &confirmed.to_string()])
     }
 }
 
-impl Read for Link {
+impl Read for ReplicationLink {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            if self.progress.ended.load(Ordering::Relaxed) {
+            if self.progress.stopped.load(Ordering::Relaxed) {
                 return Ok(0);
             }
-            if self.acknowledges && self.acknowledged.elapsed() >= ACKNOWLEDGED_EACH {
+            if self.sends_acks && self.last_ack.elapsed() >= ACK_INTERVAL {
                 self.acknowledge()?;
             }
             match self.stream.read(buffer) {
@@ -83,12 +89,15 @@ impl Read for Link {
                         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
                     ) =>
                 {
-                    if self.heard.elapsed() > SILENCE_MAX {
-                        return Err(io::Error::new(io::ErrorKind::TimedOut, "it says nothing"));
+                    if self.last_received.elapsed() > IDLE_TIMEOUT {
+                        return Err(io::Error::new(
+                            io::ErrorKind::TimedOut,
+                            "timed out waiting for data",
+                        ));
                     }
                 }
                 read => {
-                    self.heard = Instant::now();
+                    self.last_received = Instant::now();
                     return read;
                 }
             }
@@ -96,251 +105,287 @@ impl Read for Link {
     }
 }
 
-/// Why a conversation ended.
+/// An error on the connection to the source.
 #[derive(Debug, thiserror::Error)]
-enum Broken {
-    /// The network, or the other end is gone: it may work again.
+enum SyncError {
+    /// A network failure or an unavailable source. Reconnecting may succeed.
     #[error("{0}")]
-    Link(String),
-    /// It will not.
+    Transient(String),
+    /// An error that reconnecting cannot fix.
     #[error("{0}")]
-    Refused(String),
+    Fatal(String),
 }
 
-impl From<io::Error> for Broken {
+impl From<io::Error> for SyncError {
     fn from(error: io::Error) -> Self {
-        Self::Link(error.to_string())
+        Self::Transient(error.to_string())
     }
 }
 
-impl From<Unreached> for Broken {
-    fn from(why: Unreached) -> Self {
-        match why {
-            // A certificate that is not believed now will not be later.
-            Unreached::Socket(error) if error.kind() == io::ErrorKind::InvalidData => {
-                Self::Refused(format!("no TLS with it: {error}"))
+impl From<ConnectError> for SyncError {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            // An untrusted certificate will still be untrusted on a retry.
+            ConnectError::Socket(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Self::Fatal(format!("TLS handshake failed: {error}"))
             }
-            Unreached::Socket(error) => error.into(),
-            Unreached::Tls(error) => Self::Refused(error.to_string()),
+            ConnectError::Socket(error) => error.into(),
+            ConnectError::Tls(error) => Self::Fatal(error.to_string()),
         }
     }
 }
 
-impl From<ReadError> for Broken {
+impl From<ReadError> for SyncError {
     fn from(error: ReadError) -> Self {
         match error {
-            ReadError::Ended { .. } => Self::Link("it closed the connection".to_owned()),
-            ReadError::Io(error) => error.into(),
-            ReadError::Unsupported(_) => Self::Refused(error.to_string()),
-            ReadError::Damaged { .. } => {
-                Self::Refused(format!("what it sends is damaged: {error}"))
+            ReadError::Truncated { .. } => {
+                Self::Transient("the source closed the connection".to_owned())
             }
+            ReadError::Io(error) => error.into(),
+            ReadError::Unsupported(_) => Self::Fatal(error.to_string()),
+            ReadError::Damaged { .. } => Self::Fatal(format!("received corrupted data: {error}")),
         }
     }
 }
 
 impl Source {
-    fn broken(&self, why: Broken) -> ImportError {
-        ImportError::Primary { address: self.place.shown(), source: why.into() }
+    fn to_import_error(&self, reason: SyncError) -> ImportError {
+        ImportError::Primary { address: self.endpoint.display_address(), source: reason.into() }
     }
 
-    fn connect(&self, progress: &Arc<Progress>) -> Result<Input<Link>, Broken> {
-        let stream = client::Link::open(&self.place)?.into_stream();
+    fn connect(
+        &self,
+        progress: &Arc<SyncProgress>,
+    ) -> Result<InputReader<ReplicationLink>, SyncError> {
+        let stream = client::Connection::open(&self.endpoint)?.into_stream();
         let (progress, now) = (Arc::clone(progress), Instant::now());
-        let link = Link { stream, progress, acknowledges: false, acknowledged: now, heard: now };
-        let mut input = Input::new(link, 0);
+        let link = ReplicationLink {
+            stream,
+            progress,
+            sends_acks: false,
+            last_ack: now,
+            last_received: now,
+        };
+        let mut input = InputReader::new(link, 0);
         if let Some(password) = &self.password {
-            let words = match &*self.user {
+            let args = match &*self.user {
                 "" => vec!["AUTH", password],
                 user => vec!["AUTH", user, password],
             };
-            expect(&mut input, &words)?;
+            expect_ok(&mut input, &args)?;
         }
-        expect(&mut input, &["PING"])?;
+        expect_ok(&mut input, &["PING"])?;
         Ok(input)
     }
 
-    /// Copies and follows it until nobody wants more.
-    pub(super) fn follow(&self, progress: &Arc<Progress>, feed: &mut Feed) -> Result<(), Stop> {
-        let begun = self.begin(progress, feed);
-        let (mut input, mut id) = begun.map_err(|stop| match stop {
-            Ok(broken) => Stop::Failed(self.broken(broken)),
+    /// Feeds the source's data and then its write commands to `feed`, until stopped. Reconnects
+    /// after network errors.
+    pub(super) fn follow(
+        &self,
+        progress: &Arc<SyncProgress>,
+        feed: &mut Feed,
+    ) -> Result<(), FeedError> {
+        let synced = self.full_sync(progress, feed);
+        let (mut input, mut id) = synced.map_err(|stop| match stop {
+            Ok(sync_error) => FeedError::Failed(self.to_import_error(sync_error)),
             Err(stop) => stop,
         })?;
-        let mut done = input.at();
+        let mut offset = input.offset();
         loop {
-            let broken = loop {
+            let sync_error = loop {
                 if input.is_drained() {
                     feed.flush()?;
                 }
                 match next_command(&mut input) {
-                    Ok(Some(words)) => {
-                        done = input.at();
-                        feed.push(Step::Command(words, done))?;
+                    Ok(Some(args)) => {
+                        offset = input.offset();
+                        feed.push(ImportStep::Command(args, offset))?;
                     }
-                    Ok(None) => break Broken::Link("it closed the connection".to_owned()),
+                    Ok(None) => {
+                        break SyncError::Transient("the source closed the connection".to_owned());
+                    }
                     Err(error) => break error.into(),
                 }
             };
-            if progress.ended.load(Ordering::Relaxed) {
+            if progress.stopped.load(Ordering::Relaxed) {
                 return Ok(());
             }
-            if let Broken::Refused(_) = broken {
-                return Err(Stop::Failed(self.broken(broken)));
+            if let SyncError::Fatal(_) = sync_error {
+                return Err(FeedError::Failed(self.to_import_error(sync_error)));
             }
-            feed.push(Step::Note(format!("{}; trying to go on", self.broken(broken))))?;
+            feed.push(ImportStep::Notice(format!(
+                "{}; reconnecting",
+                self.to_import_error(sync_error)
+            )))?;
             feed.flush()?;
             input = loop {
-                match self.resume(progress, &mut id, done) {
+                match self.resume(progress, &mut id, offset) {
                     Ok(input) => break input,
-                    Err(Broken::Link(_)) if progress.ended.load(Ordering::Relaxed) => {
+                    Err(SyncError::Transient(_)) if progress.stopped.load(Ordering::Relaxed) => {
                         return Ok(());
                     }
-                    Err(Broken::Link(_)) => sleep(TRY_AGAIN),
-                    Err(refused) => {
-                        return Err(Stop::Failed(self.broken(refused)));
+                    Err(SyncError::Transient(_)) => sleep(RECONNECT_DELAY),
+                    Err(error) => {
+                        return Err(FeedError::Failed(self.to_import_error(error)));
                     }
                 }
             };
-            feed.push(Step::Note("the link is back, and nothing was missed".to_owned()))?;
+            feed.push(ImportStep::Notice(
+                "reconnected to the source; nothing was missed".to_owned(),
+            ))?;
         }
     }
 
-    /// Gets the whole state; answers the connection, where commands follow, and the name of their stream.
-    fn begin(
+    /// Performs a full resynchronization. Returns the connection, positioned at the command stream,
+    /// and the replication ID.
+    fn full_sync(
         &self,
-        progress: &Arc<Progress>,
+        progress: &Arc<SyncProgress>,
         feed: &mut Feed,
-    ) -> Result<(Input<Link>, String), Result<Broken, Stop>> {
-        let mut input = self.introduce(progress).map_err(Ok)?;
-        let answer = ask(&mut input, &["PSYNC", "?", "-1"]).map_err(Ok)?;
-        let words: Vec<&str> = answer.split(' ').collect();
-        let unexpected = || Ok(Broken::Refused(format!("it answers PSYNC with `{answer}`")));
-        let &["+FULLRESYNC", id, offset] = &words[..] else { return Err(unexpected()) };
+    ) -> Result<(InputReader<ReplicationLink>, String), Result<SyncError, FeedError>> {
+        let mut input = self.handshake(progress).map_err(Ok)?;
+        let reply = query(&mut input, &["PSYNC", "?", "-1"]).map_err(Ok)?;
+        let args: Vec<&str> = reply.split(' ').collect();
+        let unexpected = || Ok(SyncError::Fatal(format!("unexpected reply to PSYNC: `{reply}`")));
+        let &["+FULLRESYNC", id, offset] = &args[..] else { return Err(unexpected()) };
         let offset = offset.parse().map_err(|_| unexpected())?;
         let id = id.to_owned();
-        let head = skip_to_line(&mut input).map_err(Ok)?;
-        let mark = head.strip_prefix("$EOF:").map(str::to_owned);
-        let length: Option<u64> = head.strip_prefix('$').and_then(|text| text.parse().ok());
+        let header = next_nonempty_line(&mut input).map_err(Ok)?;
+        let mark = header.strip_prefix("$EOF:").map(str::to_owned);
+        let length: Option<u64> = header.strip_prefix('$').and_then(|text| text.parse().ok());
         if mark.is_none() && length.is_none() {
-            return Err(Ok(Broken::Refused(format!(
-                "it sends `{head}` in the place of its state"
+            return Err(Ok(SyncError::Fatal(format!(
+                "expected an RDB transfer, but received `{header}`"
             ))));
         }
-        let begins = input.at();
+        let start_offset = input.offset();
         let read = |error: ReadError| Ok(error.into());
         let mut rdb = RdbReader::new(&mut input).map_err(read)?;
         while let Some(item) = rdb.next_item().map_err(read)? {
-            feed.push(Step::Item(item)).map_err(Err)?;
+            feed.push(ImportStep::Item(item)).map_err(Err)?;
         }
         let is_at_end = match mark {
             Some(mark) => {
                 let end: [u8; END_MARK_BYTES] = input.array().map_err(read)?;
                 end == *mark.as_bytes()
             }
-            None => Some(input.at() - begins) == length,
+            None => Some(input.offset() - start_offset) == length,
         };
         if !is_at_end {
-            let why = "its state does not end where it should";
-            return Err(Ok(Broken::Refused(why.to_owned())));
+            let reason = "the RDB transfer does not end at the announced position";
+            return Err(Ok(SyncError::Fatal(reason.to_owned())));
         }
-        input.renumber(offset);
+        input.set_offset(offset);
         progress.confirmed.store(offset, Ordering::Release);
-        feed.push(Step::Copied(offset)).and_then(|()| feed.flush()).map_err(Err)?;
+        feed.push(ImportStep::SnapshotEnd(offset)).and_then(|()| feed.flush()).map_err(Err)?;
         let link = input.source();
-        link.acknowledges = true;
-        link.acknowledge().map_err(|error| Ok(error.into()))?; // a primary that sent its state from memory waits for this
+        link.sends_acks = true;
+        // after a diskless transfer, the primary waits for an ACK
+        link.acknowledge().map_err(|error| Ok(error.into()))?;
         Ok((input, id))
     }
 
-    /// Connects as a replica does.
-    fn introduce(&self, progress: &Arc<Progress>) -> Result<Input<Link>, Broken> {
+    /// Connects and performs the replica handshake.
+    fn handshake(
+        &self,
+        progress: &Arc<SyncProgress>,
+    ) -> Result<InputReader<ReplicationLink>, SyncError> {
         let mut input = self.connect(progress)?;
-        // An old one may not know what it is told here; it matters to people alone.
-        ask(&mut input, &["REPLCONF", "listening-port", "0"])?;
-        // Valkey 9 sends hashes with field deadlines only to a replica that names such a release. Redis answers with an error.
-        ask(&mut input, &["REPLCONF", "version", "9.1.0"])?;
-        expect(&mut input, &["REPLCONF", "capa", "eof", "capa", "psync2"])?;
+        // The port is only informational, so ignore an error from an old server.
+        query(&mut input, &["REPLCONF", "listening-port", "0"])?;
+        // Valkey 9 sends hashes with field TTLs only to a replica that reports a recent version.
+        // Redis replies with an error.
+        query(&mut input, &["REPLCONF", "version", "9.1.0"])?;
+        expect_ok(&mut input, &["REPLCONF", "capa", "eof", "capa", "psync2"])?;
         Ok(input)
     }
 
-    /// Takes up the stream behind `done`.
+    /// Requests a partial resynchronization to resume the stream after `offset`.
     fn resume(
         &self,
-        progress: &Arc<Progress>,
+        progress: &Arc<SyncProgress>,
         id: &mut String,
-        done: u64,
-    ) -> Result<Input<Link>, Broken> {
-        let mut input = self.introduce(progress)?;
-        let answer = ask(&mut input, &["PSYNC", id, &(done + 1).to_string()])?;
-        let mut words = answer.split(' ');
-        match words.next() {
+        offset: u64,
+    ) -> Result<InputReader<ReplicationLink>, SyncError> {
+        let mut input = self.handshake(progress)?;
+        let reply = query(&mut input, &["PSYNC", id, &(offset + 1).to_string()])?;
+        let mut args = reply.split(' ');
+        match args.next() {
             Some("+CONTINUE") => {
-                if let Some(new) = words.next() {
-                    new.clone_into(id); // another primary has taken over
+                if let Some(new) = args.next() {
+                    new.clone_into(id); // a failover changed the replication ID
                 }
-                input.renumber(done);
-                input.source().acknowledges = true;
+                input.set_offset(offset);
+                input.source().sends_acks = true;
                 Ok(input)
             }
-            Some("+FULLRESYNC") => Err(Broken::Refused(
-                "it was restarted, or keeps too little of what it has sent (repl-backlog-size), and would have to send everything anew"
+            Some("+FULLRESYNC") => Err(SyncError::Fatal(
+                "cannot resume without a full resynchronization: the source was restarted, or its \
+                 backlog (repl-backlog-size) is too small"
                     .to_owned(),
             )),
-            _ if answer.starts_with("-LOADING") || answer.starts_with("-NOMASTERLINK") => {
-                Err(Broken::Link(answer))
+            _ if reply.starts_with("-LOADING") || reply.starts_with("-NOMASTERLINK") => {
+                Err(SyncError::Transient(reply))
             }
-            _ => Err(Broken::Refused(format!("it answers PSYNC with `{answer}`"))),
+            _ => Err(SyncError::Fatal(format!("unexpected reply to PSYNC: `{reply}`"))),
         }
     }
 
-    /// Tells again and again how far its stream is: how often it was asked, and what it said last; none if it can't be asked.
-    pub(super) fn watch(&self, progress: &Arc<Progress>, tells: &watch::Sender<Seen>) {
-        let mut connected: Option<Input<Link>> = None;
-        while !progress.ended.load(Ordering::Relaxed) {
-            let asked = match connected.take() {
+    /// Polls the source's replication offset and publishes each result, until stopped.
+    pub(super) fn poll_offset(
+        &self,
+        progress: &Arc<SyncProgress>,
+        sender: &watch::Sender<PolledOffset>,
+    ) {
+        let mut connected: Option<InputReader<ReplicationLink>> = None;
+        while !progress.stopped.load(Ordering::Relaxed) {
+            let connection = match connected.take() {
                 Some(input) => Ok(input),
                 None => self.connect(progress),
             };
-            let offset = asked.and_then(|mut input| {
-                let offset = offset_of(&mut input)?;
+            let offset = connection.and_then(|mut input| {
+                let offset = query_offset(&mut input)?;
                 connected = Some(input);
                 Ok(offset)
             });
-            tells.send_modify(|seen| {
-                *seen = Seen { asked: seen.asked + 1, offset: offset.ok() };
+            sender.send_modify(|polled| {
+                *polled = PolledOffset { polls: polled.polls + 1, offset: offset.ok() };
             });
-            sleep(LOOK_UP);
+            sleep(POLL_INTERVAL);
         }
     }
 }
 
-/// What is known of how far the source's stream is.
+/// The number of polls so far, and the source's replication offset as of the latest poll (`None` if
+/// that poll failed).
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Seen {
-    pub(super) asked: u64,
+pub(super) struct PolledOffset {
+    pub(super) polls: u64,
     pub(super) offset: Option<u64>,
 }
 
-fn offset_of(input: &mut Input<Link>) -> Result<u64, Broken> {
-    let head = ask(input, &["INFO", "replication"])?;
-    let length = head.strip_prefix('$').and_then(|text| text.parse().ok());
-    let length: u64 = length.ok_or_else(|| Broken::Refused(head.clone()))?;
+fn query_offset(input: &mut InputReader<ReplicationLink>) -> Result<u64, SyncError> {
+    let header = query(input, &["INFO", "replication"])?;
+    let length = header.strip_prefix('$').and_then(|text| text.parse().ok());
+    let length: u64 = length.ok_or_else(|| SyncError::Fatal(header.clone()))?;
     let text = input.bytes(length + 2)?;
     let text = String::from_utf8_lossy(&text);
     let offset = text.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));
     let offset = offset.and_then(|number| number.trim().parse().ok());
-    offset.ok_or_else(|| Broken::Refused("it does not say how far it is".to_owned()))
+    offset.ok_or_else(|| {
+        SyncError::Fatal("INFO replication has no valid master_repl_offset".to_owned())
+    })
 }
 
-/// The first line of an answer.
-fn ask(input: &mut Input<Link>, words: &[&str]) -> Result<String, Broken> {
-    input.source().write(words)?;
-    skip_to_line(input)
+/// Sends a command and returns the first line of the reply.
+fn query(input: &mut InputReader<ReplicationLink>, args: &[&str]) -> Result<String, SyncError> {
+    input.source().write(args)?;
+    next_nonempty_line(input)
 }
 
-/// The next line that is not empty: a primary that prepares its state says so by empty ones.
-fn skip_to_line(input: &mut Input<Link>) -> Result<String, Broken> {
+/// Returns the next non-empty line. A primary sends empty lines as keepalives while it prepares the
+/// RDB data.
+fn next_nonempty_line(input: &mut InputReader<ReplicationLink>) -> Result<String, SyncError> {
     loop {
         let line = input.line()?;
         if !line.is_empty() {
@@ -349,13 +394,13 @@ fn skip_to_line(input: &mut Input<Link>) -> Result<String, Broken> {
     }
 }
 
-fn expect(input: &mut Input<Link>, words: &[&str]) -> Result<(), Broken> {
-    let answer = ask(input, words)?;
-    if answer.starts_with('+') {
+fn expect_ok(input: &mut InputReader<ReplicationLink>, args: &[&str]) -> Result<(), SyncError> {
+    let reply = query(input, args)?;
+    if reply.starts_with('+') {
         return Ok(());
     }
-    let name = words[0];
-    let text = format!("it answers {name} with `{}`", answer.trim_start_matches('-'));
-    let is_passing = answer.starts_with("-LOADING");
-    Err(if is_passing { Broken::Link(text) } else { Broken::Refused(text) })
+    let name = args[0];
+    let text = format!("{name} failed: `{}`", reply.trim_start_matches('-'));
+    let is_transient = reply.starts_with("-LOADING");
+    Err(if is_transient { SyncError::Transient(text) } else { SyncError::Fatal(text) })
 }

@@ -1,18 +1,18 @@
-//! What `steadfast import`, `restore` and `export` report to the operator: the result, or an error.
+//! Result and error messages for `steadfast import`, `restore` and `export`.
 
 use std::io;
 use std::path::PathBuf;
 
 use steadfast_replication::storage::StoreError;
 use steadfast_server::import::ImportError;
-use steadfast_server::import::report::Tally;
+use steadfast_server::import::report::ImportStats;
 use steadfast_server::redis_format::FilesError;
 use thiserror::Error;
 
-use crate::client::plain;
+use crate::client::io_error_message;
 use crate::replay::ReplayError;
 
-/// Why `steadfast import` or `restore` has failed. `done` describes the data that were written.
+/// An error from `steadfast import` or `restore`. `done` describes the data that was written.
 #[derive(Debug, Error)]
 pub(super) enum MigrateError {
     #[error("cannot start: {0}. Nothing was changed")]
@@ -20,56 +20,59 @@ pub(super) enum MigrateError {
     #[error("--from {0} is not of the form host:port")]
     SourceAddress(String),
     #[error(
-        "--keep is for an RDB file: the commands of an append-only file count on what was there when they ran, so a node must be empty \
-         for them. Nothing was changed"
+        "--keep works only with an RDB file: the commands in an append-only file must be replayed \
+         on an empty node. Nothing was changed"
     )]
     KeepWithCommands,
-    #[error("cannot reach the node that is to be written to, {address}: {}. Nothing was changed", plain(.source))]
+    #[error("cannot reach the target node {address}: {}. Nothing was changed", io_error_message(.source))]
     Connect { address: String, source: io::Error },
     #[error(transparent)]
     Files(#[from] FilesError),
     #[error(transparent)]
     Import(#[from] ImportError),
-    #[error("ended before everything was copied")]
+    #[error("interrupted before the copy was complete")]
     Interrupted,
-    #[error("the thread that reads has ended")]
+    #[error("the reader thread exited unexpectedly")]
     ReaderEnded,
-    #[error("there is no such thing here: {0}. If you can do without, say --skip-unsupported")]
+    #[error("found unsupported data: {0}. To import without it, use --skip-unsupported")]
     Unsupported(String),
     #[error("{0}. Nothing was written")]
     NothingWritten(#[source] Box<Self>),
     #[error(
-        "{source}. This has ended in the middle: the node that was written to holds a part, {done}; keys there may not end in time, nor \
-         settings be what they were. Run it again with --empty-first"
+        "{source}. The copy is incomplete: the target node holds partial data ({done}). Its keys \
+         may not expire on time, and its settings may have changed. Run the command again with \
+         --empty-first"
     )]
     PartlyWritten { done: String, source: Box<Self> },
     #[error(
-        "{done}. But this is missing, because there is no such thing here: {missing}. If you can do without, say --skip-unsupported"
+        "{done}. Unsupported data was not imported: {missing}. If you do not need it, use \
+         --skip-unsupported"
     )]
     IncompleteImport { done: String, missing: String },
-    #[error("{done}. But this is missing, because the node does not take it: {missing}")]
+    #[error("{done}. The node rejected the following, so it was not restored: {missing}")]
     IncompleteRestore { done: String, missing: String },
     #[error(
-        "{done}. The Redis that was copied did not answer any more when the import ended: if it was stopped while clients were writing, \
-         their last commands may be missing. Compare, or start it and import again with --empty-first"
+        "{done}. The source was not responding when the import ended. If it was stopped while \
+         clients were writing, their last commands may be missing. Compare the data, or restart \
+         the source and import again with --empty-first"
     )]
     SourceLost { done: String },
 }
 
 impl MigrateError {
-    /// Adds what the target node holds after a copy that has stopped with this error.
-    pub(super) fn with_progress(self, tally: &Tally) -> Self {
-        if tally.keys + tally.libraries + tally.commands == 0 && !tally.has_emptied {
+    /// Wraps this error with a description of the data that was already written to the target node.
+    pub(super) fn with_progress(self, stats: &ImportStats) -> Self {
+        if stats.keys + stats.libraries + stats.commands == 0 && !stats.has_flushed {
             return Self::NothingWritten(self.into());
         }
-        Self::PartlyWritten { done: tally.to_string(), source: self.into() }
+        Self::PartlyWritten { done: stats.to_string(), source: self.into() }
     }
 }
 
-/// Why `steadfast export` has failed.
+/// An error from `steadfast export`.
 #[derive(Debug, Error)]
 pub(super) enum ExportError {
-    #[error("{} is there already, and was not changed: choose another name.", .0.display())]
+    #[error("{} already exists and was not changed. Choose another file name.", .0.display())]
     FileExists(PathBuf),
     #[error(transparent)]
     Replay(#[from] ReplayError),
@@ -78,7 +81,8 @@ pub(super) enum ExportError {
     )]
     Damaged(#[source] StoreError),
     #[error(
-        "the state in {} had diverged from the other nodes and was not repaired yet. Nothing was written. Export another node.",
+        "the state in {} had diverged from the other nodes and has not been repaired. Nothing was \
+         written. Export another node.",
         .0.display()
     )]
     Diverged(PathBuf),
@@ -86,30 +90,32 @@ pub(super) enum ExportError {
     Write { path: PathBuf, source: io::Error },
 }
 
-/// How much was imported, and where the node keeps it.
-pub(super) fn summary(tally: &Tally) -> String {
-    if tally.is_in_memory_only {
-        format!("{tally}; the node runs without persistence, so it holds them only in memory")
+/// Describes how much was imported and whether it is on disk.
+pub(super) fn summary(stats: &ImportStats) -> String {
+    if stats.is_in_memory_only {
+        format!("{stats}; the node runs without persistence, so the data is only in memory")
     } else {
-        format!("{tally}; all of it is on the node's disk")
+        format!("{stats}; all data is on the node's disk")
     }
 }
 
-/// Further sentences about evicted keys and skipped metadata, each with a leading period.
-pub(super) fn remarks(tally: &Tally) -> String {
-    let mut remarks = String::new();
-    if tally.evicted > 0 {
-        let text =
-            "keys went at once, for the node's memory is full: `maxmemory-policy` says which";
-        remarks = format!(". {} {text}", tally.evicted);
+/// Returns notes about evicted keys and skipped metadata. Each note starts with a period, so that
+/// it can be appended to a sentence.
+pub(super) fn notes(stats: &ImportStats) -> String {
+    let mut notes = String::new();
+    if stats.evicted > 0 {
+        let text = "keys were evicted immediately under `maxmemory-policy` because the node's memory is \
+             full";
+        notes = format!(". {} {text}", stats.evicted);
     }
-    if tally.left_alone > 0 {
-        let text = "users and settings of the node that wrote this are left alone: `steadfast restore` brings them in as well";
-        remarks = format!("{remarks}. {} {text}", tally.left_alone);
+    if stats.ignored_metadata > 0 {
+        let text = "users and settings in the file were not imported; use `steadfast restore` to load \
+             them too";
+        notes = format!("{notes}. {} {text}", stats.ignored_metadata);
     }
-    if !tally.skipped.is_empty() {
-        let skipped: Vec<&str> = tally.skipped.iter().map(String::as_str).collect();
-        remarks = format!("{remarks}. This metadata was skipped: {}", skipped.join("; "));
+    if !stats.skipped.is_empty() {
+        let skipped: Vec<&str> = stats.skipped.iter().map(String::as_str).collect();
+        notes = format!("{notes}. This metadata was skipped: {}", skipped.join("; "));
     }
-    remarks
+    notes
 }

@@ -1,4 +1,4 @@
-//! The errors of `steadfast recover`.
+//! Error types for `steadfast recover`.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,12 +9,12 @@ use thiserror::Error;
 
 use crate::replay::{ReplayError, Skip};
 
-/// Why no new data directory was written.
+/// An error that prevented the new data directory from being written.
 #[derive(Debug, Error)]
 pub(super) enum RecoverError {
     #[error("--dir {} is given twice.", .0.display())]
     DuplicateInput(PathBuf),
-    #[error("{} does not say which cluster it belongs to. Leave it out, or give it as the only --dir.", .0.display())]
+    #[error("cannot determine which cluster {} belongs to. Omit it, or pass it as the only --dir.", .0.display())]
     UnknownCluster(PathBuf),
     #[error("{} and {} belong to different clusters.", .0.display(), .1.display())]
     DifferentClusters(PathBuf, PathBuf),
@@ -30,7 +30,7 @@ pub(super) enum RecoverError {
     Replay(#[from] ReplayError),
     #[error("acknowledged writes may be lost: {}. To recover anyway, repeat the command with --accept-loss.", .0.join("; "))]
     LossNotAccepted(Vec<String>),
-    #[error("cannot draw a random id: {0}.")]
+    #[error("cannot generate a random ID: {0}.")]
     Entropy(#[source] io::Error),
     #[error("cannot start: {0}.")]
     Runtime(#[source] io::Error),
@@ -43,7 +43,8 @@ pub(super) enum RecoverError {
     #[error(transparent)]
     OpenOutput(#[from] DirectoryError),
     #[error(
-        "cannot write {output}, which is now incomplete. Empty it before you try again. The cause: {source}"
+        "failed to write {output}, which is now incomplete. Empty it before you try again. Cause: \
+         {source}"
     )]
     Write { output: String, source: StoreError },
 }

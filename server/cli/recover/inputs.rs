@@ -1,4 +1,5 @@
-//! The directories given to `steadfast recover`: which one has the best log, and whether that log must hold every acknowledged write.
+//! The input directories of `steadfast recover`. Selects the best log, and determines whether it is
+//! guaranteed to hold every acknowledged write.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,39 +12,40 @@ use super::RecoverError;
 use crate::replay;
 
 /// One input directory.
-pub(super) struct Input<'a> {
+pub(super) struct InputDir<'a> {
     pub(super) dir: &'a Path,
     pub(super) log: Salvage<FileDisk>,
 }
 
-impl Input<'_> {
+impl InputDir<'_> {
     fn node(&self) -> Option<u64> {
         self.log.meta().map(|meta| meta.node_id)
     }
 
-    /// Whether its node was removed from the cluster, or had a diverged state that was not repaired yet.
+    /// Returns whether the node was removed from the cluster, or its state had diverged and was
+    /// never repaired.
     fn is_excluded(&self) -> bool {
-        self.has_diverged() || self.log.meta().is_some_and(|meta| meta.barred.is_some())
+        self.has_diverged() || self.log.meta().is_some_and(|meta| meta.fenced.is_some())
     }
 
-    /// Whether the snapshots in the directory may hold a wrong state.
+    /// Returns whether the node's state had diverged, in which case its snapshots may be incorrect.
     fn has_diverged(&self) -> bool {
-        self.log.meta().is_some_and(|meta| meta.lost_to.is_some())
+        self.log.meta().is_some_and(|meta| meta.diverged_from.is_some())
     }
 
-    /// Whether the directory holds everything that its node confirmed as a member.
+    /// Returns whether the directory holds everything that its node acknowledged as a member.
     fn is_reliable(&self) -> bool {
         self.log.is_complete() && !self.is_excluded()
     }
 }
 
-/// All input directories: at least one, and all of one cluster.
-pub(super) struct Inputs<'a> {
-    all: Vec<Input<'a>>,
+/// The input directories. There is at least one, and they all belong to the same cluster.
+pub(super) struct InputDirs<'a> {
+    all: Vec<InputDir<'a>>,
     source: usize,
 }
 
-impl<'a> Inputs<'a> {
+impl<'a> InputDirs<'a> {
     pub(super) fn open(dirs: &'a [PathBuf]) -> Result<Self, RecoverError> {
         let mut all = Vec::new();
         let mut seen = BTreeSet::new();
@@ -52,7 +54,7 @@ impl<'a> Inputs<'a> {
                 return Err(RecoverError::DuplicateInput(dir.clone()));
             }
             replay::check_import_finished(dir)?;
-            all.push(Input { dir, log: replay::open(dir)? });
+            all.push(InputDir { dir, log: replay::open(dir)? });
         }
         check_same_cluster(&all)?;
         let best = |only_reliable: bool| {
@@ -62,12 +64,13 @@ impl<'a> Inputs<'a> {
                 (!input.has_diverged(), input.log.end(), input.is_reliable())
             })
         };
-        // What another directory has beyond the best log of a reliable majority was never committed.
-        let of_majority = best(true).filter(|(_, input)| {
+        // Prefer the best reliable log if the reliable nodes form a majority. Any later entries in
+        // the other directories were then never committed.
+        let majority_source = best(true).filter(|(_, input)| {
             let end = input.log.end().index;
             has_majority(&all, input) && all.iter().all(|other| other.log.committed() <= end)
         });
-        let source = of_majority.or_else(|| best(false));
+        let source = majority_source.or_else(|| best(false));
         let source = source.filter(|(_, input)| input.log.end().index > 0).map(|(at, _)| at);
         let inputs = Self { all, source: source.unwrap_or(0) };
         if source.is_none() {
@@ -77,12 +80,12 @@ impl<'a> Inputs<'a> {
         Ok(inputs)
     }
 
-    /// The directory to recover from.
-    pub(super) fn source(&self) -> &Input<'a> {
+    /// Returns the directory to recover from.
+    pub(super) fn source(&self) -> &InputDir<'a> {
         &self.all[self.source]
     }
 
-    /// Prints what each directory holds.
+    /// Prints a summary of each directory.
     pub(super) fn print(&self) {
         for input in &self.all {
             let node = input.node().map_or_else(|| "unknown".to_owned(), |node| node.to_string());
@@ -98,25 +101,27 @@ impl<'a> Inputs<'a> {
             }
             if input.log.is_copy() {
                 println!(
-                    "  This is a copy. If the node ran after it was taken, it lacks those writes."
+                    "  This is a copy. It lacks any writes that the node accepted after it was \
+                     taken."
                 );
             }
         }
     }
 
-    /// The highest index that the source had, or that any directory knows to be committed.
-    pub(super) fn reached(&self) -> u64 {
+    /// Returns the highest index that the source's log ever reached or that any directory records
+    /// as committed.
+    pub(super) fn highest_index(&self) -> u64 {
         let committed = self.all.iter().map(|input| input.log.committed());
         committed.fold(self.source().log.reached(), u64::max)
     }
 
-    /// The stamp with the latest log time in any directory.
+    /// Returns the stamp with the latest log time in any directory.
     pub(super) fn newest_stamp(&self) -> Stamp {
         let stamps = self.all.iter().map(|input| input.log.newest_stamp());
         stamps.max_by_key(|stamp| stamp.time).expect("there is at least one input")
     }
 
-    /// Why the whole log of the source may lack acknowledged writes; empty if it cannot.
+    /// Returns the reasons, if any, why acknowledged writes may be missing from the source's log.
     pub(super) fn risks(&self) -> Vec<String> {
         let source = self.source();
         let (voters, end) = (source.log.voters(), source.log.end().index);
@@ -156,20 +161,23 @@ impl<'a> Inputs<'a> {
     }
 }
 
-/// The nodes whose directories are all reliable. An intact backup does not make up for the same node's damaged, newer directory.
-fn reliable_nodes(all: &[Input<'_>]) -> BTreeSet<u64> {
-    let is_doubted = |node| all.iter().any(|it| it.node() == Some(node) && !it.is_reliable());
-    all.iter().filter_map(Input::node).filter(|node| !is_doubted(*node)).collect()
+/// Returns the nodes whose directories are all reliable. An intact backup does not make a node
+/// reliable if its newer directory is damaged.
+fn reliable_nodes(all: &[InputDir<'_>]) -> BTreeSet<u64> {
+    let has_unreliable_dir =
+        |node| all.iter().any(|it| it.node() == Some(node) && !it.is_reliable());
+    all.iter().filter_map(InputDir::node).filter(|node| !has_unreliable_dir(*node)).collect()
 }
 
-/// Whether the reliable nodes are a majority of the voters at the end of this log. If they are, and none of them has a better log, then
-/// this log could win an election, so it holds every committed entry.
-fn has_majority(all: &[Input<'_>], input: &Input<'_>) -> bool {
+/// Returns whether the reliable nodes form a majority of the voters as of the end of this log. If
+/// so, and none of them has a more up-to-date log, this log could win an election. It therefore
+/// holds every committed entry.
+fn has_majority(all: &[InputDir<'_>], input: &InputDir<'_>) -> bool {
     input.log.voters().is_majority(&reliable_nodes(all))
 }
 
-fn check_same_cluster(all: &[Input<'_>]) -> Result<(), RecoverError> {
-    let cluster = |input: &Input<'_>| {
+fn check_same_cluster(all: &[InputDir<'_>]) -> Result<(), RecoverError> {
+    let cluster = |input: &InputDir<'_>| {
         let formation = input.log.meta().map(|meta| meta.formation.clone());
         formation
             .filter(|formation| !formation.is_empty())

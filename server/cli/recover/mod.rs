@@ -1,6 +1,8 @@
-//! `steadfast recover`: builds the data directory of a new one-node cluster from the directories of stopped nodes. It never changes
-//! them, and it writes nothing that may lack acknowledged writes unless `--accept-loss` is given. See docs/disaster-recovery.md.
-#![allow(clippy::print_stdout)] // a tool on the command line
+//! `steadfast recover`: builds the data directory for a new single-node cluster from the
+//! directories of stopped nodes. The input directories are never modified. If acknowledged writes
+//! may be missing, nothing is written unless `--accept-loss` is given. See
+//! docs/disaster-recovery.md.
+#![allow(clippy::print_stdout)] // command-line tool
 
 mod error;
 mod inputs;
@@ -12,27 +14,29 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use steadfast_server::os::logging::date;
+use steadfast_server::os::logging::format_date;
 use steadfast_server::os::{fill_entropy, set_up_allocator};
 
 use error::RecoverError;
-use inputs::Inputs;
+use inputs::InputDirs;
 
-use crate::replay::{NoClients, Replayed, Skip, replay};
+use crate::replay::{NoClients, ReplayResult, Skip, replay};
 
 /// Flags of `steadfast recover`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RecoverArgs {
-    /// The data directory of a stopped node, or a copy of it. Repeat it for every node whose directory is left.
+    /// The data directory of a stopped node, or a copy of it. Repeat this option for every
+    /// directory that is still available.
     #[arg(long = "dir", value_name = "DIR", required = true)]
     pub(crate) dirs: Vec<PathBuf>,
     /// The new data directory. It must be empty or not exist.
     #[arg(long, value_name = "NEW_DIR")]
     pub(crate) output: PathBuf,
-    /// Stop after this log entry, and leave out all later ones.
+    /// Stop after this log entry, and omit all later ones.
     #[arg(long, value_name = "INDEX")]
     pub(crate) to: Option<u64>,
-    /// Leave out request N of this log entry, or all of its client requests. Later requests are kept. May be repeated.
+    /// Skip request N of this log entry, or all of the entry's client requests if N is omitted.
+    /// Later requests are kept. May be repeated.
     #[arg(long = "skip", value_name = "INDEX[:N]")]
     pub(crate) skips: Vec<Skip>,
     /// Write the new directory even if it may lack acknowledged writes.
@@ -54,7 +58,7 @@ pub(crate) fn run(args: &RecoverArgs) -> ExitCode {
 
 fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
     output::check(&args.output, &args.dirs)?;
-    let inputs = Inputs::open(&args.dirs)?;
+    let inputs = InputDirs::open(&args.dirs)?;
     inputs.print();
     let source = inputs.source();
     let end = source.log.end().index;
@@ -69,28 +73,32 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
     println!("Recovering from {}, up to entry {to}.", source.dir.display());
 
     let mut risks = inputs.risks();
-    let requests_cut_off = omitted::print(&source.log, to, inputs.reached())?;
+    let requests_cut_off = omitted::print(&source.log, to, inputs.highest_index())?;
     if requests_cut_off > 0 {
         risks.push(format!("--to {to} leaves out {requests_cut_off} client requests"));
     }
-    let Replayed { mut machine, skipped, refused_after_skip } = replay(&source.log, to, &skips)?;
+    let ReplayResult { mut machine, skipped, rejected_after_skip } =
+        replay(&source.log, to, &skips)?;
     if machine.cluster_id() == 0 {
         return Err(RecoverError::NoState(to));
     }
     skipped.iter().for_each(|line| println!("Skipped: request {line}"));
     if !skipped.is_empty() {
-        // The log does not say whether a node applied the request before it began to fail on it.
+        // A skipped request may have been applied and acknowledged before it began to crash nodes.
+        // The log does not record this.
         risks.push(format!(
             "--skip leaves out {} requests that may have been acknowledged",
             skipped.len()
         ));
     }
-    if refused_after_skip > 0 {
+    if rejected_after_skip > 0 {
         println!(
-            "Warning: {refused_after_skip} later requests were refused because memory was full. Without the skip they may have succeeded."
+            "Warning: {rejected_after_skip} later requests were refused because memory was full. \
+             Without the skip they may have succeeded."
         );
     }
-    let (keys, time) = (machine.holdings().keys, date(machine.last_stamp().wall_ms() / 1000));
+    let (keys, time) =
+        (machine.memory_stats().keys, format_date(machine.last_stamp().wall_ms() / 1000));
     println!("The state at entry {to}, written on {time}, has {keys} keys.");
     confirm(risks, args.accept_loss)?;
 
@@ -103,7 +111,7 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
     Ok(())
 }
 
-/// Prints why acknowledged writes may be missing, and fails unless the operator has accepted that.
+/// Prints the risks of losing acknowledged writes, and fails unless the operator has accepted them.
 fn confirm(risks: Vec<String>, accept_loss: bool) -> Result<(), RecoverError> {
     if risks.is_empty() {
         println!(
@@ -118,7 +126,7 @@ fn confirm(risks: Vec<String>, accept_loss: bool) -> Result<(), RecoverError> {
     Err(RecoverError::LossNotAccepted(risks))
 }
 
-/// A random identity that is not 0.
+/// Returns a random nonzero ID.
 fn random_id() -> Result<u128, RecoverError> {
     let mut bytes = [0; 16];
     fill_entropy(&mut bytes).map_err(RecoverError::Entropy)?;

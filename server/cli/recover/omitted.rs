@@ -1,16 +1,18 @@
-//! Reports the entries after the last recovered one: which are unreadable, and which client requests the readable ones hold.
+//! Reports what a recovery omits: the ranges of unreadable entries, and the client requests in the
+//! readable entries.
 
-use steadfast_core::entry::{self, NODE_ITSELF};
+use steadfast_core::entry::{self, INTERNAL_CLIENT};
 use steadfast_replication::storage::Salvage;
 use steadfast_server::os::FileDisk;
 
 use crate::logged_requests::{RequestNumbers, summary};
 use crate::replay::ReplayError;
 
-/// Requests that are listed one by one. `steadfast inspect log` lists all of them.
+/// The maximum number of requests to list. `steadfast inspect log` lists all of them.
 const LISTED_MAX: u64 = 100;
 
-/// Prints the entries after `to`, up to `reached`. Returns how many of their client requests could have been recovered.
+/// Prints the entries after `to`, up to `reached`. Returns how many of their client requests could
+/// have been recovered.
 pub(super) fn print(log: &Salvage<FileDisk>, to: u64, reached: u64) -> Result<u64, ReplayError> {
     if reached <= to {
         return Ok(0);
@@ -32,7 +34,7 @@ pub(super) fn print(log: &Salvage<FileDisk>, to: u64, reached: u64) -> Result<u6
         numbers.next_entry();
         for op in decoded.into_iter().flat_map(|(_, ops)| ops).flatten() {
             numbers.visit(&op, |number, request| {
-                if request.is_some_and(|request| request.client == NODE_ITSELF) {
+                if request.is_some_and(|request| request.client == INTERNAL_CLIENT) {
                     return;
                 }
                 requests += 1;
@@ -50,7 +52,8 @@ pub(super) fn print(log: &Salvage<FileDisk>, to: u64, reached: u64) -> Result<u6
     }
     if requests > 0 {
         println!(
-            "  {requests} readable client requests in all; `steadfast inspect log DIR --from {}` prints them in full",
+            "  {requests} readable client requests in total; `steadfast inspect log DIR --from \
+             {}` prints them in full",
             to + 1
         );
     }

@@ -1,4 +1,5 @@
-//! The directory that `steadfast recover` writes. It is filled in place and not renamed, because it is often a mounted volume.
+//! The output directory of `steadfast recover`. It is written in place instead of being renamed
+//! into place, because it is often a mounted volume.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -11,10 +12,11 @@ use super::RecoverError;
 use crate::replay::ReplayError;
 
 const CHUNK_BYTES: usize = 256 << 10;
-/// Names that an empty volume or an unused data directory may contain.
+/// File names that are ignored when checking that the directory is empty. A fresh volume or an
+/// unused data directory may contain them.
 const IGNORED: [&str; 2] = ["lost+found", "lock"];
 
-/// Refuses an output directory that has files in it, or that is inside an input directory.
+/// Rejects an output directory that is not empty or is inside an input directory.
 pub(super) fn check(output: &Path, inputs: &[PathBuf]) -> Result<(), RecoverError> {
     let unusable = |source| RecoverError::OutputUnusable { output: output.into(), source };
     let absolute = std::path::absolute(output).map_err(unusable)?;
@@ -54,7 +56,7 @@ pub(super) fn write(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let runtime = runtime.map_err(RecoverError::Runtime)?;
     let disk = FileDisk::open(name)?;
-    check(dir, &[])?; // a node may have used the directory during the replay
+    check(dir, &[])?; // check again, in case a node used the directory during the replay
     let index = machine.begin_snapshot();
     let state = std::iter::from_fn(|| machine.step_snapshot(CHUNK_BYTES)).map(|step| {
         let (chunk, _) = step.map_err(|_| io::Error::other("the state in memory is corrupted"))?;

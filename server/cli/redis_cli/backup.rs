@@ -1,5 +1,7 @@
-//! `--rdb`, `--functions-rdb`, and `steadfast backup`: what a server holds, as an RDB file. The server is told that only that is wanted,
-//! saves its state, and sends it. The file has its name once all of it is there and on the disk.
+//! `--rdb`, `--functions-rdb` and `steadfast backup`: download a server's data as an RDB file.
+//!
+//! The tool requests an RDB-only `SYNC`. It writes to a temporary file, which it renames once the
+//! data is complete and synced.
 
 use std::error::Error;
 use std::fs::{self, File};
@@ -10,53 +12,56 @@ use std::process::ExitCode;
 use clap::Args;
 use steadfast_core::rdb::FOOTER_BYTES;
 use steadfast_server::private_files::create_private_file;
-use steadfast_server::redis_format::{Input, Item, RdbReader, RdbWriter, Reads};
+use steadfast_server::redis_format::{
+    InputReader, RdbCompatibility, RdbItem, RdbReader, RdbWriter,
+};
 use steadfast_server::resp::Frame;
 
-use super::Stop;
+use super::CliError;
 use super::options::Options;
-use super::print::{complain, say};
+use super::print::{print_error, write_stdout};
 use super::session::Session;
 use crate::client::args::{NodeArgs, password};
-use crate::client::plain;
+use crate::client::io_error_message;
 
-/// What ends a file whose length was not known in the beginning.
+/// The length of the marker that ends a transfer of unknown length.
 const END_MARK_BYTES: usize = 40;
-/// Stands for standard output in the place of a file's name.
+/// The file name that selects standard output.
 const STANDARD_OUTPUT: &str = "-";
 
 /// Flags of `steadfast backup`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BackupArgs {
-    /// The file to write; - is standard output. One that is there is replaced once the new one is whole.
+    /// The file to write, or - for standard output. An existing file is replaced only when the new
+    /// one is complete.
     pub(crate) file: PathBuf,
-    /// Whose data.
+    /// The node to back up.
     #[command(flatten)]
     pub(crate) node: NodeArgs,
 }
 
-/// How much there is to come.
-enum Length {
+/// The length of an RDB transfer, as announced by the server.
+enum TransferLength {
     Bytes(u64),
-    /// Until this comes.
+    /// The transfer ends with this marker.
     Mark(Vec<u8>),
 }
 
-/// Runs `--rdb` to its end, with redis-cli's words.
-pub(super) fn run(session: &mut Session) -> Result<(), Stop> {
-    let file = session.options.dump.clone().expect("the option of this mode names the file");
-    let (bytes, is_marked) = fetch(session, &file, |length| {
+/// Runs `--rdb`, and prints the same messages as redis-cli.
+pub(super) fn run(session: &mut Session) -> Result<(), CliError> {
+    let file = session.options.dump.clone().expect("--rdb sets the file name");
+    let (bytes, has_eof_marker) = fetch(session, &file, |length| {
         let shown = file.display();
         match length {
-            Length::Bytes(bytes) => {
-                complain(&format!("SYNC sent to master, writing {bytes} bytes to '{shown}'"));
+            TransferLength::Bytes(bytes) => {
+                print_error(&format!("SYNC sent to master, writing {bytes} bytes to '{shown}'"));
             }
-            Length::Mark(_) => complain(&format!(
+            TransferLength::Mark(_) => print_error(&format!(
                 "SYNC sent to master, writing bytes of bulk transfer until EOF marker to '{shown}'"
             )),
         }
     })?;
-    complain(&if is_marked {
+    print_error(&if has_eof_marker {
         format!("Transfer finished with success after {bytes} bytes")
     } else {
         "Transfer finished with success.".to_owned()
@@ -64,37 +69,42 @@ pub(super) fn run(session: &mut Session) -> Result<(), Stop> {
     Ok(())
 }
 
-/// `--functions-rdb`: a file with libraries of functions alone. FUNCTION DUMP has them as they stand there.
-pub(super) fn functions(session: &mut Session) -> Result<(), Stop> {
-    let file = session.options.dump.clone().expect("the option of this mode names the file");
+/// Runs `--functions-rdb`, which saves only the function libraries. `FUNCTION DUMP` returns them
+/// already encoded for an RDB file.
+pub(super) fn dump_functions(session: &mut Session) -> Result<(), CliError> {
+    let file = session.options.dump.clone().expect("--functions-rdb sets the file name");
     let payload = match session.call(&["FUNCTION", "DUMP"])? {
         Frame::Bulk(payload) => payload,
         Frame::Error(text) => {
-            return Err(Stop::failed(String::from_utf8_lossy(&text).into_owned()));
+            return Err(CliError::failed(String::from_utf8_lossy(&text).into_owned()));
         }
-        other => return Err(Stop::failed(format!("the server answers {other:?}"))),
+        other => {
+            return Err(CliError::failed(format!("unexpected reply to FUNCTION DUMP: {other:?}")));
+        }
     };
     let libraries = payload.len().checked_sub(FOOTER_BYTES).map(|end| &payload[..end]);
     let libraries = libraries.ok_or_else(|| {
-        Stop::failed("the reply to FUNCTION DUMP is too short. No file was written")
+        CliError::failed("the reply to FUNCTION DUMP is too short. No file was written")
     })?;
     let mut bytes = Vec::new();
-    let mut rdb = RdbWriter::new(Reads::Redis70, 0, &mut bytes);
+    let mut rdb = RdbWriter::new(RdbCompatibility::Redis70, 0, &mut bytes);
     rdb.libraries(libraries, &mut bytes);
     rdb.end(&mut bytes);
     let count = save(&file, |out| {
-        out.write_all(&bytes).map_err(|why| cannot_write(&file, &why)).map(|()| bytes.len() as u64)
+        out.write_all(&bytes)
+            .map_err(|error| cannot_write(&file, &error))
+            .map(|()| bytes.len() as u64)
     })?;
-    complain(&format!("Transfer finished with success after {count} bytes"));
+    print_error(&format!("Transfer finished with success after {count} bytes"));
     Ok(())
 }
 
-/// `steadfast backup`: the same, and the file is read again.
+/// Runs `steadfast backup`: downloads the RDB file, then reads it back to verify it.
 pub(crate) fn backup(args: &BackupArgs) -> ExitCode {
     let mut options = Options::default();
-    options.place.host.clone_from(&args.node.host);
-    options.place.port = args.node.port;
-    options.place.tls = args.node.tls.clone();
+    options.endpoint.host.clone_from(&args.node.host);
+    options.endpoint.port = args.node.port;
+    options.endpoint.tls = args.node.tls.clone();
     options.user = args.node.user.clone().map(String::into_bytes);
     options.password = password(args.node.password.as_ref()).map(String::into_bytes);
     let mut session = Session::new(options);
@@ -104,135 +114,142 @@ pub(crate) fn backup(args: &BackupArgs) -> ExitCode {
             return Ok(());
         }
         let shown = args.file.display();
-        let keys = keys_in(&args.file).map_err(|why| {
-            Stop::failed(format!(
-                "{shown} was written, but can't be read again: {why}. Do not rely on it"
+        let keys = count_keys(&args.file).map_err(|error| {
+            CliError::failed(format!(
+                "{shown} was written, but failed verification: {error}. Do not rely on it"
             ))
         })?;
-        say(format!("wrote {keys} keys to {shown}, {bytes} bytes\n"))
+        write_stdout(format!("wrote {keys} keys to {shown}, {bytes} bytes\n"))
     });
     match checked {
         Ok(()) => ExitCode::SUCCESS,
-        Err(stop) => {
-            stop.tell();
-            ExitCode::from(stop.code)
+        Err(error) => {
+            error.report();
+            ExitCode::from(error.code)
         }
     }
 }
 
-/// Counts them, and holds the file against its checksum.
-fn keys_in(file: &Path) -> Result<u64, Box<dyn Error>> {
-    let mut input = Input::new(File::open(file)?, 0);
+/// Counts the keys in an RDB file and verifies its checksum.
+fn count_keys(file: &Path) -> Result<u64, Box<dyn Error>> {
+    let mut input = InputReader::new(File::open(file)?, 0);
     let mut reader = RdbReader::new(&mut input)?;
     let mut keys = 0;
     while let Some(item) = reader.next_item()? {
-        keys += u64::from(matches!(item, Item::Key(_) | Item::Foreign { .. }));
+        keys += u64::from(matches!(item, RdbItem::Key(_) | RdbItem::Unsupported { .. }));
     }
     Ok(keys)
 }
 
-/// Has the server send its state, and writes that; answers how long it is, and whether a mark said where it ends.
+/// Downloads the RDB data to `file`. Returns its size in bytes, and whether it ended with an EOF
+/// marker.
 fn fetch(
     session: &mut Session,
     file: &Path,
-    tell: impl FnOnce(&Length),
-) -> Result<(u64, bool), Stop> {
+    on_start: impl FnOnce(&TransferLength),
+) -> Result<(u64, bool), CliError> {
     for [option, value] in [["capa", "eof"], ["rdb-only", "1"]] {
-        // An old server may know neither, and sends its state all the same.
+        // An old server may reject these options, but still sends its data.
         if let Frame::Error(text) = session.call(&["REPLCONF", option, value])? {
-            complain(&format!("REPLCONF {option} error: {}", String::from_utf8_lossy(&text)));
+            print_error(&format!("REPLCONF {option} error: {}", String::from_utf8_lossy(&text)));
         }
     }
     session.send(&["SYNC"])?;
     let input = session.raw()?;
-    let length = announced(input)?;
-    tell(&length);
+    let length = read_transfer_header(input)?;
+    on_start(&length);
     let bytes = save(file, |mut out| copy(input, &length, &mut out, file))?;
-    Ok((bytes, matches!(length, Length::Mark(_))))
+    Ok((bytes, matches!(length, TransferLength::Mark(_))))
 }
 
-/// Writes a file, which has its name once all of it is there.
-fn save(file: &Path, write: impl FnOnce(&mut dyn Write) -> Result<u64, Stop>) -> Result<u64, Stop> {
+/// Writes `file` atomically through a temporary file, or writes to standard output for `-`.
+fn save(
+    file: &Path,
+    write: impl FnOnce(&mut dyn Write) -> Result<u64, CliError>,
+) -> Result<u64, CliError> {
     if file.as_os_str() == STANDARD_OUTPUT {
         return write(&mut io::stdout().lock());
     }
-    let mut part = file.as_os_str().to_owned();
-    part.push(".part");
-    let part = PathBuf::from(part);
-    let unwritten = |why: io::Error| cannot_write(file, &why);
-    let mut out = create_private_file(&part).map_err(unwritten)?;
+    let mut temp_path = file.as_os_str().to_owned();
+    temp_path.push(".part");
+    let part = PathBuf::from(temp_path);
+    let write_error = |error: io::Error| cannot_write(file, &error);
+    let mut out = create_private_file(&part).map_err(write_error)?;
     let written = write(&mut out).and_then(|bytes| {
-        let named = out.sync_all().and_then(|()| fs::rename(&part, file));
-        named.map_err(unwritten).map(|()| bytes)
+        let renamed = out.sync_all().and_then(|()| fs::rename(&part, file));
+        renamed.map_err(write_error).map(|()| bytes)
     });
     if written.is_err() {
-        let _ = fs::remove_file(&part); // it is of no use
+        let _ = fs::remove_file(&part); // best-effort cleanup
     }
     written
 }
 
-fn cannot_write(file: &Path, why: &io::Error) -> Stop {
-    Stop::failed(format!("cannot write {}: {}", file.display(), plain(why)))
+fn cannot_write(file: &Path, error: &io::Error) -> CliError {
+    CliError::failed(format!("cannot write {}: {}", file.display(), io_error_message(error)))
 }
 
-/// What the server says before its state. While it prepares that, it sends empty lines.
-fn announced(input: &mut impl BufRead) -> Result<Length, Stop> {
+/// Reads the header of the transfer. Skips the empty lines that the server sends while it prepares
+/// the data.
+fn read_transfer_header(input: &mut impl BufRead) -> Result<TransferLength, CliError> {
     const LINE_BYTES_MAX: u64 = 64 << 10;
     loop {
         let mut line = Vec::new();
         let read = input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
-        if read.map_err(|why| Stop::lost(&why))? == 0 {
-            return Err(Stop::lost(&io::ErrorKind::UnexpectedEof.into()));
+        if read.map_err(|error| CliError::connection_lost(&error))? == 0 {
+            return Err(CliError::connection_lost(&io::ErrorKind::UnexpectedEof.into()));
         }
         let line = line.trim_ascii_end();
         let text = String::from_utf8_lossy(line);
         if let Some(mark) = line.strip_prefix(b"$EOF:").filter(|it| it.len() == END_MARK_BYTES) {
-            return Ok(Length::Mark(mark.to_vec()));
+            return Ok(TransferLength::Mark(mark.to_vec()));
         }
         if let Some(length) = text.strip_prefix('$').and_then(|text| text.parse().ok()) {
-            return Ok(Length::Bytes(length));
+            return Ok(TransferLength::Bytes(length));
         }
         if !line.is_empty() {
-            let why = text.strip_prefix('-').unwrap_or(&text);
-            return Err(Stop::failed(format!("SYNC with master failed: {why}")));
+            let error = text.strip_prefix('-').unwrap_or(&text);
+            return Err(CliError::failed(format!("SYNC with master failed: {error}")));
         }
     }
 }
 
-/// Copies the state to its end; answers its length.
+/// Copies the RDB data to `out` and returns its size in bytes.
 fn copy(
     input: &mut impl Read,
-    length: &Length,
+    length: &TransferLength,
     out: &mut impl Write,
     file: &Path,
-) -> Result<u64, Stop> {
-    let (mut buffer, mut held, mut written) = (vec![0; 64 << 10], Vec::new(), 0);
+) -> Result<u64, CliError> {
+    let (mut buffer, mut pending, mut written) = (vec![0; 64 << 10], Vec::new(), 0);
     loop {
-        let (is_end, kept) = match length {
-            Length::Bytes(bytes) => (written + held.len() as u64 == *bytes, 0),
-            Length::Mark(mark) => (held.ends_with(mark), END_MARK_BYTES),
+        let (is_end, reserved) = match length {
+            TransferLength::Bytes(bytes) => (written + pending.len() as u64 == *bytes, 0),
+            TransferLength::Mark(mark) => (pending.ends_with(mark), END_MARK_BYTES),
         };
-        // What may be the mark, or its beginning, is not written yet.
-        let certain = held.len().saturating_sub(kept);
-        let wrote = out.write_all(&held[..certain]);
-        wrote.map_err(|why| cannot_write(file, &why))?;
-        written += certain as u64;
-        held.drain(..certain);
+        // Hold back the trailing bytes, because they may be part of the marker.
+        let writable = pending.len().saturating_sub(reserved);
+        let wrote = out.write_all(&pending[..writable]);
+        wrote.map_err(|error| cannot_write(file, &error))?;
+        written += writable as u64;
+        pending.drain(..writable);
         if is_end {
-            out.flush().map_err(|why| cannot_write(file, &why))?;
+            out.flush().map_err(|error| cannot_write(file, &error))?;
             return Ok(written);
         }
         let wanted = match length {
-            Length::Bytes(bytes) => (*bytes - written).min(buffer.len() as u64) as usize,
-            Length::Mark(_) => buffer.len(),
+            TransferLength::Bytes(bytes) => (*bytes - written).min(buffer.len() as u64) as usize,
+            TransferLength::Mark(_) => buffer.len(),
         };
-        let read = input.read(&mut buffer[..wanted]).map_err(|why| Stop::lost(&why))?;
+        let read =
+            input.read(&mut buffer[..wanted]).map_err(|error| CliError::connection_lost(&error))?;
         if read == 0 {
-            return Err(Stop::failed(format!(
-                "the server ended the connection after {written} bytes, and before the end. No file was written; its log may say why"
+            return Err(CliError::failed(format!(
+                "the server closed the connection after {written} bytes, before the transfer was \
+                 complete. No file was written. Check the server's log"
             )));
         }
-        held.extend_from_slice(&buffer[..read]);
+        pending.extend_from_slice(&buffer[..read]);
     }
 }
 
@@ -240,10 +257,10 @@ fn copy(
 mod tests {
     use super::*;
 
-    /// Hands out one byte at a time, or many.
-    struct Pieces<'a>(&'a [u8], usize);
+    /// A reader that returns at most the given number of bytes per read.
+    struct ChunkedReader<'a>(&'a [u8], usize);
 
-    impl Read for Pieces<'_> {
+    impl Read for ChunkedReader<'_> {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
             let count = self.1.min(buffer.len()).min(self.0.len());
             let (now, rest) = self.0.split_at(count);
@@ -253,23 +270,27 @@ mod tests {
         }
     }
 
-    /// The end is found however the bytes come; what looks like its beginning is part of the state, and without it there is no file.
+    /// A partial marker is treated as data, and a truncated transfer is an error.
     #[test]
-    fn the_end_is_found() {
+    fn copy_finds_the_end_for_any_chunk_size() {
         let mark = b"0123456789012345678901234567890123456789".to_vec();
         let state = [b"state 0123456789 ", &mark[..30], b" more"].concat();
         let sent = [&state[..], &mark].concat();
-        for (length, sent) in
-            [(Length::Mark(mark.clone()), &sent), (Length::Bytes(state.len() as u64), &state)]
-        {
-            for at_once in [1, 7, 39, 40, 41, 1000] {
+        for (length, sent) in [
+            (TransferLength::Mark(mark.clone()), &sent),
+            (TransferLength::Bytes(state.len() as u64), &state),
+        ] {
+            for chunk_size in [1, 7, 39, 40, 41, 1000] {
                 let mut out = Vec::new();
                 let file = Path::new("dump.rdb");
-                let copied = copy(&mut Pieces(sent, at_once), &length, &mut out, file);
-                assert_eq!(copied.expect("it is whole"), state.len() as u64);
+                let copied = copy(&mut ChunkedReader(sent, chunk_size), &length, &mut out, file);
+                assert_eq!(copied.expect("the transfer is complete"), state.len() as u64);
                 assert_eq!(out, state);
                 let cut = &sent[..sent.len() - 1];
-                assert!(copy(&mut Pieces(cut, at_once), &length, &mut Vec::new(), file).is_err());
+                assert!(
+                    copy(&mut ChunkedReader(cut, chunk_size), &length, &mut Vec::new(), file)
+                        .is_err()
+                );
             }
         }
     }

@@ -1,17 +1,19 @@
-//! `help`, and what the prompt knows of commands. The server that is asked says it, so that hints fit it; without one, this release does.
+//! The `help` command, and the command documentation used for hints and completion. The
+//! documentation is fetched from the connected server so that it matches that server. The built-in
+//! command table is the fallback.
 
 use steadfast_server::commands::command_docs;
 use steadfast_server::resp::{Frame, FrameReader, Protocol, encode};
 
-use super::print::say;
+use super::print::write_stdout;
 use super::session::Session;
 use super::syntax::Syntax;
-use super::{Stop, version};
+use super::{CliError, version};
 
-/// A command, or a subcommand.
+/// The documentation of a command or subcommand.
 #[derive(Debug)]
-pub(super) struct Entry {
-    /// In capitals.
+pub(super) struct CommandDoc {
+    /// The command name and any subcommand name, in upper case.
     pub(crate) name: Vec<String>,
     pub(super) syntax: Syntax,
     summary: String,
@@ -19,50 +21,53 @@ pub(super) struct Entry {
     group: String,
 }
 
-impl Entry {
-    fn is_named(&self, words: &[Vec<u8>]) -> bool {
-        let alike = |(own, word): (&String, &Vec<u8>)| own.as_bytes().eq_ignore_ascii_case(word);
-        self.name.iter().zip(words).all(alike)
+impl CommandDoc {
+    fn matches_name(&self, args: &[Vec<u8>]) -> bool {
+        let matches = |(part, arg): (&String, &Vec<u8>)| part.as_bytes().eq_ignore_ascii_case(arg);
+        self.name.iter().zip(args).all(matches)
     }
 }
 
-/// Commands in the order of their names.
+/// The documentation of all commands, sorted by name.
 #[derive(Debug, Default)]
-pub(super) struct Docs(pub(super) Vec<Entry>);
+pub(super) struct CommandDocs(pub(super) Vec<CommandDoc>);
 
-/// Whether a command is not for the server.
-pub(super) fn is_help(word: &[u8]) -> bool {
-    word.eq_ignore_ascii_case(b"help") || word == b"?"
+/// Returns whether this is the `help` command, which is handled locally.
+pub(super) fn is_help(arg: &[u8]) -> bool {
+    arg.eq_ignore_ascii_case(b"help") || arg == b"?"
 }
 
-impl Docs {
-    /// What the server tells; without one, or where it tells nothing, what this release knows.
+impl CommandDocs {
+    /// Fetches `COMMAND DOCS` from the server, and falls back to the built-in documentation.
     pub(super) fn load(session: &mut Session) -> Self {
         if session.is_connected()
-            && let Ok(answer @ (Frame::Map(_) | Frame::Array(_))) =
+            && let Ok(reply @ (Frame::Map(_) | Frame::Array(_))) =
                 session.call(&["COMMAND", "DOCS"])
         {
-            return Self::of(answer);
+            return Self::from_reply(reply);
         }
-        let mut own = Vec::new();
-        encode(&command_docs(), Protocol::Resp3, &mut own);
-        Self::of(FrameReader::new(&*own).read().expect("the encoder writes a whole reply"))
+        let mut encoded = Vec::new();
+        encode(&command_docs(), Protocol::Resp3, &mut encoded);
+        Self::from_reply(
+            FrameReader::new(&*encoded).read().expect("the encoder writes a complete reply"),
+        )
     }
 
-    fn of(answer: Frame) -> Self {
+    fn from_reply(reply: Frame) -> Self {
         let mut entries = Vec::new();
-        add(answer, &mut entries);
+        add_entries(reply, &mut entries);
         entries.sort_by(|one, other| one.name.cmp(&other.name));
         Self(entries)
     }
 
-    /// The command that a line begins with, by as many words as fit.
-    pub(super) fn find(&self, words: &[Vec<u8>]) -> Option<&Entry> {
-        let fitting = self.0.iter().filter(|it| it.name.len() <= words.len() && it.is_named(words));
-        fitting.max_by_key(|entry| entry.name.len())
+    /// Returns the command with the longest name that is a prefix of `args`.
+    pub(super) fn find(&self, args: &[Vec<u8>]) -> Option<&CommandDoc> {
+        let matching =
+            self.0.iter().filter(|it| it.name.len() <= args.len() && it.matches_name(args));
+        matching.max_by_key(|entry| entry.name.len())
     }
 
-    /// The groups of commands.
+    /// Returns the sorted names of the command groups.
     pub(super) fn groups(&self) -> Vec<&str> {
         let mut groups: Vec<&str> = self.0.iter().map(|entry| &*entry.group).collect();
         groups.sort_unstable();
@@ -71,28 +76,28 @@ impl Docs {
     }
 }
 
-/// Adds commands by name, and their subcommands.
-fn add(answer: Frame, entries: &mut Vec<Entry>) {
+/// Appends the commands and subcommands of a `COMMAND DOCS` reply to `entries`.
+fn add_entries(reply: Frame, entries: &mut Vec<CommandDoc>) {
     let text =
-        |answer: &Frame| String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned();
-    let mut all = answer.into_elements().into_iter();
-    while let (Some(name), Some(about)) = (all.next(), all.next()) {
+        |frame: &Frame| String::from_utf8_lossy(frame.text().unwrap_or_default()).into_owned();
+    let mut all = reply.into_elements().into_iter();
+    while let (Some(name), Some(docs)) = (all.next(), all.next()) {
         let name = text(&name).to_ascii_uppercase();
-        let mut entry = Entry {
+        let mut entry = CommandDoc {
             name: name.split('|').map(str::to_owned).collect(),
-            syntax: Syntax::nothing(),
+            syntax: Syntax::empty(),
             summary: String::new(),
             since: String::new(),
             group: String::new(),
         };
-        let mut fields = about.into_elements().into_iter();
+        let mut fields = docs.into_elements().into_iter();
         while let (Some(field), Some(value)) = (fields.next(), fields.next()) {
             match &*text(&field) {
                 "summary" => entry.summary = text(&value),
                 "since" => entry.since = text(&value),
                 "group" => entry.group = text(&value),
-                "arguments" => entry.syntax = Syntax::of_docs(value),
-                "subcommands" => add(value, entries),
+                "arguments" => entry.syntax = Syntax::from_docs(value),
+                "subcommands" => add_entries(value, entries),
                 _ => {}
             }
         }
@@ -100,24 +105,24 @@ fn add(answer: Frame, entries: &mut Vec<Entry>) {
     }
 }
 
-/// Prints help about commands, a group (`@string`), or the prompt.
-pub(super) fn help(session: &mut Session, about: &[Vec<u8>]) -> Result<(), Stop> {
-    let Some(first) = about.first() else { return say(general()) };
+/// Prints help for a command or a group (`@string`), or general help if there is no topic.
+pub(super) fn help(session: &mut Session, topic: &[Vec<u8>]) -> Result<(), CliError> {
+    let Some(first) = topic.first() else { return write_stdout(general_help()) };
     if !session.is_connected() {
-        let _ = session.connect(); // help is there without a server
+        let _ = session.connect(); // help also works offline
     }
-    let docs = Docs::load(session);
+    let docs = CommandDocs::load(session);
     let mut out = Vec::new();
     let group = first.strip_prefix(b"@");
     for entry in &docs.0 {
-        let is_meant = match group {
+        let is_selected = match group {
             Some(group) => entry.group.as_bytes().eq_ignore_ascii_case(group),
-            None => about.len() <= entry.name.len() && entry.is_named(about),
+            None => topic.len() <= entry.name.len() && entry.matches_name(topic),
         };
-        if !is_meant {
+        if !is_selected {
             continue;
         }
-        let (name, syntax) = (entry.name.join(" "), entry.syntax.shown());
+        let (name, syntax) = (entry.name.join(" "), entry.syntax.to_notation());
         out.push(format!("\r\n  \x1b[1m{name}\x1b[0m \x1b[90m{syntax}\x1b[0m\r\n"));
         out.push(format!("  \x1b[33msummary:\x1b[0m {}\r\n", entry.summary));
         out.push(format!("  \x1b[33msince:\x1b[0m {}\r\n", entry.since));
@@ -125,23 +130,13 @@ pub(super) fn help(session: &mut Session, about: &[Vec<u8>]) -> Result<(), Stop>
             out.push(format!("  \x1b[33mgroup:\x1b[0m {}\r\n", entry.group));
         }
     }
-    say(out.concat() + "\r\n")
+    write_stdout(out.concat() + "\r\n")
 }
 
-fn general() -> String {
+fn general_help() -> String {
     let version = version();
     format!(
-        "redis-cli {version}
-To get help about Redis commands type:
-      \"help @<group>\" to get a list of commands in <group>
-      \"help <command>\" for help on <command>
-      \"help <tab>\" to get a list of possible help topics
-      \"quit\" to exit
-
-To set redis-cli preferences:
-      \":set hints\" enable online hints
-      \":set nohints\" disable online hints
-Set your preferences in ~/.redisclirc
+        "redis-cli {version}\nCommands:\n  help <command>    Show the syntax and summary of a command\n  help @<group>     Show all commands in a group\n  help <tab>        Cycle through the help topics\n  quit              Leave the prompt\n\nPreferences (add them to ~/.redisclirc to keep them):\n  :set hints        Show argument hints while typing\n  :set nohints      Hide argument hints
 "
     )
 }

@@ -1,23 +1,24 @@
-//! The lines that were typed at the prompt, in a file of their own: one a line, as redis-cli keeps them. What holds a password is
-//! remembered while the prompt is open, and never written.
+//! The prompt's history file, with one command per line as in redis-cli. Commands that may contain
+//! a password can be recalled during the session, but are never written to the file.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Lines that are kept.
+/// The maximum number of lines to keep.
 pub(super) const LINES_MAX: usize = 100;
 
-/// A file of the user's: the one that the environment names, or `name` at home. `/dev/null` stands for none.
+/// Returns the path in the environment variable `variable`, falling back to the file `name` in the
+/// home directory. Returns `None` for `/dev/null`.
 pub(super) fn dotfile(variable: &str, name: &str) -> Option<PathBuf> {
-    let some = |variable: &str| std::env::var_os(variable).filter(|path| !path.is_empty());
-    let named = some(variable).map(PathBuf::from);
-    let path = named.or_else(|| Some(Path::new(&some("HOME")?).join(name)))?;
+    let env_var = |variable: &str| std::env::var_os(variable).filter(|path| !path.is_empty());
+    let from_env = env_var(variable).map(PathBuf::from);
+    let path = from_env.or_else(|| Some(Path::new(&env_var("HOME")?).join(name)))?;
     (path != Path::new("/dev/null")).then_some(path)
 }
 
-/// See the file's head.
+/// The command history that is saved between sessions.
 #[derive(Debug)]
 pub(super) struct History {
     path: Option<PathBuf>,
@@ -25,33 +26,34 @@ pub(super) struct History {
 }
 
 impl History {
-    /// What was typed before.
+    /// Loads the history from `path`.
     pub(super) fn load(path: Option<PathBuf>) -> Self {
         let (path, text) = match path.as_ref().map(fs::read) {
             Some(Ok(text)) => (path, text),
             Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => (path, Vec::new()),
-            _ => (None, Vec::new()), // saving would replace the lines that could not be read
+            _ => (None, Vec::new()), // disable saving, which would overwrite the unreadable file
         };
         let text = String::from_utf8_lossy(&text);
         let lines = text.lines().map(|line| line.trim_end_matches('\r').to_owned()).collect();
-        let mut own = Self { path, lines };
-        own.shorten();
-        own
+        let mut history = Self { path, lines };
+        history.truncate();
+        history
     }
 
-    fn shorten(&mut self) {
-        let surplus = self.lines.len().saturating_sub(LINES_MAX);
-        self.lines.drain(..surplus);
+    fn truncate(&mut self) {
+        let excess = self.lines.len().saturating_sub(LINES_MAX);
+        self.lines.drain(..excess);
     }
 
-    /// Keeps a line, unless it is the last one again, or holds a secret.
-    pub(super) fn add(&mut self, line: &str, words: &[Vec<u8>]) {
-        if is_secret(words) || self.lines.last().is_some_and(|last| last == line) {
+    /// Appends a line and saves the file, unless the line repeats the previous one or may contain a
+    /// password.
+    pub(super) fn add(&mut self, line: &str, args: &[Vec<u8>]) {
+        if may_contain_password(args) || self.lines.last().is_some_and(|last| last == line) {
             return;
         }
         self.lines.push(line.to_owned());
-        self.shorten();
-        let _ = self.save(); // a home that can't be written is no reason to stop
+        self.truncate();
+        let _ = self.save(); // an unwritable history file is not fatal
     }
 
     fn save(&self) -> io::Result<()> {
@@ -62,7 +64,7 @@ impl History {
     }
 }
 
-/// Settings whose values are secrets, or half of one.
+/// Settings whose values are passwords or user names.
 const SECRETS: [&str; 8] = [
     "masterauth",
     "masteruser",
@@ -74,14 +76,13 @@ const SECRETS: [&str; 8] = [
     "auth-pass",
 ];
 
-/// Whether a command may hold a password.
-fn is_secret(words: &[Vec<u8>]) -> bool {
-    let words: Vec<String> =
-        words.iter().map(|word| String::from_utf8_lossy(word).to_ascii_lowercase()).collect();
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    match &*words {
+fn may_contain_password(args: &[Vec<u8>]) -> bool {
+    let lowercase: Vec<String> =
+        args.iter().map(|arg| String::from_utf8_lossy(arg).to_ascii_lowercase()).collect();
+    let args: Vec<&str> = lowercase.iter().map(String::as_str).collect();
+    match &*args {
         ["auth", ..] | ["acl", "setuser" | "deluser" | "getuser", ..] => true,
-        ["config" | "sentinel", rest @ ..] => rest.iter().any(|word| SECRETS.contains(word)),
+        ["config" | "sentinel", rest @ ..] => rest.iter().any(|arg| SECRETS.contains(arg)),
         ["hello", rest @ ..] => rest.contains(&"auth"),
         ["migrate", rest @ ..] => rest.contains(&"auth") || rest.contains(&"auth2"),
         _ => false,
@@ -90,21 +91,22 @@ fn is_secret(words: &[Vec<u8>]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use steadfast_core::base::quoting::words;
+    use steadfast_core::base::quoting::split_args;
 
     use super::*;
 
-    /// A history file that cannot be read is not replaced, and one that is missing is created.
     #[test]
-    fn an_unreadable_file_is_left_alone() {
-        let dir = tempfile::tempdir().expect("there is room");
+    fn unreadable_history_file_is_not_overwritten() {
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         assert_eq!(History::load(Some(dir.path().into())).path, None);
         assert!(History::load(Some(dir.path().join("missing"))).path.is_some());
     }
 
     #[test]
-    fn secrets_are_known() {
-        let secret = |line: &str| is_secret(&words(line.as_bytes()).expect("it is well quoted"));
+    fn commands_with_passwords_are_detected() {
+        let secret = |line: &str| {
+            may_contain_password(&split_args(line.as_bytes()).expect("the quoting is valid"))
+        };
         for line in [
             "AUTH x",
             "acl SETUSER a >x",

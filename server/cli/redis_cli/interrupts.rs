@@ -1,4 +1,5 @@
-//! Ctrl-C where it does not simply end the tool: at the prompt it ends MONITOR and SUBSCRIBE, and long searches print what they have found.
+//! Ctrl-C handling. At the prompt, Ctrl-C ends MONITOR and SUBSCRIBE. During a long scan, it stops
+//! the scan and the partial results are printed.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,70 +9,74 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::client::Socket;
 
-/// See the file's head.
+/// A handle to the SIGINT handler.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Interrupts(Arc<Shared>);
+pub(super) struct Interrupts(Arc<InterruptState>);
 
 #[derive(Debug, Default)]
-struct Shared {
-    was_hit: AtomicBool,
-    /// What is ended by the next one.
-    listening: Mutex<Option<Socket>>,
-    /// Whether the first one is only noted where nothing listens.
-    are_noted: bool,
+struct InterruptState {
+    interrupted: AtomicBool,
+    /// The socket to shut down on the next interrupt.
+    socket_to_close: Mutex<Option<Socket>>,
+    /// If set, the first interrupt sets a flag instead of exiting the process. Applies only when no
+    /// socket is registered.
+    defers_first: bool,
 }
 
 impl Interrupts {
-    /// For a search: the first one is noted, the second ends the process.
-    pub(super) fn noted() -> io::Result<Self> {
-        Self::watched(Shared { are_noted: true, ..Shared::default() })
+    /// Installs a handler for scans. The first interrupt sets a flag, and the second exits the
+    /// process.
+    pub(super) fn deferred() -> io::Result<Self> {
+        Self::install(InterruptState { defers_first: true, ..InterruptState::default() })
     }
 
-    /// For a prompt: one ends what listens, or the process.
-    pub(super) fn of_prompt() -> io::Result<Self> {
-        Self::watched(Shared::default())
+    /// Installs a handler for the prompt. An interrupt shuts down the registered socket, or exits
+    /// the process if there is none.
+    pub(super) fn for_prompt() -> io::Result<Self> {
+        Self::install(InterruptState::default())
     }
 
-    fn watched(shared: Shared) -> io::Result<Self> {
-        let shared = Arc::new(shared);
+    fn install(initial_state: InterruptState) -> io::Result<Self> {
+        let shared = Arc::new(initial_state);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let entered = runtime.enter();
         let mut signals = signal(SignalKind::interrupt())?;
         drop(entered);
-        let own = Arc::clone(&shared);
+        let state = Arc::clone(&shared);
         std::thread::spawn(move || {
             runtime.block_on(async {
                 while signals.recv().await.is_some() {
-                    own.hit();
+                    state.on_signal();
                 }
             });
         });
         Ok(Self(shared))
     }
 
-    /// Whether there was one since the last time that this was asked.
-    pub(crate) fn take(&self) -> bool {
-        self.0.was_hit.swap(false, Ordering::SeqCst)
+    /// Returns whether an interrupt has occurred, and clears the flag.
+    pub(crate) fn check_and_clear(&self) -> bool {
+        self.0.interrupted.swap(false, Ordering::SeqCst)
     }
 
-    /// Whether there was one.
-    pub(super) fn was_hit(&self) -> bool {
-        self.0.was_hit.load(Ordering::SeqCst)
+    /// Returns whether an interrupt has occurred.
+    pub(super) fn interrupted(&self) -> bool {
+        self.0.interrupted.load(Ordering::SeqCst)
     }
 
-    /// Has the next one end this socket, or nothing.
-    pub(super) fn end(&self, socket: Option<Socket>) {
-        *self.0.listening.lock().unwrap_or_else(PoisonError::into_inner) = socket;
+    /// Sets or clears the socket that the next interrupt shuts down.
+    pub(super) fn set_socket_to_close(&self, socket: Option<Socket>) {
+        *self.0.socket_to_close.lock().unwrap_or_else(PoisonError::into_inner) = socket;
     }
 }
 
-impl Shared {
-    fn hit(&self) {
-        let listening = self.listening.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let was_hit = self.was_hit.swap(true, Ordering::SeqCst);
-        match listening {
-            Some(socket) => socket.end(),
-            None if self.are_noted && !was_hit => {}
+impl InterruptState {
+    fn on_signal(&self) {
+        let socket_to_close =
+            self.socket_to_close.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let interrupted = self.interrupted.swap(true, Ordering::SeqCst);
+        match socket_to_close {
+            Some(socket) => socket.shutdown(),
+            None if self.defers_first && !interrupted => {}
             None => std::process::exit(1),
         }
     }

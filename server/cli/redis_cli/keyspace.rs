@@ -1,59 +1,59 @@
-//! Modes that go through all keys: `--scan`, `--bigkeys`, `--memkeys` and `--hotkeys`. They read, and ask for little at a time.
+//! The modes that scan all keys: `--scan`, `--bigkeys`, `--memkeys` and `--hotkeys`. They are
+//! read-only and work in small batches.
 
 use std::thread::sleep;
 
 use steadfast_core::base::quoting::quoted;
 use steadfast_server::resp::Frame;
 
-use super::Stop;
+use super::CliError;
 use super::interrupts::Interrupts;
-use super::print::{Form, complain, say};
+use super::print::{OutputFormat, print_error, write_stdout};
 use super::session::Session;
 
-/// After so many steps there is a pause, if one was asked for.
+/// With `-i`, the scan pauses after this many `SCAN` calls.
 const STEPS_BETWEEN_PAUSES: u64 = 100;
-/// How often a search tells how far it is.
-const KEYS_BETWEEN_NEWS: u64 = 1_000_000;
-/// How many of the hottest keys are told.
-const HOTTEST: usize = 16;
+const KEYS_PER_PROGRESS_LINE: u64 = 1_000_000;
+/// The number of keys that `--hotkeys` reports.
+const HOT_KEYS_MAX: usize = 16;
 
-/// Steps through the keys.
-struct Walk {
+/// Iterates over the keyspace with `SCAN`.
+struct KeyScanner {
     cursor: Vec<u8>,
     steps: u64,
     interrupts: Option<Interrupts>,
 }
 
-impl Walk {
+impl KeyScanner {
     fn new() -> Self {
-        Self { cursor: b"0".into(), steps: 0, interrupts: Interrupts::noted().ok() }
+        Self { cursor: b"0".into(), steps: 0, interrupts: Interrupts::deferred().ok() }
     }
 
     fn is_interrupted(&self) -> bool {
-        self.interrupts.as_ref().is_some_and(Interrupts::was_hit)
+        self.interrupts.as_ref().is_some_and(Interrupts::interrupted)
     }
 
-    /// Some keys; none after the last ones.
-    fn step(&mut self, session: &mut Session) -> Result<Option<Vec<Vec<u8>>>, Stop> {
+    /// Returns the next batch of keys, or `None` at the end or after an interrupt.
+    fn next_batch(&mut self, session: &mut Session) -> Result<Option<Vec<Vec<u8>>>, CliError> {
         if self.steps > 0 && (self.cursor == b"0" || self.is_interrupted()) {
             return Ok(None);
         }
-        let mut words = vec![b"SCAN".to_vec(), self.cursor.clone()];
+        let mut args = vec![b"SCAN".to_vec(), self.cursor.clone()];
         if let Some(pattern) = &session.options.pattern {
-            words.extend([b"MATCH".to_vec(), pattern.clone()]);
+            args.extend([b"MATCH".to_vec(), pattern.clone()]);
         }
-        words.extend([b"COUNT".to_vec(), session.options.count.to_string().into_bytes()]);
-        let mut parts = match session.call(&words)? {
+        args.extend([b"COUNT".to_vec(), session.options.count.to_string().into_bytes()]);
+        let mut parts = match session.call(&args)? {
             Frame::Error(text) => {
                 let text = String::from_utf8_lossy(&text);
-                return Err(Stop::failed(format!("SCAN error: {text}")));
+                return Err(CliError::failed(format!("SCAN error: {text}")));
             }
-            answer => answer.into_elements().into_iter(),
+            reply => reply.into_elements().into_iter(),
         };
         let (Some(Frame::Bulk(cursor)), Some(keys), None) =
             (parts.next(), parts.next(), parts.next())
         else {
-            return Err(Stop::failed("The server's answer to SCAN is none"));
+            return Err(CliError::failed("Invalid reply to SCAN"));
         };
         (self.cursor, self.steps) = (cursor, self.steps + 1);
         let key = |key: Frame| key.text().map(<[u8]>::to_vec);
@@ -68,56 +68,56 @@ impl Walk {
 }
 
 /// Prints all keys.
-pub(super) fn scan(session: &mut Session) -> Result<(), Stop> {
-    let mut walk = Walk::new();
-    while let Some(keys) = walk.step(session)? {
+pub(super) fn scan(session: &mut Session) -> Result<(), CliError> {
+    let mut scanner = KeyScanner::new();
+    while let Some(keys) = scanner.next_batch(session)? {
         let mut out = Vec::new();
         for key in keys {
-            let for_people = session.options.printer.form == Form::Standard;
-            out.extend(if for_people { quoted(&key) } else { key });
+            let is_formatted = session.options.printer.format == OutputFormat::Standard;
+            out.extend(if is_formatted { quoted(&key) } else { key });
             out.push(b'\n');
         }
-        say(out)?;
+        write_stdout(out)?;
         sleep(session.options.interval);
     }
     Ok(())
 }
 
-/// Asks the same of many keys at once.
-fn ask_all(session: &mut Session, commands: &[Vec<Vec<u8>>]) -> Result<Vec<Frame>, Stop> {
+/// Pipelines the commands and returns their replies.
+fn pipeline(session: &mut Session, commands: &[Vec<Vec<u8>>]) -> Result<Vec<Frame>, CliError> {
     for command in commands {
         session.send(command)?;
     }
     commands.iter().map(|_| session.receive()).collect()
 }
 
-fn begin(session: &mut Session, wanted: &str) -> Result<u64, Stop> {
+fn print_header(session: &mut Session, adjective: &str) -> Result<u64, CliError> {
     let total = match session.call(&["DBSIZE"])? {
         Frame::Int(total) => total.unsigned_abs(),
-        answer => {
-            let why = String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned();
-            return Err(Stop::failed(format!("Couldn't determine DBSIZE: {why}")));
+        reply => {
+            let error = String::from_utf8_lossy(reply.text().unwrap_or_default()).into_owned();
+            return Err(CliError::failed(format!("Couldn't determine DBSIZE: {error}")));
         }
     };
-    say(format!(
-        "\n# Scanning the entire keyspace to find {wanted} keys as well as
-# average sizes per key type.  You can use -i 0.1 to sleep 0.1 sec
-# per 100 SCAN commands (not usually needed).\n\n"
+    write_stdout(format!(
+        "\n# Scanning the entire keyspace to find {adjective} keys as well as\n# average sizes \
+         per key type.  You can use -i 0.1 to sleep 0.1 sec\n# per 100 SCAN commands (not usually \
+         needed).\n\n"
     ))?;
     Ok(total)
 }
 
-/// `[12.34%]`
+/// Formats the progress as `[12.34%]`.
 fn progress(sampled: u64, total: u64) -> String {
     let share = if total == 0 { 0.0 } else { 100.0 * sampled as f64 / total as f64 };
     format!("[{share:05.2}%]")
 }
 
-/// What was found of a type.
-struct Kind {
+/// The statistics of one key type.
+struct TypeStats {
     name: String,
-    /// The command that counts its elements, and what they are called.
-    counted_by: Option<&'static str>,
+    /// The command that returns the size of a value, in units of `unit`.
+    length_command: Option<&'static str>,
     unit: &'static str,
     largest: u64,
     largest_key: Option<String>,
@@ -125,15 +125,16 @@ struct Kind {
     total: u64,
 }
 
-impl Kind {
-    fn new(name: &str, counted_by: Option<&'static str>, unit: &'static str) -> Self {
+impl TypeStats {
+    fn new(name: &str, length_command: Option<&'static str>, unit: &'static str) -> Self {
         let name = name.to_owned();
-        Self { name, counted_by, unit, largest: 0, largest_key: None, keys: 0, total: 0 }
+        Self { name, length_command, unit, largest: 0, largest_key: None, keys: 0, total: 0 }
     }
 }
 
-/// In the order in which redis-cli 7.0 tells of them.
-const KINDS: [(&str, &str, &str); 6] = [
+/// `(type name, length command, unit)` for each key type, in the order that redis-cli 7.0 prints
+/// them.
+const KEY_TYPES: [(&str, &str, &str); 6] = [
     ("list", "LLEN", "items"),
     ("hash", "HLEN", "fields"),
     ("string", "STRLEN", "bytes"),
@@ -142,118 +143,123 @@ const KINDS: [(&str, &str, &str); 6] = [
     ("zset", "ZCARD", "members"),
 ];
 
-/// Finds the key of each type with the most elements, or that takes the most memory.
-pub(super) fn largest(session: &mut Session, by_memory: bool) -> Result<(), Stop> {
-    let total = begin(session, "biggest")?;
-    let of_row =
-        |(name, by, unit)| Kind::new(name, Some(by), if by_memory { "bytes" } else { unit });
-    let mut kinds: Vec<Kind> = KINDS.into_iter().map(of_row).collect();
-    let mut walk = Walk::new();
-    let (mut sampled, mut letters, mut shown) = (0, 0, progress(0, total));
-    while let Some(keys) = walk.step(session)? {
-        shown = progress(sampled, total);
-        let sized = sizes(session, &mut kinds, keys, by_memory)?;
+/// Finds the largest key of each type, by element count or by memory usage.
+pub(super) fn largest(session: &mut Session, by_memory: bool) -> Result<(), CliError> {
+    let total = print_header(session, "biggest")?;
+    let new_stats = |(name, command_name, unit)| {
+        TypeStats::new(name, Some(command_name), if by_memory { "bytes" } else { unit })
+    };
+    let mut type_stats: Vec<TypeStats> = KEY_TYPES.into_iter().map(new_stats).collect();
+    let mut scanner = KeyScanner::new();
+    let (mut sampled, mut key_bytes, mut percent) = (0, 0, progress(0, total));
+    while let Some(keys) = scanner.next_batch(session)? {
+        percent = progress(sampled, total);
+        let sized = sizes(session, &mut type_stats, keys, by_memory)?;
         for (key, at, size) in sized {
-            let Some(kind) = kinds.get_mut(at) else { continue };
-            kind.total += size;
-            kind.keys += 1;
-            letters += key.len();
+            let Some(stats) = type_stats.get_mut(at) else { continue };
+            stats.total += size;
+            stats.keys += 1;
+            key_bytes += key.len();
             sampled += 1;
-            if kind.largest < size {
+            if stats.largest < size {
                 let name = String::from_utf8_lossy(&quoted(&key)).into_owned();
-                say(format!(
-                    "{shown} Biggest {:<6} found so far '{name}' with {size} {}\n",
-                    kind.name, kind.unit
+                write_stdout(format!(
+                    "{percent} Biggest {:<6} found so far '{name}' with {size} {}\n",
+                    stats.name, stats.unit
                 ))?;
-                (kind.largest, kind.largest_key) = (size, Some(name));
+                (stats.largest, stats.largest_key) = (size, Some(name));
             }
-            if sampled % KEYS_BETWEEN_NEWS == 0 {
-                say(format!("{shown} Sampled {sampled} keys so far\n"))?;
+            if sampled % KEYS_PER_PROGRESS_LINE == 0 {
+                write_stdout(format!("{percent} Sampled {sampled} keys so far\n"))?;
             }
         }
-        walk.pause(session);
+        scanner.pause(session);
     }
-    let mut out = vec![summary(&walk, &shown, sampled)];
-    let average = if sampled == 0 { 0.0 } else { letters as f64 / sampled as f64 };
-    out.push(format!("Total key length in bytes is {letters} (avg len {average:.2})\n\n"));
-    for kind in &kinds {
-        if let Some(key) = &kind.largest_key {
+    let mut out = vec![summary(&scanner, &percent, sampled)];
+    let average = if sampled == 0 { 0.0 } else { key_bytes as f64 / sampled as f64 };
+    out.push(format!("Total key length in bytes is {key_bytes} (avg len {average:.2})\n\n"));
+    for stats in &type_stats {
+        if let Some(key) = &stats.largest_key {
             out.push(format!(
                 "Biggest {:>6} found '{key}' has {} {}\n",
-                kind.name, kind.largest, kind.unit
+                stats.name, stats.largest, stats.unit
             ));
         }
     }
     out.push("\n".to_owned());
-    for kind in &kinds {
-        let share = if sampled == 0 { 0.0 } else { 100.0 * kind.keys as f64 / sampled as f64 };
-        let average = if kind.keys == 0 { 0.0 } else { kind.total as f64 / kind.keys as f64 };
+    for stats in &type_stats {
+        let share = if sampled == 0 { 0.0 } else { 100.0 * stats.keys as f64 / sampled as f64 };
+        let average = if stats.keys == 0 { 0.0 } else { stats.total as f64 / stats.keys as f64 };
         out.push(format!(
             "{} {}s with {} {} ({share:05.2}% of keys, avg size {average:.2})\n",
-            kind.keys, kind.name, kind.total, kind.unit
+            stats.keys, stats.name, stats.total, stats.unit
         ));
     }
-    say(out.concat())
+    write_stdout(out.concat())
 }
 
-fn summary(walk: &Walk, shown: &str, sampled: u64) -> String {
-    let so_far = if walk.is_interrupted() { format!("{shown} ") } else { String::new() };
+fn summary(scanner: &KeyScanner, percent: &str, sampled: u64) -> String {
+    let so_far = if scanner.is_interrupted() { format!("{percent} ") } else { String::new() };
     format!("\n-------- summary -------\n\n{so_far}Sampled {sampled} keys in the keyspace!\n")
 }
 
-/// Keys with the place of their type among `kinds`, and their size. Those that are gone by now are left out.
+/// Returns `(key, index into type_stats, size)` for each key. Omits keys that no longer exist.
 fn sizes(
     session: &mut Session,
-    kinds: &mut Vec<Kind>,
+    type_stats: &mut Vec<TypeStats>,
     keys: Vec<Vec<u8>>,
     by_memory: bool,
-) -> Result<Vec<(Vec<u8>, usize, u64)>, Stop> {
+) -> Result<Vec<(Vec<u8>, usize, u64)>, CliError> {
     let types: Vec<_> = keys.iter().map(|key| vec![b"TYPE".to_vec(), key.clone()]).collect();
     let mut typed = Vec::new();
-    for (key, answer) in keys.into_iter().zip(ask_all(session, &types)?) {
-        let name = match &answer {
+    for (key, reply) in keys.into_iter().zip(pipeline(session, &types)?) {
+        let name = match &reply {
             Frame::Status(name) => String::from_utf8_lossy(name).into_owned(),
             other => {
-                let why = String::from_utf8_lossy(other.text().unwrap_or_default());
-                return Err(Stop::failed(format!("TYPE returned an error: {why}")));
+                let error = String::from_utf8_lossy(other.text().unwrap_or_default());
+                return Err(CliError::failed(format!("TYPE returned an error: {error}")));
             }
         };
         if name == "none" {
             continue;
         }
-        let at = kinds.iter().position(|kind| kind.name == name).unwrap_or_else(|| {
-            kinds.push(Kind::new(&name, None, if by_memory { "bytes" } else { "?" }));
-            kinds.len() - 1
+        let at = type_stats.iter().position(|stats| stats.name == name).unwrap_or_else(|| {
+            type_stats.push(TypeStats::new(&name, None, if by_memory { "bytes" } else { "?" }));
+            type_stats.len() - 1
         });
         typed.push((key, at));
     }
     let samples = session.options.samples;
     let command = |(key, at): &(Vec<u8>, usize)| {
-        let counted_by = kinds.get(*at).and_then(|kind| kind.counted_by);
-        let mut words = match counted_by {
+        let length_command = type_stats.get(*at).and_then(|stats| stats.length_command);
+        let mut args = match length_command {
             _ if by_memory => vec![b"MEMORY".to_vec(), b"USAGE".to_vec(), key.clone()],
-            Some(by) => vec![by.as_bytes().to_vec(), key.clone()],
-            None => return None, // a type that nobody knows to count
+            Some(command_name) => vec![command_name.as_bytes().to_vec(), key.clone()],
+            None => return None, // unknown type
         };
         if by_memory && samples > 0 {
-            words.extend([b"SAMPLES".to_vec(), samples.to_string().into_bytes()]);
+            args.extend([b"SAMPLES".to_vec(), samples.to_string().into_bytes()]);
         }
-        Some(words)
+        Some(args)
     };
     let commands: Vec<_> = typed.iter().map(command).collect();
-    let asked: Vec<_> = commands.iter().flatten().cloned().collect();
-    let mut answers = ask_all(session, &asked)?.into_iter();
+    let requests: Vec<_> = commands.iter().flatten().cloned().collect();
+    let mut replies = pipeline(session, &requests)?.into_iter();
     let mut sized = Vec::new();
     for ((key, at), command) in typed.into_iter().zip(commands) {
-        let size = match command.map(|command| (answers.next(), command)) {
+        let size = match command.map(|command| (replies.next(), command)) {
             None => 0,
             Some((Some(Frame::Int(size)), _)) => size.unsigned_abs(),
             Some((_, command)) => {
-                let by =
-                    String::from_utf8_lossy(command.first().map_or(b"", |by| &**by)).into_owned();
-                let by = if by_memory { "MEMORY USAGE".to_owned() } else { by };
+                let command_name = String::from_utf8_lossy(
+                    command.first().map_or(b"", |display_name| &**display_name),
+                )
+                .into_owned();
+                let display_name = if by_memory { "MEMORY USAGE".to_owned() } else { command_name };
                 let key = String::from_utf8_lossy(&key);
-                complain(&format!("Warning:  {by} on '{key}' failed (may have changed type)"));
+                print_error(&format!(
+                    "Warning:  {display_name} on '{key}' failed (may have changed type)"
+                ));
                 0
             }
         };
@@ -262,45 +268,50 @@ fn sizes(
     Ok(sized)
 }
 
-/// Finds the keys that are used most often, as the server's LFU counts.
-pub(super) fn hottest(session: &mut Session) -> Result<(), Stop> {
-    let total = begin(session, "hot")?;
-    let mut walk = Walk::new();
-    // The coldest first.
+/// Finds the most frequently used keys according to the server's LFU counters.
+pub(super) fn hottest(session: &mut Session) -> Result<(), CliError> {
+    let total = print_header(session, "hot")?;
+    let mut scanner = KeyScanner::new();
+    // Sorted by ascending frequency.
     let mut hottest: Vec<(i64, String)> = Vec::new();
-    let (mut sampled, mut shown) = (0, progress(0, total));
-    while let Some(keys) = walk.step(session)? {
-        shown = progress(sampled, total);
+    let (mut sampled, mut percent) = (0, progress(0, total));
+    while let Some(keys) = scanner.next_batch(session)? {
+        percent = progress(sampled, total);
         let command = |key: &Vec<u8>| vec![b"OBJECT".to_vec(), b"FREQ".to_vec(), key.clone()];
-        let answers = ask_all(session, &keys.iter().map(command).collect::<Vec<_>>())?;
-        for (key, answer) in keys.into_iter().zip(answers) {
+        let replies = pipeline(session, &keys.iter().map(command).collect::<Vec<_>>())?;
+        for (key, reply) in keys.into_iter().zip(replies) {
             sampled += 1;
-            if sampled % KEYS_BETWEEN_NEWS == 0 {
-                say(format!("{shown} Sampled {sampled} keys so far\n"))?;
+            if sampled % KEYS_PER_PROGRESS_LINE == 0 {
+                write_stdout(format!("{percent} Sampled {sampled} keys so far\n"))?;
             }
-            let uses = match answer {
-                Frame::Int(uses) => uses,
+            let frequency = match reply {
+                Frame::Int(counter) => counter,
                 Frame::Error(text) if !text.starts_with(b"ERR no such key") => {
-                    return Err(Stop::failed(format!("Error: {}", String::from_utf8_lossy(&text))));
+                    return Err(CliError::failed(format!(
+                        "Error: {}",
+                        String::from_utf8_lossy(&text)
+                    )));
                 }
-                _ => continue, // it was deleted
+                _ => continue, // the key was deleted
             };
-            let at = hottest.partition_point(|(other, _)| *other < uses);
-            if uses == 0 || (hottest.len() == HOTTEST && at == 0) {
+            let at = hottest.partition_point(|(other, _)| *other < frequency);
+            if frequency == 0 || (hottest.len() == HOT_KEYS_MAX && at == 0) {
                 continue;
             }
             let key = String::from_utf8_lossy(&quoted(&key)).into_owned();
-            say(format!("{shown} Hot key '{key}' found so far with counter {uses}\n"))?;
-            hottest.insert(at, (uses, key));
-            if hottest.len() > HOTTEST {
+            write_stdout(format!(
+                "{percent} Hot key '{key}' found so far with counter {frequency}\n"
+            ))?;
+            hottest.insert(at, (frequency, key));
+            if hottest.len() > HOT_KEYS_MAX {
                 hottest.remove(0);
             }
         }
-        walk.pause(session);
+        scanner.pause(session);
     }
-    let mut out = vec![summary(&walk, &shown, sampled)];
-    for (uses, key) in hottest.iter().rev() {
-        out.push(format!("hot key found with counter: {uses}\tkeyname: {key}\n"));
+    let mut out = vec![summary(&scanner, &percent, sampled)];
+    for (frequency, key) in hottest.iter().rev() {
+        out.push(format!("hot key found with counter: {frequency}\tkeyname: {key}\n"));
     }
-    say(out.concat())
+    write_stdout(out.concat())
 }

@@ -1,45 +1,45 @@
-//! `--latency` and its kin: how long a PING takes, and how long the system keeps a process waiting.
+//! The latency modes, which measure the round-trip time of `PING` or the scheduling latency of the
+//! local system.
 
 use std::hint::black_box;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use super::Stop;
+use super::CliError;
 use super::interrupts::Interrupts;
-use super::print::{Form, say};
+use super::print::{OutputFormat, write_stdout};
 use super::session::Session;
 
-/// Between two PINGs.
-const REST: Duration = Duration::from_millis(10);
+const PING_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Times in milliseconds, as redis-cli tells them.
+/// Latency statistics in whole milliseconds, as redis-cli reports them.
 #[derive(Default)]
-struct Samples {
+struct LatencyStats {
     min: u128,
     max: u128,
     total: u128,
     count: u128,
 }
 
-impl Samples {
-    fn add(&mut self, took: Duration) {
-        let took = took.as_millis();
+impl LatencyStats {
+    fn add(&mut self, elapsed: Duration) {
+        let took = elapsed.as_millis();
         self.min = if self.count == 0 { took } else { self.min.min(took) };
         self.max = self.max.max(took);
         self.total += took;
         self.count += 1;
     }
 
-    fn shown(&self, form: Form) -> String {
+    fn format(&self, format: OutputFormat) -> String {
         let Self { min, max, total, count } = self;
         let mean = *total as f64 / (*count).max(1) as f64;
-        match form {
-            Form::Standard => {
+        match format {
+            OutputFormat::Standard => {
                 format!("\x1b[0G\x1b[2Kmin: {min}, max: {max}, avg: {mean:.2} ({count} samples)")
             }
-            Form::Csv => format!("{min},{max},{mean:.2},{count}\n"),
-            Form::Raw => format!("{min} {max} {mean:.2} {count}\n"),
-            Form::Json | Form::QuotedJson => {
+            OutputFormat::Csv => format!("{min},{max},{mean:.2},{count}\n"),
+            OutputFormat::Raw => format!("{min} {max} {mean:.2} {count}\n"),
+            OutputFormat::Json | OutputFormat::QuotedJson => {
                 format!(
                     "{{\"min\": {min}, \"max\": {max}, \"avg\": {mean:.2}, \"count\": {count}}}\n"
                 )
@@ -48,37 +48,38 @@ impl Samples {
     }
 }
 
-fn interval(session: &Session, otherwise: Duration) -> Duration {
-    let asked = session.options.interval;
-    if asked.is_zero() { otherwise } else { asked }
+fn interval(session: &Session, default: Duration) -> Duration {
+    let configured = session.options.interval;
+    if configured.is_zero() { default } else { configured }
 }
 
-/// Without end on a terminal; elsewhere it prints one line.
-pub(super) fn run(session: &mut Session) -> Result<(), Stop> {
-    let form = session.options.printer.form;
+/// Runs `--latency` or `--latency-history` until interrupted. In the raw, CSV and JSON formats,
+/// `--latency` instead prints one line and exits.
+pub(super) fn run(session: &mut Session) -> Result<(), CliError> {
+    let format = session.options.printer.format;
     let keeps_history = session.options.keeps_history;
-    let otherwise = if keeps_history { Duration::from_secs(15) } else { Duration::from_secs(1) };
-    let interval = interval(session, otherwise);
-    let (mut began, mut samples) = (Instant::now(), Samples::default());
+    let default = if keeps_history { Duration::from_secs(15) } else { Duration::from_secs(1) };
+    let interval = interval(session, default);
+    let (mut started, mut samples) = (Instant::now(), LatencyStats::default());
     loop {
         let sent = Instant::now();
-        session.insist(&["PING"])?;
+        session.call_with_reconnect(&["PING"])?;
         samples.add(sent.elapsed());
-        let is_over = began.elapsed() > interval;
-        if form == Form::Standard || keeps_history {
-            say(samples.shown(form))?;
+        let is_over = started.elapsed() > interval;
+        if format == OutputFormat::Standard || keeps_history {
+            write_stdout(samples.format(format))?;
         } else if is_over {
-            return say(samples.shown(form));
+            return write_stdout(samples.format(format));
         }
         if keeps_history && is_over {
-            say(format!(" -- {:.2} seconds range\n", began.elapsed().as_secs_f64()))?;
-            (began, samples) = (Instant::now(), Samples::default());
+            write_stdout(format!(" -- {:.2} seconds range\n", started.elapsed().as_secs_f64()))?;
+            (started, samples) = (Instant::now(), LatencyStats::default());
         }
-        sleep(REST);
+        sleep(PING_INTERVAL);
     }
 }
 
-/// Upper bounds in microseconds, and the letters that stand for them.
+/// `(upper bound in microseconds, symbol)` for each bucket.
 const BANDS: [(u128, char); 29] = [
     (10, '.'),
     (125, '-'),
@@ -111,12 +112,11 @@ const BANDS: [(u128, char); 29] = [
     (u128::MAX, '?'),
 ];
 
-/// Of 256 colours, from none to all.
+/// Terminal color codes that represent a bucket's share of the samples, from 0 to 100%.
 const COLOURS: [u8; 19] =
     [0, 233, 234, 235, 237, 239, 241, 243, 245, 247, 144, 143, 142, 184, 226, 214, 208, 202, 196];
 const GREYS: [u8; 13] = [0, 233, 234, 235, 237, 239, 241, 243, 245, 247, 249, 251, 253];
-/// Lines between two legends.
-const LINES_A_LEGEND: u32 = 20;
+const LINES_PER_LEGEND: u32 = 20;
 
 fn legend(palette: &[u8]) -> String {
     let colours = palette.iter().map(|colour| format!("\x1b[48;5;{colour}m "));
@@ -134,62 +134,64 @@ From 0 to 100%: {colours}\x1b[0m
     )
 }
 
-/// How the times are spread, a line at a time.
-pub(super) fn spectrum(session: &mut Session) -> Result<(), Stop> {
+/// Runs `--latency-dist`, which prints the latency distribution once per interval.
+pub(super) fn spectrum(session: &mut Session) -> Result<(), CliError> {
     let palette: &[u8] = if session.options.is_mono { &GREYS } else { &COLOURS };
     let interval = interval(session, Duration::from_secs(1));
     for line in 0_u32.. {
-        if line.is_multiple_of(LINES_A_LEGEND) {
-            say(legend(palette))?;
+        if line.is_multiple_of(LINES_PER_LEGEND) {
+            write_stdout(legend(palette))?;
         }
-        let (began, mut counts, mut total) = (Instant::now(), [0_usize; BANDS.len()], 0_usize);
-        while total == 0 || began.elapsed() <= interval {
+        let (started, mut counts, mut total) = (Instant::now(), [0_usize; BANDS.len()], 0_usize);
+        while total == 0 || started.elapsed() <= interval {
             let sent = Instant::now();
-            session.insist(&["PING"])?;
-            let took = sent.elapsed().as_micros();
-            let band = BANDS.partition_point(|(bound, _)| *bound < took);
+            session.call_with_reconnect(&["PING"])?;
+            let elapsed = sent.elapsed().as_micros();
+            let band = BANDS.partition_point(|(bound, _)| *bound < elapsed);
             if let Some(count) = counts.get_mut(band) {
                 *count += 1;
             }
             total += 1;
-            sleep(REST);
+            sleep(PING_INTERVAL);
         }
         let mut out = vec!["\x1b[38;5;0m".to_owned()];
         for (count, (_, letter)) in counts.iter().zip(BANDS) {
             let colour = palette[(count * (palette.len() - 1)).div_ceil(total)];
             out.push(format!("\x1b[48;5;{colour}m{letter}"));
         }
-        say(out.concat() + "\x1b[0m\n")?;
+        write_stdout(out.concat() + "\x1b[0m\n")?;
     }
     Ok(())
 }
 
-/// Work that takes some microseconds, and that no compiler leaves out.
-fn work() {
+/// Does a few microseconds of work that the compiler cannot optimize away.
+fn busy_work() {
     let sum = (0..1_000_u32).fold(0_u32, |sum, next| black_box(sum.rotate_left(5) ^ next));
     black_box(sum);
 }
 
-/// How long this process is kept waiting at most: no server can be quicker than the system that it runs on.
-pub(super) fn intrinsic(seconds: i64) -> Result<(), Stop> {
-    let wanted = Duration::from_secs(seconds.unsigned_abs());
-    let interrupts = Interrupts::noted().ok();
-    let (began, mut runs, mut longest) = (Instant::now(), 0_u64, 0);
+/// Runs `--intrinsic-latency`, which measures the longest stall of this process. It is a lower
+/// bound for the worst-case latency of a server on this system.
+pub(super) fn intrinsic(seconds: i64) -> Result<(), CliError> {
+    let duration = Duration::from_secs(seconds.unsigned_abs());
+    let interrupts = Interrupts::deferred().ok();
+    let (started, mut runs, mut longest) = (Instant::now(), 0_u64, 0);
     loop {
         let start = Instant::now();
-        work();
-        let took = start.elapsed().as_micros();
+        busy_work();
+        let elapsed = start.elapsed().as_micros();
         runs += 1;
-        if took > longest {
-            longest = took;
-            say(format!("Max latency so far: {longest} microseconds.\n"))?;
+        if elapsed > longest {
+            longest = elapsed;
+            write_stdout(format!("Max latency so far: {longest} microseconds.\n"))?;
         }
-        if began.elapsed() > wanted || interrupts.as_ref().is_some_and(Interrupts::was_hit) {
+        if started.elapsed() > duration || interrupts.as_ref().is_some_and(Interrupts::interrupted)
+        {
             break;
         }
     }
-    let mean = began.elapsed().as_secs_f64() * 1e6 / runs as f64;
-    say(format!(
+    let mean = started.elapsed().as_secs_f64() * 1e6 / runs as f64;
+    write_stdout(format!(
         "\n{runs} total runs (avg latency: {mean:.4} microseconds / {:.2} nanoseconds per run).
 Worst run took {:.0}x longer than the average latency.\n",
         mean * 1e3,

@@ -1,10 +1,11 @@
-//! `steadfast cli`, which is `redis-cli` as well: what people type and scripts run against Redis must not notice that it is another
-//! program. So texts, exit codes and even oddities are those of redis-cli 7.0 (`server/tests/real/test_redis_cli.py` compares them and
-//! lists what differs). It is a client like any other: nothing here knows more of a server than the protocol tells.
+//! `steadfast cli`, a drop-in replacement for `redis-cli`. Its output, exit codes and quirks match
+//! redis-cli 7.0, so that existing scripts keep working. `server/tests/real/test_redis_cli.py`
+//! compares the two and lists the differences. It is an ordinary client that uses only the Redis
+//! protocol.
 //!
-//! `options` reads the command line, `session` is a connection with what redis-cli remembers of it, `print` formats its
-//! replies. Without a command there is a `prompt`; `keyspace`, `latency`, `stat`, `backup`, `pipe` and `lru_test` are what redis-cli does
-//! instead of running one.
+//! `options` parses the command line, `session` holds the connection and its state, and `print`
+//! formats replies. `prompt` runs if no command is given. `keyspace`, `latency`, `stat`, `backup`,
+//! `pipe` and `lru_test` implement the special modes.
 
 mod backup;
 mod docs;
@@ -37,25 +38,25 @@ pub(crate) use options::cli_options;
 use options::{Mode, Options};
 use session::Session;
 
-use crate::client::plain;
+use crate::client::io_error_message;
 
-/// Runs the tool to its end; `words` is the command line behind the program's name.
-pub(crate) fn run(words: &[OsString]) -> ExitCode {
-    match options::parse(words).and_then(start) {
+/// Runs the tool and returns its exit code. `args` excludes the program name.
+pub(crate) fn run(args: &[OsString]) -> ExitCode {
+    match options::parse(args).and_then(start) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(stop) => {
-            stop.tell();
-            ExitCode::from(stop.code)
+        Err(error) => {
+            error.report();
+            ExitCode::from(error.code)
         }
     }
 }
 
-fn start(mut options: Options) -> Result<(), Stop> {
+fn start(mut options: Options) -> Result<(), CliError> {
     if options.asks_password {
         options.password = Some(prompt::ask_password()?);
     }
     let Some(mode) = options.mode else {
-        if options.script.is_none() && options.words.is_empty() {
+        if options.script.is_none() && options.args.is_empty() {
             return prompt::run(options);
         }
         return one_shot::run(options);
@@ -69,7 +70,7 @@ fn start(mut options: Options) -> Result<(), Stop> {
         Mode::Latency => latency::run(&mut session),
         Mode::LatencyDist => latency::spectrum(&mut session),
         Mode::Dump => backup::run(&mut session),
-        Mode::Functions => backup::functions(&mut session),
+        Mode::Functions => backup::dump_functions(&mut session),
         Mode::Pipe => pipe::run(session),
         Mode::BigKeys | Mode::MemKeys => keyspace::largest(&mut session, mode == Mode::MemKeys),
         Mode::HotKeys => keyspace::hottest(&mut session),
@@ -80,48 +81,52 @@ fn start(mut options: Options) -> Result<(), Stop> {
     }
 }
 
-/// The release of Redis whose tool this is, and ours.
+/// Returns the version string, with both the emulated Redis version and the Steadfast version.
 fn version() -> String {
     format!("{REDIS_VERSION} (steadfast {})", env!("CARGO_PKG_VERSION"))
 }
 
-/// Why the tool, or a command at its prompt, does not go on.
+/// An error or early exit that ends the tool, or the current command at the prompt.
 #[derive(Debug)]
-pub(crate) struct Stop {
-    /// For standard error; empty if all is said.
+pub(crate) struct CliError {
+    /// The message for standard error. Empty if there is nothing to print.
     text: String,
     code: u8,
-    /// Another connection would do no better.
-    is_final: bool,
+    /// Set if reconnecting would not fix the error.
+    is_fatal: bool,
 }
 
-impl Stop {
+impl CliError {
     pub(crate) fn failed(text: impl Into<String>) -> Self {
-        Self { text: text.into(), code: 1, is_final: true }
+        Self { text: text.into(), code: 1, is_fatal: true }
     }
 
     fn silent(code: u8) -> Self {
-        Self { text: String::new(), code, is_final: true }
+        Self { text: String::new(), code, is_fatal: true }
     }
 
-    /// The connection is of no use any more.
-    fn lost(why: &io::Error) -> Self {
-        let is_final = why.kind() == io::ErrorKind::InvalidData;
-        Self { is_final, ..Self::failed(format!("Error: {}", plain(why))) }
+    /// Creates the error for a broken connection.
+    fn connection_lost(error: &io::Error) -> Self {
+        let is_fatal = error.kind() == io::ErrorKind::InvalidData;
+        Self { is_fatal, ..Self::failed(format!("Error: {}", io_error_message(error))) }
     }
 
-    /// Standard output can't be written. One whose reader is gone ends others by a signal: the shell sees the same number.
-    fn unread(why: &io::Error) -> Self {
-        const BY_SIGPIPE: u8 = 128 + 13;
-        match why.kind() {
-            io::ErrorKind::BrokenPipe => Self::silent(BY_SIGPIPE),
-            _ => Self::failed(format!("cannot write what was answered: {}", plain(why))),
+    /// Creates the error for a failed write to standard output. On a broken pipe, the tool exits
+    /// silently with the same status as a process killed by SIGPIPE.
+    fn stdout_failed(error: &io::Error) -> Self {
+        const SIGPIPE_EXIT_CODE: u8 = 128 + 13;
+        match error.kind() {
+            io::ErrorKind::BrokenPipe => Self::silent(SIGPIPE_EXIT_CODE),
+            _ => Self::failed(format!(
+                "cannot write to standard output: {}",
+                io_error_message(error)
+            )),
         }
     }
 
-    fn tell(&self) {
+    fn report(&self) {
         if !self.text.is_empty() {
-            print::complain(&self.text);
+            print::print_error(&self.text);
         }
     }
 }

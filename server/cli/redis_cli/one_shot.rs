@@ -1,69 +1,75 @@
-//! One command of the command line, or a script out of a file.
+//! Runs a single command from the command line, or a script file (`--eval`).
 
 use std::io::Read;
 use std::path::Path;
 
-use super::options::{Input, Options};
-use super::print::say;
+use super::options::{Options, StdinArg};
+use super::print::write_stdout;
 use super::quote::unquoted;
 use super::session::Session;
-use super::{Stop, docs};
-use crate::client::plain;
+use super::{CliError, docs};
+use crate::client::io_error_message;
 
-/// Runs it as often as the options say.
-pub(super) fn run(mut options: Options) -> Result<(), Stop> {
-    let given = std::mem::take(&mut options.words);
+/// Runs the command as many times as `-r` specifies.
+pub(super) fn run(mut options: Options) -> Result<(), CliError> {
+    let given = std::mem::take(&mut options.args);
     let repeat = options.repeat;
     if let Some(path) = options.script.clone() {
         let mut session = Session::new(options);
         session.connect()?;
-        let words = script(&path, given)?;
-        return session.run(&words, repeat);
+        let args = script(&path, given)?;
+        return session.run(&args, repeat);
     }
-    let words = words(&options, given)?;
+    let args = prepare_args(&options, given)?;
     let mut session = Session::new(options);
-    match words.split_first() {
-        Some((first, about)) if docs::is_help(first) => docs::help(&mut session, about),
-        _ => session.run(&words, repeat),
+    match args.split_first() {
+        Some((first, topic)) if docs::is_help(first) => docs::help(&mut session, topic),
+        _ => session.run(&args, repeat),
     }
 }
 
-/// The words as they are sent.
-fn words(options: &Options, mut words: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Stop> {
+/// Applies `--quoted-input`, `-x` and `-X` to the arguments.
+fn prepare_args(options: &Options, mut args: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, CliError> {
     if options.quoted_input {
-        let read: Option<Vec<_>> = words.iter().map(|word| unquoted(word)).collect();
-        let Some(read) = read else {
-            say("Invalid quoted string\n")?;
-            return Err(Stop::silent(1));
+        let parsed: Option<Vec<_>> = args.iter().map(|arg| unquoted(arg)).collect();
+        let Some(read) = parsed else {
+            write_stdout("Invalid quoted string\n")?;
+            return Err(CliError::silent(1));
         };
-        words = read;
+        args = read;
     }
     match &options.input {
-        Input::None => {}
-        Input::Last => words.push(standard_input()?),
-        Input::Named(tag) => match words.iter_mut().find(|word| *word == tag) {
-            Some(word) => *word = standard_input()?,
-            None => return Err(Stop::failed("Using -X option but stdin tag not match.")),
+        StdinArg::None => {}
+        StdinArg::Last => args.push(read_stdin()?),
+        StdinArg::Named(tag) => match args.iter_mut().find(|arg| *arg == tag) {
+            Some(arg) => *arg = read_stdin()?,
+            None => return Err(CliError::failed("Using -X option but stdin tag not match.")),
         },
     }
-    Ok(words)
+    Ok(args)
 }
 
-fn standard_input() -> Result<Vec<u8>, Stop> {
+fn read_stdin() -> Result<Vec<u8>, CliError> {
     let mut text = Vec::new();
     let read = std::io::stdin().lock().read_to_end(&mut text);
-    read.map_err(|why| Stop::failed(format!("Reading from standard input: {}", plain(&why))))?;
+    read.map_err(|error| {
+        CliError::failed(format!("Reading from standard input: {}", io_error_message(&error)))
+    })?;
     Ok(text)
 }
 
-/// EVAL with the script of a file; a comma stands between keys and arguments.
-fn script(path: &Path, given: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Stop> {
-    let script = std::fs::read(path).map_err(|why| {
-        Stop::failed(format!("Can't open file '{}': {}", path.display(), plain(&why)))
+/// Builds the `EVAL` command for a script file. A comma separates the keys from the arguments.
+fn script(path: &Path, given: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, CliError> {
+    let script = std::fs::read(path).map_err(|error| {
+        CliError::failed(format!(
+            "Can't open file '{}': {}",
+            path.display(),
+            io_error_message(&error)
+        ))
     })?;
-    let keys = given.iter().position(|word| word == b",").unwrap_or(given.len());
-    let mut words = vec![b"EVAL".to_vec(), script, keys.to_string().into_bytes()];
+    let keys = given.iter().position(|arg| arg == b",").unwrap_or(given.len());
+    let mut args = vec![b"EVAL".to_vec(), script, keys.to_string().into_bytes()];
     let is_comma = |at: usize| at == keys;
-    words.extend(given.into_iter().enumerate().filter(|(at, _)| !is_comma(*at)).map(|(_, it)| it));
-    Ok(words)
+    args.extend(given.into_iter().enumerate().filter(|(at, _)| !is_comma(*at)).map(|(_, it)| it));
+    Ok(args)
 }

@@ -1,37 +1,37 @@
-//! The options of redis-cli, one row each, in the order of `--help`. What makes no sense here has a row as well, which says what to use
-//! instead.
+//! The table of redis-cli options. Unsupported options are included so that they can fail with an
+//! error that suggests an alternative.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::options::{Input, Mode, Options, Resp3, help};
-use super::print::{Form, complain, say};
+use super::options::{Mode, Options, Resp3, StdinArg, help};
+use super::print::{OutputFormat, print_error, write_stdout};
 use super::quote::{leading_number, unquoted};
 use super::uri;
-use super::{Stop, version};
+use super::{CliError, version};
 
-pub(super) type Set = fn(&mut Options, &[u8]) -> Result<(), Stop>;
+pub(super) type Setter = fn(&mut Options, &[u8]) -> Result<(), CliError>;
 
-/// An option.
-pub(super) struct Row {
-    /// Its names, the first of which is shown.
+/// The definition of a command-line option.
+pub(super) struct OptionSpec {
+    /// The option's names, with the primary name first.
     pub(super) names: &'static [&'static str],
-    /// What its value is called; empty if it has none.
+    /// The placeholder for the value. Empty if the option takes no value.
     pub(super) value: &'static str,
-    /// Empty if there is nothing to choose it for: it is refused, and not shown.
-    pub(super) about: &'static str,
-    pub(super) set: Set,
+    /// The help text. Empty for unsupported options, which are hidden.
+    pub(super) help: &'static str,
+    pub(super) set: Setter,
 }
 
-const fn row(
+const fn option(
     names: &'static [&'static str],
     value: &'static str,
-    about: &'static str,
-    set: Set,
-) -> Row {
-    Row { names, value, about, set }
+    help: &'static str,
+    set: Setter,
+) -> OptionSpec {
+    OptionSpec { names, value, help, set }
 }
 
 pub(super) fn text(bytes: &[u8]) -> String {
@@ -46,237 +46,302 @@ fn number(bytes: &[u8]) -> i64 {
     leading_number(bytes).0
 }
 
-/// A time in seconds, with decimals.
+/// Parses a duration in seconds, which may be fractional.
 fn seconds(bytes: &[u8]) -> Option<Duration> {
     Duration::try_from_secs_f64(text(bytes).trim().parse().ok()?).ok()
 }
 
-fn port(number: i64) -> Result<u16, Stop> {
-    u16::try_from(number).map_err(|_| Stop::failed("Invalid server port."))
+fn port(number: i64) -> Result<u16, CliError> {
+    u16::try_from(number).map_err(|_| CliError::failed("Invalid server port."))
 }
 
 fn mode(options: &mut Options, mode: Mode) {
     options.mode = Some(options.mode.map_or(mode, |other| other.min(mode)));
 }
 
-fn in_json(options: &mut Options, form: Form) {
-    options.printer.form = form;
+fn set_json_format(options: &mut Options, format: OutputFormat) {
+    options.printer.format = format;
     if options.resp3 == Resp3::No {
         options.resp3 = Resp3::IfPossible;
     }
 }
 
-/// What makes no sense here, and what to use instead.
-pub(super) const NO_CLUSTER: Set = |_, _| {
-    Err(Stop::failed(
-        "There is no Redis Cluster to manage here: nodes form theirs by themselves. `steadfast cluster` shows it and changes its members.",
+/// Rejects the `--cluster` options.
+pub(super) const NO_CLUSTER: Setter = |_, _| {
+    Err(CliError::failed(
+        "Redis Cluster management is not supported. Use `steadfast cluster` to show the cluster's \
+         status or change its members.",
     ))
 };
-const NO_REPLICA: Set = |_, _| {
-    Err(Stop::failed(
-        "Nobody can follow a node as a replica. MONITOR shows the commands of a node's clients, SUBSCRIBE '__keyevent@*__:*' what changes.",
+const NO_REPLICA: Setter = |_, _| {
+    Err(CliError::failed(
+        "Replica mode is not supported. Use MONITOR to see the commands of a node's clients, or \
+         PSUBSCRIBE '__keyevent@*__:*' to see changes.",
     ))
 };
-const NO_DEBUGGER: Set = |_, _| {
-    Err(Stop::failed(
-        "There is no Lua debugger. redis.log() writes to the log of the node, and a script can return what it holds.",
+const NO_DEBUGGER: Setter = |_, _| {
+    Err(CliError::failed(
+        "The Lua debugger is not supported. Use redis.log() to write to the node's log, or return \
+         values from the script.",
     ))
 };
-const NO_CIPHERS: Set = |_, _| {
-    Err(Stop::failed("Ciphers can't be chosen: all that are offered are safe. Leave this out."))
+const NO_CIPHERS: Setter = |_, _| {
+    Err(CliError::failed(
+        "Cipher selection is not supported, because only secure ciphers are offered. Remove this \
+         option.",
+    ))
 };
 
-/// The options, in the order of `--help`.
-pub(super) const ROWS: &[Row] = &[
-    row(&["-h"], "hostname", "The server's host (127.0.0.1).", |it, value| {
-        it.place.host = text(value);
+/// The options, in the order that `--help` lists them.
+pub(super) const OPTIONS: &[OptionSpec] = &[
+    option(&["-h"], "hostname", "Host to connect to (default: 127.0.0.1).", |options, value| {
+        options.endpoint.host = text(value);
         Ok(())
     }),
-    row(&["-p"], "port", "The server's port (6379).", |it, value| {
-        it.place.port = port(number(value))?;
+    option(&["-p"], "port", "Port to connect to (default: 6379).", |options, value| {
+        options.endpoint.port = port(number(value))?;
         Ok(())
     }),
-    row(
+    option(
         &["-t"],
         "timeout",
-        "How long connecting may take, in seconds; 0 is as long as the system tries.",
-        |it, value| {
-            let patience = seconds(value);
-            let patience =
-                patience.ok_or_else(|| Stop::failed("Invalid connection timeout for -t."))?;
-            it.place.patience = Some(patience).filter(|patience| !patience.is_zero());
+        "Connection timeout in seconds. 0 uses the system's timeout.",
+        |options, value| {
+            let timeout = seconds(value);
+            let duration =
+                timeout.ok_or_else(|| CliError::failed("Invalid connection timeout for -t."))?;
+            options.endpoint.connect_timeout = Some(duration).filter(|timeout| !timeout.is_zero());
             Ok(())
         },
     ),
-    row(&["-s"], "socket", "The server's Unix socket, instead of host and port.", |it, value| {
-        it.place.socket = Some(path(value));
-        Ok(())
-    }),
-    row(
+    option(
+        &["-s"],
+        "socket",
+        "Connect to this Unix socket instead of a host and port.",
+        |options, value| {
+            options.endpoint.socket = Some(path(value));
+            Ok(())
+        },
+    ),
+    option(
         &["-a", "--pass"],
         "password",
-        "Password. Others on the machine can see it: REDISCLI_AUTH or REDIS_PASSWORD in the environment is safer, and is taken without this.",
-        |it, value| {
-            it.password = Some(value.into());
+        "Password to authenticate with. Other users of this machine may be able to see it, so \
+         prefer setting REDISCLI_AUTH or REDIS_PASSWORD.",
+        |options, value| {
+            options.password = Some(value.into());
             Ok(())
         },
     ),
-    row(&["--user"], "username", "The user whose password it is.", |it, value| {
-        it.user = Some(value.into());
+    option(&["--user"], "username", "ACL user to authenticate as.", |options, value| {
+        options.user = Some(value.into());
         Ok(())
     }),
-    row(&["--askpass"], "", "Ask for the password.", |it, _| {
-        it.asks_password = true;
+    option(&["--askpass"], "", "Prompt for the password.", |options, _| {
+        options.asks_password = true;
         Ok(())
     }),
-    row(
+    option(
         &["-u"],
         "uri",
-        "All at once: redis://user:password@host:port/db, or rediss:// for TLS.",
-        |it, value| {
-            let found = uri::parse(value)?;
-            it.place.tls.tls |= found.is_tls;
-            it.place.host = found.host.unwrap_or_else(|| it.place.host.clone());
-            it.place.port = found.port.map_or(Ok(it.place.port), port)?;
-            it.user = found.user.or_else(|| it.user.take());
-            it.password = found.password.or_else(|| it.password.take());
-            it.db = found.db.unwrap_or(it.db);
+        "Connect with a URI: redis://user:password@host:port/db, or rediss:// for TLS.",
+        |options, value| {
+            let uri = uri::parse(value)?;
+            options.endpoint.tls.tls |= uri.is_tls;
+            options.endpoint.host = uri.host.unwrap_or_else(|| options.endpoint.host.clone());
+            options.endpoint.port = uri.port.map_or(Ok(options.endpoint.port), port)?;
+            options.user = uri.user.or_else(|| options.user.take());
+            options.password = uri.password.or_else(|| options.password.take());
+            options.db = uri.db.unwrap_or(options.db);
             Ok(())
         },
     ),
-    row(&["-r"], "repeat", "Send the command so many times; -1 is without end.", |it, value| {
-        it.repeat = number(value);
-        Ok(())
-    }),
-    row(
+    option(
+        &["-r"],
+        "repeat",
+        "Run the command this many times. -1 repeats it forever.",
+        |options, value| {
+            options.repeat = number(value);
+            Ok(())
+        },
+    ),
+    option(
         &["-i"],
         "interval",
-        "Seconds between commands with -r, between the steps of --stat and --scan, and after each 100 steps of --bigkeys and its kin.",
-        |it, value| {
-            it.interval = seconds(value).unwrap_or_default(); // as atof in redis-cli
+        "Seconds to wait between repetitions (-r), between the steps of --stat and --scan, and \
+         after every 100 steps of --bigkeys, --memkeys and --hotkeys.",
+        |options, value| {
+            options.interval = seconds(value).unwrap_or_default(); // like atof in redis-cli
             Ok(())
         },
     ),
-    row(&["-n"], "db", "The database (0).", |it, value| {
-        it.db = number(value);
+    option(&["-n"], "db", "Database to select (default: 0).", |options, value| {
+        options.db = number(value);
         Ok(())
     }),
-    row(&["-2"], "", "Speak RESP2.", |it, _| {
-        it.resp2 = true;
+    option(&["-2"], "", "Use the RESP2 protocol.", |options, _| {
+        options.resp2 = true;
         Ok(())
     }),
-    row(&["-3"], "", "Speak RESP3.", |it, _| {
-        it.resp3 = Resp3::Yes;
+    option(&["-3"], "", "Use the RESP3 protocol.", |options, _| {
+        options.resp3 = Resp3::Yes;
         Ok(())
     }),
-    row(&["-x"], "", "The last argument is what standard input holds.", |it, _| {
-        it.input = match it.input {
-            Input::Named(_) => {
-                return Err(Stop::failed("Options -x and -X are mutually exclusive."));
+    option(&["-x"], "", "Append standard input as the last argument.", |options, _| {
+        options.input = match options.input {
+            StdinArg::Named(_) => {
+                return Err(CliError::failed("Options -x and -X are mutually exclusive."));
             }
-            _ => Input::Last,
+            _ => StdinArg::Last,
         };
         Ok(())
     }),
-    row(&["-X"], "tag", "The argument that reads so is what standard input holds.", |it, value| {
-        it.input = match it.input {
-            Input::Last => return Err(Stop::failed("Options -x and -X are mutually exclusive.")),
-            _ => Input::Named(value.into()),
-        };
+    option(
+        &["-X"],
+        "tag",
+        "Replace the argument that equals this tag with standard input.",
+        |options, value| {
+            options.input = match options.input {
+                StdinArg::Last => {
+                    return Err(CliError::failed("Options -x and -X are mutually exclusive."));
+                }
+                _ => StdinArg::Named(value.into()),
+            };
+            Ok(())
+        },
+    ),
+    option(
+        &["-d"],
+        "delimiter",
+        "Separator between elements in raw output (default: \\n).",
+        |options, value| {
+            options.printer.element_delimiter = value.into();
+            Ok(())
+        },
+    ),
+    option(
+        &["-D"],
+        "delimiter",
+        "Terminator after each reply in raw output (default: \\n).",
+        |options, value| {
+            options.printer.reply_delimiter = value.into();
+            Ok(())
+        },
+    ),
+    option(&["-c"], "", "Follow Redis Cluster redirects (MOVED and ASK).", |options, _| {
+        options.follows_redirects = true;
         Ok(())
     }),
-    row(&["-d"], "delimiter", "What stands between elements in raw output (\\n).", |it, value| {
-        it.printer.between = value.into();
+    option(&["-e"], "", "Exit with status 1 if the server replies with an error.", |options, _| {
+        options.fails_on_errors = true;
         Ok(())
     }),
-    row(&["-D"], "delimiter", "What stands behind answers in raw output (\\n).", |it, value| {
-        it.printer.behind = value.into();
+    option(&["-4"], "", "Try the host's IPv4 addresses first.", |options, _| {
+        options.endpoint.prefers_ipv4 = Some(true);
         Ok(())
     }),
-    row(&["-c"], "", "Follow MOVED and ASK, as of a Redis Cluster.", |it, _| {
-        it.follows_slots = true;
+    option(&["-6"], "", "Try the host's IPv6 addresses first.", |options, _| {
+        options.endpoint.prefers_ipv4 = Some(false);
         Ok(())
     }),
-    row(&["-e"], "", "End with 1 if the server answers an error.", |it, _| {
-        it.fails_on_errors = true;
+    option(&["--tls"], "", "Connect with TLS.", |options, _| {
+        options.endpoint.tls.tls = true;
         Ok(())
     }),
-    row(&["-4"], "", "Of a host's addresses, try those of IPv4 first.", |it, _| {
-        it.place.prefers_ipv4 = Some(true);
+    option(&["--sni"], "host", "Server name to request in the TLS handshake.", |options, value| {
+        options.endpoint.tls.sni = Some(text(value));
         Ok(())
     }),
-    row(&["-6"], "", "Of a host's addresses, try those of IPv6 first.", |it, _| {
-        it.place.prefers_ipv4 = Some(false);
-        Ok(())
-    }),
-    row(&["--tls"], "", "Speak TLS.", |it, _| {
-        it.place.tls.tls = true;
-        Ok(())
-    }),
-    row(&["--sni"], "host", "The name that the server is asked for.", |it, value| {
-        it.place.tls.sni = Some(text(value));
-        Ok(())
-    }),
-    row(
+    option(
         &["--cacert"],
         "file",
-        "Certificates of the authorities to believe; without them those of the system.",
-        |it, value| {
-            it.place.tls.cacert = Some(path(value));
+        "File of trusted CA certificates (default: the system's trust store).",
+        |options, value| {
+            options.endpoint.tls.cacert = Some(path(value));
             Ok(())
         },
     ),
-    row(&["--cacertdir"], "dir", "A directory with such files.", |it, value| {
-        it.place.tls.cacertdir = Some(path(value));
+    option(&["--cacertdir"], "dir", "Directory of trusted CA certificates.", |options, value| {
+        options.endpoint.tls.cacertdir = Some(path(value));
         Ok(())
     }),
-    row(&["--insecure"], "", "Believe any certificate.", |it, _| {
-        it.place.tls.insecure = true;
+    option(&["--insecure"], "", "Do not verify the server's certificate.", |options, _| {
+        options.endpoint.tls.insecure = true;
         Ok(())
     }),
-    row(&["--cert"], "file", "A certificate to show to the server.", |it, value| {
-        it.place.tls.cert = Some(path(value));
+    option(
+        &["--cert"],
+        "file",
+        "Client certificate to present to the server.",
+        |options, value| {
+            options.endpoint.tls.cert = Some(path(value));
+            Ok(())
+        },
+    ),
+    option(&["--key"], "file", "Private key of the client certificate.", |options, value| {
+        options.endpoint.tls.key = Some(path(value));
         Ok(())
     }),
-    row(&["--key"], "file", "Its private key.", |it, value| {
-        it.place.tls.key = Some(path(value));
+    option(&["--tls-ciphers"], "list", "", NO_CIPHERS),
+    option(&["--tls-ciphersuites"], "list", "", NO_CIPHERS),
+    option(
+        &["--raw"],
+        "",
+        "Print replies without formatting (the default for pipes and files).",
+        |options, _| {
+            options.printer.format = OutputFormat::Raw;
+            Ok(())
+        },
+    ),
+    option(
+        &["--no-raw"],
+        "",
+        "Use terminal-style formatting even when writing to a pipe or file.",
+        |options, _| {
+            options.printer.format = OutputFormat::Standard;
+            Ok(())
+        },
+    ),
+    option(
+        &["--quoted-input"],
+        "",
+        "Parse arguments as quoted strings, as the prompt does.",
+        |options, _| {
+            options.quoted_input = true;
+            Ok(())
+        },
+    ),
+    option(&["--csv"], "", "Print replies as CSV.", |options, _| {
+        options.printer.format = OutputFormat::Csv;
         Ok(())
     }),
-    row(&["--tls-ciphers"], "list", "", NO_CIPHERS),
-    row(&["--tls-ciphersuites"], "list", "", NO_CIPHERS),
-    row(&["--raw"], "", "Print nothing but what was answered, as into a pipe.", |it, _| {
-        it.printer.form = Form::Raw;
-        Ok(())
-    }),
-    row(&["--no-raw"], "", "Print for people, also into a pipe.", |it, _| {
-        it.printer.form = Form::Standard;
-        Ok(())
-    }),
-    row(&["--quoted-input"], "", "Arguments are quoted strings, as at the prompt.", |it, _| {
-        it.quoted_input = true;
-        Ok(())
-    }),
-    row(&["--csv"], "", "Print CSV.", |it, _| {
-        it.printer.form = Form::Csv;
-        Ok(())
-    }),
-    row(&["--json"], "", "Print JSON; by RESP3, unless there is -2.", |it, _| {
-        in_json(it, Form::Json);
-        Ok(())
-    }),
-    row(&["--quoted-json"], "", "Print JSON of ASCII alone.", |it, _| {
-        in_json(it, Form::QuotedJson);
-        Ok(())
-    }),
-    row(
+    option(
+        &["--json"],
+        "",
+        "Print replies as JSON. Uses RESP3 unless -2 is given.",
+        |options, _| {
+            set_json_format(options, OutputFormat::Json);
+            Ok(())
+        },
+    ),
+    option(
+        &["--quoted-json"],
+        "",
+        "Print replies as JSON, escaping all non-ASCII bytes.",
+        |options, _| {
+            set_json_format(options, OutputFormat::QuotedJson);
+            Ok(())
+        },
+    ),
+    option(
         &["--show-pushes"],
         "yn",
-        "Whether to print what comes without being asked for (yes on a terminal).",
-        |it, value| {
+        "Show or hide push messages (default: yes on a terminal).",
+        |options, value| {
             match value.first().map(u8::to_ascii_lowercase) {
-                Some(b'y') => it.shows_pushes = true,
-                Some(b'n') => it.shows_pushes = false,
-                _ => complain(&format!(
+                Some(b'y') => options.shows_pushes = true,
+                Some(b'n') => options.shows_pushes = false,
+                _ => print_error(&format!(
                     "Unknown --show-pushes value '{}' (valid: '[y]es', '[n]o')",
                     text(value)
                 )),
@@ -284,171 +349,192 @@ pub(super) const ROWS: &[Row] = &[
             Ok(())
         },
     ),
-    row(&["--stat"], "", "Print figures of the server again and again.", |it, _| {
-        mode(it, Mode::Stat);
+    option(&["--stat"], "", "Print server statistics at regular intervals.", |options, _| {
+        mode(options, Mode::Stat);
         Ok(())
     }),
-    row(
+    option(
         &["--latency"],
         "",
-        "Measure how long PING takes: without end on a terminal, else for a second, or as long as -i says.",
-        |it, _| {
-            mode(it, Mode::Latency);
+        "Measure PING latency. On a terminal, runs until interrupted. Otherwise, runs for one \
+         second or for the interval set by -i.",
+        |options, _| {
+            mode(options, Mode::Latency);
             Ok(())
         },
     ),
-    row(
+    option(
         &["--latency-history"],
         "",
-        "The same, with a new line each 15 seconds, or as -i says.",
-        |it, _| {
-            it.keeps_history = true;
-            mode(it, Mode::Latency);
+        "Measure PING latency, starting a new line every 15 seconds or at the interval set by -i.",
+        |options, _| {
+            options.keeps_history = true;
+            mode(options, Mode::Latency);
             Ok(())
         },
     ),
-    row(
+    option(
         &["--latency-dist"],
         "",
-        "The same as a spectrum, in 256 colours, each second or as -i says.",
-        |it, _| {
-            mode(it, Mode::LatencyDist);
+        "Draw the PING latency distribution in 256 colors, every second or at the interval set by \
+         -i.",
+        |options, _| {
+            mode(options, Mode::LatencyDist);
             Ok(())
         },
     ),
-    row(&["--mono"], "", "That spectrum in shades of grey.", |it, _| {
-        it.is_mono = true;
+    option(&["--mono"], "", "Use shades of gray for --latency-dist.", |options, _| {
+        options.is_mono = true;
         Ok(())
     }),
-    row(
+    option(
         &["--lru-test"],
         "keys",
-        "Use the server as a cache of so many keys, 80 % of the reads going to 20 %.",
-        |it, value| {
-            it.lru_keys = number(value);
-            mode(it, Mode::LruTest);
+        "Measure the cache hit rate over this many keys, with 80% of the reads going to 20% of \
+         the keys.",
+        |options, value| {
+            options.lru_keys = number(value);
+            mode(options, Mode::LruTest);
             Ok(())
         },
     ),
-    row(&["--replica", "--slave"], "", "", NO_REPLICA),
-    row(
+    option(&["--replica", "--slave"], "", "", NO_REPLICA),
+    option(
         &["--rdb"],
         "filename",
-        "Write all that the server holds to a file that Redis loads; - is standard output.",
-        |it, value| {
-            it.dump = Some(path(value));
-            mode(it, Mode::Dump);
+        "Save the server's data to an RDB file, or to standard output with -.",
+        |options, value| {
+            options.dump = Some(path(value));
+            mode(options, Mode::Dump);
             Ok(())
         },
     ),
-    row(
+    option(
         &["--functions-rdb"],
         "filename",
-        "Write the libraries of functions alone to such a file.",
-        |it, value| {
-            it.dump = Some(path(value));
-            mode(it, Mode::Functions);
+        "Save only the function libraries to an RDB file.",
+        |options, value| {
+            options.dump = Some(path(value));
+            mode(options, Mode::Functions);
             Ok(())
         },
     ),
-    row(
+    option(
         &["--pipe"],
         "",
-        "Send standard input, commands in the protocol, and count the answers.",
-        |it, _| {
-            mode(it, Mode::Pipe);
+        "Stream RESP commands from standard input, and count the replies.",
+        |options, _| {
+            mode(options, Mode::Pipe);
             Ok(())
         },
     ),
-    row(
+    option(
         &["--pipe-timeout"],
         "n",
-        "Give up on --pipe if, all being sent, nothing is answered for so many seconds (30); 0 is never.",
-        |it, value| {
-            it.pipe_timeout = number(value);
+        "Once --pipe has sent all input, fail if no reply arrives for this many seconds (default: \
+         30). 0 waits forever.",
+        |options, value| {
+            options.pipe_timeout = number(value);
             Ok(())
         },
     ),
-    row(&["--bigkeys"], "", "Look for keys with many elements.", |it, _| {
-        mode(it, Mode::BigKeys);
+    option(&["--bigkeys"], "", "Find the keys with the most elements.", |options, _| {
+        mode(options, Mode::BigKeys);
         Ok(())
     }),
-    row(&["--memkeys"], "", "Look for keys that take much memory.", |it, _| {
-        it.samples = 0;
-        mode(it, Mode::MemKeys);
+    option(&["--memkeys"], "", "Find the keys that use the most memory.", |options, _| {
+        options.samples = 0;
+        mode(options, Mode::MemKeys);
         Ok(())
     }),
-    row(&["--memkeys-samples"], "n", "The same, by so many elements of each key.", |it, value| {
-        it.samples = number(value);
-        mode(it, Mode::MemKeys);
-        Ok(())
-    }),
-    row(
+    option(
+        &["--memkeys-samples"],
+        "n",
+        "Run --memkeys, sampling this many elements of each key.",
+        |options, value| {
+            options.samples = number(value);
+            mode(options, Mode::MemKeys);
+            Ok(())
+        },
+    ),
+    option(
         &["--hotkeys"],
         "",
-        "Look for keys that are used often: only with a maxmemory-policy of LFU.",
-        |it, _| {
-            mode(it, Mode::HotKeys);
+        "Find the most frequently used keys. Requires an LFU maxmemory-policy.",
+        |options, _| {
+            mode(options, Mode::HotKeys);
             Ok(())
         },
     ),
-    row(&["--scan"], "", "List all keys, by SCAN.", |it, _| {
-        mode(it, Mode::Scan);
+    option(&["--scan"], "", "Print every key name, iterating with SCAN.", |options, _| {
+        mode(options, Mode::Scan);
         Ok(())
     }),
-    row(
+    option(
         &["--pattern"],
         "pat",
-        "With --scan, --bigkeys and its kin: only keys like this (*).",
-        |it, value| {
-            it.pattern = Some(value.into());
+        "Limit --scan, --bigkeys, --memkeys and --hotkeys to keys that match this pattern \
+         (default: *).",
+        |options, value| {
+            options.pattern = Some(value.into());
             Ok(())
         },
     ),
-    row(
+    option(
         &["--count"],
         "count",
-        "With the same: how many keys a step looks at (10).",
-        |it, value| {
-            it.count = number(value);
+        "Number of keys to examine in each SCAN call (default: 10).",
+        |options, value| {
+            options.count = number(value);
             Ok(())
         },
     ),
-    row(&["--quoted-pattern"], "pat", "A pattern as a quoted string.", |it, value| {
-        let wrong = || Stop::failed("Invalid quoted string specified for --quoted-pattern.");
-        it.pattern = Some(unquoted(value).ok_or_else(wrong)?);
-        Ok(())
-    }),
-    row(
+    option(
+        &["--quoted-pattern"],
+        "pat",
+        "Like --pattern, but parsed as a quoted string.",
+        |options, value| {
+            let invalid =
+                || CliError::failed("Invalid quoted string specified for --quoted-pattern.");
+            options.pattern = Some(unquoted(value).ok_or_else(invalid)?);
+            Ok(())
+        },
+    ),
+    option(
         &["--intrinsic-latency"],
         "sec",
-        "Measure for so many seconds how long the system keeps this process waiting.",
-        |it, value| {
-            it.intrinsic_seconds = number(value);
-            mode(it, Mode::IntrinsicLatency);
+        "Measure the scheduling latency of this machine for this many seconds.",
+        |options, value| {
+            options.intrinsic_seconds = number(value);
+            mode(options, Mode::IntrinsicLatency);
             Ok(())
         },
     ),
-    row(
+    option(
         &["--eval"],
         "file",
-        "Run the Lua script in this file. Arguments: its keys, a comma, its arguments.",
-        |it, value| {
-            it.script = Some(path(value));
+        "Run the Lua script in this file. Pass its keys, then a comma, then its arguments.",
+        |options, value| {
+            options.script = Some(path(value));
             Ok(())
         },
     ),
-    row(&["--ldb"], "", "", NO_DEBUGGER),
-    row(&["--ldb-sync-mode"], "", "", NO_DEBUGGER),
-    row(&["--cluster"], "command", "", NO_CLUSTER),
-    row(&["--verbose"], "", "Taken, and without effect.", |_, _| Ok(())),
-    row(&["--no-auth-warning"], "", "Do not warn of a password on the command line.", |it, _| {
-        it.warns_of_password = false;
-        Ok(())
-    }),
-    row(&["--help"], "", "Print this.", |_, _| help()),
-    row(&["--version", "-v"], "", "Print the version.", |_, _| {
-        say(format!("redis-cli {}\n", version()))?;
-        Err(Stop::silent(0))
+    option(&["--ldb"], "", "", NO_DEBUGGER),
+    option(&["--ldb-sync-mode"], "", "", NO_DEBUGGER),
+    option(&["--cluster"], "command", "", NO_CLUSTER),
+    option(&["--verbose"], "", "Accepted for compatibility, and ignored.", |_, _| Ok(())),
+    option(
+        &["--no-auth-warning"],
+        "",
+        "Suppress the warning about passwords on the command line.",
+        |options, _| {
+            options.warns_about_password = false;
+            Ok(())
+        },
+    ),
+    option(&["--help"], "", "Print this help.", |_, _| help()),
+    option(&["--version", "-v"], "", "Print the version.", |_, _| {
+        write_stdout(format!("redis-cli {}\n", version()))?;
+        Err(CliError::silent(0))
     }),
 ];

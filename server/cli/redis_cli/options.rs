@@ -1,5 +1,6 @@
-//! The command line of redis-cli, read by its own rules: options end at the first word that is none, `-h` is a host or a call for help,
-//! and words may hold any bytes. So clap does not read it; shell completions and the manual are made by clap, from the same table
+//! Parses the command line using redis-cli's rules, which clap cannot express. Options end at the
+//! first non-option argument, `-h` means either host or help, and arguments may contain arbitrary
+//! bytes. clap is still used to generate the shell completions and the man page from the same table
 //! (`option_table`).
 
 use std::ffi::OsString;
@@ -8,14 +9,15 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::option_table::{NO_CLUSTER, ROWS, Row, text};
-use super::print::{Form, Printer, complain, say};
-use super::{Stop, version};
-use crate::client::Place;
+use super::option_table::{NO_CLUSTER, OPTIONS, OptionSpec, text};
+use super::print::{OutputFormat, Printer, print_error, write_stdout};
+use super::{CliError, version};
+use crate::client::Endpoint;
 use crate::client::args::password;
 use crate::client::tls::TlsArgs;
 
-/// What redis-cli does instead of running a command. If several are asked for, the first of these is done.
+/// A special mode that runs instead of a command. If several modes are given, the earliest variant
+/// in this enum takes precedence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Mode {
     Latency,
@@ -32,52 +34,52 @@ pub(super) enum Mode {
     IntrinsicLatency,
 }
 
-/// Whether RESP3 is spoken.
+/// Whether to use RESP3.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Resp3 {
     No,
-    /// If the server can: JSON is better with it.
+    /// Use RESP3 if the server supports it, because it gives better JSON output.
     IfPossible,
     Yes,
 }
 
-/// Where one of the arguments comes from.
+/// The argument, if any, that is read from standard input.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Input {
+pub(super) enum StdinArg {
     None,
     /// Standard input is the last argument.
     Last,
-    /// It takes the place of this argument.
+    /// Standard input replaces the argument that equals this tag.
     Named(Vec<u8>),
 }
 
-/// What the command line says.
+/// The parsed command line.
 #[derive(Clone, Debug)]
-#[allow(clippy::struct_excessive_bools)] // switches, as people set them
+#[allow(clippy::struct_excessive_bools)] // command-line flags
 pub(super) struct Options {
-    pub(super) place: Place,
+    pub(super) endpoint: Endpoint,
     pub(crate) user: Option<Vec<u8>>,
     pub(crate) password: Option<Vec<u8>>,
     pub(super) asks_password: bool,
-    pub(super) warns_of_password: bool,
+    pub(super) warns_about_password: bool,
     pub(crate) db: i64,
     pub(super) resp2: bool,
     pub(super) resp3: Resp3,
-    /// How often a command is sent; below 0 without end.
+    /// The number of times to run the command. A negative value repeats it forever.
     pub(super) repeat: i64,
     pub(super) interval: Duration,
     pub(super) printer: Printer,
     pub(super) shows_pushes: bool,
-    /// An error answer ends the tool with 1.
+    /// Whether an error reply makes the tool exit with status 1.
     pub(super) fails_on_errors: bool,
-    pub(super) follows_slots: bool,
-    pub(crate) input: Input,
+    pub(super) follows_redirects: bool,
+    pub(crate) input: StdinArg,
     pub(super) quoted_input: bool,
     pub(super) script: Option<PathBuf>,
     pub(super) mode: Option<Mode>,
-    /// Where `--rdb` and `--functions-rdb` write.
+    /// The output file of `--rdb` and `--functions-rdb`.
     pub(super) dump: Option<PathBuf>,
-    /// `--latency-history`, `--mono`.
+    /// Set by `--latency-history`.
     pub(super) keeps_history: bool,
     pub(super) is_mono: bool,
     pub(super) pattern: Option<Vec<u8>>,
@@ -87,37 +89,41 @@ pub(super) struct Options {
     pub(super) intrinsic_seconds: i64,
     pub(super) pipe_timeout: i64,
     /// The command and its arguments.
-    pub(crate) words: Vec<Vec<u8>>,
+    pub(crate) args: Vec<Vec<u8>>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        let for_people = std::io::stdout().is_terminal() || std::env::var_os("FAKETTY").is_some();
-        let form = if for_people { Form::Standard } else { Form::Raw };
+        let is_terminal = std::io::stdout().is_terminal() || std::env::var_os("FAKETTY").is_some();
+        let format = if is_terminal { OutputFormat::Standard } else { OutputFormat::Raw };
         Self {
-            place: Place {
+            endpoint: Endpoint {
                 host: "127.0.0.1".to_owned(),
                 port: 6379,
                 socket: None,
                 tls: TlsArgs::default(),
-                patience: None,
-                answers_within: None,
+                connect_timeout: None,
+                reply_timeout: None,
                 prefers_ipv4: None,
             },
             user: None,
             password: None,
             asks_password: false,
-            warns_of_password: true,
+            warns_about_password: true,
             db: 0,
             resp2: false,
             resp3: Resp3::No,
             repeat: 1,
             interval: Duration::ZERO,
-            printer: Printer { form, between: b"\n".into(), behind: b"\n".into() },
-            shows_pushes: for_people,
+            printer: Printer {
+                format,
+                element_delimiter: b"\n".into(),
+                reply_delimiter: b"\n".into(),
+            },
+            shows_pushes: is_terminal,
             fails_on_errors: false,
-            follows_slots: false,
-            input: Input::None,
+            follows_redirects: false,
+            input: StdinArg::None,
             quoted_input: false,
             script: None,
             mode: None,
@@ -130,30 +136,33 @@ impl Default for Options {
             lru_keys: 0,
             intrinsic_seconds: 0,
             pipe_timeout: 30,
-            words: Vec::new(),
+            args: Vec::new(),
         }
     }
 }
 
-/// Reads a command line without the program's own name.
+/// Parses a command line without the program name.
 ///
 /// # Errors
-/// There is nothing to run: help was asked for and printed, or something is wrong.
-pub(super) fn parse(words: &[OsString]) -> Result<Options, Stop> {
+/// Fails if the options are invalid. Also returns an error with exit code 0 after printing the help
+/// or the version.
+pub(super) fn parse(args: &[OsString]) -> Result<Options, CliError> {
     let mut options = Options::default();
-    let mut rest = words;
+    let mut rest = args;
     while let [first, others @ ..] = rest
         && first.as_bytes().starts_with(b"-")
     {
         let name = first.as_bytes();
-        let found = ROWS.iter().find(|row| row.names.iter().any(|own| own.as_bytes() == name));
+        let found = OPTIONS
+            .iter()
+            .find(|spec| spec.names.iter().any(|candidate| candidate.as_bytes() == name));
         rest = match (found, others) {
-            (Some(row), _) if row.value.is_empty() => {
-                (row.set)(&mut options, b"")?;
+            (Some(spec), _) if spec.value.is_empty() => {
+                (spec.set)(&mut options, b"")?;
                 others
             }
-            (Some(row), [value, others @ ..]) => {
-                (row.set)(&mut options, value.as_bytes())?;
+            (Some(spec), [value, others @ ..]) => {
+                (spec.set)(&mut options, value.as_bytes())?;
                 others
             }
             (Some(_), []) if name == b"-h" => return help().map(|()| options),
@@ -161,25 +170,25 @@ pub(super) fn parse(words: &[OsString]) -> Result<Options, Stop> {
                 return NO_CLUSTER(&mut options, b"").map(|()| options);
             }
             _ => {
-                return Err(Stop::failed(format!(
+                return Err(CliError::failed(format!(
                     "Unrecognized option or bad number of args for: '{}'",
                     text(name)
                 )));
             }
         };
     }
-    options.words = rest.iter().map(|word| word.clone().into_vec()).collect();
-    if options.place.socket.is_some() && options.follows_slots {
-        return Err(Stop::failed("Options -c and -s are mutually exclusive."));
+    options.args = rest.iter().map(|arg| arg.clone().into_vec()).collect();
+    if options.endpoint.socket.is_some() && options.follows_redirects {
+        return Err(CliError::failed("Options -c and -s are mutually exclusive."));
     }
     if options.resp2 {
         if options.resp3 == Resp3::Yes {
-            return Err(Stop::failed("Options -2 and -3 are mutually exclusive."));
+            return Err(CliError::failed("Options -2 and -3 are mutually exclusive."));
         }
         options.resp3 = Resp3::No;
     }
-    if options.password.is_some() && options.warns_of_password {
-        complain(
+    if options.password.is_some() && options.warns_about_password {
+        print_error(
             "Warning: Using a password with '-a' or '-u' option on the command line interface may not be safe.",
         );
     }
@@ -194,27 +203,28 @@ Examples:
   redis-cli --eval script.lua key1 key2 , argument1 argument2
   redis-cli --scan --pattern 'session:*'
 
-Without a command there is a prompt; `help` tells more there.
+Without a command, an interactive prompt opens. Type `help` there for more.
 ";
 
-/// The column in which texts begin.
-const TEXT_AT: usize = 21;
+/// The column at which option descriptions start.
+const HELP_COLUMN: usize = 21;
 const WIDTH: usize = 88;
 
-/// Prints the options; answers that there is nothing more to do.
-pub(super) fn help() -> Result<(), Stop> {
+/// Prints the usage. Always returns an error, so that the tool exits.
+pub(super) fn help() -> Result<(), CliError> {
     let mut out =
         format!("redis-cli {}\n\nUsage: redis-cli [OPTIONS] [cmd [arg [arg ...]]]\n", version());
-    for row in ROWS.iter().filter(|row| !row.about.is_empty()) {
-        let value = if row.value.is_empty() { String::new() } else { format!(" <{}>", row.value) };
-        let mut line = format!("  {}{value}", row.names.join(", "));
-        for word in row.about.split(' ') {
-            if line.len() < TEXT_AT {
-                line = format!("{line:TEXT_AT$}");
+    for spec in OPTIONS.iter().filter(|row| !row.help.is_empty()) {
+        let value =
+            if spec.value.is_empty() { String::new() } else { format!(" <{}>", spec.value) };
+        let mut line = format!("  {}{value}", spec.names.join(", "));
+        for word in spec.help.split(' ') {
+            if line.len() < HELP_COLUMN {
+                line = format!("{line:HELP_COLUMN$}");
             } else if line.len() + word.len() >= WIDTH {
                 out.push_str(line.trim_end());
                 out.push('\n');
-                line = " ".repeat(TEXT_AT);
+                line = " ".repeat(HELP_COLUMN);
             } else {
                 line.push(' ');
             }
@@ -224,31 +234,34 @@ pub(super) fn help() -> Result<(), Stop> {
         out.push('\n');
     }
     out.push_str(EXAMPLES);
-    say(out)?;
-    Err(Stop::silent(0))
+    write_stdout(out)?;
+    Err(CliError::silent(0))
 }
 
-/// The options as clap has them, for completions and the manual.
+/// Returns the options as a clap command, for completions and the man page.
 pub(crate) fn cli_options() -> clap::Command {
-    let option = |row: &Row| {
-        let mut own = clap::Arg::new(row.names[0]).help(row.about).hide(row.about.is_empty());
-        for name in row.names {
-            own = match name.strip_prefix("--") {
-                Some(long) => own.long(long),
-                None => own.short(name.chars().nth(1).unwrap_or('-')),
+    let option = |spec: &OptionSpec| {
+        let mut arg = clap::Arg::new(spec.names[0]).help(spec.help).hide(spec.help.is_empty());
+        for name in spec.names {
+            arg = match name.strip_prefix("--") {
+                Some(long) => arg.long(long),
+                None => arg.short(name.chars().nth(1).unwrap_or('-')),
             };
         }
-        if row.value.is_empty() {
-            own.action(clap::ArgAction::SetTrue)
+        if spec.value.is_empty() {
+            arg.action(clap::ArgAction::SetTrue)
         } else {
-            own.value_name(row.value)
+            arg.value_name(spec.value)
         }
     };
     clap::Command::new("cli")
-        .about("Talk to a server: one command, or a prompt. All of redis-cli's options are taken.")
+        .about(
+            "Send a command to a server, or open an interactive prompt. Accepts the options of \
+             redis-cli.",
+        )
         .disable_help_flag(true)
         .disable_version_flag(true)
-        .args(ROWS.iter().filter(|row| !row.names.contains(&"--slave")).map(option))
+        .args(OPTIONS.iter().filter(|spec| !spec.names.contains(&"--slave")).map(option))
         .arg(clap::Arg::new("command").num_args(0..).help("The command and its arguments"))
 }
 
@@ -256,28 +269,28 @@ pub(crate) fn cli_options() -> clap::Command {
 mod tests {
     use super::*;
 
-    fn parsed(words: &[&str]) -> Result<Options, Stop> {
-        parse(&words.iter().map(OsString::from).collect::<Vec<_>>())
+    fn parsed(args: &[&str]) -> Result<Options, CliError> {
+        parse(&args.iter().map(OsString::from).collect::<Vec<_>>())
     }
 
-    /// Options end with the first word that is none, whatever follows; the first mode of redis-cli's order is done.
+    /// Options end at the first non-option argument, and modes have the same precedence as in
+    /// redis-cli.
     #[test]
-    fn as_redis_cli_reads_them() {
+    fn options_are_parsed_like_redis_cli() {
         let options = parsed(&["-p", "7", "-n", "3x", "--scan", "--bigkeys", "set", "-n", "--"]);
-        let options = options.expect("all is well");
-        assert_eq!((options.place.port, options.db, options.mode), (7, 3, Some(Mode::BigKeys)));
-        assert_eq!(options.words, [&b"set"[..], b"-n", b"--"]);
-        let refused = |words: &[&str]| parsed(words).expect_err("it can't be").text;
-        assert_eq!(refused(&["-p"]), "Unrecognized option or bad number of args for: '-p'");
-        assert_eq!(refused(&["-p", "70000"]), "Invalid server port.");
-        assert!(refused(&["-2", "-3"]).contains("mutually exclusive"));
-        assert!(refused(&["--cluster", "info"]).contains("steadfast cluster"));
-        assert!(refused(&["--cluster-yes"]).contains("steadfast cluster"));
+        let options = options.expect("the options are valid");
+        assert_eq!((options.endpoint.port, options.db, options.mode), (7, 3, Some(Mode::BigKeys)));
+        assert_eq!(options.args, [&b"set"[..], b"-n", b"--"]);
+        let error_of = |args: &[&str]| parsed(args).expect_err("the options are invalid").text;
+        assert_eq!(error_of(&["-p"]), "Unrecognized option or bad number of args for: '-p'");
+        assert_eq!(error_of(&["-p", "70000"]), "Invalid server port.");
+        assert!(error_of(&["-2", "-3"]).contains("mutually exclusive"));
+        assert!(error_of(&["--cluster", "info"]).contains("steadfast cluster"));
+        assert!(error_of(&["--cluster-yes"]).contains("steadfast cluster"));
     }
 
-    /// What completions and the manual are made from is a command that clap takes.
     #[test]
-    fn clap_takes_the_table() {
+    fn clap_accepts_the_option_table() {
         cli_options().debug_assert();
     }
 }

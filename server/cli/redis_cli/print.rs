@@ -1,80 +1,83 @@
-//! Answers as redis-cli prints them, to the letter: scripts read them.
+//! Formats replies exactly as redis-cli does, because scripts parse the output.
 
 use std::io::{self, Write};
 
 use steadfast_core::base::quoting::quoted;
 use steadfast_server::resp::Frame;
 
-use super::Stop;
+use super::CliError;
 use super::quote::json;
 
-/// How answers are printed.
+/// The output format for replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Form {
-    /// For people.
+pub(super) enum OutputFormat {
+    /// Human-readable, with types and quotes.
     Standard,
-    /// Nothing but what was answered.
+    /// Only the contents of the reply.
     Raw,
     Csv,
     Json,
-    /// JSON of ASCII alone, with strings escaped as for people.
+    /// ASCII-only JSON, with strings escaped as in `Standard`.
     QuotedJson,
 }
 
-/// A form, and what stands between and behind answers in `Raw`.
+/// An output format, and the delimiters for `Raw`.
 #[derive(Clone, Debug)]
 pub(super) struct Printer {
-    pub(super) form: Form,
-    pub(crate) between: Vec<u8>,
-    pub(super) behind: Vec<u8>,
+    pub(super) format: OutputFormat,
+    pub(crate) element_delimiter: Vec<u8>,
+    pub(super) reply_delimiter: Vec<u8>,
 }
 
-/// Writes to standard output, at once.
+/// Writes to standard output and flushes it.
 ///
 /// # Errors
-/// Nobody reads it any more.
-pub(super) fn say(text: impl AsRef<[u8]>) -> Result<(), Stop> {
+/// Fails if the write fails, for example because the pipe was closed.
+pub(super) fn write_stdout(text: impl AsRef<[u8]>) -> Result<(), CliError> {
     let mut out = io::stdout().lock();
-    out.write_all(text.as_ref()).and_then(|()| out.flush()).map_err(|why| Stop::unread(&why))
+    out.write_all(text.as_ref())
+        .and_then(|()| out.flush())
+        .map_err(|error| CliError::stdout_failed(&error))
 }
 
-/// Writes a line to standard error. Where nobody reads it, nothing is lost.
-pub(super) fn complain(text: &str) {
+/// Writes a line to standard error, ignoring failures.
+pub(super) fn print_error(text: &str) {
     let _ = writeln!(io::stderr(), "{text}");
 }
 
 impl Printer {
-    /// An answer as a whole, with its line end. What is text by itself (INFO) is printed as it is, if `is_text`.
-    pub(super) fn shown(&self, answer: &Frame, is_text: bool) -> Vec<u8> {
+    /// Formats a reply, including its terminator. If `is_text` is set (for example, for `INFO`),
+    /// the text is returned unchanged.
+    pub(super) fn render(&self, reply: &Frame, is_text: bool) -> Vec<u8> {
         let mut out = Vec::new();
         if is_text {
-            self.raw(answer, &mut out);
+            self.raw(reply, &mut out);
             return out;
         }
-        match self.form {
-            Form::Standard => standard(answer, "", &mut out),
-            Form::Raw => {
-                self.raw(answer, &mut out);
-                out.extend(&self.behind);
+        match self.format {
+            OutputFormat::Standard => standard(reply, "", &mut out),
+            OutputFormat::Raw => {
+                self.raw(reply, &mut out);
+                out.extend(&self.reply_delimiter);
             }
-            Form::Csv => {
-                csv(answer, &mut out);
+            OutputFormat::Csv => {
+                csv(reply, &mut out);
                 out.push(b'\n');
             }
-            Form::Json => {
-                as_json(answer, json, &mut out);
+            OutputFormat::Json => {
+                as_json(reply, json, &mut out);
                 out.push(b'\n');
             }
-            Form::QuotedJson => {
-                as_json(answer, quoted_twice, &mut out);
+            OutputFormat::QuotedJson => {
+                as_json(reply, quoted_twice, &mut out);
                 out.push(b'\n');
             }
         }
         out
     }
 
-    fn raw(&self, answer: &Frame, out: &mut Vec<u8>) {
-        match answer {
+    fn raw(&self, reply: &Frame, out: &mut Vec<u8>) {
+        match reply {
             Frame::Nil | Frame::NilArray => {}
             Frame::Error(text) => {
                 out.extend(text);
@@ -87,18 +90,18 @@ impl Printer {
             | Frame::BigNumber(text) => out.extend(text),
             Frame::Bool(value) => out.extend(format!("({value})").into_bytes()),
             Frame::Int(value) => out.extend(value.to_string().into_bytes()),
-            Frame::Array(all) | Frame::Set(all) | Frame::Push(all) => {
-                for (at, answer) in all.iter().enumerate() {
+            Frame::Array(elements) | Frame::Set(elements) | Frame::Push(elements) => {
+                for (at, reply) in elements.iter().enumerate() {
                     if at > 0 {
-                        out.extend(&self.between);
+                        out.extend(&self.element_delimiter);
                     }
-                    self.raw(answer, out);
+                    self.raw(reply, out);
                 }
             }
             Frame::Map(pairs) => {
                 for (at, (key, value)) in pairs.iter().enumerate() {
                     if at > 0 {
-                        out.extend(&self.between);
+                        out.extend(&self.element_delimiter);
                     }
                     self.raw(key, out);
                     out.push(b' ');
@@ -109,8 +112,8 @@ impl Printer {
     }
 }
 
-fn standard(answer: &Frame, indent: &str, out: &mut Vec<u8>) {
-    let line = match answer {
+fn standard(reply: &Frame, indent: &str, out: &mut Vec<u8>) {
+    let line = match reply {
         Frame::Error(text) => [b"(error) ", &**text].concat(),
         Frame::Status(text) | Frame::Verbatim(_, text) => text.clone(),
         Frame::Int(value) => format!("(integer) {value}").into_bytes(),
@@ -119,7 +122,7 @@ fn standard(answer: &Frame, indent: &str, out: &mut Vec<u8>) {
         Frame::Bulk(text) => quoted(text),
         Frame::Nil | Frame::NilArray => b"(nil)".into(),
         Frame::Bool(value) => format!("({value})").into_bytes(),
-        Frame::Array(all) if all.is_empty() => b"(empty array)".into(),
+        Frame::Array(elements) if elements.is_empty() => b"(empty array)".into(),
         Frame::Set(all) if all.is_empty() => b"(empty set)".into(),
         Frame::Push(all) if all.is_empty() => b"(empty push)".into(),
         Frame::Map(pairs) if pairs.is_empty() => b"(empty hash)".into(),
@@ -131,14 +134,15 @@ fn standard(answer: &Frame, indent: &str, out: &mut Vec<u8>) {
     out.push(b'\n');
 }
 
-/// Numbers stand right-aligned; what is nested stands behind its number.
-fn numbered(all: &[Frame], mark: char, indent: &str, out: &mut Vec<u8>) {
-    let width = all.len().to_string().len();
+/// Prints elements with right-aligned numbers. Nested elements are indented past their parent's
+/// number.
+fn numbered(elements: &[Frame], mark: char, indent: &str, out: &mut Vec<u8>) {
+    let width = elements.len().to_string().len();
     let inner = format!("{indent}{:1$}", "", width + 2);
-    for (at, answer) in all.iter().enumerate() {
+    for (at, reply) in elements.iter().enumerate() {
         let before = if at == 0 { "" } else { indent };
         out.extend(format!("{before}{:width$}{mark} ", at + 1).into_bytes());
-        standard(answer, &inner, out);
+        standard(reply, &inner, out);
     }
 }
 
@@ -149,7 +153,7 @@ fn fields(pairs: &[(Frame, Frame)], indent: &str, out: &mut Vec<u8>) {
         let before = if at == 0 { "" } else { indent };
         out.extend(format!("{before}{:width$}# ", at + 1).into_bytes());
         standard(key, &inner, out);
-        out.pop(); // the line end
+        out.pop(); // remove the newline
         out.extend(b" => ");
         if has_several_lines(value) {
             out.extend(format!("\n{inner}").into_bytes());
@@ -158,24 +162,26 @@ fn fields(pairs: &[(Frame, Frame)], indent: &str, out: &mut Vec<u8>) {
     }
 }
 
-fn has_several_lines(answer: &Frame) -> bool {
-    match answer {
-        Frame::Array(all) | Frame::Set(all) | Frame::Push(all) => match &**all {
-            [] => false,
-            [one] => has_several_lines(one),
-            _ => true,
-        },
+fn has_several_lines(reply: &Frame) -> bool {
+    match reply {
+        Frame::Array(elements) | Frame::Set(elements) | Frame::Push(elements) => {
+            match &**elements {
+                [] => false,
+                [item] => has_several_lines(item),
+                _ => true,
+            }
+        }
         Frame::Map(pairs) => match &**pairs {
             [] => false,
-            [(_, one)] => has_several_lines(one),
+            [(_, item)] => has_several_lines(item),
             _ => true,
         },
         _ => false,
     }
 }
 
-fn csv(answer: &Frame, out: &mut Vec<u8>) {
-    match answer {
+fn csv(reply: &Frame, out: &mut Vec<u8>) {
+    match reply {
         Frame::Error(text) => {
             out.extend(b"ERROR,");
             out.extend(quoted(text));
@@ -185,10 +191,10 @@ fn csv(answer: &Frame, out: &mut Vec<u8>) {
         }
         Frame::Nil | Frame::NilArray => out.extend(b"NULL"),
         Frame::Int(_) | Frame::Double(_) | Frame::BigNumber(_) | Frame::Bool(_) => {
-            plain(answer, out);
+            scalar(reply, out);
         }
-        Frame::Array(all) | Frame::Set(all) | Frame::Push(all) => {
-            separated(all, out, csv);
+        Frame::Array(elements) | Frame::Set(elements) | Frame::Push(elements) => {
+            separated(elements, out, csv);
         }
         Frame::Map(pairs) => separated(pairs, out, |(key, value), out| {
             csv(key, out);
@@ -200,8 +206,8 @@ fn csv(answer: &Frame, out: &mut Vec<u8>) {
 
 type Escape = fn(&[u8]) -> Vec<u8>;
 
-fn as_json(answer: &Frame, escape: Escape, out: &mut Vec<u8>) {
-    match answer {
+fn as_json(reply: &Frame, escape: Escape, out: &mut Vec<u8>) {
+    match reply {
         Frame::Error(text) => {
             out.extend(b"error:");
             out.extend(escape(text));
@@ -211,11 +217,11 @@ fn as_json(answer: &Frame, escape: Escape, out: &mut Vec<u8>) {
         }
         Frame::Nil | Frame::NilArray => out.extend(b"null"),
         Frame::Int(_) | Frame::Double(_) | Frame::BigNumber(_) | Frame::Bool(_) => {
-            plain(answer, out);
+            scalar(reply, out);
         }
-        Frame::Array(all) | Frame::Set(all) | Frame::Push(all) => {
+        Frame::Array(elements) | Frame::Set(elements) | Frame::Push(elements) => {
             out.push(b'[');
-            separated(all, out, |answer, out| as_json(answer, escape, out));
+            separated(elements, out, |reply, out| as_json(reply, escape, out));
             out.push(b']');
         }
         Frame::Map(pairs) => {
@@ -233,9 +239,9 @@ fn as_json(answer: &Frame, escape: Escape, out: &mut Vec<u8>) {
     }
 }
 
-/// Numbers, and `true` and `false`.
-fn plain(answer: &Frame, out: &mut Vec<u8>) {
-    match answer {
+/// Prints a number or a boolean.
+fn scalar(reply: &Frame, out: &mut Vec<u8>) {
+    match reply {
         Frame::Int(value) => out.extend(value.to_string().into_bytes()),
         Frame::Double(digits) | Frame::BigNumber(digits) => out.extend(digits),
         Frame::Bool(value) => out.extend(value.to_string().into_bytes()),
@@ -243,16 +249,16 @@ fn plain(answer: &Frame, out: &mut Vec<u8>) {
     }
 }
 
-fn separated<T>(all: &[T], out: &mut Vec<u8>, each: impl Fn(&T, &mut Vec<u8>)) {
-    for (at, one) in all.iter().enumerate() {
+fn separated<T>(elements: &[T], out: &mut Vec<u8>, each: impl Fn(&T, &mut Vec<u8>)) {
+    for (at, item) in elements.iter().enumerate() {
         if at > 0 {
             out.push(b',');
         }
-        each(one, out);
+        each(item, out);
     }
 }
 
-/// Escaped as for people; the escapes are escaped for JSON.
+/// Quotes `text` as in the standard format, then doubles the backslashes for JSON.
 fn quoted_twice(text: &[u8]) -> Vec<u8> {
     let double = |byte: u8| std::iter::repeat_n(byte, if byte == b'\\' { 2 } else { 1 });
     quoted(text).into_iter().flat_map(double).collect()
@@ -262,27 +268,30 @@ fn quoted_twice(text: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn shown(form: Form, answer: &Frame) -> String {
-        let printer = Printer { form, between: b"\n".into(), behind: b"\n".into() };
-        String::from_utf8(printer.shown(answer, false)).expect("it was text")
+    fn render(format: OutputFormat, reply: &Frame) -> String {
+        let printer =
+            Printer { format, element_delimiter: b"\n".into(), reply_delimiter: b"\n".into() };
+        String::from_utf8(printer.render(reply, false)).expect("the output is UTF-8")
     }
 
-    /// Nested answers line up as in redis-cli, in all forms.
     #[test]
-    fn as_redis_cli_prints() {
+    fn nested_replies_are_formatted_like_redis_cli() {
         let text = |text: &str| Frame::Bulk(text.as_bytes().to_vec());
         let inner = Frame::Array(vec![text("a\n"), Frame::Int(2)]);
         let map = Frame::Map(vec![(text("k"), inner.clone()), (Frame::Int(1), Frame::Nil)]);
-        let all = Frame::Array(vec![Frame::Status(b"OK".into()), inner, map]);
+        let elements = Frame::Array(vec![Frame::Status(b"OK".into()), inner, map]);
         let expected = "1) OK\n2) 1) \"a\\n\"\n   2) (integer) 2\n3) 1# \"k\" => \n      1) \"a\\n\"\n      2) (integer) 2\n   \
                         2# (integer) 1 => (nil)\n";
-        assert_eq!(shown(Form::Standard, &all), expected);
-        assert_eq!(shown(Form::Raw, &all), "OK\na\n\n2\nk a\n\n2\n1 \n");
-        assert_eq!(shown(Form::Csv, &all), "\"OK\",\"a\\n\",2,\"k\",\"a\\n\",2,1,NULL\n");
+        assert_eq!(render(OutputFormat::Standard, &elements), expected);
+        assert_eq!(render(OutputFormat::Raw, &elements), "OK\na\n\n2\nk a\n\n2\n1 \n");
         assert_eq!(
-            shown(Form::Json, &all),
+            render(OutputFormat::Csv, &elements),
+            "\"OK\",\"a\\n\",2,\"k\",\"a\\n\",2,1,NULL\n"
+        );
+        assert_eq!(
+            render(OutputFormat::Json, &elements),
             "[\"OK\",[\"a\\n\",2],{\"k\":[\"a\\n\",2],\"1\":null}]\n"
         );
-        assert_eq!(shown(Form::QuotedJson, &text("\u{e9}")), "\"\\\\xc3\\\\xa9\"\n");
+        assert_eq!(render(OutputFormat::QuotedJson, &text("\u{e9}")), "\"\\\\xc3\\\\xa9\"\n");
     }
 }

@@ -1,8 +1,9 @@
-//! The prompt: lines are edited, hinted and completed on a terminal, and read as they are from elsewhere.
+//! The interactive prompt. On a terminal it provides line editing, hints and completion. Otherwise,
+//! input is read line by line.
 //!
-//! `rustyline` edits them. It descends from linenoise, which redis-cli uses, so keys do what hands are used to, and terminals that can't
-//! move a cursor are treated alike. reedline is as well kept, and made for shells: it draws its own prompt, and brings several times the
-//! code.
+//! Line editing uses `rustyline`. It is derived from linenoise, the library that redis-cli uses, so
+//! key bindings and dumb-terminal handling are the same. The alternative, reedline, is designed for
+//! shells, draws its own prompt and is several times larger.
 
 use std::borrow::Cow;
 use std::io::{self, BufRead, IsTerminal};
@@ -15,178 +16,178 @@ use rustyline::hint::{Hint, Hinter};
 use rustyline::history::MemHistory;
 use rustyline::validate::Validator;
 use rustyline::{Config, Context, Editor, Helper};
-use steadfast_core::base::quoting::words;
+use steadfast_core::base::quoting::split_args;
 
-use super::Stop;
-use super::docs::{self, Docs};
+use super::CliError;
+use super::docs::{self, CommandDocs};
 use super::history::{History, LINES_MAX, dotfile};
 use super::interrupts::Interrupts;
 use super::options::Options;
-use super::print::{Form, say};
+use super::print::{OutputFormat, write_stdout};
 use super::quote::leading_number;
 use super::session::Session;
-use crate::client::plain;
+use crate::client::io_error_message;
 
-/// Commands that took longer say so.
-const SLOW: Duration = Duration::from_millis(500);
+/// The duration of a command is printed if it takes at least this long.
+const SLOW_COMMAND: Duration = Duration::from_millis(500);
 
-/// Reads lines until there are none, or one says `quit`.
-pub(super) fn run(options: Options) -> Result<(), Stop> {
+/// Runs commands until the end of the input or `quit`.
+pub(super) fn run(options: Options) -> Result<(), CliError> {
     let mut session = Session::new(options);
-    session.interrupts = Interrupts::of_prompt().ok();
-    if let Err(why) = session.connect() {
-        why.tell(); // each command tries again
+    session.interrupts = Interrupts::for_prompt().ok();
+    if let Err(error) = session.connect() {
+        error.report(); // not fatal, because each command tries to reconnect
     }
     if !io::stdin().is_terminal() {
         return without_terminal(&mut session);
     }
-    let mut prompt = open(&mut session)?;
+    let mut prompt = create_editor(&mut session)?;
     let mut history = History::load(dotfile("REDISCLI_HISTFILE", ".rediscli_history"));
     for line in &history.lines {
-        let _ = prompt.add_history_entry(line.as_str()); // kept in memory: it can't fail
+        let _ = prompt.add_history_entry(line.as_str()); // in-memory history cannot fail
     }
     loop {
         let line = match prompt.readline(&session.prompt()) {
             Ok(line) => line,
             Err(ReadlineError::Eof | ReadlineError::Interrupted) => return Ok(()),
-            Err(why) => return Err(Stop::failed(why.to_string())),
+            Err(error) => return Err(CliError::failed(error.to_string())),
         };
-        // What was pasted may have several lines: each is a command of its own.
+        // Pasted text may contain several lines, each of which is a separate command.
         for line in line.lines().filter(|line| !line.is_empty()) {
             let _ = prompt.add_history_entry(line);
-            let read = words(line.as_bytes());
-            history.add(line, own_words(read.as_deref().unwrap_or_default()).1);
-            let hints = prompt.helper_mut().map(|helper| &mut helper.are_hinted);
-            if !obey(&mut session, read, hints)? {
+            let read = split_args(line.as_bytes());
+            history.add(line, split_repeat_count(read.as_deref().unwrap_or_default()).1);
+            let hints = prompt.helper_mut().map(|helper| &mut helper.hints_enabled);
+            if !run_line(&mut session, read, hints)? {
                 return Ok(());
             }
         }
     }
 }
 
-/// Lines of a file or a pipe: no prompt is shown, and any bytes will do.
-fn without_terminal(session: &mut Session) -> Result<(), Stop> {
+/// Runs commands from a file or pipe, without a prompt. The input need not be UTF-8.
+fn without_terminal(session: &mut Session) -> Result<(), CliError> {
     let mut input = io::stdin().lock();
     loop {
         let mut line = Vec::new();
         let read = input.read_until(b'\n', &mut line);
-        if read.map_err(|why| Stop::failed(plain(&why)))? == 0 {
+        if read.map_err(|error| CliError::failed(io_error_message(&error)))? == 0 {
             return Ok(());
         }
-        if !obey(session, words(line.trim_ascii_end()), None)? {
+        if !run_line(session, split_args(line.trim_ascii_end()), None)? {
             return Ok(());
         }
     }
 }
 
-/// A command in front of which may stand how often it is to run.
-fn own_words(words: &[Vec<u8>]) -> (Option<i64>, &[Vec<u8>]) {
-    match words {
+/// Splits a line into an optional leading repeat count and the command.
+fn split_repeat_count(args: &[Vec<u8>]) -> (Option<i64>, &[Vec<u8>]) {
+    match args {
         [first, rest @ ..] if !rest.is_empty() => match leading_number(first) {
             (times, b"") => (Some(times), rest),
-            _ => (None, words),
+            _ => (None, args),
         },
-        _ => (None, words),
+        _ => (None, args),
     }
 }
 
-/// Does what a line says; answers whether another one may follow.
-fn obey(
+/// Runs one line. Returns `false` if the prompt should exit.
+fn run_line(
     session: &mut Session,
     line: Option<Vec<Vec<u8>>>,
     hints: Option<&mut bool>,
-) -> Result<bool, Stop> {
+) -> Result<bool, CliError> {
     let Some(line) = line else {
-        say("Invalid argument(s)\n")?;
+        write_stdout("Invalid argument(s)\n")?;
         return Ok(true);
     };
-    let (times, command) = own_words(&line);
+    let (times, command) = split_repeat_count(&line);
     let Some(first) = command.first() else { return Ok(true) };
     if times.is_some_and(|times| times <= 0) {
-        say("Invalid redis-cli repeat command option value.\n")?;
+        write_stdout("Invalid redis-cli repeat command option value.\n")?;
         return Ok(true);
     }
     match (&*first.to_ascii_lowercase(), command) {
         (b"quit" | b"exit", _) => return Ok(false),
-        ([b':', ..], _) => prefer(command, "", hints)?,
-        (b"help" | b"?", [_, about @ ..]) => docs::help(session, about)?,
-        (b"clear", [_]) => say("\x1b[H\x1b[2J")?,
-        (b"restart", _) => say("Use 'restart' only in Lua debugging mode.\n")?,
+        ([b':', ..], _) => set_preference(command, "", hints)?,
+        (b"help" | b"?", [_, topic @ ..]) => docs::help(session, topic)?,
+        (b"clear", [_]) => write_stdout("\x1b[H\x1b[2J")?,
+        (b"restart", _) => write_stdout("Use 'restart' only in Lua debugging mode.\n")?,
         (b"connect", [_, host, port]) => {
-            session.options.place.host = String::from_utf8_lossy(host).into_owned();
+            session.options.endpoint.host = String::from_utf8_lossy(host).into_owned();
             let port = u16::try_from(leading_number(port).0);
-            session.options.place.port = port.unwrap_or(0);
-            session.options.place.socket = None;
-            if let Err(why) = session.connect() {
-                why.tell();
+            session.options.endpoint.port = port.unwrap_or(0);
+            session.options.endpoint.socket = None;
+            if let Err(error) = session.connect() {
+                error.report();
             }
         }
         _ => {
-            let began = Instant::now();
-            if let Err(why) = session.run(command, times.unwrap_or(1)) {
-                if why.text.is_empty() {
-                    return Err(why); // nobody reads the answers
+            let started = Instant::now();
+            if let Err(error) = session.run(command, times.unwrap_or(1)) {
+                if error.text.is_empty() {
+                    return Err(error); // standard output is closed
                 }
-                why.tell();
+                error.report();
             }
-            let took = began.elapsed();
-            if took >= SLOW && session.options.printer.form == Form::Standard {
-                say(format!("({:.2}s)\n", took.as_secs_f64()))?;
+            let elapsed = started.elapsed();
+            if elapsed >= SLOW_COMMAND && session.options.printer.format == OutputFormat::Standard {
+                write_stdout(format!("({:.2}s)\n", elapsed.as_secs_f64()))?;
             }
         }
     }
     Ok(true)
 }
 
-/// `:set hints` and `:set nohints`. A preference that there is not is told with the file's name in front, if it came from there.
-fn prefer(words: &[Vec<u8>], from: &str, hints: Option<&mut bool>) -> Result<(), Stop> {
-    let shown = |at: usize| {
-        String::from_utf8_lossy(words.get(at).map_or(&b""[..], |word| word)).into_owned()
-    };
-    if words.len() < 2 || !shown(0).eq_ignore_ascii_case(":set") {
-        return say(format!("{from}unknown redis-cli internal command '{}'\n", shown(0)));
+/// Handles `:set hints` and `:set nohints`. `from` is the prefix for error messages, such as the
+/// name of the preferences file.
+fn set_preference(args: &[Vec<u8>], from: &str, hints: Option<&mut bool>) -> Result<(), CliError> {
+    let shown =
+        |at: usize| String::from_utf8_lossy(args.get(at).map_or(&b""[..], |arg| arg)).into_owned();
+    if args.len() < 2 || !shown(0).eq_ignore_ascii_case(":set") {
+        return write_stdout(format!("{from}unknown redis-cli internal command '{}'\n", shown(0)));
     }
-    let are_hinted = match &*shown(1).to_ascii_lowercase() {
+    let hints_enabled = match &*shown(1).to_ascii_lowercase() {
         "hints" => true,
         "nohints" => false,
-        _ => return say(format!("{from}unknown redis-cli preference '{}'\n", shown(1))),
+        _ => return write_stdout(format!("{from}unknown redis-cli preference '{}'\n", shown(1))),
     };
     if let Some(hints) = hints {
-        *hints = are_hinted;
+        *hints = hints_enabled;
     }
     Ok(())
 }
 
-/// What the editor asks about a line.
-struct Assistant {
-    docs: Docs,
-    are_hinted: bool,
+/// Provides hints and completions to the line editor.
+struct PromptHelper {
+    docs: CommandDocs,
+    hints_enabled: bool,
 }
 
-type Prompt = Editor<Assistant, MemHistory>;
+type Prompt = Editor<PromptHelper, MemHistory>;
 
-/// An editor that knows the server's commands and the user's preferences.
-fn open(session: &mut Session) -> Result<Prompt, Stop> {
-    let failed = |why: ReadlineError| Stop::failed(why.to_string());
+/// Creates the line editor, with the server's command documentation and the user's preferences.
+fn create_editor(session: &mut Session) -> Result<Prompt, CliError> {
+    let failed = |error: ReadlineError| CliError::failed(error.to_string());
     let config = Config::builder().max_history_size(LINES_MAX).map_err(failed)?.build();
     let history = MemHistory::with_config(&config);
     let mut editor = Editor::with_history(config, history).map_err(failed)?;
-    let mut assistant = Assistant { docs: Docs::load(session), are_hinted: true };
+    let mut helper = PromptHelper { docs: CommandDocs::load(session), hints_enabled: true };
     let file = dotfile("REDISCLI_RCFILE", ".redisclirc").map(std::fs::read);
     for line in file.and_then(Result::ok).unwrap_or_default().split(|byte| *byte == b'\n') {
-        let words = words(line).unwrap_or_default();
-        if !words.is_empty() {
-            prefer(&words, ".redisclirc: ", Some(&mut assistant.are_hinted))?;
+        let args = split_args(line).unwrap_or_default();
+        if !args.is_empty() {
+            set_preference(&args, ".redisclirc: ", Some(&mut helper.hints_enabled))?;
         }
     }
-    editor.set_helper(Some(assistant));
+    editor.set_helper(Some(helper));
     Ok(editor)
 }
 
-/// What may follow: shown, and never taken over.
-struct Rest(String);
+/// The remaining arguments of a command. The hint is only displayed, and never inserted.
+struct ArgumentHint(String);
 
-impl Hint for Rest {
+impl Hint for ArgumentHint {
     fn display(&self) -> &str {
         &self.0
     }
@@ -196,28 +197,29 @@ impl Hint for Rest {
     }
 }
 
-impl Hinter for Assistant {
-    type Hint = Rest;
+impl Hinter for PromptHelper {
+    type Hint = ArgumentHint;
 
-    fn hint(&self, line: &str, at: usize, _: &Context<'_>) -> Option<Rest> {
-        if !self.are_hinted || at < line.len() {
+    fn hint(&self, line: &str, at: usize, _: &Context<'_>) -> Option<ArgumentHint> {
+        if !self.hints_enabled || at < line.len() {
             return None;
         }
-        let mut typed = words(line.as_bytes())?;
-        let is_between = line.ends_with(char::is_whitespace);
-        let last = if is_between { None } else { typed.pop() };
-        // A word counts once a space follows, but for the command's own name.
+        let mut typed = split_args(line.as_bytes())?;
+        let ends_with_space = line.ends_with(char::is_whitespace);
+        let last = if ends_with_space { None } else { typed.pop() };
+        // An argument is considered complete only once a space follows it. The command name is
+        // matched without waiting for the space.
         let entry = self.docs.find(&typed).or_else(|| {
             typed.extend(last);
             self.docs.find(&typed)
         })?;
-        let rest = entry.syntax.behind(typed.get(entry.name.len()..)?)?.shown();
-        let space = if is_between { "" } else { " " };
-        (!rest.is_empty()).then(|| Rest(format!("{space}{rest}")))
+        let rest = entry.syntax.remaining_after(typed.get(entry.name.len()..)?)?.to_notation();
+        let space = if ends_with_space { "" } else { " " };
+        (!rest.is_empty()).then(|| ArgumentHint(format!("{space}{rest}")))
     }
 }
 
-impl Completer for Assistant {
+impl Completer for PromptHelper {
     type Candidate = String;
 
     fn complete(
@@ -227,52 +229,52 @@ impl Completer for Assistant {
         _: &Context<'_>,
     ) -> rustyline::Result<(usize, Vec<String>)> {
         let typed = &line[..at];
-        let about = typed.split_at_checked(5);
-        let about = about.filter(|(first, _)| first.eq_ignore_ascii_case("help "));
+        let topic = typed.split_at_checked(5);
+        let about = topic.filter(|(first, _)| first.eq_ignore_ascii_case("help "));
         let from = about.map_or(0, |(_, rest)| typed.len() - rest.trim_start().len());
         let typed = &typed[from..];
         let groups = self.docs.groups().into_iter().map(|group| format!("@{group}"));
         let groups = groups.filter(|_| about.is_some());
         let names = self.docs.0.iter().map(|entry| entry.name.join(" "));
-        let begins = |name: &String| {
+        let has_prefix = |name: &String| {
             name.get(..typed.len()).is_some_and(|first| first.eq_ignore_ascii_case(typed))
         };
-        Ok((from, groups.chain(names).filter(begins).collect()))
+        Ok((from, groups.chain(names).filter(has_prefix).collect()))
     }
 }
 
-impl Highlighter for Assistant {
+impl Highlighter for PromptHelper {
     fn highlight_hint<'h>(&self, hint: &'h str) -> Cow<'h, str> {
         Cow::Owned(format!("\x1b[90m{hint}\x1b[0m"))
     }
 }
 
-impl Validator for Assistant {}
+impl Validator for PromptHelper {}
 
-impl Helper for Assistant {}
+impl Helper for PromptHelper {}
 
-/// Asks for a password, and shows a star for each of its letters.
-pub(super) fn ask_password() -> Result<Vec<u8>, Stop> {
+/// Prompts for a password, and masks the input with asterisks.
+pub(super) fn ask_password() -> Result<Vec<u8>, CliError> {
     if !io::stdin().is_terminal() {
         let mut line = Vec::new();
         let read = io::stdin().lock().read_until(b'\n', &mut line);
-        read.map_err(|why| Stop::failed(plain(&why)))?;
+        read.map_err(|error| CliError::failed(io_error_message(&error)))?;
         return Ok(line.trim_ascii_end().to_vec());
     }
-    let failed = |why: ReadlineError| match why {
-        ReadlineError::Eof | ReadlineError::Interrupted => Stop::silent(1),
-        why => Stop::failed(why.to_string()),
+    let failed = |error: ReadlineError| match error {
+        ReadlineError::Eof | ReadlineError::Interrupted => CliError::silent(1),
+        error => CliError::failed(error.to_string()),
     };
-    let mut editor: Editor<Stars, MemHistory> =
+    let mut editor: Editor<PasswordMask, MemHistory> =
         Editor::with_history(Config::default(), MemHistory::new()).map_err(failed)?;
-    editor.set_helper(Some(Stars));
+    editor.set_helper(Some(PasswordMask));
     editor.readline("Please input password: ").map(String::into_bytes).map_err(failed)
 }
 
-/// Shows a line as stars.
-struct Stars;
+/// Displays the input as asterisks.
+struct PasswordMask;
 
-impl Highlighter for Stars {
+impl Highlighter for PasswordMask {
     fn highlight<'l>(&self, line: &'l str, _: usize) -> Cow<'l, str> {
         Cow::Owned("*".repeat(line.chars().count()))
     }
@@ -282,14 +284,14 @@ impl Highlighter for Stars {
     }
 }
 
-impl Hinter for Stars {
+impl Hinter for PasswordMask {
     type Hint = String;
 }
 
-impl Completer for Stars {
+impl Completer for PasswordMask {
     type Candidate = String;
 }
 
-impl Validator for Stars {}
+impl Validator for PasswordMask {}
 
-impl Helper for Stars {}
+impl Helper for PasswordMask {}

@@ -1,8 +1,8 @@
-//! How redis-cli writes strings for JSON, and reads what people write.
+//! JSON string escaping and argument parsing, compatible with redis-cli.
 
-use steadfast_core::base::quoting::words;
+use steadfast_core::base::quoting::split_args;
 
-/// As a string of JSON. Bytes that are no UTF-8 stay what they are.
+/// Encodes `text` as a JSON string. Invalid UTF-8 is passed through unchanged.
 pub(super) fn json(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len() + 2);
     out.push(b'"');
@@ -22,13 +22,15 @@ pub(super) fn json(text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// One word that may be quoted.
-pub(super) fn unquoted(word: &[u8]) -> Option<Vec<u8>> {
-    let mut words = words(word)?;
-    if words.len() == 1 { words.pop() } else { None }
+/// Parses a single, optionally quoted argument. Returns `None` unless the input contains exactly
+/// one argument.
+pub(super) fn unquoted(arg: &[u8]) -> Option<Vec<u8>> {
+    let mut args = split_args(arg)?;
+    if args.len() == 1 { args.pop() } else { None }
 }
 
-/// The number at the start of a text, as C's `strtoll` reads it, and what follows. Without a number it is 0.
+/// Parses a leading integer like C's `strtoll`, and returns it with the rest of the text. Returns 0
+/// if there is no number.
 pub(super) fn leading_number(text: &[u8]) -> (i64, &[u8]) {
     let from = text.trim_ascii_start();
     let (sign, digits) = match from {
@@ -50,14 +52,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strings_are_escaped_as_redis_does() {
+    fn strings_are_escaped_like_redis_cli() {
         assert_eq!(json("é\"\u{1}\n".as_bytes()), "\"é\\\"\\u0001\\n\"".as_bytes());
         assert_eq!(unquoted(br#""a\x00b""#), Some(b"a\0b".into()));
         assert_eq!(unquoted(b"a b"), None);
     }
 
     #[test]
-    fn numbers_are_read_as_far_as_they_go() {
+    fn leading_number_stops_at_the_first_non_digit() {
         assert_eq!(leading_number(b" 12x"), (12, &b"x"[..]));
         assert_eq!(leading_number(b"-3"), (-3, &b""[..]));
         assert_eq!(leading_number(b"x"), (0, &b"x"[..]));

@@ -1,5 +1,6 @@
-//! A connection, with what redis-cli remembers of it: the database, whether a transaction is open, the protocol. One that was lost is made
-//! anew by the next command, as it was.
+//! A connection and the state that redis-cli tracks for it: the selected database, an open
+//! transaction and the protocol. After a disconnect, the next command reconnects and selects the
+//! same database.
 
 use std::io::{self, BufRead};
 use std::thread::sleep;
@@ -7,44 +8,43 @@ use std::time::Duration;
 
 use steadfast_server::resp::Frame;
 
-use super::Stop;
+use super::CliError;
 use super::interrupts::Interrupts;
 use super::options::{Options, Resp3};
-use super::print::{Form, complain, say};
+use super::print::{OutputFormat, print_error, write_stdout};
 use super::quote::leading_number;
-use crate::client::{Link, Unreached, plain};
+use crate::client::{ConnectError, Connection, io_error_message};
 
-/// Redirections that one command follows: nodes that send a client to each other do so for ever.
+/// The maximum number of redirects per command, which prevents endless loops.
 const REDIRECTIONS_MAX: usize = 16;
-/// Between two tries to connect.
-const BETWEEN_TRIES: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// See the file's head.
+/// A client session that can outlive its connection.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) options: Options,
-    link: Option<Link>,
+    connection: Option<Connection>,
     db: i64,
     in_multi: bool,
     db_before_multi: i64,
-    /// At a prompt: a lost connection ends nothing.
+    /// Set only at the prompt, where errors do not end the tool.
     pub(super) interrupts: Option<Interrupts>,
 }
 
-/// What a command is to redis-cli, apart from its words.
-struct Kind {
+/// The properties of a command that affect how redis-cli handles it.
+struct CommandTraits {
     name: String,
-    /// Its answer is text, to be printed as it is.
+    /// Whether the reply is text that is printed unchanged.
     is_text: bool,
 }
 
-impl Kind {
-    fn of(words: &[Vec<u8>]) -> Self {
-        let word = |at: usize| {
-            let word = words.get(at).map(|word| String::from_utf8_lossy(word));
-            word.unwrap_or_default().to_ascii_lowercase()
+impl CommandTraits {
+    fn from_args(args: &[Vec<u8>]) -> Self {
+        let arg = |at: usize| {
+            let text = args.get(at).map(|arg_text| String::from_utf8_lossy(arg_text));
+            text.unwrap_or_default().to_ascii_lowercase()
         };
-        let (name, sub, count) = (word(0), word(1), words.len());
+        let (name, sub, count) = (arg(0), arg(1), args.len());
         let is_text = match (&*name, &*sub) {
             ("info" | "lolwut", _)
             | ("debug", "htstats" | "htstats-key" | "client-eviction")
@@ -58,288 +58,311 @@ impl Kind {
         Self { name, is_text }
     }
 
-    fn listens(&self) -> bool {
+    fn is_subscribe(&self) -> bool {
         ["subscribe", "psubscribe", "ssubscribe"].contains(&&*self.name)
     }
 }
 
-/// How a command ended.
-enum Sent {
+/// The outcome of running a command.
+enum CommandOutcome {
     Done,
-    /// Another node has its slot.
-    Elsewhere {
+    /// The server redirected the command to another node.
+    Redirected {
         is_asking: bool,
     },
 }
 
 impl Session {
     pub(crate) fn new(options: Options) -> Self {
-        Self { options, link: None, db: 0, in_multi: false, db_before_multi: 0, interrupts: None }
+        Self {
+            options,
+            connection: None,
+            db: 0,
+            in_multi: false,
+            db_before_multi: 0,
+            interrupts: None,
+        }
     }
 
     pub(super) fn is_connected(&self) -> bool {
-        self.link.is_some()
+        self.connection.is_some()
     }
 
-    /// `host:port[db](TX)> `.
+    /// Returns the prompt, in the format `host:port[db](TX)> `.
     pub(super) fn prompt(&self) -> String {
-        if self.link.is_none() {
+        if self.connection.is_none() {
             return "not connected> ".to_owned();
         }
         let db = if self.db == 0 { String::new() } else { format!("[{}]", self.db) };
         let multi = if self.in_multi { "(TX)" } else { "" };
-        format!("{}{db}{multi}> ", self.options.place.prompt())
+        format!("{}{db}{multi}> ", self.options.endpoint.prompt())
     }
 
-    /// Connects anew, and makes the connection what the options say.
+    /// Opens a new connection, and sends `AUTH`, `SELECT` and `HELLO` as the options require.
     ///
     /// # Errors
-    /// There is no server; or, unless at a prompt, no such database: a command would change another one.
-    pub(crate) fn connect(&mut self) -> Result<(), Stop> {
-        (self.link, self.db, self.in_multi) = (None, 0, false);
-        let link = Link::open(&self.options.place).map_err(|why| {
-            Stop::failed(match why {
-                Unreached::Tls(why) => {
-                    format!("Could not negotiate a TLS connection: {}", plain(&why))
+    /// Fails if the server is unreachable. Outside the prompt, also fails if `SELECT` fails,
+    /// because the command would otherwise run on the wrong database.
+    pub(crate) fn connect(&mut self) -> Result<(), CliError> {
+        (self.connection, self.db, self.in_multi) = (None, 0, false);
+        let connection = Connection::open(&self.options.endpoint).map_err(|error| {
+            CliError::failed(match error {
+                ConnectError::Tls(error) => {
+                    format!("Could not negotiate a TLS connection: {}", io_error_message(&error))
                 }
-                Unreached::Socket(why) => {
-                    let place = self.options.place.shown();
-                    format!("Could not connect to Redis at {place}: {}", plain(&why))
+                ConnectError::Socket(error) => {
+                    let address = self.options.endpoint.display_address();
+                    format!("Could not connect to Redis at {address}: {}", io_error_message(&error))
                 }
             })
         })?;
-        self.link = Some(link);
-        let greeted = self.greet();
-        if greeted.is_err() {
-            self.link = None;
+        self.connection = Some(connection);
+        let result = self.handshake();
+        if result.is_err() {
+            self.connection = None;
         }
-        greeted
+        result
     }
 
-    fn greet(&mut self) -> Result<(), Stop> {
+    fn handshake(&mut self) -> Result<(), CliError> {
         if let Some(password) = self.options.password.clone() {
             let user = self.options.user.clone();
-            let words = [Some(b"AUTH".to_vec()), user, Some(password)];
-            let words: Vec<Vec<u8>> = words.into_iter().flatten().collect();
-            if let Frame::Error(text) = self.call(&words)? {
-                complain(&format!("AUTH failed: {}", String::from_utf8_lossy(&text)));
+            let args = [Some(b"AUTH".to_vec()), user, Some(password)];
+            let argv: Vec<Vec<u8>> = args.into_iter().flatten().collect();
+            if let Frame::Error(text) = self.call(&argv)? {
+                print_error(&format!("AUTH failed: {}", String::from_utf8_lossy(&text)));
             }
         }
         self.select()?;
         if self.options.resp3 != Resp3::No
             && let Frame::Error(text) = self.call(&["HELLO", "3"])?
         {
-            complain(&format!("HELLO 3 failed: {}", String::from_utf8_lossy(&text)));
+            print_error(&format!("HELLO 3 failed: {}", String::from_utf8_lossy(&text)));
         }
         Ok(())
     }
 
-    /// Goes to the database that was asked for, if the connection is not there.
-    fn select(&mut self) -> Result<(), Stop> {
-        let wanted = self.options.db;
-        if wanted == self.db {
+    /// Selects the requested database, unless it is already selected.
+    fn select(&mut self) -> Result<(), CliError> {
+        let db = self.options.db;
+        if db == self.db {
             return Ok(());
         }
-        let Frame::Error(text) = self.call(&["SELECT", &wanted.to_string()])? else {
-            self.db = wanted;
+        let Frame::Error(text) = self.call(&["SELECT", &db.to_string()])? else {
+            self.db = db;
             return Ok(());
         };
-        let why = format!("SELECT {wanted} failed: {}", String::from_utf8_lossy(&text));
-        // Who is not let in changes nothing anywhere; AUTH may come next.
+        let message = format!("SELECT {db} failed: {}", String::from_utf8_lossy(&text));
+        // NOAUTH is not fatal. An unauthenticated client cannot change anything, and its next
+        // command may be AUTH.
         if self.interrupts.is_none() && !text.starts_with(b"NOAUTH") {
-            return Err(Stop::failed(why));
+            return Err(CliError::failed(message));
         }
-        complain(&why);
+        print_error(&message);
         Ok(())
     }
 
-    /// Sends a command of the tool's own, and answers what the server does.
-    pub(super) fn call<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Result<Frame, Stop> {
-        self.send(words)?;
+    /// Sends a command and returns its reply without printing it.
+    pub(super) fn call<W: AsRef<[u8]>>(&mut self, args: &[W]) -> Result<Frame, CliError> {
+        self.send(args)?;
         self.receive()
     }
 
-    /// The same, over as many connections as it takes, for modes that go on without end.
-    pub(super) fn insist(&mut self, words: &[&str]) -> Result<Frame, Stop> {
-        const CLEARED: &str = "\r\x1b[0K";
+    /// Like `call`, but reconnects and retries until it gets a reply. Used by the modes that run
+    /// indefinitely.
+    pub(super) fn call_with_reconnect(&mut self, args: &[&str]) -> Result<Frame, CliError> {
+        const CLEAR_LINE: &str = "\r\x1b[0K";
         let mut tries = 0;
         loop {
-            match self.call(words) {
-                Ok(answer) if tries == 0 => return Ok(answer),
-                Ok(answer) => return say(CLEARED).map(|()| answer),
-                Err(why) if why.is_final => return Err(why),
+            match self.call(args) {
+                Ok(reply) if tries == 0 => return Ok(reply),
+                Ok(frame) => return write_stdout(CLEAR_LINE).map(|()| frame),
+                Err(error) if error.is_fatal => return Err(error),
                 Err(_) => tries += 1,
             }
-            say(format!("{CLEARED}Reconnecting... {tries}\r"))?;
+            write_stdout(format!("{CLEAR_LINE}Reconnecting... {tries}\r"))?;
             if self.connect().is_err() || tries > 1 {
-                sleep(BETWEEN_TRIES);
+                sleep(RECONNECT_DELAY);
             }
         }
     }
 
-    /// Sends without waiting for the answer.
-    pub(crate) fn send<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Result<(), Stop> {
-        let link =
-            self.link.as_mut().ok_or_else(|| Stop::lost(&io::ErrorKind::UnexpectedEof.into()))?;
-        link.send(words).map_err(|why| {
-            // A server that turns a client away says why, and ends the connection.
-            let said = link.receive().ok();
-            let text = said.as_ref().and_then(Frame::text).map(String::from_utf8_lossy);
-            text.map_or_else(|| Stop::lost(&why), Stop::failed)
+    /// Sends a command without waiting for its reply.
+    pub(crate) fn send<W: AsRef<[u8]>>(&mut self, args: &[W]) -> Result<(), CliError> {
+        let connection = self
+            .connection
+            .as_mut()
+            .ok_or_else(|| CliError::connection_lost(&io::ErrorKind::UnexpectedEof.into()))?;
+        connection.send(args).map_err(|error| {
+            // A server that rejects a client sends an error before it closes the connection.
+            let reply = connection.receive().ok();
+            let text = reply.as_ref().and_then(Frame::text).map(String::from_utf8_lossy);
+            text.map_or_else(|| CliError::connection_lost(&error), CliError::failed)
         })
     }
 
-    /// What the server sends that is no answer.
-    pub(crate) fn raw(&mut self) -> Result<&mut impl BufRead, Stop> {
-        let link = self.link.as_mut();
-        link.map(Link::raw).ok_or_else(|| Stop::lost(&io::ErrorKind::UnexpectedEof.into()))
+    /// Returns a reader of the unparsed input, such as an RDB transfer.
+    pub(crate) fn raw(&mut self) -> Result<&mut impl BufRead, CliError> {
+        let connection = self.connection.as_mut();
+        connection
+            .map(Connection::raw)
+            .ok_or_else(|| CliError::connection_lost(&io::ErrorKind::UnexpectedEof.into()))
     }
 
-    /// The next answer. What came without being asked for is printed, or passed over.
-    pub(crate) fn receive(&mut self) -> Result<Frame, Stop> {
+    /// Returns the next reply. Push messages are printed or skipped, depending on the options.
+    pub(crate) fn receive(&mut self) -> Result<Frame, CliError> {
         loop {
-            let answer = self.receive_any()?;
-            if !matches!(answer, Frame::Push(_)) {
-                return Ok(answer);
+            let reply = self.receive_any()?;
+            if !matches!(reply, Frame::Push(_)) {
+                return Ok(reply);
             }
             if self.options.shows_pushes {
-                say(self.pushed(&answer))?;
+                write_stdout(self.format_push(&reply))?;
             }
         }
     }
 
-    fn receive_any(&mut self) -> Result<Frame, Stop> {
-        let link =
-            self.link.as_mut().ok_or_else(|| Stop::lost(&io::ErrorKind::UnexpectedEof.into()))?;
-        link.receive().map_err(|why| Stop::lost(&why))
+    fn receive_any(&mut self) -> Result<Frame, CliError> {
+        let connection = self
+            .connection
+            .as_mut()
+            .ok_or_else(|| CliError::connection_lost(&io::ErrorKind::UnexpectedEof.into()))?;
+        connection.receive().map_err(|error| CliError::connection_lost(&error))
     }
 
-    /// Ends the session for its connection, on which nothing is under way.
-    pub(super) fn into_link(self) -> Option<Link> {
-        self.link
+    /// Consumes the session and returns its connection. There must be no outstanding replies.
+    pub(super) fn into_connection(self) -> Option<Connection> {
+        self.connection
     }
 
-    fn pushed(&self, answer: &Frame) -> Vec<u8> {
-        if self.options.printer.form == Form::Standard
-            && let [Frame::Bulk(kind), Frame::Array(keys)] = answer.list()
+    fn format_push(&self, reply: &Frame) -> Vec<u8> {
+        if self.options.printer.format == OutputFormat::Standard
+            && let [Frame::Bulk(kind), Frame::Array(keys)] = reply.list()
             && kind == b"invalidate"
         {
             let keys = keys.iter().filter_map(Frame::text);
             let keys: Vec<_> = keys.map(|key| [b"'", key, b"'"].concat()).collect();
             return [b"-> invalidate: ", &*keys.join(&b", "[..]), b"\n"].concat();
         }
-        self.options.printer.shown(answer, false)
+        self.options.printer.render(reply, false)
     }
 
-    /// Runs a command as often as is said, and prints what is answered.
+    /// Runs a command `repeat` times and prints the replies.
     ///
     /// # Errors
-    /// The connection was lost, or the tool is to end.
-    pub(super) fn run(&mut self, words: &[Vec<u8>], repeat: i64) -> Result<(), Stop> {
-        if self.link.is_none() {
+    /// Fails if the connection is lost or the tool must exit.
+    pub(super) fn run(&mut self, args: &[Vec<u8>], repeat: i64) -> Result<(), CliError> {
+        if self.connection.is_none() {
             self.connect()?;
         }
         for _ in 0..REDIRECTIONS_MAX {
-            match self.repeat(words, repeat) {
-                Ok(Sent::Done) => return Ok(()),
-                Ok(Sent::Elsewhere { is_asking }) => {
+            match self.repeat(args, repeat) {
+                Ok(CommandOutcome::Done) => return Ok(()),
+                Ok(CommandOutcome::Redirected { is_asking }) => {
                     self.connect()?;
                     if is_asking {
                         self.call(&["ASKING"])?;
                     }
                 }
-                Err(stop) => {
-                    self.link = None;
-                    return Err(stop);
+                Err(error) => {
+                    self.connection = None;
+                    return Err(error);
                 }
             }
         }
-        Err(Stop::failed("Error: the nodes send this command to each other without end"))
+        Err(CliError::failed("Error: too many redirects"))
     }
 
-    fn repeat(&mut self, words: &[Vec<u8>], repeat: i64) -> Result<Sent, Stop> {
-        let kind = Kind::of(words);
-        let mut left = repeat;
-        while left != 0 {
-            left -= i64::from(left > 0);
-            self.send(words)?;
-            if kind.name == "monitor" || kind.listens() {
-                self.listen(&kind)?;
+    fn repeat(&mut self, args: &[Vec<u8>], repeat: i64) -> Result<CommandOutcome, CliError> {
+        let traits = CommandTraits::from_args(args);
+        let mut remaining = repeat;
+        while remaining != 0 {
+            remaining -= i64::from(remaining > 0);
+            self.send(args)?;
+            if traits.name == "monitor" || traits.is_subscribe() {
+                self.listen(&traits)?;
                 continue;
             }
-            let answer = match self.receive() {
-                // It does what it was told.
-                Err(_) if kind.name == "shutdown" => {
-                    self.link = None;
-                    return Ok(Sent::Done);
+            let reply = match self.receive() {
+                // A successful SHUTDOWN closes the connection without a reply.
+                Err(_) if traits.name == "shutdown" => {
+                    self.connection = None;
+                    return Ok(CommandOutcome::Done);
                 }
-                answer => answer?,
+                frame => frame?,
             };
-            if let Some(elsewhere) = self.redirected(&answer) {
-                return Ok(elsewhere);
+            if let Some(redirect) = self.parse_redirect(&reply) {
+                return Ok(redirect);
             }
-            if let Frame::Error(text) = &answer
+            if let Frame::Error(text) = &reply
                 && self.options.fails_on_errors
                 && self.interrupts.is_none()
             {
-                return Err(Stop::failed(String::from_utf8_lossy(text)));
+                return Err(CliError::failed(String::from_utf8_lossy(text)));
             }
-            say(self.options.printer.shown(&answer, kind.is_text))?;
-            self.remember(&kind.name, words, &answer)?;
+            write_stdout(self.options.printer.render(&reply, traits.is_text))?;
+            self.update_state(&traits.name, args, &reply)?;
             sleep(self.options.interval);
         }
-        Ok(Sent::Done)
+        Ok(CommandOutcome::Done)
     }
 
-    /// Prints what comes, until there is an error or somebody interrupts.
-    fn listen(&mut self, kind: &Kind) -> Result<(), Stop> {
-        if kind.listens() && self.options.printer.form != Form::Raw {
-            say("Reading messages... (press Ctrl-C to quit)\n")?;
+    /// Prints incoming messages until an error or an interrupt occurs.
+    fn listen(&mut self, traits: &CommandTraits) -> Result<(), CliError> {
+        if traits.is_subscribe() && self.options.printer.format != OutputFormat::Raw {
+            write_stdout("Reading messages... (press Ctrl-C to quit)\n")?;
         }
-        if let (Some(interrupts), Some(link)) = (&self.interrupts, &mut self.link) {
-            interrupts.take();
-            interrupts.end(link.socket().same().ok());
+        if let (Some(interrupts), Some(connection)) = (&self.interrupts, &mut self.connection) {
+            interrupts.check_and_clear();
+            interrupts.set_socket_to_close(connection.socket().try_clone().ok());
         }
-        let ended = loop {
+        let result = loop {
             match self.receive_any() {
-                Ok(answer) => {
-                    say(self.options.printer.shown(&answer, false))?;
-                    if matches!(answer, Frame::Error(_)) {
+                Ok(reply) => {
+                    write_stdout(self.options.printer.render(&reply, false))?;
+                    if matches!(reply, Frame::Error(_)) {
                         break Ok(());
                     }
                 }
-                Err(why) => break Err(why),
+                Err(error) => break Err(error),
             }
         };
-        let Some(interrupts) = self.interrupts.clone() else { return ended };
-        interrupts.end(None);
-        if interrupts.take() { self.connect() } else { ended }
+        let Some(interrupts) = self.interrupts.clone() else { return result };
+        interrupts.set_socket_to_close(None);
+        if interrupts.check_and_clear() { self.connect() } else { result }
     }
 
-    /// Where a node of a Redis Cluster sends the client: `MOVED slot host:port`, or `ASK`.
-    fn redirected(&mut self, answer: &Frame) -> Option<Sent> {
-        let Frame::Error(text) = answer else { return None };
+    /// If `-c` is set and the reply is a `MOVED` or `ASK` redirect, points the session at the
+    /// redirect's address.
+    fn parse_redirect(&mut self, reply: &Frame) -> Option<CommandOutcome> {
+        let Frame::Error(text) = reply else { return None };
         let text = String::from_utf8_lossy(text).into_owned();
-        let words: Vec<&str> = text.split(' ').collect();
-        let (["MOVED" | "ASK", slot, place], true) = (&*words, self.options.follows_slots) else {
+        let args: Vec<&str> = text.split(' ').collect();
+        let (["MOVED" | "ASK", slot, address], true) = (&*args, self.options.follows_redirects)
+        else {
             return None;
         };
-        let (host, port) = place.rsplit_once(':')?;
-        self.options.place.port = port.parse().ok()?;
+        let (host, port) = address.rsplit_once(':')?;
+        self.options.endpoint.port = port.parse().ok()?;
         if !host.is_empty() {
-            host.clone_into(&mut self.options.place.host);
+            host.clone_into(&mut self.options.endpoint.host);
         }
         if self.interrupts.is_some() {
-            let place = self.options.place.shown();
-            say(format!("-> Redirected to slot [{slot}] located at {place}\n")).ok()?;
+            let address = self.options.endpoint.display_address();
+            write_stdout(format!("-> Redirected to slot [{slot}] located at {address}\n")).ok()?;
         }
-        Some(Sent::Elsewhere { is_asking: text.starts_with("ASK") })
+        Some(CommandOutcome::Redirected { is_asking: text.starts_with("ASK") })
     }
 
-    /// What an answer says of the connection.
-    fn remember(&mut self, name: &str, words: &[Vec<u8>], answer: &Frame) -> Result<(), Stop> {
-        let is_error = matches!(answer, Frame::Error(_));
-        match (name, words) {
+    /// Updates the tracked connection state after a command.
+    fn update_state(
+        &mut self,
+        name: &str,
+        args: &[Vec<u8>],
+        reply: &Frame,
+    ) -> Result<(), CliError> {
+        let is_error = matches!(reply, Frame::Error(_));
+        match (name, args) {
             ("select", [_, db]) if !is_error => {
                 self.db = leading_number(db).0;
                 self.options.db = self.db;
@@ -351,7 +374,7 @@ impl Session {
             }
             ("exec", [_]) if self.in_multi => {
                 self.in_multi = false;
-                if is_error || matches!(answer, Frame::Nil | Frame::NilArray) {
+                if is_error || matches!(reply, Frame::Nil | Frame::NilArray) {
                     (self.db, self.options.db) = (self.db_before_multi, self.db_before_multi);
                 }
             }

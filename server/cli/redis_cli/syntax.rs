@@ -1,130 +1,137 @@
-//! What a command takes, and what is left of it behind the words that were typed. It is read from what `COMMAND DOCS` answers, or from the
-//! notation of Redis's documentation: `key [NX | XX] [EX seconds]`.
+//! Command syntax, used to hint at the arguments that remain to be typed. It is parsed from
+//! `COMMAND DOCS`, or from the notation of the Redis documentation: `key [NX | XX] [EX seconds]`.
 
 use steadfast_server::resp::Frame;
 
-/// Arguments of a command.
+/// The grammar of a command's arguments.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Syntax {
-    /// A word that is typed as it is.
+    /// A literal keyword.
     Token(String),
-    /// A value by its name, and whether it is a number.
+    /// `(name, is_number)`: an argument supplied by the user.
     Value(String, bool),
     Sequence(Vec<Self>),
     OneOf(Vec<Self>),
     Optional(Box<Self>),
-    /// The same again, as often as one likes.
+    /// Zero or more repetitions.
     Repeated(Box<Self>),
 }
 
 impl Syntax {
-    /// Of a command that takes nothing.
-    pub(super) fn nothing() -> Self {
+    /// Returns the syntax of a command without arguments.
+    pub(super) fn empty() -> Self {
         Self::Sequence(Vec::new())
     }
 
-    fn is_nothing(&self) -> bool {
+    fn is_empty(&self) -> bool {
         matches!(self, Self::Sequence(parts) if parts.is_empty())
     }
 
-    /// As people read it.
-    pub(super) fn shown(&self) -> String {
-        let join =
-            |parts: &[Self], mark| parts.iter().map(Self::shown).collect::<Vec<_>>().join(mark);
+    /// Formats the syntax for display.
+    pub(super) fn to_notation(&self) -> String {
+        let join = |parts: &[Self], mark| {
+            parts.iter().map(Self::to_notation).collect::<Vec<_>>().join(mark)
+        };
         match self {
             Self::Token(text) if text.is_empty() => "\"\"".to_owned(),
             Self::Token(text) | Self::Value(text, _) => text.clone(),
             Self::Sequence(parts) => join(parts, " "),
             Self::OneOf(parts) => join(parts, "|"),
-            Self::Optional(inner) => format!("[{}]", inner.shown()),
-            Self::Repeated(inner) => format!("[{} ...]", inner.shown()),
+            Self::Optional(inner) => format!("[{}]", inner.to_notation()),
+            Self::Repeated(inner) => format!("[{} ...]", inner.to_notation()),
         }
     }
 
-    /// What is left behind these words; none if they do not fit.
-    pub(super) fn behind(&self, words: &[Vec<u8>]) -> Option<Self> {
-        words.iter().try_fold(self.clone(), |left, word| left.after(word))
+    /// Returns the syntax that remains after these arguments, or `None` if they do not match.
+    pub(super) fn remaining_after(&self, tokens: &[Vec<u8>]) -> Option<Self> {
+        tokens.iter().try_fold(self.clone(), |remaining, token| remaining.after(token))
     }
 
-    fn after(&self, word: &[u8]) -> Option<Self> {
+    fn after(&self, token: &[u8]) -> Option<Self> {
         match self {
-            Self::Token(text) => text.as_bytes().eq_ignore_ascii_case(word).then(Self::nothing),
+            Self::Token(text) => text.as_bytes().eq_ignore_ascii_case(token).then(Self::empty),
             Self::Value(_, is_number) => {
-                let is_one = || std::str::from_utf8(word).is_ok_and(|it| it.parse::<f64>().is_ok());
-                (!is_number || is_one()).then(Self::nothing)
+                let parses_as_number =
+                    || std::str::from_utf8(token).is_ok_and(|it| it.parse::<f64>().is_ok());
+                (!is_number || parses_as_number()).then(Self::empty)
             }
-            Self::OneOf(parts) => parts.iter().find_map(|part| part.after(word)),
-            Self::Optional(inner) => inner.after(word),
+            Self::OneOf(parts) => parts.iter().find_map(|part| part.after(token)),
+            Self::Optional(inner) => inner.after(token),
             Self::Repeated(inner) => {
-                let left = inner.after(word)?;
-                Some(Self::Sequence([left, self.clone()].into_iter().flat_map(flat).collect()))
+                let remaining = inner.after(token)?;
+                Some(Self::Sequence(
+                    [remaining, self.clone()].into_iter().flat_map(flatten).collect(),
+                ))
             }
-            Self::Sequence(parts) => Self::after_part(parts, word),
+            Self::Sequence(parts) => Self::after_part(parts, token),
         }
     }
 
-    /// Options that stand beside each other come in any order: what was passed over may follow, until something comes that must.
-    fn after_part(parts: &[Self], word: &[u8]) -> Option<Self> {
+    /// Matches one argument against a sequence. Adjacent optional parts may appear in any order, so
+    /// a skipped optional part remains available until a required part matches.
+    fn after_part(parts: &[Self], token: &[u8]) -> Option<Self> {
         for (at, part) in parts.iter().enumerate() {
-            let can_miss = matches!(part, Self::Optional(_) | Self::Repeated(_));
-            let Some(left) = part.after(word) else {
-                if can_miss {
+            let is_optional = matches!(part, Self::Optional(_) | Self::Repeated(_));
+            let Some(remaining) = part.after(token) else {
+                if is_optional {
                     continue;
                 }
                 return None;
             };
-            let passed = parts.iter().take(at).filter(|part| matches!(part, Self::Optional(_)));
-            let passed: Vec<Self> = if can_miss { passed.cloned().collect() } else { Vec::new() };
+            let skipped = parts.iter().take(at).filter(|part| matches!(part, Self::Optional(_)));
+            let passed: Vec<Self> =
+                if is_optional { skipped.cloned().collect() } else { Vec::new() };
             let rest = parts.iter().skip(at + 1).cloned();
-            return Some(Self::Sequence(flat(left).chain(passed).chain(rest).collect()));
+            return Some(Self::Sequence(flatten(remaining).chain(passed).chain(rest).collect()));
         }
         None
     }
 
-    /// The `arguments` of `COMMAND DOCS`.
-    pub(super) fn of_docs(arguments: Frame) -> Self {
+    /// Parses the `arguments` field of `COMMAND DOCS`.
+    pub(super) fn from_docs(arguments: Frame) -> Self {
         let mut arguments: Vec<Argument> =
-            arguments.into_elements().into_iter().map(Argument::of).collect();
-        // A node of ours tells the words of the notation.
+            arguments.into_elements().into_iter().map(Argument::from_reply).collect();
+        // Steadfast splits the syntax notation into tokens and returns each token as an argument
+        // name. Reassemble the notation and parse it.
         if arguments.iter().any(|it| it.name.contains(['[', ']', '<', '>', '|'])) {
-            let words: Vec<String> = arguments.into_iter().map(|it| it.name).collect();
-            return Self::of_notation(&words.join(" "));
+            let tokens: Vec<String> = arguments.into_iter().map(|it| it.name).collect();
+            return Self::from_notation(&tokens.join(" "));
         }
         Self::Sequence(arguments.drain(..).map(Argument::syntax).collect())
     }
 
-    /// The notation of the documentation.
-    pub(super) fn of_notation(text: &str) -> Self {
+    /// Parses the notation of the Redis documentation.
+    pub(super) fn from_notation(text: &str) -> Self {
         let mut spaced = String::new();
-        for letter in text.chars() {
-            match letter {
-                '[' | ']' | '<' | '>' | '|' => spaced.extend([' ', letter, ' ']),
+        for character in text.chars() {
+            match character {
+                '[' | ']' | '<' | '>' | '|' => spaced.extend([' ', character, ' ']),
                 other => spaced.push(other),
             }
         }
-        Self::choice(&mut spaced.split_whitespace())
+        Self::parse_choice(&mut spaced.split_whitespace())
     }
 
-    /// Up to the closing bracket.
-    fn choice<'a>(words: &mut impl Iterator<Item = &'a str>) -> Self {
+    /// Parses alternatives up to the closing bracket.
+    fn parse_choice<'a>(tokens: &mut impl Iterator<Item = &'a str>) -> Self {
         let (mut choices, mut parts) = (Vec::new(), Vec::new());
-        while let Some(word) = words.next() {
-            match word {
+        while let Some(token) = tokens.next() {
+            match token {
                 "[" => {
-                    let inner = Self::choice(words);
+                    let inner = Self::parse_choice(tokens);
                     parts.push(match inner {
                         Self::Repeated(_) => inner,
                         _ => Self::Optional(Box::new(inner)),
                     });
                 }
-                "<" => parts.push(Self::choice(words)),
+                "<" => parts.push(Self::parse_choice(tokens)),
                 "]" | ">" => break,
                 "|" => choices.push(Self::Sequence(std::mem::take(&mut parts))),
                 "..." => parts = vec![Self::Repeated(Box::new(Self::single(parts)))],
-                word if word.chars().any(char::is_lowercase) => {
-                    parts.push(Self::Value(word.to_owned(), false));
+                token if token.chars().any(char::is_lowercase) => {
+                    parts.push(Self::Value(token.to_owned(), false));
                 }
-                word => parts.push(Self::Token(word.to_owned())),
+                token => parts.push(Self::Token(token.to_owned())),
             }
         }
         if choices.is_empty() {
@@ -142,20 +149,20 @@ impl Syntax {
     }
 }
 
-/// The parts of a sequence, or the thing itself.
-fn flat(syntax: Syntax) -> impl Iterator<Item = Syntax> {
+/// Returns the parts of a sequence. Any other syntax is returned as a single part.
+fn flatten(syntax: Syntax) -> impl Iterator<Item = Syntax> {
     let parts = match syntax {
-        nothing if nothing.is_nothing() => Vec::new(),
+        empty if empty.is_empty() => Vec::new(),
         Syntax::Sequence(parts) => parts,
         other => vec![other],
     };
     parts.into_iter()
 }
 
-/// One of the `arguments` of `COMMAND DOCS`.
+/// One element of the `arguments` field of `COMMAND DOCS`.
 #[derive(Default)]
 struct Argument {
-    /// What people call it.
+    /// The display name.
     name: String,
     token: Option<String>,
     kind: String,
@@ -166,32 +173,32 @@ struct Argument {
 }
 
 impl Argument {
-    fn of(map: Frame) -> Self {
-        let mut own = Self::default();
-        let text = |answer: &Frame| {
-            String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned()
-        };
+    fn from_reply(map: Frame) -> Self {
+        let mut argument = Self::default();
+        let text =
+            |reply: &Frame| String::from_utf8_lossy(reply.text().unwrap_or_default()).into_owned();
         let mut fields = map.into_elements().into_iter();
         while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
             match &*text(&name) {
-                "name" if own.name.is_empty() => own.name = text(&value),
-                "display_text" | "display" => own.name = text(&value),
-                "token" => own.token = Some(text(&value)),
-                "type" => own.kind = text(&value),
+                "name" if argument.name.is_empty() => argument.name = text(&value),
+                "display_text" | "display" => argument.name = text(&value),
+                "token" => argument.token = Some(text(&value)),
+                "type" => argument.kind = text(&value),
                 "arguments" => {
-                    own.inner = value.into_elements().into_iter().map(Self::of).collect();
+                    argument.inner =
+                        value.into_elements().into_iter().map(Self::from_reply).collect();
                 }
                 "flags" => {
                     let flags: Vec<String> = value.into_elements().iter().map(text).collect();
-                    let has = |flag: &str| flags.iter().any(|own| own == flag);
-                    own.is_optional = has("optional");
-                    own.is_multiple = has("multiple");
-                    own.repeats_token = has("multiple_token");
+                    let has = |flag: &str| flags.iter().any(|candidate| candidate == flag);
+                    argument.is_optional = has("optional");
+                    argument.is_multiple = has("multiple");
+                    argument.repeats_token = has("multiple_token");
                 }
                 _ => {}
             }
         }
-        own
+        argument
     }
 
     fn syntax(self) -> Syntax {
@@ -210,8 +217,8 @@ impl Argument {
             let again = if self.repeats_token { whole } else { body.into_iter().collect() };
             parts.push(Syntax::Repeated(Box::new(Syntax::single(again))));
         }
-        let own = Syntax::single(parts);
-        if self.is_optional { Syntax::Optional(Box::new(own)) } else { own }
+        let argument = Syntax::single(parts);
+        if self.is_optional { Syntax::Optional(Box::new(argument)) } else { argument }
     }
 }
 
@@ -219,38 +226,36 @@ impl Argument {
 mod tests {
     use super::*;
 
-    /// Hints get shorter with each word, options may come in any order, and what is half typed shows first.
     #[test]
-    fn what_is_left_is_hinted() {
-        let set = Syntax::of_notation("key value [NX | XX] [GET] [EX seconds | KEEPTTL]");
-        let left = |syntax: &Syntax, line: &str| {
-            let words: Vec<_> =
-                line.split_whitespace().map(|word| word.as_bytes().into()).collect();
-            syntax.behind(&words).map(|left| left.shown())
+    fn hint_shows_the_remaining_arguments() {
+        let set = Syntax::from_notation("key value [NX | XX] [GET] [EX seconds | KEEPTTL]");
+        let remaining = |syntax: &Syntax, line: &str| {
+            let tokens: Vec<_> =
+                line.split_whitespace().map(|token| token.as_bytes().into()).collect();
+            syntax.remaining_after(&tokens).map(|left| left.to_notation())
         };
-        assert_eq!(set.shown(), "key value [NX|XX] [GET] [EX seconds|KEEPTTL]");
+        assert_eq!(set.to_notation(), "key value [NX|XX] [GET] [EX seconds|KEEPTTL]");
         let cases = [
             ("k", "value [NX|XX] [GET] [EX seconds|KEEPTTL]"),
             ("k v ex", "seconds [NX|XX] [GET]"),
             ("k v ex 5 xx", "[GET]"),
         ];
         for (line, expected) in cases {
-            assert_eq!(left(&set, line).as_deref(), Some(expected), "{line}");
+            assert_eq!(remaining(&set, line).as_deref(), Some(expected), "{line}");
         }
-        assert_eq!(left(&set, "k v what"), None);
-        let mset = Syntax::of_notation("key value [key value ...]");
-        assert_eq!(left(&mset, "a").as_deref(), Some("value [key value ...]"));
-        assert_eq!(left(&mset, "a b c").as_deref(), Some("value [key value ...]"));
-        let pushed = Syntax::of_notation("key <BEFORE | AFTER> pivot element");
-        assert_eq!(left(&pushed, "k").as_deref(), Some("BEFORE|AFTER pivot element"));
-        assert_eq!(left(&pushed, "k after").as_deref(), Some("pivot element"));
+        assert_eq!(remaining(&set, "k v what"), None);
+        let mset = Syntax::from_notation("key value [key value ...]");
+        assert_eq!(remaining(&mset, "a").as_deref(), Some("value [key value ...]"));
+        assert_eq!(remaining(&mset, "a b c").as_deref(), Some("value [key value ...]"));
+        let pushed = Syntax::from_notation("key <BEFORE | AFTER> pivot element");
+        assert_eq!(remaining(&pushed, "k").as_deref(), Some("BEFORE|AFTER pivot element"));
+        assert_eq!(remaining(&pushed, "k after").as_deref(), Some("pivot element"));
     }
 
-    /// Brackets that do not match are no reason to fail.
     #[test]
-    fn any_notation_is_read() {
+    fn malformed_notation_does_not_panic() {
         for text in ["", "]", "[", "[[a", "| |", "... ...", "a ]]] b <"] {
-            let _ = Syntax::of_notation(text).shown();
+            let _ = Syntax::from_notation(text).to_notation();
         }
     }
 }

@@ -1,105 +1,108 @@
-//! Whether a client is blocked, and on what. A connection runs no further command in any state but `Running`, so the states exclude each
-//! other.
+//! Tracks whether a client is blocked, and on what. A connection runs commands only in the
+//! `Running` state, so the states are mutually exclusive.
 
 use std::cell::Cell;
 
-/// The position of a request in this node's proposals: the sequence number of its batch, and its index in that batch.
+/// The position of a request in this node's proposals: the sequence number of its batch, and its
+/// index in that batch.
 pub(crate) type RequestId = (u64, u32);
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum BlockPhase {
     #[default]
     Running,
-    /// CLIENT PAUSE holds back the next command.
+    /// CLIENT PAUSE is delaying the next command.
     Paused,
-    /// A command that may block was proposed. It may already be blocked in the state of other nodes.
+    /// A command that may block has been proposed. Other nodes may already have applied it and
+    /// blocked the client.
     Proposed { ticket: u64 },
     /// The command is blocked on keys in the replicated state.
     OnKeys { ticket: u64, request: RequestId },
     /// SAVE or SYNC is in progress, or WAIT is queued behind other commands.
     Deferred,
-    /// WAIT or WAITAOF waits for disks.
-    OnDisks,
+    /// WAIT or WAITAOF is waiting for nodes to persist the client's writes.
+    OnDurability,
 }
 
-/// What a client waits for.
+/// The blocking state of a client.
 #[derive(Debug, Default)]
-pub(crate) struct BlockState(Cell<State>);
+pub(crate) struct BlockState(Cell<BlockPhase>);
 
 impl BlockState {
-    /// Whether the client's command has begun to block, as CLIENT LIST shows it.
+    /// Returns true if the client is blocked, as reported by CLIENT LIST.
     pub(crate) fn is_blocked(&self) -> bool {
-        matches!(self.0.get(), State::OnKeys { .. } | State::OnDisks)
+        matches!(self.0.get(), BlockPhase::OnKeys { .. } | BlockPhase::OnDurability)
     }
 
-    /// Whether a reply may take arbitrarily long.
+    /// Returns true if the client may have to wait indefinitely for its reply.
     #[inline]
-    pub(crate) fn may_take_long(&self) -> bool {
-        !matches!(self.0.get(), State::Running | State::Paused)
+    pub(crate) fn may_block(&self) -> bool {
+        !matches!(self.0.get(), BlockPhase::Running | BlockPhase::Paused)
     }
 
-    /// Whether the next command was held back by CLIENT PAUSE when it was last tried.
+    /// Returns true if CLIENT PAUSE delayed the last attempt to run the next command.
     #[inline]
     pub(crate) fn is_paused(&self) -> bool {
-        matches!(self.0.get(), State::Paused)
+        matches!(self.0.get(), BlockPhase::Paused)
     }
 
     pub(crate) fn pause(&self) {
-        self.0.set(State::Paused);
+        self.0.set(BlockPhase::Paused);
     }
 
     #[inline]
     pub(crate) fn resume(&self) {
         if self.is_paused() {
-            self.0.set(State::Running);
+            self.0.set(BlockPhase::Running);
         }
     }
 
-    /// The ticket of the command that is blocked on keys, or may be.
+    /// Returns the ticket of the command that is, or may become, blocked on keys.
     #[inline]
     pub(crate) fn blocking_ticket(&self) -> Option<u64> {
         match self.0.get() {
-            State::Proposed { ticket } | State::OnKeys { ticket, .. } => Some(ticket),
+            BlockPhase::Proposed { ticket } | BlockPhase::OnKeys { ticket, .. } => Some(ticket),
             _ => None,
         }
     }
 
-    /// The request that the state machine has blocked on keys.
+    /// Returns the request that the state machine has blocked on keys.
     pub(crate) fn blocked_request(&self) -> Option<RequestId> {
-        if let State::OnKeys { request, .. } = self.0.get() { Some(request) } else { None }
+        if let BlockPhase::OnKeys { request, .. } = self.0.get() { Some(request) } else { None }
     }
 
     /// Records that a command that may block was proposed.
     pub(crate) fn propose(&self, ticket: u64) {
-        self.0.set(State::Proposed { ticket });
+        self.0.set(BlockPhase::Proposed { ticket });
     }
 
     pub(crate) fn block_on_keys(&self, ticket: u64, request: RequestId) {
-        self.0.set(State::OnKeys { ticket, request });
+        self.0.set(BlockPhase::OnKeys { ticket, request });
     }
 
-    /// Records that the proposed command is not blocked on keys, and never will be.
+    /// Records that the proposed command is no longer blocked on keys, or finished without
+    /// blocking.
     pub(crate) fn unblock_from_keys(&self) {
         if self.blocking_ticket().is_some() {
-            self.0.set(State::Running);
+            self.0.set(BlockPhase::Running);
         }
     }
 
-    /// Whether the command is WAIT, WAITAOF, SAVE or SYNC, which this node answers later.
+    /// Returns true if the reply to WAIT, WAITAOF, SAVE or SYNC is outstanding.
     pub(crate) fn is_deferred(&self) -> bool {
-        matches!(self.0.get(), State::Deferred | State::OnDisks)
+        matches!(self.0.get(), BlockPhase::Deferred | BlockPhase::OnDurability)
     }
 
     pub(crate) fn defer(&self) {
-        self.0.set(State::Deferred);
+        self.0.set(BlockPhase::Deferred);
     }
 
-    pub(crate) fn block_on_disks(&self) {
-        self.0.set(State::OnDisks);
+    pub(crate) fn block_on_durability(&self) {
+        self.0.set(BlockPhase::OnDurability);
     }
 
     /// Records that the deferred command has finished.
     pub(crate) fn end_deferred(&self) {
-        self.0.set(State::Running);
+        self.0.set(BlockPhase::Running);
     }
 }

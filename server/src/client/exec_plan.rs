@@ -1,52 +1,55 @@
-//! The node-local commands of a transaction, which run after the state machine has applied the rest.
+//! The node-local commands of a transaction, which run after the state machine has applied the
+//! rest.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 
 use crate::errors;
 
-/// An EXEC with commands that this node answers itself. They run only once the state machine has said that the transaction
-/// ran: a watched key that changed, or a refusal, must leave the connection and the node as they were.
+/// The plan for an EXEC that contains node-local commands. These commands run only after the state
+/// machine has executed the transaction. If the transaction is rejected, or aborted because a
+/// watched key changed, it must not affect the connection or the node.
 #[derive(Debug, Default)]
 pub(crate) struct ExecPlan {
-    /// For each queued command, in order, where it runs.
-    pub(crate) calls: Vec<Planned>,
-    /// Whether the reply of the last one is all that is answered (RESET).
-    pub(crate) answers_last: bool,
+    /// Where each queued command runs, in order.
+    pub(crate) calls: Vec<PlannedCall>,
+    /// Whether only the last command's reply is sent (RESET).
+    pub(crate) only_last_reply: bool,
 }
 
 /// Where a queued command runs.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Planned {
-    /// In the log.
+pub(crate) enum PlannedCall {
+    /// In the state machine.
     Logged,
-    /// Here, by these words.
-    Here(Vec<Vec<u8>>),
-    /// Here, behind a part of it that went into the log and was not refused there.
-    Behind(Vec<Vec<u8>>),
-    /// Nowhere: this error is its reply.
+    /// On this node, with these arguments.
+    Local(Vec<Vec<u8>>),
+    /// On this node, after the logged part of the command has succeeded.
+    LoggedThenLocal(Vec<Vec<u8>>),
+    /// The command does not run. Its reply is this error.
     Refused(ReplyError),
 }
 
 impl ExecPlan {
-    /// The memory of the commands that the plan holds.
+    /// Returns the memory used by the plan's commands.
     pub(super) fn memory_bytes(&self) -> usize {
         let arguments = self.calls.iter().flat_map(|call| match call {
-            Planned::Logged | Planned::Refused(_) => &[][..],
-            Planned::Here(argv) | Planned::Behind(argv) => argv,
+            PlannedCall::Logged | PlannedCall::Refused(_) => &[][..],
+            PlannedCall::Local(argv) | PlannedCall::LoggedThenLocal(argv) => argv,
         });
         let arguments: usize =
             arguments.map(|argument| argument.len() + 2 * size_of::<Vec<u8>>()).sum();
-        arguments + self.calls.len() * size_of::<Planned>()
+        arguments + self.calls.len() * size_of::<PlannedCall>()
     }
 
-    /// For each queued command, whether it is refused.
+    /// Returns, for each queued command, whether it is rejected.
     pub(crate) fn refused(&self) -> Vec<bool> {
-        self.calls.iter().map(|call| matches!(call, Planned::Refused(_))).collect()
+        self.calls.iter().map(|call| matches!(call, PlannedCall::Refused(_))).collect()
     }
 
-    /// Runs the local commands by `run`, in order, and puts their replies between those of the state machine.
-    pub(crate) fn carry_out(
+    /// Runs the local commands in order with `run`, and merges their replies with the state
+    /// machine's replies in `applied`.
+    pub(crate) fn execute(
         self,
         applied: Vec<Reply<'static>>,
         mut run: impl FnMut(&[Vec<u8>]) -> Reply<'static>,
@@ -57,17 +60,17 @@ impl ExecPlan {
             applied.next().unwrap_or_else(lost)
         };
         let replies = self.calls.into_iter().map(|call| match call {
-            Planned::Logged => next(),
-            Planned::Refused(error) => Reply::Error(error),
-            Planned::Here(argv) => run(&argv),
-            Planned::Behind(argv) => match next() {
+            PlannedCall::Logged => next(),
+            PlannedCall::Refused(error) => Reply::Error(error),
+            PlannedCall::Local(argv) => run(&argv),
+            PlannedCall::LoggedThenLocal(argv) => match next() {
                 refused @ Reply::Error(_) => refused,
                 _ => run(&argv),
             },
         });
         let mut replies: Vec<Reply<'static>> = replies.collect();
         match replies.pop() {
-            Some(last) if self.answers_last => last,
+            Some(last) if self.only_last_reply => last,
             last => {
                 replies.extend(last);
                 Reply::Array(replies)

@@ -7,45 +7,50 @@ use steadfast_core::base::stamp::UnixMillis;
 
 use super::session::Session;
 
-/// The name of an ACL user; none stands for `default`.
+/// The name of an ACL user. `None` means `default`.
 pub(crate) type UserName = Option<Rc<[u8]>>;
 
-/// The password with which a client logged in, and when.
+/// The password and time of a client's login.
 ///
-/// A node checks a password against the users that it has applied, and may lag behind a revocation that another node has acknowledged.
-/// So a login is provisional until the node has applied an entry that is no older than the login. Until then the client's requests
-/// carry the password for apply to check, and a revocation with an earlier stamp closes the connection.
+/// A node checks a password against its applied state, which may not yet include a revocation that
+/// another node has already acknowledged. A login is therefore provisional until the node has
+/// applied an entry that is at least as recent as the login. Until then, the client's requests
+/// carry the password so that the state machine can check it. If a revocation with an earlier stamp
+/// arrives, the connection is closed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Credential {
-    /// The hash of the password. All zeroes if the client needed none.
+    /// The hash of the password, or all zeroes if no password was required.
     password: PasswordHash,
     /// The log time of the login.
     time: UnixMillis,
 }
 
 impl Credential {
-    /// A login with a password.
+    /// Creates the credential for a login with a password.
     pub(crate) const fn new(password: PasswordHash, time: UnixMillis) -> Self {
         Self { password, time }
     }
 
-    /// A login that needed no password.
+    /// Creates the credential for a login without a password.
     pub(crate) const fn anonymous(time: UnixMillis) -> Self {
         Self::new([0; 32], time)
     }
 
-    /// The password, if the login is still provisional on a node whose last applied entry has this stamp time.
+    /// Returns the password hash if the login is still provisional. `applied` is the log time of
+    /// the last applied entry.
     pub(crate) fn provisional(&self, applied: UnixMillis) -> Option<&PasswordHash> {
         (applied < self.time).then_some(&self.password)
     }
 
-    /// Whether the login would have failed if the node had already applied a change that made `user` at log time `changed`.
+    /// Returns true if the login raced with an earlier ACL change and should have failed. `user` is
+    /// the result of that change, and `changed` is its log time.
     pub(crate) fn was_revoked(&self, user: &User, changed: UnixMillis) -> bool {
         changed < self.time && !user.accepts(&self.password)
     }
 }
 
-/// The login under which a connection ran a command whose effect outlasts its next `AUTH`.
+/// The login that was in effect when a connection ran a long-lived command, meaning one whose
+/// effect continues after the next `AUTH`.
 #[derive(Debug)]
 pub(crate) struct PastLogin {
     user: UserName,
@@ -56,7 +61,7 @@ pub(crate) struct PastLogin {
 }
 
 impl PastLogin {
-    /// The login under which `session` runs `command` at log time `now`.
+    /// Captures the login under which `session` runs `command` at log time `now`.
     pub(crate) fn of(
         session: &Session,
         command: &'static [&'static [u8]],
@@ -65,18 +70,20 @@ impl PastLogin {
         Self { user: session.user.clone(), credential: session.credential, command, ran_at: now }
     }
 
-    /// Whether the login or the command would have failed if the node had already applied a change to the user `name` at log time
-    /// `changed`. `now` is `None` for a deleted user. A later change does not end the command's effect, as in Redis.
+    /// Returns true if the login or the command raced with an earlier change to user `name` and
+    /// should have failed. `changed` is the log time of that change, and `updated_user` is its
+    /// result, or `None` if the user was deleted. As in Redis, a change made after the command ran
+    /// does not cancel its effect.
     pub(crate) fn was_revoked(
         &self,
         name: &[u8],
-        now: Option<&User>,
+        updated_user: Option<&User>,
         changed: UnixMillis,
         permits: impl Fn(&User, &[&[u8]]) -> bool,
     ) -> bool {
         self.user.as_deref().unwrap_or(DEFAULT) == name
             && changed < self.ran_at
-            && now.is_none_or(|user| {
+            && updated_user.is_none_or(|user| {
                 self.credential.was_revoked(user, changed) || !permits(user, self.command)
             })
     }

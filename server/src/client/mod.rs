@@ -1,7 +1,8 @@
-//! The clients of a node: their sessions, the replies that they are owed, and the memory that they may use.
+//! Per-connection state: sessions, outstanding replies and memory accounting.
 //!
-//! A connection is served in order. Each command that cannot be answered at once reserves a slot in the [`ReplyQueue`], and a [`ReplyTo`]
-//! names that slot until the reply is known. [`Clients`] is the registry of all connections. None of this is replicated.
+//! A connection's replies are sent in request order. A command that cannot be answered immediately
+//! reserves a slot in the [`ReplyQueue`], and a [`ReplyTo`] identifies that slot until the reply is
+//! ready. [`Clients`] is the registry of all connections. None of this state is replicated.
 
 pub(crate) mod block_state;
 pub(crate) mod budget;
@@ -23,34 +24,36 @@ use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::entry::NODE_ITSELF;
+use steadfast_core::entry::INTERNAL_CLIENT;
 
-pub(crate) use exec_plan::{ExecPlan, Planned};
+pub(crate) use exec_plan::{ExecPlan, PlannedCall};
 pub(crate) use registry::{Clients, PauseMode};
-pub(crate) use reply_queue::{ReplyQueue, Slot};
-pub(crate) use waiting_read::{Purpose, WaitingRead};
+pub(crate) use reply_queue::{ReplyQueue, ReplySlot};
+pub(crate) use waiting_read::{ReadPurpose, WaitingRead};
 
 use block_state::BlockState;
 use budget::Account;
 use dump::Dump;
-use session::{Session, Usage};
+use session::{BufferUsage, Session};
 
 use crate::resp::Protocol;
 
-/// The bytes that a connection reads at a time. It exceeds most requests, so a shorter read means that nothing more has arrived.
+/// The size of one socket read. Most requests are smaller, so a short read means that no more input
+/// is available.
 pub(crate) const READ_BYTES: usize = 16 * 1024;
 
-/// The bytes that a parked connection may add to the queue of proposals in its turn. A larger request is added as a whole.
-const TURN_BYTES: usize = 64 << 10;
+/// How many bytes an unparked connection may add to a full proposal queue. A single request may
+/// exceed this limit.
+const QUOTA_BYTES: usize = 64 << 10;
 
-/// A connection's permission to add requests to a full queue.
+/// A connection's allowance for adding requests to a full proposal queue.
 #[derive(Debug, Clone, Copy)]
-enum Turn {
-    /// It has none.
+enum ProposalQuota {
+    /// No allowance.
     None,
-    /// It was woken, and has not added a request yet.
+    /// The connection was unparked, and has not added a request yet.
     Granted,
-    /// It may continue until the queue has this many bytes.
+    /// The connection may add requests until the queue reaches this many bytes.
     Until(usize),
 }
 
@@ -62,16 +65,18 @@ pub(crate) struct Client {
     pub(crate) replies: RefCell<ReplyQueue>,
     pub(crate) account: Rc<Account>,
     pub(crate) block_state: BlockState,
-    turn: Cell<Turn>,
-    /// The index of the last applied entry that held a request of this client.
+    quota: Cell<ProposalQuota>,
+    /// The index of the last applied entry that contained a request from this client.
     last_write: Cell<u64>,
-    /// A request of this client timed out, and its outcome is unknown until this sequence number is applied. 0 if there is none.
+    /// If a request timed out, the sequence number that must be applied before its outcome is
+    /// known. Otherwise 0.
     unknown_until: Cell<u64>,
-    /// The bytes of input that were read and have not run, and the free capacity after them.
+    /// The bytes of unprocessed input, and the free capacity of the input buffer.
     input: Cell<(usize, usize)>,
     is_subscriber: Cell<bool>,
-    is_gone: Cell<bool>,
-    /// The RDB file that is being sent instead of replies.
+    is_closed: Cell<bool>,
+    /// The RDB file that is being streamed to the client, if any. No replies are sent during the
+    /// transfer.
     dump: RefCell<Option<Box<Dump>>>,
 }
 
@@ -84,26 +89,25 @@ impl Client {
             replies: RefCell::new(ReplyQueue::new(Rc::clone(&account))),
             account,
             block_state: BlockState::default(),
-            turn: Cell::new(Turn::None),
+            quota: Cell::new(ProposalQuota::None),
             last_write: Cell::new(0),
             unknown_until: Cell::new(0),
             input: Cell::new((0, 0)),
             is_subscriber: Cell::new(false),
-            is_gone: Cell::new(false),
+            is_closed: Cell::new(false),
             dump: RefCell::new(None),
         }
     }
 
-    /// Whether the connection has ended.
-    pub(crate) fn is_gone(&self) -> bool {
-        self.is_gone.get()
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.get()
     }
 
-    pub(crate) fn mark_gone(&self) {
-        self.is_gone.set(true);
+    pub(crate) fn mark_closed(&self) {
+        self.is_closed.set(true);
     }
 
-    /// Closes the connection at once, and discards its output.
+    /// Closes the connection immediately and discards its output.
     pub(crate) fn disconnect(&self) {
         let mut replies = self.replies.borrow_mut();
         replies.abandon();
@@ -113,30 +117,38 @@ impl Client {
     /// Updates the charge for the session, and closes the connection if it does not fit.
     pub(crate) fn charge_session(&self) {
         let bytes = self.session.borrow().memory_bytes(&[]);
-        if !self.is_gone() && !self.account.set_session(bytes) {
+        if !self.is_closed() && !self.account.set_session(bytes) {
             self.replies.borrow_mut().evict();
         }
     }
 
-    /// Whether the connection may be closed to free memory for others. That excludes the client whose command is running.
+    /// Returns true if the connection may be closed to free memory. The client whose command is
+    /// running is never evictable.
     pub(crate) fn is_evictable(&self) -> bool {
-        let is_spared = self.session.try_borrow().map_or(true, |session| session.no_evict);
-        !is_spared && self.id != NODE_ITSELF && self.replies.try_borrow_mut().is_ok()
+        let no_evict = self.session.try_borrow().map_or(true, |session| session.no_evict);
+        !no_evict && self.id != INTERNAL_CLIENT && self.replies.try_borrow_mut().is_ok()
     }
 
-    /// Answers a protocol error, and closes the connection after all replies are sent.
-    pub(crate) fn close_with(&self, error: ReplyError) {
+    /// Replies with a protocol error, and closes the connection after all replies are sent.
+    pub(crate) fn close_with_error(&self, error: ReplyError) {
         let mut replies = self.replies.borrow_mut();
-        replies.answer(self.session.borrow().protocol, &Reply::Error(error));
+        replies.reply(self.session.borrow().protocol, &Reply::Error(error));
         replies.close_after_replies();
     }
 
-    /// Whether a command has to wait for the replies before it. Behind HELLO and MONITOR messages look otherwise, or come at all, and
-    /// they overtake replies. PING, ECHO and QUIT tell a subscriber that it has all messages, also those of its own last command. Others
-    /// wait until it is known what the client is subscribed to: only in RESP2, and not those that subscribers may run in any case.
+    /// Returns true if the command must wait until all earlier replies are ready.
+    ///
+    /// * HELLO and MONITOR wait because they change or enable push messages, and push messages can
+    ///   overtake replies.
+    /// * On a subscribed connection, PING, ECHO and QUIT wait because their reply implies that all
+    ///   earlier messages were delivered. This includes messages triggered by the client's own last
+    ///   command.
+    /// * In RESP2, other commands wait for a pending subscription change, unless they are allowed
+    ///   in subscriber mode.
     #[inline]
-    pub(crate) fn awaits_replies(&self, argv: &[&[u8]]) -> bool {
-        let is = |name: &[u8]| argv.first().is_some_and(|own| own.eq_ignore_ascii_case(name));
+    pub(crate) fn must_wait_for_replies(&self, argv: &[&[u8]]) -> bool {
+        let is =
+            |name: &[u8]| argv.first().is_some_and(|command| command.eq_ignore_ascii_case(name));
         let changes_messages = is(b"HELLO") || is(b"MONITOR");
         let is_barrier = self.is_subscriber() && (is(b"PING") || is(b"ECHO") || is(b"QUIT"));
         if (changes_messages || is_barrier) && !self.replies.borrow().is_empty() {
@@ -150,52 +162,56 @@ impl Client {
         !spec.is_some_and(|spec| spec.flags.is_subscription())
     }
 
-    /// Whether the client may have subscriptions, because it has sent a command that begins some.
+    /// Returns true if the client has sent a subscribe command and may still have subscriptions.
     #[inline]
     pub(crate) fn is_subscriber(&self) -> bool {
         self.is_subscriber.get()
     }
 
-    /// Whether the client may have subscriptions in the replicated state.
+    /// Returns true if the client may have subscriptions in the replicated state.
     pub(crate) fn is_replicated_subscriber(&self) -> bool {
-        self.is_subscriber() && !self.session.borrow().ends.at_sentinel
+        self.is_subscriber() && !self.session.borrow().endpoints.is_sentinel_port
     }
 
-    /// Records that a command that begins or ends subscriptions was proposed.
+    /// Records that a subscribe or unsubscribe command was proposed.
     pub(crate) fn begin_subscribing(&self) {
         self.is_subscriber.set(true);
         self.replies.borrow_mut().begin_subscribing();
     }
 
-    /// Runs SUBSCRIBE or a similar command at the sentinel's port. Returns `None` if it is not available there.
+    /// Runs SUBSCRIBE or a related command on the Sentinel port. Returns `None` if the command is
+    /// not supported there.
     pub(crate) fn subscribe_at_sentinel(
         &self,
         name: &str,
         argv: &[&[u8]],
     ) -> Option<Reply<'static>> {
         self.is_subscriber.set(true);
-        self.session.borrow_mut().events.change(name, argv)
+        self.session.borrow_mut().events.run_command(name, argv)
     }
 
-    /// Records that the client has no subscriptions in the applied state. It remains a subscriber while it has proposed some.
-    pub(crate) fn note_no_subscriptions(&self) {
+    /// Records that the client has no subscriptions in the applied state. It remains a subscriber
+    /// while a subscription change is in flight.
+    pub(crate) fn record_no_subscriptions(&self) {
         if !self.replies.borrow().is_subscribing() {
             self.is_subscriber.set(false);
         }
     }
 
-    /// Records that the entry at `index` held a request of this client.
+    /// Records that the entry at `index` contained a request from this client.
     #[inline]
-    pub(crate) fn note_write(&self, index: u64) {
+    pub(crate) fn record_write(&self, index: u64) {
         self.last_write.set(index);
     }
 
-    /// Records that a request timed out that may still be applied, with a sequence number up to `sequence`.
-    pub(crate) fn note_unknown_outcome(&self, sequence: u64) {
+    /// Records that a request with a sequence number up to `sequence` timed out and may still be
+    /// applied.
+    pub(crate) fn record_unknown_outcome(&self, sequence: u64) {
         self.unknown_until.set(sequence);
     }
 
-    /// The index of an entry up to which the log holds all writes of this client. `None` while one may still be applied.
+    /// Returns a log index that covers all writes of this client, or `None` while a timed-out write
+    /// may still be applied.
     pub(crate) fn last_write(&self, applied_sequence: u64, applied_index: u64) -> Option<u64> {
         if self.unknown_until.get() > applied_sequence {
             return None;
@@ -206,52 +222,54 @@ impl Client {
         Some(self.last_write.get())
     }
 
-    /// Wakes a parked connection, and lets it add requests to a full queue until [`Self::end_turn`].
-    pub(crate) fn begin_turn(&self) {
-        self.turn.set(Turn::Granted);
+    /// Wakes a parked connection, and lets it add requests to a full queue until
+    /// [`Self::clear_quota`].
+    pub(crate) fn grant_quota(&self) {
+        self.quota.set(ProposalQuota::Granted);
         self.replies.borrow_mut().unpark();
     }
 
-    /// Whether the connection may add a request to a full queue that holds `queued_bytes`.
-    pub(crate) fn has_turn(&self, queued_bytes: usize) -> bool {
-        if let Turn::Granted = self.turn.get() {
-            self.turn.set(Turn::Until(queued_bytes + TURN_BYTES));
+    /// Returns true if the connection may add a request to a full queue of `queued_bytes`.
+    pub(crate) fn has_quota(&self, queued_bytes: usize) -> bool {
+        if let ProposalQuota::Granted = self.quota.get() {
+            self.quota.set(ProposalQuota::Until(queued_bytes + QUOTA_BYTES));
         }
-        matches!(self.turn.get(), Turn::Until(end) if queued_bytes < end)
+        matches!(self.quota.get(), ProposalQuota::Until(end) if queued_bytes < end)
     }
 
     #[inline]
-    pub(crate) fn end_turn(&self) {
-        self.turn.set(Turn::None);
+    pub(crate) fn clear_quota(&self) {
+        self.quota.set(ProposalQuota::None);
     }
 
-    /// Records the bytes of unread input, and the free capacity after them.
+    /// Records the size of the unprocessed input and the free capacity of the input buffer.
     #[inline]
-    pub(crate) fn note_input(&self, usage: (usize, usize)) {
+    pub(crate) fn record_input(&self, usage: (usize, usize)) {
         self.input.set(usage);
     }
 
-    /// The bytes of input that were read and have not run.
+    /// Returns the bytes of unprocessed input.
     pub(crate) fn unread_bytes(&self) -> usize {
         self.input.get().0
     }
 
-    /// The buffers of the connection, and how long it has been idle.
-    pub(crate) fn usage(&self, now: Duration) -> Usage {
+    /// Returns the connection's buffer sizes and idle time.
+    pub(crate) fn usage(&self, now: Duration) -> BufferUsage {
         let (unread, unread_free) = self.input.get();
-        Usage { unread, unread_free, ..self.replies.borrow().usage(now) }
+        BufferUsage { unread, unread_free, ..self.replies.borrow().usage(now) }
     }
 
-    /// Frees the buffers of an idle connection, and closes it after `timeout`. Call it about once a second.
+    /// Frees the buffers of an idle connection, and closes the connection once it has been idle for
+    /// `timeout`. Should be called about once a second.
     pub(crate) fn check_idle(&self, now: Duration, timeout: Option<Duration>) {
         let mut replies = self.replies.borrow_mut();
-        replies.rest_if_idle(now, timeout.filter(|_| !self.is_subscriber()));
+        replies.check_idle(now, timeout.filter(|_| !self.is_subscriber()));
         if self.is_dumping() {
-            replies.end_if_stuck(now, dump::IDLE_MAX);
+            replies.abandon_if_idle(now, dump::IDLE_MAX);
         }
     }
 
-    /// Whether the connection is sending an RDB file.
+    /// Returns true if the connection is sending an RDB file.
     #[inline]
     pub(crate) fn is_dumping(&self) -> bool {
         self.dump.borrow().is_some()
@@ -273,17 +291,17 @@ impl Client {
         };
         let has_more = ready!(dump.poll_more(context, replies.raw_output(), &self.account));
         replies.release_buffers();
-        if let Err(why) = &has_more {
-            tracing::error!("a dump ends before its time: {why}. Nothing is lost");
+        if let Err(error) = &has_more {
+            tracing::error!("aborted an RDB transfer: {error}. The data set is not affected");
         }
         if !matches!(has_more, Ok(true)) {
-            *slot = None; // the rest of the output is sent like replies
+            *slot = None; // the remaining output is flushed as usual
         }
         Poll::Ready(())
     }
 }
 
-/// Where the reply to a request goes: a client, and the ticket of a slot in its reply queue.
+/// The destination of a reply: a client, and the ticket of a slot in its reply queue.
 #[derive(Debug, Clone)]
 pub(crate) struct ReplyTo {
     pub(crate) client: Rc<Client>,
@@ -296,7 +314,8 @@ impl ReplyTo {
         Self { client: Rc::clone(client), ticket }
     }
 
-    /// Fills the slot and wakes the connection. If a read is next in the queue, the client becomes ready ([`Clients::take_ready`]).
+    /// Fills the slot and wakes the connection. If a read is next in the queue, the client becomes
+    /// ready ([`Clients::take_ready`]).
     #[inline]
     pub(crate) fn send(&self, clients: &Clients, reply: &Reply<'_>) {
         if self.fill(reply) {
@@ -304,13 +323,14 @@ impl ReplyTo {
         }
     }
 
-    /// Fills the slot and wakes the connection. Returns whether a read is next in the queue, which the caller must run or reject.
+    /// Fills the slot and wakes the connection. Returns true if a read is next in the queue. The
+    /// caller must then run or reject that read.
     pub(crate) fn fill(&self, reply: &Reply<'_>) -> bool {
         let mut replies = self.client.replies.borrow_mut();
         if replies.fill(self.ticket, reply) {
-            self.client.session.borrow_mut().watch_refused = true;
+            self.client.session.borrow_mut().watch_failed = true;
         }
         replies.wake();
-        replies.heads_with_read()
+        replies.has_read_at_head()
     }
 }

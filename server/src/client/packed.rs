@@ -1,9 +1,11 @@
-//! Copies of commands that run later. They share one allocation, so a copy is no larger than the command was on the wire.
+//! Compact storage for commands that run later. The commands share one allocation, and no command
+//! takes more space than it did on the wire.
 
-/// The bytes of each count and length.
+/// The size of an encoded count or length.
 const LENGTH_BYTES: usize = size_of::<u32>();
 
-/// A list of commands. Each is stored as its argument count, followed by the length and the bytes of each argument.
+/// A list of commands. Each is stored as its argument count, followed by the length and the bytes
+/// of each argument.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PackedCommands {
     bytes: Vec<u8>,
@@ -11,21 +13,21 @@ pub struct PackedCommands {
 }
 
 impl PackedCommands {
-    /// A list that holds one command.
-    pub fn of(argv: &[&[u8]]) -> Self {
+    /// Creates a list with one command.
+    pub fn from_argv(argv: &[&[u8]]) -> Self {
         let mut packed = Self::default();
         packed.push(argv);
         packed
     }
 
-    /// The bytes that `push` adds for this command.
-    pub fn bytes_of(argv: &[&[u8]]) -> usize {
+    /// Returns the number of bytes that `push` adds for this command.
+    pub fn encoded_len(argv: &[&[u8]]) -> usize {
         LENGTH_BYTES + argv.iter().map(|argument| LENGTH_BYTES + argument.len()).sum::<usize>()
     }
 
     /// Appends a command. The size of a request is limited to less than 4 GiB.
     pub fn push(&mut self, argv: &[&[u8]]) {
-        self.bytes.reserve(Self::bytes_of(argv));
+        self.bytes.reserve(Self::encoded_len(argv));
         self.bytes.extend_from_slice(&(argv.len() as u32).to_le_bytes());
         for argument in argv {
             self.bytes.extend_from_slice(&(argument.len() as u32).to_le_bytes());
@@ -34,17 +36,17 @@ impl PackedCommands {
         self.count += 1;
     }
 
-    /// The number of commands.
+    /// Returns the number of commands.
     pub const fn count(&self) -> usize {
         self.count
     }
 
-    /// The bytes that the commands occupy.
+    /// Returns the encoded size of all commands.
     pub const fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The arguments of each command, in order.
+    /// Returns the arguments of each command, in order.
     pub fn commands(&self) -> impl Iterator<Item = Vec<&[u8]>> {
         let mut rest = &self.bytes[..];
         std::iter::from_fn(move || {
@@ -58,9 +60,9 @@ impl PackedCommands {
         })
     }
 
-    /// The arguments of the first command of a list that is not empty.
+    /// Returns the arguments of the first command. Panics if the list is empty.
     pub fn first(&self) -> Vec<&[u8]> {
-        self.commands().next().expect("the list was made of a command")
+        self.commands().next().expect("the command list is not empty")
     }
 }
 

@@ -1,39 +1,45 @@
-//! Subscriptions at the sentinel's port. They are for events of this node, so they are neither logged nor replicated.
+//! Subscriptions on the Sentinel port. They deliver node-local events, so they are neither logged
+//! nor replicated.
 
 use std::collections::BTreeSet;
 
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::state::pubsub::Counts;
+use steadfast_core::state::pubsub::SubscriptionCounts;
 
-/// The memory of a subscription at the sentinel's port besides its name.
+/// The memory used by a subscription, excluding its name.
 const EVENT_OVERHEAD_BYTES: usize = 80;
 
-/// What a connection at the sentinel's port listens to.
+/// The subscriptions of a connection on the Sentinel port.
 #[derive(Debug, Default)]
-pub struct Events {
+pub struct SentinelSubscriptions {
     channels: BTreeSet<Vec<u8>>,
     patterns: BTreeSet<Vec<u8>>,
-    /// The total length of all of them.
+    /// The total length of all channel names and patterns.
     name_bytes: usize,
 }
 
-impl Events {
-    /// The memory that the subscriptions use.
+impl SentinelSubscriptions {
+    /// Returns the memory used by the subscriptions, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.name_bytes + (self.channels.len() + self.patterns.len()) * EVENT_OVERHEAD_BYTES
     }
 
-    /// The number of subscriptions.
-    pub fn counts(&self) -> Counts {
-        Counts { channels: self.channels.len(), patterns: self.patterns.len(), shards: 0 }
+    /// Returns the number of subscriptions of each kind.
+    pub fn counts(&self) -> SubscriptionCounts {
+        SubscriptionCounts {
+            channels: self.channels.len(),
+            patterns: self.patterns.len(),
+            shards: 0,
+        }
     }
 
-    /// SUBSCRIBE, PSUBSCRIBE, UNSUBSCRIBE and PUNSUBSCRIBE, as the core answers them; none for another command.
-    pub(crate) fn change(&mut self, name: &str, argv: &[&[u8]]) -> Option<Reply<'static>> {
-        let of_patterns = name.starts_with('P');
-        let word = name.to_ascii_lowercase().into_bytes();
-        let begins = match name {
+    /// Runs SUBSCRIBE, PSUBSCRIBE, UNSUBSCRIBE or PUNSUBSCRIBE, with the same replies as the state
+    /// machine. Returns `None` for any other command.
+    pub(crate) fn run_command(&mut self, name: &str, argv: &[&[u8]]) -> Option<Reply<'static>> {
+        let is_pattern = name.starts_with('P');
+        let reply_kind = name.to_ascii_lowercase().into_bytes();
+        let is_subscribe = match name {
             "SUBSCRIBE" | "PSUBSCRIBE" => true,
             "UNSUBSCRIBE" | "PUNSUBSCRIBE" => false,
             _ => return None,
@@ -43,45 +49,45 @@ impl Events {
         {
             return Some(Reply::Error(error));
         }
-        let own = if of_patterns { &self.patterns } else { &self.channels };
+        let subscribed = if is_pattern { &self.patterns } else { &self.channels };
         let mut names: Vec<Option<Vec<u8>>> =
             argv.iter().skip(1).map(|name| Some(name.to_vec())).collect();
         if names.is_empty() {
-            names = own.iter().cloned().map(Some).collect();
+            names = subscribed.iter().cloned().map(Some).collect();
         }
         if names.is_empty() {
             names.push(None);
         }
         let confirmed = names.into_iter().map(|name| {
-            let own = if of_patterns { &mut self.patterns } else { &mut self.channels };
+            let subscribed = if is_pattern { &mut self.patterns } else { &mut self.channels };
             if let Some(name) = &name {
-                if begins && own.insert(name.clone()) {
+                if is_subscribe && subscribed.insert(name.clone()) {
                     self.name_bytes += name.len();
-                } else if !begins && own.remove(name) {
+                } else if !is_subscribe && subscribed.remove(name) {
                     self.name_bytes -= name.len();
                 }
             }
             let count = self.channels.len() + self.patterns.len();
             let name = name.map_or(Reply::Nil, Reply::bulk_owned);
-            Reply::Push(vec![Reply::bulk_owned(word.clone()), name, Reply::Int(count as i64)])
+            Reply::Push(vec![Reply::bulk_owned(reply_kind.clone()), name, Reply::Int(count as i64)])
         });
         Some(Reply::Several(confirmed.collect()))
     }
 
-    /// The messages that this connection gets for an event.
+    /// Returns the messages that this connection receives for an event.
     pub(crate) fn messages(&self, channel: &str, payload: &str) -> Vec<Reply<'static>> {
-        let said = |text: &str| Reply::bulk_owned(text.as_bytes());
+        let bulk = |text: &str| Reply::bulk_owned(text.as_bytes());
         let mut messages = Vec::new();
         if self.channels.contains(channel.as_bytes()) {
-            messages.push(Reply::Push(vec![said("message"), said(channel), said(payload)]));
+            messages.push(Reply::Push(vec![bulk("message"), bulk(channel), bulk(payload)]));
         }
         for pattern in self.patterns.iter().filter(|it| glob::matches(it, channel.as_bytes())) {
             let pattern = Reply::bulk_owned(pattern.clone());
             messages.push(Reply::Push(vec![
-                said("pmessage"),
+                bulk("pmessage"),
                 pattern,
-                said(channel),
-                said(payload),
+                bulk(channel),
+                bulk(payload),
             ]));
         }
         messages
@@ -93,24 +99,27 @@ mod tests {
     use super::*;
     use crate::resp::Protocol;
 
-    /// Events are subscribed to and confirmed as channels are, and reach those who named them, or a pattern.
     #[test]
-    fn events_are_as_channels() {
-        let mut events = Events::default();
-        let mut say = |words: &[&str]| {
-            let argv: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+    fn sentinel_subscriptions_behave_like_pubsub() {
+        let mut events = SentinelSubscriptions::default();
+        let mut run = |args: &[&str]| {
+            let argv: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
             let mut bytes = Vec::new();
-            let reply = events.change(words[0], &argv)?;
+            let reply = events.run_command(args[0], &argv)?;
             crate::resp::encode(&reply, Protocol::Resp2, &mut bytes);
             Some(String::from_utf8_lossy(&bytes).replace("\r\n", " "))
         };
-        assert_eq!(say(&["UNSUBSCRIBE"]).as_deref(), Some("*3 $11 unsubscribe $-1 :0 "));
-        let told = say(&["SUBSCRIBE", "+switch-master", "x"]).expect("it is one of them");
-        assert!(told.ends_with("+switch-master :1 *3 $9 subscribe $1 x :2 "), "{told}");
-        assert_eq!(say(&["PSUBSCRIBE", "*"]).as_deref(), Some("*3 $10 psubscribe $1 * :3 "));
-        assert_eq!(say(&["SSUBSCRIBE", "x"]), None);
-        assert!(say(&["UNSUBSCRIBE"]).is_some_and(|told| told.ends_with(" x :1 ")));
+        assert_eq!(run(&["UNSUBSCRIBE"]).as_deref(), Some("*3 $11 unsubscribe $-1 :0 "));
+        let reply_text =
+            run(&["SUBSCRIBE", "+switch-master", "x"]).expect("SUBSCRIBE is supported");
+        assert!(reply_text.ends_with("+switch-master :1 *3 $9 subscribe $1 x :2 "), "{reply_text}");
+        assert_eq!(run(&["PSUBSCRIBE", "*"]).as_deref(), Some("*3 $10 psubscribe $1 * :3 "));
+        assert_eq!(run(&["SSUBSCRIBE", "x"]), None);
+        assert!(run(&["UNSUBSCRIBE"]).is_some_and(|reply_text| reply_text.ends_with(" x :1 ")));
         assert_eq!(events.messages("+switch-master", "p").len(), 1);
-        assert_eq!(events.counts(), Counts { patterns: 1, ..Counts::default() });
+        assert_eq!(
+            events.counts(),
+            SubscriptionCounts { patterns: 1, ..SubscriptionCounts::default() }
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! What a connection is: selected database, protocol, name, authentication, and an open MULTI with its watched keys.
+//! The session of a connection: selected database, protocol, name, authentication, open transaction
+//! and watched keys.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,148 +8,155 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::acl::DEFAULT;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::Watched;
-use steadfast_core::state::pubsub::Counts;
+use steadfast_core::entry::WatchedKey;
+use steadfast_core::state::pubsub::SubscriptionCounts;
 
 use super::login::{Credential, PastLogin};
 use super::packed::PackedCommands;
-use super::sentinel_events::Events;
-use super::tracking_mode::{Choice, Mode};
+use super::sentinel_events::SentinelSubscriptions;
+use super::tracking_mode::{TrackingMode, TrackingPolicy};
 use crate::errors;
 use crate::resp::Protocol;
 
-/// What a word takes besides its bytes.
-const WORD_OVERHEAD_BYTES: usize = 24;
-/// The memory of a watched key besides its bytes.
+/// The memory used by an argument, excluding its contents.
+const ARG_OVERHEAD_BYTES: usize = 24;
+/// The memory used by a watched key, excluding its name.
 const WATCH_BYTES: usize = 96;
 /// The memory that EXEC needs for each call of a transaction that has node-local commands.
 const PLANNED_CALL_BYTES: usize = 32;
-/// The size of Redis's fixed reply buffer (`obl`), and of each block in the list of further output (`oll`, `omem`).
+/// The size of Redis's fixed reply buffer (`obl`), and of each block in its overflow reply list
+/// (`oll`, `omem`).
 pub(crate) const REPLY_BLOCK_BYTES: usize = 16 << 10;
-/// Calls kept for one EXEC.
+/// Maximum number of commands in one transaction.
 const QUEUED_CALLS_MAX: usize = 1 << 20;
 
-/// What reads of a connection may miss.
+/// The consistency level of a connection's reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Consistency {
-    /// Nothing that was acknowledged before they were sent, on any node.
+    /// A read sees every write that any node acknowledged before the read was sent.
     #[default]
     Linearizable,
-    /// What this node has not applied yet; it answers without asking anybody, also if it is cut off from the others.
+    /// A read may miss writes that this node has not applied yet. It contacts no peer, so it also
+    /// works during a partition.
     Stale,
 }
 
-/// What a connection is not answered (CLIENT REPLY).
+/// Which replies are suppressed by CLIENT REPLY.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Silence {
-    /// Everything is answered.
+pub enum ReplyMode {
+    /// All replies are sent.
     #[default]
-    None,
-    /// SKIP was said: neither that is answered nor the next command.
-    Next,
-    /// This is the next command.
-    Current,
-    /// OFF was said.
-    Always,
+    On,
+    /// The current command is CLIENT REPLY SKIP. Its reply and the next one are suppressed.
+    SkipNext,
+    /// The current command follows CLIENT REPLY SKIP.
+    SkipCurrent,
+    /// CLIENT REPLY OFF is in effect.
+    Off,
 }
 
-/// Where one end of a connection is.
+/// The address of one end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
-    /// At a port of a machine.
-    Net(SocketAddr),
-    /// At this Unix socket.
-    File(Rc<str>),
+    /// An IP address and port.
+    Tcp(SocketAddr),
+    /// The path of a Unix socket.
+    Unix(Rc<str>),
 }
 
 impl Address {
-    /// Whether it is on this machine.
+    /// Returns true for a loopback address or a Unix socket.
     pub fn is_local(&self) -> bool {
         self.ip().is_none_or(|ip| ip.to_canonical().is_loopback())
     }
 
-    /// Its IP address, if it has one.
+    /// Returns the IP address. A Unix socket has none.
     pub const fn ip(&self) -> Option<IpAddr> {
         match self {
-            Self::Net(address) => Some(address.ip()),
-            Self::File(_) => None,
+            Self::Tcp(address) => Some(address.ip()),
+            Self::Unix(_) => None,
         }
     }
 }
 
 impl From<SocketAddr> for Address {
     fn from(address: SocketAddr) -> Self {
-        Self::Net(address)
+        Self::Tcp(address)
     }
 }
 
-/// As Redis writes it.
+/// Uses the same format as Redis.
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Net(address) => address.fmt(f),
-            Self::File(path) => write!(f, "{path}:0"),
+            Self::Tcp(address) => address.fmt(f),
+            Self::Unix(path) => write!(f, "{path}:0"),
         }
     }
 }
 
-/// Where a connection goes from and to.
+/// The two ends of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ends {
-    /// Where the client is.
+pub struct Endpoints {
+    /// The client's address.
     pub client: Address,
-    /// Where it has reached this node, if the network can tell.
-    pub own: Option<Address>,
-    /// Whether that is the port of the sentinel.
-    pub at_sentinel: bool,
-    /// Whether it speaks TLS.
-    pub speaks_tls: bool,
+    /// The address on this node that the client connected to, if known.
+    pub local: Option<Address>,
+    /// Whether the client connected to the Sentinel port.
+    pub is_sentinel_port: bool,
+    /// Whether the connection uses TLS.
+    pub is_tls: bool,
 }
 
-/// What a connection keeps in memory here, in bytes where nothing else is said, and since when it does nothing.
+/// A connection's buffer sizes and idle time. Sizes are in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Usage {
-    /// Input that has not been run.
+pub struct BufferUsage {
+    /// Unprocessed input.
     pub unread: usize,
-    /// Room behind it.
+    /// Free capacity of the input buffer.
     pub unread_free: usize,
-    /// Output that may leave.
+    /// Output that is ready to be sent.
     pub output: usize,
-    /// Room that the output has in all.
-    pub output_room: usize,
-    /// Number of replies that wait for earlier ones.
+    /// Total capacity of the output buffer.
+    pub output_capacity: usize,
+    /// Number of replies that are waiting for earlier ones.
     pub held_replies: usize,
-    /// Their size.
+    /// Total size of the held replies.
     pub held: usize,
-    /// How long it has neither said nor been told anything.
+    /// Time since the connection was last active.
     pub idle: Duration,
-    /// Whether its command is blocked, or held back by `CLIENT PAUSE`.
+    /// Whether the client is blocked, or delayed by `CLIENT PAUSE`.
     pub is_blocked: bool,
 }
 
-/// What all connections of a node come to.
+/// Statistics over all connections of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Connections {
-    /// Those with subscriptions.
+pub(crate) struct ConnectionStats {
+    /// Number of clients with subscriptions.
     pub subscribers: usize,
-    /// Those that watch keys, and how many keys.
+    /// Number of clients that watch keys.
     pub watching: usize,
-    /// Keys that they watch.
+    /// Total number of watched keys.
     pub watched_keys: usize,
-    /// The most input that one has, in bytes.
+    /// The largest unprocessed input of any client, in bytes.
     pub input_max: usize,
-    /// The most output.
+    /// The largest output of any client, in bytes.
     pub output_max: usize,
-    /// What they take in memory.
+    /// Total memory of all clients, in bytes.
     pub bytes: usize,
 }
 
-impl Connections {
-    /// One more.
-    pub(crate) fn add(&mut self, session: &Session, subscriptions: Counts, usage: Usage) {
+impl ConnectionStats {
+    /// Adds one connection to the statistics.
+    pub(crate) fn add(
+        &mut self,
+        session: &Session,
+        subscriptions: SubscriptionCounts,
+        usage: BufferUsage,
+    ) {
         self.subscribers += usize::from(!subscriptions.is_empty());
         self.watching += usize::from(!session.watched.is_empty());
         self.watched_keys += session.watched.len();
@@ -160,75 +168,76 @@ impl Connections {
 
 /// The settings and the transaction state of one connection.
 #[derive(Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct Session {
-    /// Unique in this process.
+    /// The client ID, unique in this process.
     pub id: u64,
     /// Selected database.
     pub db: usize,
-    /// Protocol.
+    /// The RESP version chosen with HELLO.
     pub protocol: Protocol,
-    /// Whether commands may run.
+    /// Whether the client is authenticated and may run commands.
     pub authenticated: bool,
-    /// Its ACL user; none for `default`.
+    /// The ACL user, if it is not the default user.
     pub user: Option<Rc<[u8]>>,
-    /// How it logged in.
+    /// The password and time of the login.
     pub(crate) credential: Credential,
-    /// CLIENT CONSISTENCY.
+    /// Set by CLIENT CONSISTENCY.
     pub consistency: Consistency,
-    /// CLIENT REPLY.
-    pub silence: Silence,
-    /// CLIENT SETNAME.
+    /// Set by CLIENT REPLY.
+    pub reply_mode: ReplyMode,
+    /// Set by CLIENT SETNAME.
     pub name: Vec<u8>,
-    /// CLIENT SETINFO LIB-NAME.
+    /// Set by CLIENT SETINFO LIB-NAME.
     pub library: Vec<u8>,
-    /// CLIENT SETINFO LIB-VER.
+    /// Set by CLIENT SETINFO LIB-VER.
     pub library_version: Vec<u8>,
-    /// Where the client is, and where it has reached this node.
-    pub ends: Ends,
-    /// Wall clock at the start.
+    /// The remote and local addresses.
+    pub endpoints: Endpoints,
+    /// When the connection was accepted, in Unix milliseconds.
     pub created_ms: u64,
     /// Name of the last command.
     pub last_command: &'static str,
-    /// What it listens to at the sentinel's port.
-    pub events: Events,
+    /// Subscriptions on the Sentinel port.
+    pub events: SentinelSubscriptions,
     /// An open transaction.
     pub multi: Option<Multi>,
-    /// How the client spelled its last EXEC, for MONITOR.
+    /// The name of the last EXEC exactly as the client sent it, for MONITOR.
     pub exec_name: [u8; 4],
     /// Preconditions of the next EXEC.
     pub watched: WatchedKeys,
 
-    /// A WATCH could not be carried out: the next EXEC refuses.
-    pub watch_refused: bool,
-    /// MONITOR.
-    pub monitors: bool,
-    /// The login under which it last ran MONITOR.
+    /// Set if a WATCH failed. The next EXEC must then be rejected.
+    pub watch_failed: bool,
+    /// Set by MONITOR.
+    pub is_monitor: bool,
+    /// The login under which the client last ran MONITOR.
     pub(crate) monitor_login: Option<PastLogin>,
-    /// CLIENT NO-EVICT.
+    /// Set by CLIENT NO-EVICT.
     pub no_evict: bool,
-    /// CLIENT NO-TOUCH.
+    /// Set by CLIENT NO-TOUCH.
     pub no_touch: bool,
-    /// CLIENT TRACKING.
-    pub tracking: Option<Box<Mode>>,
-    /// The login under which it last switched tracking on, while that is on.
+    /// Set by CLIENT TRACKING.
+    pub tracking: Option<Box<TrackingMode>>,
+    /// The login under which the client last enabled tracking. Cleared when tracking is turned off.
     pub(crate) tracking_login: Option<PastLogin>,
-    /// REPLCONF rdb-only: it wants a dump of the state, and does not take this node for one that it could follow.
-    pub takes_dump: bool,
+    /// Set by REPLCONF rdb-only: the client requests only an RDB dump, and will not try to
+    /// replicate from this node.
+    pub rdb_only: bool,
 }
 
 /// The keys that a connection watches.
 #[derive(Debug, Default)]
 pub struct WatchedKeys {
-    /// By database and key: whether the key existed, and the revision at which it was watched.
+    /// Maps `(database, key)` to `(existed, revision)` at the time of the WATCH.
     keys: BTreeMap<(u16, Vec<u8>), (bool, u64)>,
     bytes: usize,
 }
 
 impl WatchedKeys {
-    /// Adds a key unless it is watched already.
-    fn insert(&mut self, Watched { db, present, revision, key }: Watched) {
-        let bytes = key.len() + WORD_OVERHEAD_BYTES;
+    /// Adds a key unless it is already watched.
+    fn insert(&mut self, WatchedKey { db, present, revision, key }: WatchedKey) {
+        let bytes = key.len() + ARG_OVERHEAD_BYTES;
         self.keys.entry((db, key)).or_insert_with(|| {
             self.bytes += bytes;
             (present, revision)
@@ -239,15 +248,15 @@ impl WatchedKeys {
         self.keys.len()
     }
 
-    /// Whether no key is watched.
+    /// Returns true if no key is watched.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
     /// Removes all keys and returns them as the preconditions of an EXEC.
-    pub fn take(&mut self) -> Vec<Watched> {
+    pub fn take(&mut self) -> Vec<WatchedKey> {
         let keys = std::mem::take(self).keys.into_iter();
-        keys.map(|((db, key), (present, revision))| Watched { db, present, revision, key })
+        keys.map(|((db, key), (present, revision))| WatchedKey { db, present, revision, key })
             .collect()
     }
 }
@@ -255,19 +264,19 @@ impl WatchedKeys {
 /// An open transaction.
 #[derive(Debug, Default)]
 pub struct Multi {
-    /// What was queued.
+    /// The queued commands.
     pub calls: PackedCommands,
-    /// The memory that EXEC needs to run the node-local commands among them; 0 if there are none.
+    /// The memory that EXEC needs to run the node-local commands, or 0 if there are none.
     pub local_bytes: usize,
-    /// Bytes of its words.
+    /// The size of all queued arguments in bytes, including overhead.
     pub bytes: usize,
-    /// Whether something could not be queued: EXEC will refuse.
+    /// Set if a command could not be queued. EXEC must then be rejected.
     pub failed: bool,
 }
 
 impl Session {
-    /// A new connection.
-    pub fn new(id: u64, ends: Ends, authenticated: bool, created_ms: u64) -> Self {
+    /// Creates the session of a new connection.
+    pub fn new(id: u64, endpoints: Endpoints, authenticated: bool, created_ms: u64) -> Self {
         Self {
             id,
             db: 0,
@@ -276,79 +285,86 @@ impl Session {
             user: None,
             credential: Credential::default(),
             consistency: Consistency::Linearizable,
-            silence: Silence::None,
+            reply_mode: ReplyMode::On,
             name: Vec::new(),
             library: Vec::new(),
             library_version: Vec::new(),
-            ends,
+            endpoints,
             created_ms,
             last_command: "NULL",
-            events: Events::default(),
+            events: SentinelSubscriptions::default(),
             multi: None,
             exec_name: *b"EXEC",
             watched: WatchedKeys::default(),
 
-            watch_refused: false,
-            monitors: false,
+            watch_failed: false,
+            is_monitor: false,
             monitor_login: None,
             no_evict: false,
             no_touch: false,
             tracking: None,
             tracking_login: None,
-            takes_dump: false,
+            rdb_only: false,
         }
     }
 
-    /// A further command has come.
+    /// Advances the CLIENT REPLY and CLIENT CACHING state at the start of a command.
     pub fn begin_command(&mut self) {
-        self.silence = match self.silence {
-            Silence::Next => Silence::Current,
-            Silence::Always => Silence::Always,
-            Silence::None | Silence::Current => Silence::None,
+        self.reply_mode = match self.reply_mode {
+            ReplyMode::SkipNext => ReplyMode::SkipCurrent,
+            ReplyMode::Off => ReplyMode::Off,
+            ReplyMode::On | ReplyMode::SkipCurrent => ReplyMode::On,
         };
-        if let Some(mode) = self.tracking.as_mut().filter(|mode| mode.said_caching) {
-            // It holds for one command, or transaction. Others that are about clients may come between.
-            mode.said_caching = self.multi.is_some() || self.last_command.starts_with("CLIENT|");
+        if let Some(mode) = self.tracking.as_mut().filter(|mode| mode.caching_flag) {
+            // CLIENT CACHING applies to one command or transaction. Other CLIENT subcommands may
+            // come in between.
+            mode.caching_flag = self.multi.is_some() || self.last_command.starts_with("CLIENT|");
         }
     }
 
-    /// The protocol in which this command is answered. What it is told without asking is in its own.
-    pub fn answers_in(&self) -> Protocol {
-        if self.silence == Silence::None { self.protocol } else { Protocol::Silent }
+    /// Returns the protocol for the current command's reply, which is silent if CLIENT REPLY
+    /// suppresses it. Push messages always use `protocol`.
+    pub fn reply_protocol(&self) -> Protocol {
+        if self.reply_mode == ReplyMode::On { self.protocol } else { Protocol::Silent }
     }
 
-    /// Whether it may keep copies of what this command reads, and is to be told when they are old.
-    pub fn remembers_reads(&self) -> bool {
-        self.tracking.as_ref().is_some_and(|mode| mode.remembers_reads())
+    /// Returns true if the keys that the current command reads must be tracked for client-side
+    /// caching.
+    pub fn tracks_reads(&self) -> bool {
+        self.tracking.as_ref().is_some_and(|mode| mode.tracks_reads())
     }
 
-    /// CLIENT CACHING is queued for an EXEC, which is one request: if it is to remember some of what it reads, it remembers all.
-    pub fn queue_caching(&mut self, word: &[u8]) {
-        if let Some(mode) = self.tracking.as_mut().filter(|mode| mode.choice == Choice::OptIn) {
-            drop(mode.say_caching(word)); // what is wrong with it is answered when it runs
+    /// Handles CLIENT CACHING inside MULTI. A transaction is a single request, so if any of its
+    /// reads are tracked, all are.
+    pub fn queue_caching(&mut self, arg: &[u8]) {
+        if let Some(mode) =
+            self.tracking.as_mut().filter(|mode| mode.policy == TrackingPolicy::OptIn)
+        {
+            drop(mode.set_caching(arg)); // any error is reported when the command runs
         }
     }
 
-    /// WATCH: a key that is watched already keeps its first precondition.
-    pub fn watch(&mut self, tokens: Vec<Watched>) {
+    /// Implements WATCH. A key that is already watched keeps its first precondition.
+    pub fn watch(&mut self, tokens: Vec<WatchedKey>) {
         tokens.into_iter().for_each(|token| self.watched.insert(token));
     }
 
-    /// What EXEC will carry of them.
+    /// Returns the bytes that the watched keys add to the EXEC request.
     pub const fn watched_bytes(&self) -> usize {
         self.watched.bytes
     }
 
-    /// UNWATCH. Returns the preconditions that were removed.
-    pub fn unwatch(&mut self) -> Vec<Watched> {
-        self.watch_refused = false;
+    /// Implements UNWATCH. Returns the removed preconditions.
+    pub fn unwatch(&mut self) -> Vec<WatchedKey> {
+        self.watch_failed = false;
         self.watched.take()
     }
 
-    /// The memory of the session that grows with its commands, if `more_keys` were watched as well. A transaction counts twice, because
-    /// EXEC copies it. Names count four times, because CLIENT LIST copies them.
+    /// Returns the variable part of the session's memory, assuming that `more_keys` are also
+    /// watched. A transaction counts twice, because EXEC copies it. The client and library names
+    /// count four times, because CLIENT LIST copies them.
     pub fn memory_bytes(&self, more_keys: &[&[u8]]) -> usize {
-        let more: usize = more_keys.iter().map(|key| key.len() + WORD_OVERHEAD_BYTES).sum();
+        let more: usize = more_keys.iter().map(|key| key.len() + ARG_OVERHEAD_BYTES).sum();
         let watched =
             2 * (self.watched.bytes + more) + WATCH_BYTES * (self.watched.len() + more_keys.len());
         let multi = self.multi.as_ref().map_or(0, |multi| {
@@ -360,7 +376,7 @@ impl Session {
         watched + multi + 4 * names + self.events.memory_bytes() + prefixes
     }
 
-    /// MULTI.
+    /// Implements MULTI.
     pub fn begin_multi(&mut self) -> Reply<'static> {
         if self.multi.is_some() {
             return Reply::Error(errors::NESTED_MULTI);
@@ -369,25 +385,27 @@ impl Session {
         Reply::Ok
     }
 
-    /// Remembers the spelling of an EXEC, which MONITOR shows only after the transaction has been applied.
-    pub fn note_exec(&mut self, argv: &[&[u8]]) {
+    /// Records the name of an EXEC exactly as the client sent it. MONITOR needs it later, once the
+    /// transaction has been applied.
+    pub fn record_exec_name(&mut self, argv: &[&[u8]]) {
         self.exec_name =
             argv.first().and_then(|name| name.first_chunk()).copied().unwrap_or(*b"EXEC");
     }
 
-    /// DISCARD.
+    /// Implements DISCARD.
     pub fn discard(&mut self) -> Reply<'static> {
         if self.multi.take().is_none() {
             return Reply::Error(errors::DISCARD_WITHOUT_MULTI);
         }
-        if !is_planted(Canary::DiscardKeepsWatches) {
+        if !is_injected(Canary::DiscardKeepsWatches) {
             self.unwatch();
         }
         Reply::Ok
     }
 
-    /// Keeps a command for EXEC. The whole transaction becomes one request, of `bytes_max` at the most. `local_bytes` is the memory that
-    /// EXEC needs to run the command on this node, and `fits` says whether the session may grow to a given size.
+    /// Queues a command for EXEC. The whole transaction becomes a single request, which is limited
+    /// to `bytes_max` bytes. `local_bytes` is the memory that EXEC needs to run the command on this
+    /// node. `fits` checks whether the session may grow to a given size.
     pub fn queue(
         &mut self,
         argv: &[&[u8]],
@@ -395,12 +413,12 @@ impl Session {
         bytes_max: usize,
         fits: impl FnOnce(usize) -> bool,
     ) -> Reply<'static> {
-        let memory = self.memory_bytes(&[]) + 2 * PackedCommands::bytes_of(argv) + local_bytes;
+        let memory = self.memory_bytes(&[]) + 2 * PackedCommands::encoded_len(argv) + local_bytes;
         let Some(multi) = &mut self.multi else {
             return Reply::Error(errors::EXEC_WITHOUT_MULTI);
         };
-        multi.bytes += argv.iter().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>();
-        let refusal = if multi.calls.count() >= QUEUED_CALLS_MAX
+        multi.bytes += argv.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum::<usize>();
+        let error = if multi.calls.count() >= QUEUED_CALLS_MAX
             || multi.bytes + self.watched.bytes > bytes_max
         {
             errors::TRANSACTION_TOO_LARGE
@@ -411,37 +429,38 @@ impl Session {
         } else {
             errors::NO_MEMORY_FOR_REQUEST
         };
-        // EXEC will refuse, so the calls are not needed any more.
+        // EXEC will be rejected, so the queued commands can be freed.
         *multi = Multi { bytes: multi.bytes, failed: true, ..Multi::default() };
-        Reply::Error(refusal)
+        Reply::Error(error)
     }
 
-    /// EXEC will refuse.
+    /// Marks the open transaction as failed, so that EXEC is rejected.
     pub fn fail_multi(&mut self) {
         if let Some(multi) = &mut self.multi {
             multi.failed = true;
         }
     }
 
-    /// RESET: as if newly connected.
+    /// Implements RESET, which restores the state of a new connection.
     pub fn reset(&mut self, authenticated: bool, now: UnixMillis) {
-        let new = Self::new(self.id, self.ends.clone(), authenticated, self.created_ms);
+        let new = Self::new(self.id, self.endpoints.clone(), authenticated, self.created_ms);
         let old = std::mem::replace(self, new);
         (self.library, self.library_version) = (old.library, old.library_version);
         self.credential = Credential::anonymous(now);
     }
 
     fn flags(&self, subscribed: bool, is_blocked: bool) -> String {
-        let by_file = matches!(self.ends.client, Address::File(_));
-        let tracks = |what: fn(&Mode) -> bool| self.tracking.as_deref().is_some_and(what);
+        let is_unix = matches!(self.endpoints.client, Address::Unix(_));
+        let tracks =
+            |predicate: fn(&TrackingMode) -> bool| self.tracking.as_deref().is_some_and(predicate);
         let all = [
-            (by_file, 'U'),
-            (self.monitors, 'O'),
+            (is_unix, 'U'),
+            (self.is_monitor, 'O'),
             (subscribed, 'P'),
             (self.multi.is_some(), 'x'),
             (is_blocked, 'b'),
             (tracks(|_| true), 't'),
-            (tracks(|mode| mode.is_broken), 'R'),
+            (tracks(|mode| mode.is_redirect_broken), 'R'),
             (tracks(|mode| mode.broadcast), 'B'),
             (self.no_evict, 'e'),
             (self.no_touch, 'T'),
@@ -451,19 +470,24 @@ impl Session {
         if flags.is_empty() { "N".to_owned() } else { flags }
     }
 
-    /// What it has queued for an EXEC.
+    /// Returns the size of the queued transaction, in bytes.
     pub fn queued_bytes(&self) -> usize {
         self.multi.as_ref().map_or(0, |multi| multi.bytes)
     }
 
-    /// What it takes in memory.
-    pub fn bytes(&self, usage: Usage) -> usize {
-        let buffers = usage.unread + usage.unread_free + usage.output_room + usage.held;
+    /// Returns the connection's total memory in bytes, including its buffers.
+    pub fn bytes(&self, usage: BufferUsage) -> usize {
+        let buffers = usage.unread + usage.unread_free + usage.output_capacity + usage.held;
         size_of::<Self>() + self.queued_bytes() + self.watched_bytes() + buffers
     }
 
-    /// One line of CLIENT LIST; `subscriptions` is what the state says that it is subscribed to.
-    pub fn line(&self, now_ms: u64, subscriptions: Counts, usage: Usage) -> String {
+    /// Formats the connection's line for CLIENT LIST.
+    pub fn client_list_line(
+        &self,
+        now_ms: u64,
+        subscriptions: SubscriptionCounts,
+        usage: BufferUsage,
+    ) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let queued = self.queued_bytes();
         let overflow = usage.output.saturating_sub(REPLY_BLOCK_BYTES);
@@ -472,8 +496,8 @@ impl Session {
              qbuf-free={} argv-mem=0 multi-mem={queued} rbs={} rbp={} obl={} oll={} omem={} tot-mem={} events={} cmd={} \
              user={} redir={} resp={} lib-name={} lib-ver={}\n",
             self.id,
-            self.ends.client,
-            self.ends.own.as_ref().map(ToString::to_string).unwrap_or_default(),
+            self.endpoints.client,
+            self.endpoints.local.as_ref().map(ToString::to_string).unwrap_or_default(),
             text(&self.name),
             now_ms.saturating_sub(self.created_ms) / 1000,
             usage.idle.as_secs(),
@@ -486,8 +510,8 @@ impl Session {
             self.watched.len(),
             usage.unread,
             usage.unread_free,
-            usage.output_room,
-            usage.output_room,
+            usage.output_capacity,
+            usage.output_capacity,
             usage.output - overflow,
             usage.held_replies + overflow.div_ceil(REPLY_BLOCK_BYTES),
             usage.held + overflow,
@@ -507,20 +531,19 @@ impl Session {
 mod tests {
     use super::*;
 
-    /// A key that is watched again keeps its first precondition, in its own database.
     #[test]
-    fn keys_are_watched_once() {
+    fn rewatched_key_keeps_first_revision() {
         let client = SocketAddr::from(([127, 0, 0, 1], 1)).into();
-        let ends = Ends { client, own: None, at_sentinel: false, speaks_tls: false };
-        let mut session = Session::new(1, ends, true, 0);
-        let token = |db, revision| Watched { db, present: true, revision, key: b"k".to_vec() };
+        let endpoints = Endpoints { client, local: None, is_sentinel_port: false, is_tls: false };
+        let mut session = Session::new(1, endpoints, true, 0);
+        let token = |db, revision| WatchedKey { db, present: true, revision, key: b"k".to_vec() };
         session.watch(vec![token(0, 1), token(1, 2)]);
         session.watch(vec![token(0, 3), token(1, 4)]);
-        assert_eq!(session.watched_bytes(), 2 * (token(0, 1).key.len() + WORD_OVERHEAD_BYTES));
+        assert_eq!(session.watched_bytes(), 2 * (token(0, 1).key.len() + ARG_OVERHEAD_BYTES));
         assert_eq!(session.watched.take(), [token(0, 1), token(1, 2)]);
         session.watch(vec![token(0, 5)]);
-        session.watch_refused = true;
+        session.watch_failed = true;
         session.unwatch();
-        assert!(session.watched.is_empty() && !session.watch_refused);
+        assert!(session.watched.is_empty() && !session.watch_failed);
     }
 }

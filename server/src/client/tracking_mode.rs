@@ -1,111 +1,117 @@
-//! How a connection tracks: what CLIENT TRACKING and CLIENT CACHING have said. Decides which of its reads count; knows no other client.
+//! A connection's CLIENT TRACKING and CLIENT CACHING settings, which determine the reads that are
+//! tracked.
 
 use std::collections::BTreeSet;
 
 use steadfast_core::base::error::ReplyError;
 
-/// Prefixes of one client, which are compared with each other, and their bytes.
+/// Limits on the number and total size of one client's prefixes. They bound the cost of the
+/// pairwise overlap check.
 const PREFIXES_MAX: usize = 1000;
 const PREFIXES_BYTES_MAX: usize = 64 << 10;
-/// The memory of a prefix besides its two copies.
+/// The memory used by a prefix, in addition to the two copies of its bytes.
 const PREFIX_OVERHEAD_BYTES: usize = 256;
 
-/// Which reads count.
+/// Which reads are tracked.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Choice {
-    /// All.
+pub enum TrackingPolicy {
+    /// All reads.
     #[default]
     All,
-    /// Those behind a CLIENT CACHING YES.
+    /// Only reads that follow CLIENT CACHING YES.
     OptIn,
-    /// All but those behind a CLIENT CACHING NO.
+    /// All reads except those that follow CLIENT CACHING NO.
     OptOut,
 }
 
-/// What a client asks for.
+/// The options of a CLIENT TRACKING ON command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Asked {
-    /// The connection that is told instead; 0 for its own.
+pub struct TrackingOptions {
+    /// The ID of the client that receives the invalidations, or 0 for no redirection.
     pub redirect: u64,
-    /// Whether it hears of all keys with its prefixes, read or not.
+    /// Whether the client is notified of all keys that match its prefixes, even if it has not read
+    /// them.
     pub broadcast: bool,
-    /// OPTIN and OPTOUT, as they were said.
+    /// `(opt_in, opt_out)`: whether the OPTIN and OPTOUT options were given.
     pub opts: (bool, bool),
-    /// Whether it is not told of what it changes itself.
+    /// Whether to suppress invalidations for the client's own writes.
     pub no_loop: bool,
-    /// See `broadcast`.
+    /// The key prefixes for broadcast mode.
     pub prefixes: Vec<Vec<u8>>,
 }
 
-/// How one client tracks keys.
+/// The tracking settings of one client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
-pub struct Mode {
-    /// The connection that is told instead; 0 for its own.
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
+pub struct TrackingMode {
+    /// The ID of the client that receives the invalidations, or 0 for no redirection.
     pub redirect: u64,
-    /// That connection was gone when it was to be told something.
-    pub is_broken: bool,
-    /// Whether it hears of all keys with its prefixes, read or not.
+    /// Whether an invalidation failed because the redirect target had disconnected.
+    pub is_redirect_broken: bool,
+    /// Whether the client is notified of all keys that match its prefixes, even if it has not read
+    /// them.
     pub broadcast: bool,
-    /// Which reads count.
-    pub choice: Choice,
-    /// Whether it is not told of what it changes itself.
+    /// Which reads are tracked.
+    pub policy: TrackingPolicy,
+    /// Whether to suppress invalidations for the client's own writes.
     pub no_loop: bool,
-    /// CLIENT CACHING was said, and holds for the next command or transaction.
-    pub said_caching: bool,
-    /// What the keys begin with of which it hears.
+    /// Whether CLIENT CACHING applies to the next command or transaction.
+    pub caching_flag: bool,
+    /// The key prefixes for broadcast mode.
     pub prefixes: BTreeSet<Vec<u8>>,
-    /// The memory that the node uses for those prefixes.
+    /// The memory that the node uses for the prefixes, in bytes.
     pub prefix_bytes: usize,
 }
 
-impl Mode {
-    /// Whether the keys that the next command reads are to be remembered.
-    pub fn remembers_reads(&self) -> bool {
+impl TrackingMode {
+    /// Returns true if the keys that the next command reads must be tracked.
+    pub fn tracks_reads(&self) -> bool {
         !self.broadcast
-            && match self.choice {
-                Choice::All => true,
-                Choice::OptIn => self.said_caching,
-                Choice::OptOut => !self.said_caching,
+            && match self.policy {
+                TrackingPolicy::All => true,
+                TrackingPolicy::OptIn => self.caching_flag,
+                TrackingPolicy::OptOut => !self.caching_flag,
             }
     }
 
-    /// How a client tracks from now on that has tracked like this, or not at all.
+    /// Returns the mode that results from applying CLIENT TRACKING ON. `old` is `None` if tracking
+    /// was off.
     ///
     /// # Errors
-    /// Redis's own words for what does not go together.
-    pub fn changed(old: Option<&Self>, asked: Asked) -> Result<Self, ReplyError> {
-        let fail = |text: &'static str| Err(ReplyError::fixed(text));
-        if !asked.broadcast && !asked.prefixes.is_empty() {
+    /// Returns the Redis error for incompatible options, or an error if the prefix limits are
+    /// exceeded.
+    pub fn with_options(old: Option<&Self>, options: TrackingOptions) -> Result<Self, ReplyError> {
+        let fail = |text: &'static str| Err(ReplyError::from_static(text));
+        if !options.broadcast && !options.prefixes.is_empty() {
             return fail("ERR PREFIX option requires BCAST mode to be enabled");
         }
-        if old.is_some_and(|old| old.broadcast != asked.broadcast) {
+        if old.is_some_and(|old| old.broadcast != options.broadcast) {
             return fail(
                 "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then re-enabling it with a \
                  different mode.",
             );
         }
-        let choice = match asked.opts {
-            (false, false) => Choice::All,
-            _ if asked.broadcast => {
+        let policy = match options.opts {
+            (false, false) => TrackingPolicy::All,
+            _ if options.broadcast => {
                 return fail("ERR OPTIN and OPTOUT are not compatible with BCAST");
             }
             (true, true) => return fail("ERR You can't specify both OPTIN mode and OPTOUT mode"),
-            (true, false) => Choice::OptIn,
-            (false, true) => Choice::OptOut,
+            (true, false) => TrackingPolicy::OptIn,
+            (false, true) => TrackingPolicy::OptOut,
         };
-        let before = old.map_or(Choice::All, |old| old.choice);
-        if choice != Choice::All && before != Choice::All && choice != before {
+        let before = old.map_or(TrackingPolicy::All, |old| old.policy);
+        if policy != TrackingPolicy::All && before != TrackingPolicy::All && policy != before {
             return fail(
                 "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling it with a \
                  different mode.",
             );
         }
         let mut prefixes = old.map(|old| old.prefixes.clone()).unwrap_or_default();
-        if asked.broadcast {
-            check_prefixes(&prefixes, &asked.prefixes)?;
-            let is_any = asked.prefixes.is_empty();
-            prefixes.extend(asked.prefixes);
+        if options.broadcast {
+            check_prefixes(&prefixes, &options.prefixes)?;
+            let is_any = options.prefixes.is_empty();
+            prefixes.extend(options.prefixes);
             prefixes.extend(is_any.then(Vec::new));
         }
         Ok(Self {
@@ -113,28 +119,28 @@ impl Mode {
                 .iter()
                 .map(|prefix| 2 * prefix.len() + PREFIX_OVERHEAD_BYTES)
                 .sum(),
-            redirect: asked.redirect,
-            is_broken: false,
-            broadcast: asked.broadcast,
-            choice,
-            no_loop: asked.no_loop,
-            said_caching: old.is_some_and(|old| old.said_caching),
+            redirect: options.redirect,
+            is_redirect_broken: false,
+            broadcast: options.broadcast,
+            policy,
+            no_loop: options.no_loop,
+            caching_flag: old.is_some_and(|old| old.caching_flag),
             prefixes,
         })
     }
 
-    /// CLIENT CACHING.
+    /// Implements CLIENT CACHING.
     ///
     /// # Errors
-    /// It is not the word for how this client tracks.
-    pub fn say_caching(&mut self, word: &[u8]) -> Result<(), ReplyError> {
-        let is_yes = word.eq_ignore_ascii_case(b"YES");
-        if !is_yes && !word.eq_ignore_ascii_case(b"NO") {
+    /// Fails unless the argument is YES in OPTIN mode or NO in OPTOUT mode.
+    pub fn set_caching(&mut self, arg: &[u8]) -> Result<(), ReplyError> {
+        let is_yes = arg.eq_ignore_ascii_case(b"YES");
+        if !is_yes && !arg.eq_ignore_ascii_case(b"NO") {
             return Err(ReplyError::SYNTAX);
         }
-        let text = match (is_yes, self.choice) {
-            (true, Choice::OptIn) | (false, Choice::OptOut) => {
-                self.said_caching = true;
+        let text = match (is_yes, self.policy) {
+            (true, TrackingPolicy::OptIn) | (false, TrackingPolicy::OptOut) => {
+                self.caching_flag = true;
                 return Ok(());
             }
             (true, _) => {
@@ -144,46 +150,56 @@ impl Mode {
                 "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."
             }
         };
-        Err(ReplyError::fixed(text))
+        Err(ReplyError::from_static(text))
     }
 
-    /// What CLIENT TRACKINGINFO calls it.
+    /// Returns the flags for CLIENT TRACKINGINFO.
     pub fn flags(&self) -> Vec<&'static str> {
-        let (opts_in, opts_out) = (self.choice == Choice::OptIn, self.choice == Choice::OptOut);
+        let (opts_in, opts_out) =
+            (self.policy == TrackingPolicy::OptIn, self.policy == TrackingPolicy::OptOut);
         let all = [
             (true, "on"),
             (self.broadcast, "bcast"),
             (opts_in, "optin"),
-            (opts_in && self.said_caching, "caching-yes"),
+            (opts_in && self.caching_flag, "caching-yes"),
             (opts_out, "optout"),
-            (opts_out && self.said_caching, "caching-no"),
+            (opts_out && self.caching_flag, "caching-no"),
             (self.no_loop, "noloop"),
-            (self.is_broken, "broken_redirect"),
+            (self.is_redirect_broken, "broken_redirect"),
         ];
         all.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect()
     }
 }
 
-/// No key may begin with two prefixes of one client: it would be told twice.
-fn check_prefixes(own: &BTreeSet<Vec<u8>>, new: &[Vec<u8>]) -> Result<(), ReplyError> {
-    let bytes: usize = own.iter().chain(new).map(Vec::len).sum();
-    if own.len() + new.len() > PREFIXES_MAX || bytes > PREFIXES_BYTES_MAX {
-        return Err(ReplyError::fixed(
-            "ERR a client can have 1000 prefixes, of 64 KiB together; nothing was changed",
+/// Checks the prefix limits, and rejects overlapping prefixes, which would cause duplicate
+/// invalidations.
+fn check_prefixes(existing: &BTreeSet<Vec<u8>>, new: &[Vec<u8>]) -> Result<(), ReplyError> {
+    let bytes: usize = existing.iter().chain(new).map(Vec::len).sum();
+    if existing.len() + new.len() > PREFIXES_MAX || bytes > PREFIXES_BYTES_MAX {
+        return Err(ReplyError::from_static(
+            "ERR a client can track at most 1000 prefixes with a total size of 64 KiB; tracking \
+             was not changed",
         ));
     }
     let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
-    let fail = |one: &[u8], what: &str, other: &[u8]| {
+    let fail = |one: &[u8], description: &str, other: &[u8]| {
         let end = b"'. Prefixes for a single client must not overlap.";
-        let text =
-            [b"ERR Prefix '", one, b"' overlaps with ", what.as_bytes(), b" prefix '", other, end];
-        Err(ReplyError::made(text.concat()))
+        let text = [
+            b"ERR Prefix '",
+            one,
+            b"' overlaps with ",
+            description.as_bytes(),
+            b" prefix '",
+            other,
+            end,
+        ];
+        Err(ReplyError::new(text.concat()))
     };
-    for (place, prefix) in new.iter().enumerate() {
-        if let Some(known) = own.iter().find(|known| overlap(known, prefix)) {
-            return fail(prefix, "an existing", known);
+    for (index, prefix) in new.iter().enumerate() {
+        if let Some(prefix_in_use) = existing.iter().find(|known| overlap(known, prefix)) {
+            return fail(prefix, "an existing", prefix_in_use);
         }
-        if let Some(other) = new.iter().skip(place + 1).find(|other| overlap(other, prefix)) {
+        if let Some(other) = new.iter().skip(index + 1).find(|other| overlap(other, prefix)) {
             return fail(prefix, "another provided", other);
         }
     }
@@ -194,10 +210,10 @@ fn check_prefixes(own: &BTreeSet<Vec<u8>>, new: &[Vec<u8>]) -> Result<(), ReplyE
 mod tests {
     use super::*;
 
-    fn asked(words: &str) -> Asked {
-        let has = |word: &str| words.split(' ').any(|said| said == word);
-        let prefixes = words.split(' ').filter_map(|word| word.strip_prefix("PREFIX="));
-        Asked {
+    fn options(args: &str) -> TrackingOptions {
+        let has = |arg: &str| args.split(' ').any(|given| given == arg);
+        let prefixes = args.split(' ').filter_map(|arg| arg.strip_prefix("PREFIX="));
+        TrackingOptions {
             redirect: 0,
             broadcast: has("BCAST"),
             opts: (has("OPTIN"), has("OPTOUT")),
@@ -206,9 +222,8 @@ mod tests {
         }
     }
 
-    /// What a client may say after what it has said before, and how it then tracks.
     #[test]
-    fn modes_follow_each_other() {
+    fn mode_transitions_are_validated() {
         for (before, now, expected) in [
             ("", "OPTIN", Ok("on optin")),
             ("OPTIN", "", Ok("on")),
@@ -231,45 +246,46 @@ mod tests {
                 Err("Prefix 'a' overlaps with another provided prefix 'ab'."),
             ),
         ] {
-            let old = Mode::changed(None, asked(before)).expect("it is what was said before");
-            let new = Mode::changed(Some(&old), asked(now));
-            let told = new.as_ref().map(|mode| mode.flags().join(" "));
-            match (told, expected) {
-                (Ok(told), Ok(expected)) => assert_eq!(told, expected),
+            let old = TrackingMode::with_options(None, options(before))
+                .expect("the initial options are valid");
+            let new = TrackingMode::with_options(Some(&old), options(now));
+            let flags = new.as_ref().map(|mode| mode.flags().join(" "));
+            match (flags, expected) {
+                (Ok(flags), Ok(expected)) => assert_eq!(flags, expected),
                 (Err(error), Err(part)) => {
                     let text = String::from_utf8_lossy(error.text()).into_owned();
                     assert!(text.contains(part), "{text}");
                 }
-                other => panic!("{before} and then {now}: {other:?}"),
+                other => panic!("{before} followed by {now}: {other:?}"),
             }
         }
     }
 
-    /// Prefixes are bounded.
     #[test]
-    fn prefixes_have_a_limit() {
+    fn prefix_count_and_size_are_limited() {
         let long = format!("BCAST PREFIX={}", "a".repeat(PREFIXES_BYTES_MAX));
-        let mode = Mode::changed(None, asked(&long)).expect("it is just short enough");
-        assert!(Mode::changed(Some(&mode), asked("BCAST PREFIX=b")).is_err());
+        let mode = TrackingMode::with_options(None, options(&long))
+            .expect("the prefix is exactly at the limit");
+        assert!(TrackingMode::with_options(Some(&mode), options("BCAST PREFIX=b")).is_err());
         let many: Vec<String> = (0..=PREFIXES_MAX).map(|at| format!("PREFIX={at:04}")).collect();
-        let ask = |count: usize| asked(&format!("BCAST {}", many[..count].join(" ")));
-        assert!(Mode::changed(None, ask(PREFIXES_MAX)).is_ok());
-        assert!(Mode::changed(None, ask(PREFIXES_MAX + 1)).is_err());
+        let with_prefixes = |count: usize| options(&format!("BCAST {}", many[..count].join(" ")));
+        assert!(TrackingMode::with_options(None, with_prefixes(PREFIXES_MAX)).is_ok());
+        assert!(TrackingMode::with_options(None, with_prefixes(PREFIXES_MAX + 1)).is_err());
     }
 
-    /// CACHING turns round what the mode does of itself.
     #[test]
-    fn caching_is_said_to_who_has_a_choice() {
-        for (words, word, before, after) in
+    fn client_caching_inverts_optin_and_optout() {
+        for (args, arg, before, after) in
             [("OPTIN", "yes", false, true), ("OPTOUT", "NO", true, false)]
         {
-            let mut mode = Mode::changed(None, asked(words)).expect("it is a mode");
-            assert_eq!(mode.remembers_reads(), before);
-            assert!(mode.say_caching(b"perhaps").is_err());
-            mode.say_caching(word.as_bytes()).expect("it is the word for it");
-            assert_eq!(mode.remembers_reads(), after);
+            let mut mode =
+                TrackingMode::with_options(None, options(args)).expect("the options are valid");
+            assert_eq!(mode.tracks_reads(), before);
+            assert!(mode.set_caching(b"perhaps").is_err());
+            mode.set_caching(arg.as_bytes()).expect("the argument matches the mode");
+            assert_eq!(mode.tracks_reads(), after);
         }
-        let mut all = Mode::default();
-        assert!(all.remembers_reads() && all.say_caching(b"yes").is_err());
+        let mut all = TrackingMode::default();
+        assert!(all.tracks_reads() && all.set_caching(b"yes").is_err());
     }
 }

@@ -14,58 +14,58 @@ use crate::resp::Protocol;
 pub(crate) struct WaitingRead {
     pub(crate) protocol: Protocol,
     pub(crate) db: usize,
-    /// Who asks.
+    /// The ACL user that sent the read.
     pub(crate) user: UserName,
-    /// The login under which it was sent. The connection may have another one by now.
+    /// The login under which the read was sent. The connection may have logged in again since.
     pub(crate) credential: Credential,
     pub(crate) command: PackedCommands,
-    /// What it may miss.
     pub(crate) consistency: Consistency,
-    /// What is done when its turn has come.
-    pub(crate) purpose: Purpose,
-    /// Whether its client keeps what it answers, and is to be told when that is old.
-    pub(crate) is_kept: bool,
-    /// The applied index that it needs, once its read round has been answered.
+    pub(crate) purpose: ReadPurpose,
+    /// Whether the keys are tracked for client-side caching.
+    pub(crate) is_tracked: bool,
+    /// The read index, once the read round has completed.
     pub(crate) index: Option<u64>,
-    /// What it was last found to wait for.
+    /// The tick that the read last had to wait for.
     pub(crate) tick: Option<AwaitedTick>,
 }
 
 impl WaitingRead {
-    /// The memory of the read, including its entry in the read round.
+    /// Returns the memory used by the read, including its entry in the read round.
     pub(super) const fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.command.bytes() + 64
     }
 }
 
-/// What a read that has waited is for.
+/// The action to take when a waiting read becomes runnable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    /// Its command runs, and answers.
-    Answer,
-    /// A read-only script, which runs and answers (`event_loop/script_reads.rs`).
+pub(crate) enum ReadPurpose {
+    /// Run an ordinary read command.
+    Command,
+    /// Run a read-only script (`event_loop/script_reads.rs`).
     Script,
-    /// WATCH, whose answer is a precondition kept in the session.
+    /// WATCH: store the preconditions in the session.
     Watch,
-    /// SYNC: all that was acknowledged before it is in the state now, and so will be in a dump that begins
-    /// (`crate::replica::snapshot::rdb_stream`).
+    /// SYNC: start a dump. By this point the state includes every write that was acknowledged
+    /// before the command (`crate::replica::snapshot::rdb_stream`).
     Dump,
 }
 
-impl Purpose {
-    /// Whether the read runs its command and answers with the result.
-    pub(crate) const fn is_answered(self) -> bool {
-        matches!(self, Self::Answer | Self::Script)
+impl ReadPurpose {
+    /// Returns true if the read runs its command and replies with the result.
+    pub(crate) const fn runs_command(self) -> bool {
+        matches!(self, Self::Command | Self::Script)
     }
 }
 
-/// A read that met something that is due, and that the log has not ended yet.
+/// The tick that a read is waiting for. A read waits when it finds data that is past its expiry
+/// time, but that no log entry has expired yet.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AwaitedTick {
-    /// The log's time must come to this.
+    /// The log time to wait for.
     pub(super) stamp: UnixMillis,
-    /// Until when it may wait.
+    /// When the read times out.
     pub(super) deadline: Duration,
-    /// The time that it goes by, since it first ran: nothing that ends later holds it up again.
+    /// The time of the read's first run. Retries use it too, so that later expirations cannot delay
+    /// the read again.
     pub(crate) clock: UnixMillis,
 }

@@ -1,14 +1,15 @@
-//! ACL. Users are part of the replicated state: what changes them goes into the log, in words that the core takes from gateways alone
-//! (`core/src/commands/server/acl.rs`); all else is answered here. Table first; handlers below in the same order.
+//! The ACL command. Users are part of the replicated state, so subcommands that change them are
+//! rewritten into an internal form and proposed to the log. The state machine accepts that form
+//! only from gateways (`core/src/commands/server/acl.rs`). All other subcommands run locally.
 
-use steadfast_core::acl::{BYTES_MAX, DEFAULT, User, Users, hash_of_password, hex};
+use steadfast_core::acl::{BYTES_MAX, DEFAULT, User, Users, hash_password, hex};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::Now;
 use steadfast_core::spec::{
-    Arity, Categories, CommandSpec, Family, Flags, Group, Keys, categories, flags, local_commands,
-    wrong_arity,
+    Arity, Categories, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
+    local_commands, wrong_arity,
 };
 
 use super::LocalHandler::{self, Logged, Plain};
@@ -20,14 +21,14 @@ use crate::os::fill_entropy;
 use crate::redis_format::acl_line;
 
 type Result<T> = core::result::Result<T, ReplyError>;
-/// The words of a command.
-type Words = Vec<Vec<u8>>;
+/// A command name and its arguments.
+type Argv = Vec<Vec<u8>>;
 
-/// Bits of a generated password.
+/// Default size of a generated password, in bits.
 const PASSWORD_BITS: i64 = 256;
 const PASSWORD_BITS_MAX: i64 = 4096;
-/// Entries of ACL LOG where no number is said.
-const ENTRIES: i64 = 10;
+/// Default number of entries that ACL LOG returns.
+const DEFAULT_LOG_COUNT: i64 = 10;
 
 const fn command(
     name: &'static str,
@@ -51,8 +52,8 @@ const fn command(
     }
 }
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Server,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Server,
     commands: &[
         command(
             "ACL|CAT",
@@ -60,9 +61,9 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             false,
             Plain(cat),
             (
-                "Lists the ACL categories, or the commands inside a category.",
+                "Returns all ACL category names, or the commands that belong to one category.",
                 "[category]",
-                "O(1) since the categories and commands are a fixed set.",
+                "O(1), because the command table has a fixed size",
             ),
         ),
         local_commands::ACL_DELUSER.with_handler(Logged(deluser)),
@@ -72,7 +73,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             true,
             Plain(dryrun),
             (
-                "Simulates the execution of a command by a user, without executing the command.",
+                "Checks whether a user would be allowed to run a command. The command is not run.",
                 "username command [arg [arg ...]]",
                 "O(1).",
             ),
@@ -83,7 +84,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             false,
             Plain(genpass),
             (
-                "Generates a pseudorandom, secure password that can be used to identify ACL users.",
+                "Returns a random password in hexadecimal, with 256 bits by default.",
                 "[bits]",
                 "O(1)",
             ),
@@ -94,9 +95,12 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             true,
             Plain(getuser),
             (
-                "Lists the ACL rules of a user.",
+                "Returns a user's flags, password hashes and permissions.",
                 "username",
-                "O(N). Where N is the number of password, command and pattern rules that the user has.", ), ).with(Flags::SECRET_ARGUMENTS),
+                "O(N) in the size of the user's rules",
+            ),
+        )
+        .with(Flags::SECRET_ARGUMENTS),
         help("ACL|HELP", "6.0.0"),
         command(
             "ACL|LIST",
@@ -104,9 +108,9 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             true,
             Plain(list),
             (
-                "Dumps the effective rules in ACL file format.",
+                "Returns all users in ACL file format, one per line.",
                 "",
-                "O(N). Where N is the number of configured users.",
+                "O(N) in the number of users",
             ),
         ),
         local_commands::ACL_LOAD.with_handler(Logged(load)),
@@ -116,9 +120,9 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             true,
             Plain(log),
             (
-                "Lists recent security events generated due to ACL rules on this node.",
+                "Returns or clears this node's log of denied commands and failed logins.",
                 "[count | RESET]",
-                "O(N) with N being the number of entries shown.",
+                "O(N) in the number of returned entries",
             ),
         ),
         command(
@@ -126,11 +130,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Arity::Exactly(2),
             true,
             Plain(save),
-            (
-                "Saves the effective ACL rules in this node's ACL file.",
-                "",
-                "O(N). Where N is the number of configured users.",
-            ),
+            ("Writes all users to this node's ACL file.", "", "O(N) in the number of users"),
         )
         .with(flags!(REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED)),
         local_commands::ACL_SETUSER.with_handler(Logged(setuser)),
@@ -138,26 +138,26 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             "ACL|USERS",
             Arity::Exactly(2),
             true,
-            Plain(names),
-            ("Lists all ACL users.", "", "O(N). Where N is the number of configured users."),
+            Plain(usernames),
+            ("Returns the names of all users.", "", "O(N) in the number of users"),
         ),
         command(
             "ACL|WHOAMI",
             Arity::Exactly(2),
             false,
             Plain(whoami),
-            ("Returns the authenticated username of the current connection.", "", "O(1)"),
+            ("Returns the user that this connection is logged in as.", "", "O(1)"),
         ),
     ],
 };
 
-const NO_FILE: ReplyError = ReplyError::fixed(
+const NO_ACL_FILE: ReplyError = ReplyError::from_static(
     "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER command and then issue \
      a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store users in the Redis configuration.",
 );
 
-fn too_many_words(name: &str) -> ReplyError {
-    ReplyError::made(format!(
+fn too_many_args(name: &str) -> ReplyError {
+    ReplyError::new(format!(
         "ERR unknown subcommand or wrong number of arguments for '{name}'. Try ACL HELP."
     ))
 }
@@ -166,46 +166,47 @@ fn cat(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let names: Result<Vec<String>> = match argv {
         [_, _] => Ok(Categories::all().names().map(str::to_owned).collect()),
         [_, _, category] => {
-            Categories::named(category).map(command::commands_in).ok_or_else(|| {
+            Categories::parse_category(category).map(command::commands_in).ok_or_else(|| {
                 let category = category.get(..128).unwrap_or(category);
-                ReplyError::made([b"ERR Unknown category '", category, b"'"].concat())
+                ReplyError::new([b"ERR Unknown category '", category, b"'"].concat())
             })
         }
-        _ => Err(too_many_words("cat")),
+        _ => Err(too_many_args("cat")),
     };
     names.map(|names| Reply::Array(names.into_iter().map(Reply::bulk_owned).collect())).into()
 }
 
-fn deluser(_: &Config, argv: &[&[u8]]) -> Result<Words> {
+fn deluser(_: &Config, argv: &[&[u8]]) -> Result<Argv> {
     let names = &argv[2..];
     if names.contains(&DEFAULT) {
-        return Err(ReplyError::fixed("ERR The 'default' user cannot be removed"));
+        return Err(ReplyError::from_static("ERR The 'default' user cannot be removed"));
     }
-    let words = [&b"ACL"[..], b"DELUSER"].into_iter().chain(names.iter().copied());
-    Ok(words.map(<[u8]>::to_vec).collect())
+    let args = [&b"ACL"[..], b"DELUSER"].into_iter().chain(names.iter().copied());
+    Ok(args.map(<[u8]>::to_vec).collect())
 }
 
 fn dryrun(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let (name, words) = (argv[2], &argv[3..]);
+    let (name, args) = (argv[2], &argv[3..]);
     let Some(user) = node.machine().users().get(name) else {
-        return Err(ReplyError::made([b"ERR User '", name, b"' not found"].concat())).into();
+        return Err(ReplyError::new([b"ERR User '", name, b"' not found"].concat())).into();
     };
-    let called = words[0];
-    let real = node.config().real_name(called);
-    let real = real.as_deref().unwrap_or(called);
-    let words: Vec<&[u8]> = std::iter::once(real).chain(words.iter().skip(1).copied()).collect();
-    let found = match find(&words) {
+    let called_name = args[0];
+    let real_name = node.config().real_name(called_name);
+    let real = real_name.as_deref().unwrap_or(called_name);
+    let resolved_argv: Vec<&[u8]> =
+        std::iter::once(real).chain(args.iter().skip(1).copied()).collect();
+    let found = match find(&resolved_argv) {
         Ok(found) => found,
         Err(error) if error.text().starts_with(b"ERR wrong number") => return Err(error).into(),
         Err(_) => {
-            return Err(ReplyError::made([b"ERR Command '", called, b"' not found"].concat()))
+            return Err(ReplyError::new([b"ERR Command '", called_name, b"' not found"].concat()))
                 .into();
         }
     };
-    let asked = found.asked(&words);
-    LocalOutcome::Reply(match user.check(&asked) {
+    let request = found.acl_request(&resolved_argv);
+    LocalOutcome::Reply(match user.check(&request) {
         Ok(()) => Reply::Ok,
-        Err(denied) => Reply::bulk_owned(asked.explained(name, denied)),
+        Err(denied) => Reply::bulk_owned(request.dry_run_message(name, denied)),
     })
 }
 
@@ -213,20 +214,20 @@ fn genpass(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome
     let bits = match argv {
         [_, _] => Ok(PASSWORD_BITS),
         [_, _, bits] => parse_int(bits).ok_or(ReplyError::NOT_AN_INTEGER),
-        _ => Err(too_many_words("genpass")),
+        _ => Err(too_many_args("genpass")),
     };
     let password = bits.and_then(|bits| {
         if !(1..=PASSWORD_BITS_MAX).contains(&bits) {
             let text = "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096";
-            return Err(ReplyError::fixed(text));
+            return Err(ReplyError::from_static(text));
         }
         let mut password = Vec::new();
         while password.len() < PASSWORD_BITS_MAX as usize / 4 {
-            let mut drawn = [0; 32];
-            fill_entropy(&mut drawn).map_err(|error| {
-                ReplyError::made(format!("ERR the system gives no random numbers: {error}"))
+            let mut random_bytes = [0; 32];
+            fill_entropy(&mut random_bytes).map_err(|error| {
+                ReplyError::new(format!("ERR failed to get random bytes from the operating system: {error}"))
             })?;
-            password.extend(hex(&drawn));
+            password.extend(hex(&random_bytes));
         }
         password.truncate((bits as usize).div_ceil(4));
         Ok(Reply::bulk_owned(password))
@@ -237,10 +238,10 @@ fn genpass(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome
 fn getuser(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let name = argv[2];
     let user = node.machine().users().get(name);
-    LocalOutcome::Reply(user.map_or(Reply::Nil, |user| described(user)))
+    LocalOutcome::Reply(user.map_or(Reply::Nil, |user| describe_user(user)))
 }
 
-fn described(user: &User) -> Reply<'static> {
+fn describe_user(user: &User) -> Reply<'static> {
     let text = |value: &str| Reply::bulk_owned(value);
     let permissions = |[commands, keys, channels]: [Vec<u8>; 3]| {
         let fields = [("commands", commands), ("keys", keys), ("channels", channels)];
@@ -257,19 +258,21 @@ fn described(user: &User) -> Reply<'static> {
     Reply::Map(fields)
 }
 
-/// All users as lines of a file.
-fn lines(node: &Context<'_>) -> Vec<Vec<u8>> {
+/// Returns one ACL file line for each user.
+fn acl_file_lines(node: &Context<'_>) -> Vec<Vec<u8>> {
     node.machine().users().iter().map(|(name, user)| acl_line(name, &user.rules())).collect()
 }
 
 fn list(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Array(lines(node).into_iter().map(Reply::bulk_owned).collect()))
+    LocalOutcome::Reply(Reply::Array(
+        acl_file_lines(node).into_iter().map(Reply::bulk_owned).collect(),
+    ))
 }
 
-fn load(config: &Config, _: &[&[u8]]) -> Result<Words> {
-    let path = config.acl_path().ok_or(NO_FILE)?;
-    let loaded = users::read(&path, config.hears_all_by_default);
-    let (loaded, _) = loaded.map_err(|why| ReplyError::made(format!("ERR {why}")))?;
+fn load(config: &Config, _: &[&[u8]]) -> Result<Argv> {
+    let path = config.acl_path().ok_or(NO_ACL_FILE)?;
+    let loaded = users::read(&path, config.all_channels_by_default);
+    let (loaded, _) = loaded.map_err(|reason| ReplyError::new(format!("ERR {reason}")))?;
     Ok([b"ACL".to_vec(), b"LOAD".to_vec()]
         .into_iter()
         .chain(config.load_arguments(loaded))
@@ -278,63 +281,63 @@ fn load(config: &Config, _: &[&[u8]]) -> Result<Words> {
 
 fn log(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let count = match argv {
-        [_, _] => ENTRIES,
-        [_, _, word] if word.eq_ignore_ascii_case(b"RESET") => {
+        [_, _] => DEFAULT_LOG_COUNT,
+        [_, _, arg] if arg.eq_ignore_ascii_case(b"RESET") => {
             node.front.stats.acl_log.clear();
             return LocalOutcome::Reply(Reply::Ok);
         }
-        [_, _, word] => match parse_int(word) {
+        [_, _, arg] => match parse_int(arg) {
             Some(count) => count.max(0),
             None => return Err(ReplyError::NOT_AN_INTEGER).into(),
         },
-        _ => return Err(too_many_words("log")).into(),
+        _ => return Err(too_many_args("log")).into(),
     };
     let now = Now { time: node.view().log_time(), ..node.machine().last_stamp().now() };
-    LocalOutcome::Reply(node.front.stats.acl_log.show(count as usize, now))
+    LocalOutcome::Reply(node.front.stats.acl_log.to_reply(count as usize, now))
 }
 
 fn save(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let Some(path) = node.config().acl_path() else { return Err(NO_FILE).into() };
-    let written = users::write(&path, &lines(node)).map(|()| Reply::Ok).map_err(|error| {
+    let Some(path) = node.config().acl_path() else { return Err(NO_ACL_FILE).into() };
+    let written = users::write(&path, &acl_file_lines(node)).map(|()| Reply::Ok).map_err(|error| {
         tracing::warn!("ACL SAVE could not write {}: {error}", path.display());
         let text = "ERR There was an error trying to save the ACLs. Please check the server logs for more information";
-        ReplyError::fixed(text)
+        ReplyError::from_static(text)
     });
-    written.inspect(|_| node.note_file_saved()).into()
+    written.inspect(|_| node.record_file_saved()).into()
 }
 
-/// Passwords go into the log as their hashes.
-fn setuser(config: &Config, argv: &[&[u8]]) -> Result<Words> {
+/// Rewrites ACL SETUSER for the log. Passwords are replaced by their hashes.
+fn setuser(config: &Config, argv: &[&[u8]]) -> Result<Argv> {
     let Some(name) = argv.get(2) else { return Err(wrong_arity("acl|setuser")) };
-    if !Users::is_name(name) {
+    if !Users::is_valid_name(name) {
         let text = "ERR Usernames can't contain spaces or null characters";
-        return Err(ReplyError::fixed(text));
+        return Err(ReplyError::from_static(text));
     }
-    // The copies below are outside of any budget.
-    if argv.iter().map(|word| word.len()).sum::<usize>() > BYTES_MAX {
+    // Limit the size here, because no memory budget covers the copies made below.
+    if argv.iter().map(|arg| arg.len()).sum::<usize>() > BYTES_MAX {
         let text = "ERR the ACL rules are too long: all users together may take 16 MiB. Nothing was changed";
-        return Err(ReplyError::fixed(text));
+        return Err(ReplyError::from_static(text));
     }
     let rules = &argv[3..];
-    let rules = users::joined(rules).map_err(|at| {
+    let rules = users::join_selectors(rules).map_err(|at| {
         let start = rules[at];
         let text = b"ERR Unmatched parenthesis in acl selector starting at '";
-        ReplyError::made([&text[..], start, b"'."].concat())
+        ReplyError::new([&text[..], start, b"'."].concat())
     })?;
     let hashed = |rule: Vec<u8>| match rule.split_first() {
-        Some((b'>', password)) => [&b"#"[..], &hex(&hash_of_password(password))].concat(),
-        Some((b'<', password)) => [&b"!"[..], &hex(&hash_of_password(password))].concat(),
+        Some((b'>', password)) => [&b"#"[..], &hex(&hash_password(password))].concat(),
+        Some((b'<', password)) => [&b"!"[..], &hex(&hash_password(password))].concat(),
         _ => rule,
     };
     let channels: &[u8] =
-        if config.hears_all_by_default { b"allchannels" } else { b"resetchannels" };
+        if config.all_channels_by_default { b"allchannels" } else { b"resetchannels" };
     let head = [&b"ACL"[..], b"SETUSER", channels, name].map(<[u8]>::to_vec);
     Ok(head.into_iter().chain(rules.into_iter().map(hashed)).collect())
 }
 
-fn names(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let names = node.machine().users().iter().map(|(name, _)| Reply::bulk_owned(name));
-    LocalOutcome::Reply(Reply::Array(names.collect()))
+fn usernames(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let usernames = node.machine().users().iter().map(|(name, _)| Reply::bulk_owned(name));
+    LocalOutcome::Reply(Reply::Array(usernames.collect()))
 }
 
 fn whoami(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {

@@ -1,27 +1,27 @@
-//! Commands about this node. Table first; handlers below in the same order.
+//! Administrative commands for this node.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::glob;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::spec::{
-    Arity, CommandSpec, Family, Group, Keys, categories, flags, local_commands,
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags, local_commands,
 };
 
 use super::LocalHandler::{self, Plain};
-use super::config::{config_change, configure, listen_refusal};
+use super::config::{config_change, configure, listen_error_reply};
 use super::help::help;
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::config::Config;
 use crate::config::users::UNKNOWN_PASSWORD;
-use crate::replica::wait::Awaited;
+use crate::replica::wait::DeferredCommand;
 
-/// The highest argument of FENCEFLOOR. It leaves room for all later tokens.
+/// The largest argument that FENCEFLOOR accepts. The limit leaves headroom for future tokens.
 const TOKEN_FLOOR_MAX: i64 = 1 << 62;
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Server,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Server,
     commands: &[
         CommandSpec {
             name: "BGREWRITEAOF",
@@ -30,7 +30,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN),
             categories: categories!(),
             handler: Plain(bgrewriteaof),
-            summary: "Asynchronously saves this node's state as a snapshot, after which its log is cut short.",
+            summary: "Takes a snapshot of this node in the background, and then compacts its log.",
             syntax: "",
             since: "1.0.0",
             complexity: "O(1)",
@@ -42,7 +42,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN),
             categories: categories!(),
             handler: Plain(bgsave),
-            summary: "Asynchronously writes this node's data to the RDB file.",
+            summary: "Starts writing this node's data to the RDB file in the background.",
             syntax: "[SCHEDULE]",
             since: "1.0.0",
             complexity: "O(1)",
@@ -54,10 +54,11 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE),
             categories: categories!(),
             handler: Plain(config_get),
-            summary: "Returns the effective values of configuration parameters.",
+            summary: "Returns the settings whose names match the given patterns, with their current \
+                 values.",
             syntax: "parameter [parameter ...]",
             since: "2.0.0",
-            complexity: "O(N) where N is the number of parameters",
+            complexity: "O(N) in the number of settings",
         },
         help("CONFIG|HELP", "5.0.0"),
         CommandSpec {
@@ -67,7 +68,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(),
             handler: Plain(config_resetstat),
-            summary: "Resets the server's statistics.",
+            summary: "Sets this node's statistics counters back to zero.",
             syntax: "",
             since: "2.0.0",
             complexity: "O(1)",
@@ -79,7 +80,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(),
             handler: Plain(config_rewrite),
-            summary: "Persists the effective configuration to file.",
+            summary: "Updates this node's configuration file with the current settings.",
             syntax: "",
             since: "2.8.0",
             complexity: "O(1)",
@@ -92,7 +93,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | NO_MULTI),
             categories: categories!(),
             handler: LocalHandler::Logged(fence_floor),
-            summary: "Makes all later fencing tokens higher than this one.",
+            summary: "Ensures that all future fencing tokens are greater than the given token.",
             syntax: "token",
             since: "0.1.0",
             complexity: "O(1)",
@@ -105,11 +106,11 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             keys: Keys::None,
             flags: flags!(ADMIN | NO_MULTI),
             categories: categories!(),
-            handler: LocalHandler::Await(|_| Ok(Awaited::Save)),
-            summary: "Writes this node's data to the RDB file, and answers when it is on the disk.",
+            handler: LocalHandler::Await(|_| Ok(DeferredCommand::Save)),
+            summary: "Writes this node's data to the RDB file, and replies when the file is on disk.",
             syntax: "",
             since: "1.0.0",
-            complexity: "O(N) where N is the total number of keys",
+            complexity: "O(N) in the number of keys",
         },
         CommandSpec {
             name: "SHUTDOWN",
@@ -119,7 +120,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             categories: categories!(),
             handler: Plain(shutdown),
 
-            summary: "Synchronously saves the log and shuts down this node.",
+            summary: "Syncs the log to disk and stops this node.",
             syntax: "[NOSAVE | SAVE]",
             since: "1.0.0",
             complexity: "O(1)",
@@ -127,20 +128,23 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
     ],
 };
 
-/// The log is cut short behind each snapshot: what makes it short is one. One that is under way is of an earlier state.
+/// Requests a snapshot, because the log is compacted after each snapshot. If a snapshot is already
+/// in progress, it captures an older state, so a second one is scheduled.
 fn bgrewriteaof(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let how = if node.replica.is_saving() { "scheduled" } else { "started" };
+    let state = if node.replica.is_saving() { "scheduled" } else { "started" };
     node.replica.request_snapshot();
-    let text = format!("Background append only file rewriting {how}");
+    let text = format!("Background append only file rewriting {state}");
     LocalOutcome::Reply(Reply::Status(text.into_bytes().into()))
 }
 
-/// <https://redis.io/docs/latest/commands/bgsave/>. Nothing that was acknowledged depends on it: the log holds that.
+/// <https://redis.io/docs/latest/commands/bgsave/>. Durability does not depend on the RDB file,
+/// because every acknowledged write is in the log.
 fn bgsave(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     match &argv[1..] {
         [] => {}
-        // Redis needs SCHEDULE while it rewrites its append-only file. A save always waits for a snapshot in progress.
-        [word] if word.eq_ignore_ascii_case(b"SCHEDULE") => {}
+        // In Redis, SCHEDULE defers the save until an AOF rewrite ends. Here it is a no-op, because
+        // a save always waits for any snapshot in progress.
+        [arg] if arg.eq_ignore_ascii_case(b"SCHEDULE") => {}
         _ => return Err(ReplyError::SYNTAX).into(),
     }
     node.rdb_saves
@@ -150,20 +154,23 @@ fn bgsave(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutco
 }
 
 fn config_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let shared = node.machine().settings();
+    let replicated_settings = node.machine().settings();
     let patterns = &argv[2..];
     if let Err(error) = patterns.iter().try_for_each(|pattern| glob::check(pattern)) {
         return Err(error).into();
     }
-    let mut found = node.config().matching(shared, patterns);
+    let mut found = node.config().matching(replicated_settings, patterns);
     if let Some((_, value)) = found.iter_mut().find(|(name, _)| *name == "requirepass") {
         let password = node.config().known_password(node.machine().users());
         password.unwrap_or(UNKNOWN_PASSWORD).clone_into(value);
     }
-    // Redis returns an exact name as the client spelled it.
+    // As in Redis, a name that is not a pattern is echoed with the client's capitalization.
     let pair = |(name, value): (&str, String)| {
-        let asked = patterns.iter().find(|it| it.eq_ignore_ascii_case(name.as_bytes()));
-        (Reply::bulk_owned(asked.copied().unwrap_or(name.as_bytes())), Reply::bulk_owned(value))
+        let requested_name = patterns.iter().find(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+        (
+            Reply::bulk_owned(requested_name.copied().unwrap_or(name.as_bytes())),
+            Reply::bulk_owned(value),
+        )
     };
     LocalOutcome::Reply(Reply::Map(found.into_iter().map(pair).collect()))
 }
@@ -179,28 +186,32 @@ fn config_rewrite(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> Local
     let written = node.config().rewrite(node.machine().settings(), node.machine().users());
     match written {
         Ok(true) => {
-            node.note_file_saved();
+            node.record_file_saved();
             Ok(Reply::Ok)
         }
-        Ok(false) => Err(ReplyError::fixed("ERR The server is running without a config file")),
-        Err(error) => Err(ReplyError::made(format!("ERR Rewriting config file: {error}"))),
+        Ok(false) => {
+            Err(ReplyError::from_static("ERR The server is running without a config file"))
+        }
+        Err(error) => Err(ReplyError::new(format!("ERR Rewriting config file: {error}"))),
     }
     .into()
 }
 
-/// All settings of one call are changed, or none. Those that all nodes share have been by now, through the log.
+/// Atomically applies the node-local settings of a CONFIG SET. Any replicated settings in the
+/// command have already been applied through the log.
 fn config_set(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let asked = config_change(node.config(), argv);
-    let set = asked.and_then(|(changed, _)| {
+    let change = config_change(node.config(), argv);
+    let set = change.and_then(|(changed, _)| {
         configure(node, changed).map_err(|error| {
             tracing::warn!("CONFIG SET: {error}");
-            listen_refusal(&error, argv)
+            listen_error_reply(&error, argv)
         })
     });
     set.map(|()| Reply::Ok).into()
 }
 
-/// An import sends this with the highest token in its file, so that tokens keep rising whatever the clocks say.
+/// An import sends FENCEFLOOR with the highest token in the imported file, so that tokens keep
+/// increasing even if the clocks disagree.
 fn fence_floor(_: &Config, argv: &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError> {
     let token = argv.get(1).and_then(|token| parse_int(token));
     let token = token
@@ -218,22 +229,22 @@ fn lastsave(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcom
     LocalOutcome::Reply(Reply::Int(node.rdb_saves.last_save_seconds() as i64))
 }
 
-/// SAVE and NOSAVE decide only about the RDB file: every acknowledged write is in the log.
+/// SAVE and NOSAVE affect only the RDB file, because every acknowledged write is in the log.
 fn shutdown(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let words = &argv[1..];
-    let has = |option: &str| words.iter().any(|word| word.eq_ignore_ascii_case(option.as_bytes()));
-    let known = |word: &&[u8]| {
+    let args = &argv[1..];
+    let has = |option: &str| args.iter().any(|arg| arg.eq_ignore_ascii_case(option.as_bytes()));
+    let is_known_option = |arg: &&[u8]| {
         let options = ["SAVE", "NOSAVE", "NOW", "FORCE"];
-        options.iter().any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
+        options.iter().any(|option| arg.eq_ignore_ascii_case(option.as_bytes()))
     };
-    if words.len() == 1 && has("ABORT") {
-        return Err(ReplyError::fixed("ERR No shutdown in progress.")).into();
+    if args.len() == 1 && has("ABORT") {
+        return Err(ReplyError::from_static("ERR No shutdown in progress.")).into();
     }
-    if !words.iter().all(known) || has("SAVE") && has("NOSAVE") {
+    if !args.iter().all(is_known_option) || has("SAVE") && has("NOSAVE") {
         return Err(ReplyError::SYNTAX).into();
     }
-    node.rdb_saves.note_shutdown_option((has("SAVE") || has("NOSAVE")).then(|| has("SAVE")));
+    node.rdb_saves.set_shutdown_option((has("SAVE") || has("NOSAVE")).then(|| has("SAVE")));
     node.front.lifecycle.request_shutdown();
     node.front.env.request_flush();
-    LocalOutcome::Close(None) // clients take the closed connection for success
+    LocalOutcome::Close(None) // clients treat the closed connection as success
 }

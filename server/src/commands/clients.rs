@@ -1,28 +1,33 @@
-//! CLIENT subcommands about other connections of this node, and about whether it answers. Table first; handlers below in the same order.
+//! CLIENT subcommands that close or pause this node's connections, or suppress replies.
 
 use steadfast_core::acl::{DEFAULT, Users};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
-use steadfast_core::state::pubsub::Counts;
+use steadfast_core::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
+};
+use steadfast_core::state::pubsub::SubscriptionCounts;
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{Context, LocalOutcome};
 use crate::client::PauseMode;
-use crate::client::session::{Session, Silence};
+use crate::client::session::{ReplyMode, Session};
 use crate::replica::wait::timeout;
 
 type Result<T> = core::result::Result<T, ReplyError>;
 
-const NO_CLIENT_ID: ReplyError = ReplyError::fixed("ERR client-id should be greater than 0");
+const INVALID_CLIENT_ID: ReplyError =
+    ReplyError::from_static("ERR client-id should be greater than 0");
 
-const NO_AGE: ReplyError = ReplyError::fixed("ERR maxage is not an integer or out of range");
-const NO_TIME_AT_ALL: ReplyError = ReplyError::fixed("ERR maxage should be greater than 0");
+const MAXAGE_NOT_AN_INTEGER: ReplyError =
+    ReplyError::from_static("ERR maxage is not an integer or out of range");
+const MAXAGE_NOT_POSITIVE: ReplyError =
+    ReplyError::from_static("ERR maxage should be greater than 0");
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Connection,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Connection,
     commands: &[
         CommandSpec { categories: categories!(CONNECTION), ..help("CLIENT|HELP", "5.0.0") },
         CommandSpec {
@@ -32,11 +37,11 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE),
             categories: categories!(CONNECTION),
             handler: Plain(kill),
-            summary: "Terminates open connections.",
+            summary: "Closes the connections that match an address or a set of filters.",
             syntax: "ip:port | [ID client-id] [TYPE normal | master | replica | pubsub] [USER username] [ADDR ip:port] [LADDR ip:port] \
                          [SKIPME yes | no] [MAXAGE maxage]",
             since: "2.4.0",
-            complexity: "O(N) where N is the number of connections",
+            complexity: "O(N) in the number of connections",
         },
         CommandSpec {
             name: "CLIENT|PAUSE",
@@ -45,7 +50,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE),
             categories: categories!(CONNECTION),
             handler: Plain(pause),
-            summary: "Suspends commands processing.",
+            summary: "Delays all commands, or only writes, on this node for the given number of \
+                 milliseconds.",
             syntax: "timeout [WRITE | ALL]",
             since: "3.0.0",
             complexity: "O(1)",
@@ -57,7 +63,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE | NO_MULTI),
             categories: categories!(CONNECTION),
             handler: Plain(reply),
-            summary: "Instructs the server whether to reply to commands.",
+            summary: "Turns replies on or off for this connection, or skips the next one.",
             syntax: "ON | OFF | SKIP",
             since: "3.2.0",
             complexity: "O(1)",
@@ -69,130 +75,142 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE | NO_PAUSE),
             categories: categories!(CONNECTION),
             handler: Plain(unpause),
-            summary: "Resumes processing commands from paused clients.",
+            summary: "Ends a CLIENT PAUSE early.",
             syntax: "",
             since: "6.2.0",
-            complexity: "O(N) where N is the number of connections",
+            complexity: "O(N) in the number of connections",
         },
     ],
 };
 
-/// The old form names one address, and may be one's own; the new one says how many there were.
+/// The old syntax takes one address, which may be the caller's. The new syntax takes filters and
+/// returns the number of closed connections.
 fn kill(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let asked = match argv {
+    let parsed = match argv {
         [_, _, address] => {
-            Ok(Wanted { address: Some(text(address)), spares_own: false, ..Wanted::default() })
+            Ok(KillFilter { address: Some(text(address)), skip_me: false, ..KillFilter::default() })
         }
-        _ => wanted(node.machine().users(), &argv[2..]),
+        _ => kill_filter(node.machine().users(), &argv[2..]),
     };
-    let wanted = match asked {
-        Ok(wanted) => wanted,
+    let filter = match parsed {
+        Ok(valid_filter) => valid_filter,
         Err(error) => return Err(error).into(),
     };
     let now_ms = node.view().wall_us() / 1000;
-    let fits = |other: &Session, counts| wanted.fits(other, counts, now_ms);
-    let is_own = !wanted.spares_own
-        && fits(session, node.front.clients.subscriptions(node.machine(), session));
-    // The session of the caller is borrowed. Its connection closes after the reply.
+    let matches = |other: &Session, counts| filter.matches(other, counts, now_ms);
+    let kills_self = !filter.skip_me
+        && matches(session, node.front.clients.subscriptions(node.machine(), session));
+    // The caller's own session is already borrowed, so it is skipped here. If it matches, its
+    // connection is closed after the reply.
     let is_selected =
-        |other: &Session| fits(other, node.front.clients.subscriptions(node.machine(), other));
+        |other: &Session| matches(other, node.front.clients.subscriptions(node.machine(), other));
     let others = node
         .front
         .clients
         .iter()
         .filter(|client| client.session.try_borrow().is_ok_and(|other| is_selected(&other)));
-    let ended = others.inspect(|client| client.disconnect()).count() + usize::from(is_own);
-    let reply = match (argv.len(), ended) {
-        (3, 0) => Reply::Error(ReplyError::fixed("ERR No such client")),
+    let killed = others.inspect(|client| client.disconnect()).count() + usize::from(kills_self);
+    let reply = match (argv.len(), killed) {
+        (3, 0) => Reply::Error(ReplyError::from_static("ERR No such client")),
         (3, _) => Reply::Ok,
-        _ => Reply::Int(ended as i64),
+        _ => Reply::Int(killed as i64),
     };
-    if is_own { LocalOutcome::Close(Some(reply)) } else { LocalOutcome::Reply(reply) }
+    if kills_self { LocalOutcome::Close(Some(reply)) } else { LocalOutcome::Reply(reply) }
 }
 
-/// The user of a `CLIENT KILL` that selects connections by their user alone. Such a command completes a revocation, so all nodes run it.
+/// If `argv` is a `CLIENT KILL` that filters only by user, returns that user. Operators use this
+/// form to finish revoking a user's access, so it runs on all nodes.
 pub(crate) fn killed_user(users: &Users, argv: &[&[u8]]) -> Option<Vec<u8>> {
     let [name, sub, filters @ ..] = argv else { return None };
     if !name.eq_ignore_ascii_case(b"CLIENT") || !sub.eq_ignore_ascii_case(b"KILL") {
         return None;
     }
-    match wanted(users, filters).ok()? {
-        Wanted {
-            user, id: None, kind: None, address: None, own_address: None, age: None, ..
+    match kill_filter(users, filters).ok()? {
+        KillFilter {
+            user,
+            id: None,
+            kind: None,
+            address: None,
+            local_address: None,
+            age: None,
+            ..
         } => user,
         _ => None,
     }
 }
 
-/// Which connections are to end: those that all that was said is true of.
-struct Wanted {
+/// The filters of CLIENT KILL. A connection is closed if it matches all of them.
+struct KillFilter {
     id: Option<u64>,
     kind: Option<ClientType>,
     user: Option<Vec<u8>>,
     address: Option<String>,
-    own_address: Option<String>,
-    /// Seconds for which it has been connected at least.
+    local_address: Option<String>,
+    /// Minimum age of the connection, in seconds.
     age: Option<u64>,
-    spares_own: bool,
+    skip_me: bool,
 }
 
-impl Default for Wanted {
+impl Default for KillFilter {
     fn default() -> Self {
         Self {
             id: None,
             kind: None,
             user: None,
             address: None,
-            own_address: None,
+            local_address: None,
             age: None,
-            spares_own: true,
+            skip_me: true,
         }
     }
 }
 
-impl Wanted {
-    fn fits(&self, session: &Session, subscriptions: Counts, now_ms: u64) -> bool {
+impl KillFilter {
+    fn matches(&self, session: &Session, subscriptions: SubscriptionCounts, now_ms: u64) -> bool {
         let age = now_ms.saturating_sub(session.created_ms) / 1000;
-        let ends = &session.ends;
-        let own = ends.own.as_ref().map(ToString::to_string);
+        let endpoints = &session.endpoints;
+        let local_address = endpoints.local.as_ref().map(ToString::to_string);
         let user = session.user.as_deref().unwrap_or(DEFAULT);
         self.id.is_none_or(|id| id == session.id)
-            && self.age.is_none_or(|least| age >= least)
-            && self.kind.is_none_or(|kind| kind.has(!subscriptions.is_empty()))
-            && self.user.as_ref().is_none_or(|wanted| *wanted == user)
-            && self.address.as_ref().is_none_or(|address| *address == ends.client.to_string())
-            && self.own_address.as_ref().is_none_or(|address| Some(address) == own.as_ref())
+            && self.age.is_none_or(|min_age| age >= min_age)
+            && self.kind.is_none_or(|kind| kind.matches(!subscriptions.is_empty()))
+            && self.user.as_ref().is_none_or(|expected| *expected == user)
+            && self.address.as_ref().is_none_or(|address| *address == endpoints.client.to_string())
+            && self
+                .local_address
+                .as_ref()
+                .is_none_or(|address| Some(address) == local_address.as_ref())
     }
 }
 
-fn text(word: &[u8]) -> String {
-    String::from_utf8_lossy(word).into_owned()
+fn text(arg: &[u8]) -> String {
+    String::from_utf8_lossy(arg).into_owned()
 }
 
-fn wanted(users: &Users, words: &[&[u8]]) -> Result<Wanted> {
-    let mut wanted = Wanted::default();
-    let (pairs, left) = words.as_chunks::<2>();
+fn kill_filter(users: &Users, args: &[&[u8]]) -> Result<KillFilter> {
+    let mut kill_filter = KillFilter::default();
+    let (pairs, remainder) = args.as_chunks::<2>();
     for [option, value] in pairs {
         match option.to_ascii_uppercase().as_slice() {
             b"ID" => {
                 let id = parse_int(value).and_then(|id| u64::try_from(id).ok());
                 let id = id.filter(|id| *id > 0);
-                wanted.id = Some(id.ok_or(NO_CLIENT_ID)?);
+                kill_filter.id = Some(id.ok_or(INVALID_CLIENT_ID)?);
             }
-            b"TYPE" => wanted.kind = Some(client_type(value)?),
-            b"ADDR" => wanted.address = Some(text(value)),
-            b"LADDR" => wanted.own_address = Some(text(value)),
-            b"USER" if users.get(value).is_some() => wanted.user = Some(value.to_vec()),
+            b"TYPE" => kill_filter.kind = Some(parse_client_type(value)?),
+            b"ADDR" => kill_filter.address = Some(text(value)),
+            b"LADDR" => kill_filter.local_address = Some(text(value)),
+            b"USER" if users.get(value).is_some() => kill_filter.user = Some(value.to_vec()),
             b"USER" => {
-                return Err(ReplyError::made([b"ERR No such user '", *value, b"'"].concat()));
+                return Err(ReplyError::new([b"ERR No such user '", *value, b"'"].concat()));
             }
             b"MAXAGE" => {
-                let age = parse_int(value).ok_or(NO_AGE)?;
+                let age = parse_int(value).ok_or(MAXAGE_NOT_AN_INTEGER)?;
                 let age = u64::try_from(age).ok().filter(|age| *age > 0);
-                wanted.age = Some(age.ok_or(NO_TIME_AT_ALL)?);
+                kill_filter.age = Some(age.ok_or(MAXAGE_NOT_POSITIVE)?);
             }
             b"SKIPME" => {
-                wanted.spares_own = match value.to_ascii_lowercase().as_slice() {
+                kill_filter.skip_me = match value.to_ascii_lowercase().as_slice() {
                     b"yes" => true,
                     b"no" => false,
                     _ => return Err(ReplyError::SYNTAX),
@@ -201,64 +219,66 @@ fn wanted(users: &Users, words: &[&[u8]]) -> Result<Wanted> {
             _ => return Err(ReplyError::SYNTAX),
         }
     }
-    if left.is_empty() { Ok(wanted) } else { Err(ReplyError::SYNTAX) }
+    if remainder.is_empty() { Ok(kill_filter) } else { Err(ReplyError::SYNTAX) }
 }
 
-/// Kinds of clients, as CLIENT LIST and KILL name them.
+/// The TYPE argument of CLIENT LIST and CLIENT KILL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClientType {
     Normal,
     Subscriber,
-    /// Masters and replicas: other nodes are no clients here.
+    /// `master` or `replica`. It matches no client, because peers do not connect as clients.
     Node,
 }
 
 impl ClientType {
-    /// Whether a client is of it, that has subscriptions or has none.
-    pub(super) fn has(self, subscribed: bool) -> bool {
+    /// Returns whether a client is of this type, given whether it has subscriptions.
+    pub(super) fn matches(self, subscribed: bool) -> bool {
         self == if subscribed { Self::Subscriber } else { Self::Normal }
     }
 }
 
-pub(super) fn client_type(name: &[u8]) -> Result<ClientType> {
+pub(super) fn parse_client_type(name: &[u8]) -> Result<ClientType> {
     match name.to_ascii_lowercase().as_slice() {
         b"normal" => Ok(ClientType::Normal),
         b"pubsub" => Ok(ClientType::Subscriber),
         b"master" | b"replica" | b"slave" => Ok(ClientType::Node),
-        _ => Err(ReplyError::made([b"ERR Unknown client type '", name, b"'"].concat())),
+        _ => Err(ReplyError::new([b"ERR Unknown client type '", name, b"'"].concat())),
     }
 }
 
 fn pause(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let mode = argv.get(3).map(|word| word.to_ascii_uppercase());
+    let mode = argv.get(3).map(|arg| arg.to_ascii_uppercase());
     let mode = match (mode.as_deref(), argv.len()) {
         (None | Some(b"ALL"), 3 | 4) => PauseMode::All,
         (Some(b"WRITE"), 4) => PauseMode::Writes,
         (_, 4) => {
-            return Err(ReplyError::fixed("ERR CLIENT PAUSE mode must be WRITE or ALL")).into();
+            return Err(ReplyError::from_static("ERR CLIENT PAUSE mode must be WRITE or ALL"))
+                .into();
         }
         _ => {
             let text =
                 "ERR unknown subcommand or wrong number of arguments for 'PAUSE'. Try CLIENT HELP.";
-            return Err(ReplyError::fixed(text)).into();
+            return Err(ReplyError::from_static(text)).into();
         }
     };
-    let lasts = timeout(argv.get(2));
-    lasts
-        .map(|lasts| {
-            node.front.clients.pause(mode, node.front.env.now(), lasts);
+    let duration = timeout(argv.get(2));
+    duration
+        .map(|duration| {
+            node.front.clients.pause(mode, node.front.env.now(), duration);
             Reply::Ok
         })
         .into()
 }
 
-/// Only ON is answered: the others begin with their own reply.
+/// Only CLIENT REPLY ON gets a reply. OFF and SKIP take effect immediately and suppress their own
+/// reply.
 fn reply(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let word = argv.get(2).map(|word| word.to_ascii_uppercase());
-    session.silence = match (word.as_deref(), session.silence) {
-        (Some(b"ON"), _) => Silence::None,
-        (Some(b"OFF"), _) | (Some(b"SKIP"), Silence::Always) => Silence::Always,
-        (Some(b"SKIP"), _) => Silence::Next,
+    let arg = argv.get(2).map(|mode| mode.to_ascii_uppercase());
+    session.reply_mode = match (arg.as_deref(), session.reply_mode) {
+        (Some(b"ON"), _) => ReplyMode::On,
+        (Some(b"OFF"), _) | (Some(b"SKIP"), ReplyMode::Off) => ReplyMode::Off,
+        (Some(b"SKIP"), _) => ReplyMode::SkipNext,
         _ => return Err(ReplyError::SYNTAX).into(),
     };
     LocalOutcome::Reply(Reply::Ok)

@@ -1,5 +1,5 @@
-//! What Redis Cluster's clients ask: the nodes are one shard that owns all slots, so no client is ever sent elsewhere.
-//! They are refused unless `cluster-enabled` is set. Table first; handlers below in the same order.
+//! Commands for Redis Cluster clients. The nodes appear as one shard that owns all slots, so
+//! clients are never redirected. The commands are rejected unless `cluster-enabled` is set.
 
 use std::fmt::Write as _;
 
@@ -7,32 +7,34 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::key_hash::{SLOTS, slot_of};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::spec::{Arity, CommandSpec, Family, Flags, Group, Keys, categories, flags};
+use steadfast_core::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
+};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::config::Config;
-use crate::info::topology::{self, KnownNode};
+use crate::info::topology::{self, TopologyNode};
 
-type Run = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
+type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn command(
     name: &'static str,
-    words: usize,
+    arg_count: usize,
     (syntax, since): (&'static str, &'static str),
     summary: &'static str,
-    run: Run,
+    handler: HandlerFn,
 ) -> CommandSpec<LocalHandler> {
-    let (arity, flags) = (Arity::Exactly(words), flags!());
+    let (arity, flags) = (Arity::Exactly(arg_count), flags!());
     CommandSpec {
         name,
         arity,
         keys: Keys::None,
         flags,
         categories: categories!(),
-        handler: Plain(run),
+        handler: Plain(handler),
         summary,
         syntax,
         since,
@@ -40,54 +42,72 @@ const fn command(
     }
 }
 
-/// A command of this family that concerns only the connection.
+/// Marks a command as one that affects only the connection.
 const fn connection(command: CommandSpec<LocalHandler>) -> CommandSpec<LocalHandler> {
     CommandSpec { flags: flags!(FAST), categories: categories!(CONNECTION), ..command }
 }
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Cluster,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Cluster,
     commands: &[
         connection(command(
             "ASKING",
             1,
             ("", "3.0.0"),
-            "Has no effect: no slot ever moves.",
-            accepted,
+            "Has no effect, because slots never migrate.",
+            reply_ok,
         )),
         command(
             "CLUSTER|COUNTKEYSINSLOT",
             3,
             ("slot", "3.0.0"),
-            "Returns the number of keys in a hash slot.",
+            "Counts the keys that hash to a slot.",
             count_keys_in_slot,
         ),
         command(
             "CLUSTER|GETKEYSINSLOT",
             4,
             ("slot count", "3.0.0"),
-            "Returns the key names in a hash slot.",
+            "Lists up to the given number of keys that hash to a slot.",
             get_keys_in_slot,
         )
         .with(Flags::NONDETERMINISTIC),
         help("CLUSTER|HELP", "5.0.0"),
-        command("CLUSTER|INFO", 2, ("", "3.0.0"), "Returns the state of the cluster.", info)
-            .with(Flags::NONDETERMINISTIC),
+        command(
+            "CLUSTER|INFO",
+            2,
+            ("", "3.0.0"),
+            "Reports the cluster's health, size and current epoch.",
+            info,
+        )
+        .with(Flags::NONDETERMINISTIC),
         command(
             "CLUSTER|KEYSLOT",
             3,
             ("key", "3.0.0"),
-            "Returns the hash slot for a key.",
+            "Computes the slot that a key hashes to.",
             keyslot,
         ),
-        command("CLUSTER|MYID", 2, ("", "3.0.0"), "Returns the name of the node.", myid),
-        command("CLUSTER|NODES", 2, ("", "3.0.0"), "Returns the nodes of the cluster.", nodes)
-            .with(Flags::NONDETERMINISTIC),
+        command(
+            "CLUSTER|MYID",
+            2,
+            ("", "3.0.0"),
+            "Returns this node's Redis Cluster node ID.",
+            myid,
+        ),
+        command(
+            "CLUSTER|NODES",
+            2,
+            ("", "3.0.0"),
+            "Lists every node with its address, role and link state.",
+            nodes,
+        )
+        .with(Flags::NONDETERMINISTIC),
         command(
             "CLUSTER|SHARDS",
             2,
             ("", "7.0.0"),
-            "Returns the mapping of all slots to the one shard.",
+            "Describes the single shard, which owns all slots, and its nodes.",
             shards,
         )
         .with(Flags::NONDETERMINISTIC),
@@ -95,7 +115,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             "CLUSTER|SLOTS",
             2,
             ("", "3.0.0"),
-            "Returns the mapping of all slots to the nodes.",
+            "Returns the single slot range and the nodes that serve it.",
             slots,
         )
         .with(Flags::NONDETERMINISTIC),
@@ -103,41 +123,43 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             "READONLY",
             1,
             ("", "3.0.0"),
-            "Has no effect: every node reads, linearizably.",
-            accepted,
+            "Has no effect, because every node serves linearizable reads.",
+            reply_ok,
         )),
         connection(command(
             "READWRITE",
             1,
             ("", "3.0.0"),
-            "Has no effect: every node writes.",
-            accepted,
+            "Has no effect, because every node accepts writes.",
+            reply_ok,
         )),
     ],
 };
 
 const LAST_SLOT: usize = SLOTS - 1;
 
-/// Refuses the commands of this family as a standalone Redis does, unless `cluster-enabled` is set.
+/// Unless `cluster-enabled` is set, rejects the cluster commands as a standalone Redis does.
 pub(crate) fn check_enabled(
     config: &Config,
     spec: &CommandSpec<LocalHandler>,
 ) -> Result<(), ReplyError> {
-    if config.mode.cluster_enabled || FAMILY.commands.iter().all(|own| own.name != spec.name) {
+    if config.mode.cluster_enabled
+        || FAMILY.commands.iter().all(|command| command.name != spec.name)
+    {
         return Ok(());
     }
-    Err(ReplyError::fixed("ERR This instance has cluster support disabled"))
+    Err(ReplyError::from_static("ERR This instance has cluster support disabled"))
 }
 
-fn accepted(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+fn reply_ok(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::Ok)
 }
 
-/// The slot that a client names.
-fn slot(argv: &[&[u8]], refusal: &'static str) -> Result<usize, ReplyError> {
-    let number = argv.get(2).and_then(|word| parse_int(word)).ok_or(ReplyError::NOT_AN_INTEGER)?;
+/// Parses the slot argument. Fails with `error_text` if the slot is out of range.
+fn slot(argv: &[&[u8]], error_text: &'static str) -> Result<usize, ReplyError> {
+    let number = argv.get(2).and_then(|arg| parse_int(arg)).ok_or(ReplyError::NOT_AN_INTEGER)?;
     let slot = usize::try_from(number).ok().filter(|slot| *slot < SLOTS);
-    slot.ok_or_else(|| ReplyError::fixed(refusal))
+    slot.ok_or_else(|| ReplyError::from_static(error_text))
 }
 
 fn integer(number: usize) -> Reply<'static> {
@@ -152,10 +174,9 @@ fn count_keys_in_slot(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -
 
 fn get_keys_in_slot(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let keys = slot(argv, "ERR Invalid slot or number of keys").and_then(|slot| {
-        let count =
-            argv.get(3).and_then(|word| parse_int(word)).ok_or(ReplyError::NOT_AN_INTEGER)?;
+        let count = argv.get(3).and_then(|arg| parse_int(arg)).ok_or(ReplyError::NOT_AN_INTEGER)?;
         let count = usize::try_from(count)
-            .map_err(|_| ReplyError::fixed("ERR Invalid slot or number of keys"))?;
+            .map_err(|_| ReplyError::from_static("ERR Invalid slot or number of keys"))?;
         let (keys, _) = node.machine().keys_of_slot(slot, count);
         Ok(Reply::Array(keys.into_iter().map(Reply::bulk_owned).collect()))
     });
@@ -163,13 +184,11 @@ fn get_keys_in_slot(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> 
 }
 
 fn info(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let known = topology::nodes(node.view(), session).len();
+    let node_count = topology::nodes(node.view(), session).len();
     let state = if node.status().leader_id() == 0 { "fail" } else { "ok" };
     let term = node.status().term();
     LocalOutcome::Reply(Reply::bulk_owned(format!(
-        "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n\
-         cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\ncluster_size:1\r\n\
-         cluster_current_epoch:{term}\r\ncluster_my_epoch:{term}\r\n"
+        "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{node_count}\r\ncluster_size:1\r\ncluster_current_epoch:{term}\r\ncluster_my_epoch:{term}\r\n"
     )))
 }
 
@@ -183,25 +202,26 @@ fn myid(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::bulk_owned(name))
 }
 
-/// Lines of `name host:port@bus-port flags master ping-sent pong-received epoch link-state slots`. There is no bus for clients to reach:
-/// the port is said twice.
+/// Returns one line per node: `name host:port@bus-port flags master ping-sent pong-received epoch
+/// link-state slots`. There is no cluster bus, so the client port is repeated as the bus port.
 pub(super) fn nodes(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let (nodes, term) = (topology::nodes(node.view(), session), node.status().term());
-    let master = nodes.iter().find(|node| node.leads).map(|leader| leader.id);
+    let master = nodes.iter().find(|node| node.is_leader).map(|leader| leader.id);
     let mut lines = String::new();
-    for known in &nodes {
-        let own = if known.is_own { "myself," } else { "" };
-        let role = if known.leads { "master" } else { "slave" };
-        let down = if known.is_up { "" } else { ",fail?" };
-        let link = if known.is_up { "connected" } else { "disconnected" };
-        let name = topology::cluster_name(node.view(), known.id);
-        let of = master.filter(|_| !known.leads).map(|id| topology::cluster_name(node.view(), id));
-        let of = of.unwrap_or_else(|| "-".to_owned());
-        let slots = if known.leads { format!(" 0-{LAST_SLOT}") } else { String::new() };
-        let (address, port) = (known.address(), known.port);
+    for member in &nodes {
+        let myself = if member.is_self { "myself," } else { "" };
+        let role = if member.is_leader { "master" } else { "slave" };
+        let down = if member.is_up { "" } else { ",fail?" };
+        let link = if member.is_up { "connected" } else { "disconnected" };
+        let name = topology::cluster_name(node.view(), member.id);
+        let master_name =
+            master.filter(|_| !member.is_leader).map(|id| topology::cluster_name(node.view(), id));
+        let master_field = master_name.unwrap_or_else(|| "-".to_owned());
+        let slots = if member.is_leader { format!(" 0-{LAST_SLOT}") } else { String::new() };
+        let (address, port) = (member.address(), member.port);
         let line = writeln!(
             lines,
-            "{name} {address}@{port} {own}{role}{down} {of} 0 0 {term} {link}{slots}"
+            "{name} {address}@{port} {myself}{role}{down} {master_field} 0 0 {term} {link}{slots}"
         );
         line.expect("writing to a string does not fail");
     }
@@ -212,20 +232,20 @@ fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOu
     let text = |text: &str| Reply::bulk_owned(text);
     let offset = node.machine().applied_index();
     let nodes = topology::nodes(node.view(), session);
-    let nodes = nodes.iter().map(|known| {
-        let ports = [("port", known.plain_port), ("tls-port", known.tls_port)];
+    let nodes = nodes.iter().map(|member| {
+        let ports = [("port", member.plain_port), ("tls-port", member.tls_port)];
         let ports = ports.iter().filter(|(_, port)| *port > 0);
-        let mut facts =
-            vec![(text("id"), Reply::bulk_owned(topology::cluster_name(node.view(), known.id)))];
-        facts.extend(ports.map(|(name, port)| (text(name), Reply::Int(i64::from(*port)))));
-        facts.extend([
-            (text("ip"), text(&known.host)),
-            (text("endpoint"), text(&known.host)),
-            (text("role"), text(if known.leads { "master" } else { "replica" })),
+        let mut fields =
+            vec![(text("id"), Reply::bulk_owned(topology::cluster_name(node.view(), member.id)))];
+        fields.extend(ports.map(|(name, port)| (text(name), Reply::Int(i64::from(*port)))));
+        fields.extend([
+            (text("ip"), text(&member.host)),
+            (text("endpoint"), text(&member.host)),
+            (text("role"), text(if member.is_leader { "master" } else { "replica" })),
             (text("replication-offset"), Reply::Int(i64::try_from(offset).unwrap_or(i64::MAX))),
-            (text("health"), text(if known.is_up { "online" } else { "fail" })),
+            (text("health"), text(if member.is_up { "online" } else { "fail" })),
         ]);
-        Reply::Map(facts)
+        Reply::Map(fields)
     });
     let slots = Reply::Array(vec![Reply::Int(0), integer(LAST_SLOT)]);
     let nodes = Reply::Array(nodes.collect());
@@ -233,19 +253,19 @@ fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOu
     LocalOutcome::Reply(Reply::Array(vec![shard]))
 }
 
-/// A node to which there is no link is left out, unless it leads: clients would only run into it.
+/// Omits unreachable nodes other than the leader, so that clients do not try to connect to them.
 fn slots(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let nodes = topology::nodes(node.view(), session);
-    let node_of = |known: &KnownNode| {
-        let name = topology::cluster_name(node.view(), known.id);
+    let node_of = |member: &TopologyNode| {
+        let name = topology::cluster_name(node.view(), member.id);
         Reply::Array(vec![
-            Reply::bulk_owned(known.host.clone()),
-            Reply::Int(i64::from(known.port)),
+            Reply::bulk_owned(member.host.clone()),
+            Reply::Int(i64::from(member.port)),
             Reply::bulk_owned(name),
             Reply::Array(Vec::new()),
         ])
     };
-    let nodes = nodes.iter().filter(|known| known.is_up || known.leads).map(node_of);
+    let nodes = nodes.iter().filter(|member| member.is_up || member.is_leader).map(node_of);
     let range = [Reply::Int(0), integer(LAST_SLOT)].into_iter().chain(nodes);
     LocalOutcome::Reply(Reply::Array(vec![Reply::Array(range.collect())]))
 }

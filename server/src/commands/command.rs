@@ -1,4 +1,4 @@
-//! COMMAND: what the tables say. Table first; handlers below in the same order.
+//! The COMMAND command, which describes the entries of both command tables.
 
 use std::borrow::Cow;
 
@@ -6,9 +6,10 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands;
-use steadfast_core::entry::aliases::Renamed;
+use steadfast_core::entry::aliases::RenamedCommands;
 use steadfast_core::spec::{
-    Arity, Categories, CommandSpec, Family, Flags, Group, KeyFlags, Keys, categories, flags,
+    Arity, Categories, CommandFamily, CommandGroup, CommandSpec, Flags, KeyFlags, Keys, categories,
+    flags,
 };
 
 use super::LocalHandler::{self, Plain};
@@ -17,8 +18,8 @@ use super::key_specs::{flag_names, key_specs};
 use super::{Context, LocalOutcome, find};
 use crate::client::session::Session;
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Server,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Server,
     commands: &[
         CommandSpec {
             name: "COMMAND",
@@ -27,10 +28,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE | NONDETERMINISTIC_ORDER),
             categories: categories!(CONNECTION),
             handler: Plain(command),
-            summary: "Returns detailed information about all commands.",
+            summary: "Describes every supported command.",
             syntax: "",
             since: "2.8.13",
-            complexity: "O(N) where N is the number of commands",
+            complexity: "O(N) in the number of commands",
         },
         CommandSpec {
             name: "COMMAND|COUNT",
@@ -39,7 +40,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE),
             categories: categories!(CONNECTION),
             handler: Plain(command_count),
-            summary: "Returns a count of commands.",
+            summary: "Returns how many commands this node supports.",
             syntax: "",
             since: "2.8.13",
             complexity: "O(1)",
@@ -51,10 +52,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE | DESCRIBES_COMMANDS | NONDETERMINISTIC_ORDER),
             categories: categories!(CONNECTION),
             handler: Plain(command_docs),
-            summary: "Returns documentary information about commands.",
+            summary: "Returns the documentation of the given commands, or of all commands.",
             syntax: "[command-name [command-name ...]]",
             since: "7.0.0",
-            complexity: "O(N) where N is the number of commands",
+            complexity: "O(N) in the number of commands",
         },
         CommandSpec {
             name: "COMMAND|GETKEYS",
@@ -63,10 +64,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE),
             categories: categories!(CONNECTION),
             handler: Plain(command_getkeys),
-            summary: "Extracts the key names from an arbitrary command.",
+            summary: "Returns the arguments of the given command that are keys.",
             syntax: "command [arg [arg ...]]",
             since: "2.8.13",
-            complexity: "O(N) where N is the number of arguments",
+            complexity: "O(N) in the number of arguments",
         },
         CommandSpec {
             name: "COMMAND|GETKEYSANDFLAGS",
@@ -75,10 +76,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE),
             categories: categories!(CONNECTION),
             handler: Plain(command_getkeysandflags),
-            summary: "Extracts the key names and access flags for an arbitrary command.",
+            summary: "Returns the keys of the given command, and how it accesses each one.",
             syntax: "command [arg [arg ...]]",
             since: "7.0.0",
-            complexity: "O(N) where N is the number of arguments",
+            complexity: "O(N) in the number of arguments",
         },
         CommandSpec { categories: categories!(CONNECTION), ..help("COMMAND|HELP", "5.0.0") },
         CommandSpec {
@@ -88,10 +89,11 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE | DESCRIBES_COMMANDS | NONDETERMINISTIC_ORDER),
             categories: categories!(CONNECTION),
             handler: Plain(command_info),
-            summary: "Returns information about one, multiple or all commands.",
+            summary: "Returns the arity, flags and key positions of the given commands, or of all \
+                 commands.",
             syntax: "[command-name [command-name ...]]",
             since: "2.8.13",
-            complexity: "O(N) where N is the number of commands",
+            complexity: "O(N) in the number of commands",
         },
         CommandSpec {
             name: "COMMAND|LIST",
@@ -100,25 +102,25 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE | NONDETERMINISTIC_ORDER),
             categories: categories!(CONNECTION),
             handler: Plain(command_list),
-            summary: "Returns a list of command names.",
+            summary: "Lists the names of all commands, or of those that match a filter.",
             syntax: "[FILTERBY MODULE module-name | ACLCAT category | PATTERN pattern]",
             since: "7.0.0",
-            complexity: "O(N) where N is the number of commands",
+            complexity: "O(N) in the number of commands",
         },
     ],
 };
 
-/// What both tables say about one command.
+/// The description of a command from either table.
 #[derive(Clone)]
-struct Facts {
+struct CommandInfo {
     name: String,
     flags: Vec<&'static str>,
     group: &'static str,
     spec: CommandSpec<()>,
 }
 
-fn facts<H>(group: Group, spec: &CommandSpec<H>, is_local: bool) -> Facts {
-    let known = [
+fn describe_spec<H>(group: CommandGroup, spec: &CommandSpec<H>, is_local: bool) -> CommandInfo {
+    let flag_table = [
         (Flags::FAST, "fast"),
         (Flags::DENY_OOM, "denyoom"),
         (Flags::NO_SCRIPT, "noscript"),
@@ -137,62 +139,71 @@ fn facts<H>(group: Group, spec: &CommandSpec<H>, is_local: bool) -> Facts {
             vec!["noscript", "loading"]
         }
         () if is_local || spec.flags.contains(Flags::STALE) => vec!["loading"],
-        () if group == Group::PubSub => vec!["loading", "stale"], // here they need the log
+        // unlike in Redis, these commands need the log
+        () if group == CommandGroup::PubSub => vec!["loading", "stale"],
         () => Vec::new(),
     };
     flags.extend(
-        known.into_iter().filter(|(flag, _)| spec.flags.contains(*flag)).map(|(_, name)| name),
+        flag_table.into_iter().filter(|(flag, _)| spec.flags.contains(*flag)).map(|(_, name)| name),
     );
     if is_scripting && !spec.keys.is_none() {
         flags.extend(spec.keys.flags(0).contains(KeyFlags::RO).then_some("readonly"));
         flags.push("no_mandatory_keys");
     }
     flags.extend(spec.keys.are_movable().then_some("movablekeys"));
-    Facts {
+    CommandInfo {
         name: spec.name.to_ascii_lowercase(),
         flags,
         group: match group {
-            Group::Bitmap => "bitmap",
-            Group::Cluster => "cluster",
-            Group::Connection => "connection",
-            Group::Generic => "generic",
-            Group::Geo => "geo",
-            Group::Hash => "hash",
-            Group::HyperLogLog => "hyperloglog",
-            Group::List => "list",
-            Group::PubSub => "pubsub",
-            Group::Scripting => "scripting",
-            Group::Sentinel => "sentinel",
-            Group::Server => "server",
-            Group::Set => "set",
-            Group::SortedSet => "sorted-set",
-            Group::Stream => "stream",
-            Group::String => "string",
-            Group::Transactions => "transactions",
+            CommandGroup::Bitmap => "bitmap",
+            CommandGroup::Cluster => "cluster",
+            CommandGroup::Connection => "connection",
+            CommandGroup::Generic => "generic",
+            CommandGroup::Geo => "geo",
+            CommandGroup::Hash => "hash",
+            CommandGroup::HyperLogLog => "hyperloglog",
+            CommandGroup::List => "list",
+            CommandGroup::PubSub => "pubsub",
+            CommandGroup::Scripting => "scripting",
+            CommandGroup::Sentinel => "sentinel",
+            CommandGroup::Server => "server",
+            CommandGroup::Set => "set",
+            CommandGroup::SortedSet => "sorted-set",
+            CommandGroup::Stream => "stream",
+            CommandGroup::String => "string",
+            CommandGroup::Transactions => "transactions",
         },
         spec: spec.with_handler(()),
     }
 }
 
-/// Commands of both tables, by name; subcommands stand under `container|name`. Made once a call, which may ask for very many
-/// names: what answers takes the list.
-fn all() -> Vec<Facts> {
+/// Returns the commands of both tables, sorted by name. Subcommands are named `container|name`.
+/// Callers should build this list once and reuse it, because a single request may look up many
+/// names.
+fn all() -> Vec<CommandInfo> {
     let mut all = Vec::new();
     for family in commands::FAMILIES {
-        all.extend(family.commands.iter().map(|spec| facts(family.group, spec, false)));
+        all.extend(family.commands.iter().map(|spec| describe_spec(family.group, spec, false)));
     }
     for family in super::FAMILIES {
-        all.extend(family.commands.iter().map(|spec| facts(family.group, spec, true)));
+        all.extend(family.commands.iter().map(|spec| describe_spec(family.group, spec, true)));
     }
     all.sort_by(|one, other| one.name.cmp(&other.name));
     all
 }
 
-/// Names without subcommands: a container stands for them.
-fn top_level(all: &[Facts]) -> Vec<String> {
+/// Returns the names of top-level commands and containers, sorted.
+fn top_level_names(all: &[CommandInfo]) -> Vec<String> {
     let mut names: Vec<String> = all
         .iter()
-        .map(|facts| facts.name.split('|').next().expect("a split yields one part").to_owned())
+        .map(|command| {
+            command
+                .name
+                .split('|')
+                .next()
+                .expect("split always yields at least one part")
+                .to_owned()
+        })
         .collect();
     names.dedup();
     names.sort();
@@ -200,9 +211,9 @@ fn top_level(all: &[Facts]) -> Vec<String> {
     names
 }
 
-/// The command of this name; a container is described by what its subcommands have in common.
-fn described<'a>(all: &'a [Facts], name: &str) -> Option<Cow<'a, Facts>> {
-    if let Ok(at) = all.binary_search_by(|facts| facts.name.as_str().cmp(name)) {
+/// Looks up a command by name. The description of a container is derived from its first subcommand.
+fn lookup_command<'a>(all: &'a [CommandInfo], name: &str) -> Option<Cow<'a, CommandInfo>> {
+    if let Ok(at) = all.binary_search_by(|command| command.name.as_str().cmp(name)) {
         return all.get(at).map(Cow::Borrowed);
     }
     let first = subcommands(all, name).next()?;
@@ -211,147 +222,159 @@ fn described<'a>(all: &'a [Facts], name: &str) -> Option<Cow<'a, Facts>> {
         keys: Keys::None,
         flags: flags!(),
         categories: categories!(),
-        summary: "A container for subcommands.",
+        summary: "Groups related subcommands.",
         syntax: "",
         ..first.spec
     };
-    Some(Cow::Owned(Facts { name: name.to_owned(), flags: Vec::new(), group: first.group, spec }))
+    Some(Cow::Owned(CommandInfo {
+        name: name.to_owned(),
+        flags: Vec::new(),
+        group: first.group,
+        spec,
+    }))
 }
 
-/// ACL CAT: the names of what is in a category, containers included.
+/// Returns the names of the commands and containers in a category, for ACL CAT.
 pub(super) fn commands_in(category: Categories) -> Vec<String> {
     let all = all();
-    let mut names = top_level(&all);
-    names.extend(all.iter().map(|facts| facts.name.clone()));
+    let mut names = top_level_names(&all);
+    names.extend(all.iter().map(|command| command.name.clone()));
     names.sort_unstable();
     names.dedup();
     names.retain(|name| {
-        described(&all, name).is_some_and(|it| it.spec.acl_categories().intersects(category))
+        lookup_command(&all, name).is_some_and(|it| it.spec.acl_categories().intersects(category))
     });
     names
 }
 
-/// The subcommands of a container.
-fn subcommands<'a>(all: &'a [Facts], container: &str) -> impl Iterator<Item = &'a Facts> {
+/// Returns the subcommands of a container.
+fn subcommands<'a>(
+    all: &'a [CommandInfo],
+    container: &str,
+) -> impl Iterator<Item = &'a CommandInfo> {
     let prefix = [container, "|"].concat();
-    let first = all.partition_point(|facts| facts.name < prefix);
-    let from_there = all.iter().skip(first);
-    from_there.take_while(move |facts| facts.name.starts_with(&prefix))
+    let first = all.partition_point(|command| command.name < prefix);
+    let rest = all.iter().skip(first);
+    rest.take_while(move |command| command.name.starts_with(&prefix))
 }
 
-fn entry(all: &[Facts], facts: &Facts) -> Reply<'static> {
-    let (first, last, step) = facts.spec.keys.legacy_range();
+fn entry(all: &[CommandInfo], command: &CommandInfo) -> Reply<'static> {
+    let (first, last, step) = command.spec.keys.legacy_range();
     Reply::Array(vec![
-        Reply::bulk_owned(facts.name.clone()),
-        Reply::Int(facts.spec.arity_number()),
-        Reply::Set(facts.flags.iter().map(|flag| Reply::status(flag)).collect()),
+        Reply::bulk_owned(command.name.clone()),
+        Reply::Int(command.spec.arity_number()),
+        Reply::Set(command.flags.iter().map(|flag| Reply::status(flag)).collect()),
         Reply::Int(first),
         Reply::Int(last),
         Reply::Int(step),
         Reply::Set(
-            facts
+            command
                 .spec
                 .acl_categories()
                 .names()
                 .map(|name| Reply::Status(["@", name].concat().into_bytes().into()))
                 .collect(),
         ),
-        Reply::Set(facts.spec.flags.tips().map(Reply::status).collect()),
-        Reply::Set(key_specs(facts.spec.keys)),
-        Reply::Array(subcommands(all, &facts.name).map(|facts| entry(all, facts)).collect()),
+        Reply::Set(command.spec.flags.tips().map(Reply::status).collect()),
+        Reply::Set(key_specs(command.spec.keys)),
+        Reply::Array(subcommands(all, &command.name).map(|command| entry(all, command)).collect()),
     ])
 }
 
-fn names(all: &[Facts], argv: &[&[u8]]) -> Vec<String> {
+fn names(all: &[CommandInfo], argv: &[&[u8]]) -> Vec<String> {
     if argv.len() <= 2 {
-        return top_level(all);
+        return top_level_names(all);
     }
-    argv.iter().skip(2).map(|word| String::from_utf8_lossy(word).to_ascii_lowercase()).collect()
+    argv.iter().skip(2).map(|arg| String::from_utf8_lossy(arg).to_ascii_lowercase()).collect()
 }
 
-/// The words of a call about commands, whose names are put back where they have others here.
-fn real_words(node: &Context<'_>, argv: &[&[u8]]) -> Vec<Vec<u8>> {
-    let real = |(at, word): (usize, &&[u8])| {
-        let real = node.config().real_name(word).filter(|_| at >= 2);
-        real.unwrap_or_else(|| word.to_vec())
+/// Returns `argv` with the aliases from `rename-command` replaced by the original command names.
+fn resolve_renamed_args(node: &Context<'_>, argv: &[&[u8]]) -> Vec<Vec<u8>> {
+    let real = |(at, arg): (usize, &&[u8])| {
+        let real = node.config().real_name(arg).filter(|_| at >= 2);
+        real.unwrap_or_else(|| arg.to_vec())
     };
     argv.iter().enumerate().map(real).collect()
 }
 
-/// Commands of both tables, but for those that `rename-command` has taken away here. Others stand under their own names, as in Redis.
-fn all_here(node: &Context<'_>) -> Vec<Facts> {
-    let gone: Vec<String> = Renamed(&node.config().renamed)
+/// Returns all commands except those that `rename-command` disables on this node. Renamed commands
+/// keep their original names, as in Redis.
+fn enabled_commands(node: &Context<'_>) -> Vec<CommandInfo> {
+    let disabled: Vec<String> = RenamedCommands(&node.config().renamed)
         .pairs()
         .filter(|(_, new)| new.is_empty())
         .map(|(name, _)| String::from_utf8_lossy(name).to_ascii_lowercase())
         .collect();
     let mut all = all();
-    all.retain(|facts| !gone.iter().any(|name| facts.name.split('|').next() == Some(name)));
+    all.retain(|command| !disabled.iter().any(|name| command.name.split('|').next() == Some(name)));
     all
 }
 
 fn command(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let all = all_here(node);
-    let names = top_level(&all);
-    let described = names.iter().filter_map(|name| described(&all, name));
-    LocalOutcome::Reply(Reply::Array(described.map(|facts| entry(&all, &facts)).collect()))
+    let all = enabled_commands(node);
+    let names = top_level_names(&all);
+    let described = names.iter().filter_map(|name| lookup_command(&all, name));
+    LocalOutcome::Reply(Reply::Array(described.map(|command| entry(&all, &command)).collect()))
 }
 
 fn command_count(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Int(top_level(&all_here(node)).len() as i64))
+    LocalOutcome::Reply(Reply::Int(top_level_names(&enabled_commands(node)).len() as i64))
 }
 
 fn command_docs(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let words = real_words(node, argv);
-    let argv: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    LocalOutcome::Reply(docs_in(&all_here(node), &argv))
+    let args = resolve_renamed_args(node, argv);
+    let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+    LocalOutcome::Reply(docs_reply(&enabled_commands(node), &argv))
 }
 
-/// What COMMAND DOCS answers, for whoever has no server to ask.
+/// Returns the COMMAND DOCS reply. Does not require a running server.
 pub fn docs() -> Reply<'static> {
-    docs_in(&all(), &[])
+    docs_reply(&all(), &[])
 }
 
-fn docs_in(all: &[Facts], argv: &[&[u8]]) -> Reply<'static> {
+fn docs_reply(all: &[CommandInfo], argv: &[&[u8]]) -> Reply<'static> {
     let names = names(all, argv);
-    let described = names.iter().filter_map(|name| described(all, name));
-    docs_of(all, described)
+    let described = names.iter().filter_map(|name| lookup_command(all, name));
+    docs_map(all, described)
 }
 
-fn docs_of<'a>(all: &[Facts], described: impl Iterator<Item = Cow<'a, Facts>>) -> Reply<'static> {
+fn docs_map<'a>(
+    all: &[CommandInfo],
+    described: impl Iterator<Item = Cow<'a, CommandInfo>>,
+) -> Reply<'static> {
     let text = |value: &str| Reply::bulk_owned(value);
     let mut docs = Vec::new();
-    for facts in described {
-        let mut about = vec![
-            (text("summary"), text(facts.spec.summary)),
-            (text("since"), text(facts.spec.since)),
-            (text("group"), text(facts.group)),
-            (text("complexity"), text(facts.spec.complexity)),
+    for command in described {
+        let mut fields = vec![
+            (text("summary"), text(command.spec.summary)),
+            (text("since"), text(command.spec.since)),
+            (text("group"), text(command.group)),
+            (text("complexity"), text(command.spec.complexity)),
         ];
-        if !facts.spec.syntax.is_empty() {
-            let words = facts.spec.syntax.split(' ').map(|word| {
+        if !command.spec.syntax.is_empty() {
+            let args = command.spec.syntax.split(' ').map(|arg| {
                 Reply::Map(vec![
-                    (text("name"), text(word)),
+                    (text("name"), text(arg)),
                     (text("type"), text("string")),
-                    (text("display_text"), text(word)),
+                    (text("display_text"), text(arg)),
                 ])
             });
-            about.push((text("arguments"), Reply::Array(words.collect())));
+            fields.push((text("arguments"), Reply::Array(args.collect())));
         }
-        let mut subcommands = subcommands(all, &facts.name).map(Cow::Borrowed).peekable();
+        let mut subcommands = subcommands(all, &command.name).map(Cow::Borrowed).peekable();
         if subcommands.peek().is_some() {
-            about.push((text("subcommands"), docs_of(all, subcommands)));
+            fields.push((text("subcommands"), docs_map(all, subcommands)));
         }
-        docs.push((text(&facts.name), Reply::Map(about)));
+        docs.push((text(&command.name), Reply::Map(fields)));
     }
     Reply::Map(docs)
 }
 
 fn command_getkeys(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let words = real_call(node, argv);
-    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    let key = |(at, _): (usize, KeyFlags)| words.get(at).map(|word| Reply::bulk_owned(*word));
-    let keys = keys_in(&words);
+    let args = resolve_renamed_call(node, argv);
+    let arg_refs: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+    let key = |(at, _): (usize, KeyFlags)| arg_refs.get(at).map(|arg| Reply::bulk_owned(*arg));
+    let keys = find_keys(&arg_refs);
     keys.map(|keys| Reply::Array(keys.into_iter().filter_map(key).collect())).into()
 }
 
@@ -360,101 +383,104 @@ fn command_getkeysandflags(
     node: &mut Context<'_>,
     argv: &[&[u8]],
 ) -> LocalOutcome {
-    let words = real_call(node, argv);
-    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    let args = resolve_renamed_call(node, argv);
+    let arg_refs: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
     let key = |(at, flags): (usize, KeyFlags)| {
-        Some(Reply::Array(vec![Reply::bulk_owned(*words.get(at)?), flag_names(flags)]))
+        Some(Reply::Array(vec![Reply::bulk_owned(*arg_refs.get(at)?), flag_names(flags)]))
     };
-    keys_in(&words).map(|keys| Reply::Array(keys.into_iter().filter_map(key).collect())).into()
+    find_keys(&arg_refs).map(|keys| Reply::Array(keys.into_iter().filter_map(key).collect())).into()
 }
 
-/// The call that COMMAND GETKEYS is asked about, by the command's own name.
-fn real_call(node: &Context<'_>, argv: &[&[u8]]) -> Vec<Vec<u8>> {
-    let mut words: Vec<Vec<u8>> = argv.iter().skip(2).map(|word| word.to_vec()).collect();
-    if let Some(called) = words.first_mut()
+/// Returns the command that COMMAND GETKEYS should inspect, with an alias replaced by the original
+/// name.
+fn resolve_renamed_call(node: &Context<'_>, argv: &[&[u8]]) -> Vec<Vec<u8>> {
+    let mut args: Vec<Vec<u8>> = argv.iter().skip(2).map(|arg| arg.to_vec()).collect();
+    if let Some(called) = args.first_mut()
         && let Some(real) = node.config().real_name(called)
     {
         *called = real;
     }
-    words
+    args
 }
 
-/// The position and the flags of each key of a call.
-fn keys_in(words: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>, ReplyError> {
-    match find(words).map(super::Found::keys) {
+/// Returns the position and the flags of each key in a command.
+fn find_keys(args: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>, ReplyError> {
+    match find(args).map(super::ResolvedCommand::keys) {
         Ok(keys) if !keys.flags(0).is_key() => {
-            Err(ReplyError::fixed("ERR The command has no key arguments"))
+            Err(ReplyError::from_static("ERR The command has no key arguments"))
         }
-        // A count that does not fit is no error here: the command needs no keys.
+        // An invalid key count is not an error here, because keys are optional for these commands.
         Ok(keys @ (Keys::Counted { .. } | Keys::CountedPairs { .. })) => {
-            Ok(keys.with_flags(words).unwrap_or_default())
+            Ok(keys.with_flags(args).unwrap_or_default())
         }
-        Ok(keys) => keys.with_flags(words),
+        Ok(keys) => keys.with_flags(args),
         Err(error) if error.text().starts_with(b"ERR wrong number") => {
-            Err(ReplyError::fixed("ERR Invalid number of arguments specified for command"))
+            Err(ReplyError::from_static("ERR Invalid number of arguments specified for command"))
         }
-        Err(_) => Err(ReplyError::fixed("ERR Invalid command specified")),
+        Err(_) => Err(ReplyError::from_static("ERR Invalid command specified")),
     }
 }
 
 fn command_info(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let words = real_words(node, argv);
-    let argv: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    LocalOutcome::Reply(info_in(&all_here(node), &argv))
+    let args = resolve_renamed_args(node, argv);
+    let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+    LocalOutcome::Reply(info_reply(&enabled_commands(node), &argv))
 }
 
-fn info_in(all: &[Facts], argv: &[&[u8]]) -> Reply<'static> {
-    let about = |name: &String| described(all, name).map_or(Reply::Nil, |facts| entry(all, &facts));
-    Reply::Array(names(all, argv).iter().map(about).collect())
+fn info_reply(all: &[CommandInfo], argv: &[&[u8]]) -> Reply<'static> {
+    let describe = |name: &String| {
+        lookup_command(all, name).map_or(Reply::Nil, |command| entry(all, &command))
+    };
+    Reply::Array(names(all, argv).iter().map(describe).collect())
 }
 
 fn command_list(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let filter = match argv {
-        [_, _] => Ok(Filter::None),
+        [_, _] => Ok(ListFilter::None),
         [_, _, by, kind, value] if by.eq_ignore_ascii_case(b"FILTERBY") => filter(kind, value),
         _ => Err(ReplyError::SYNTAX),
     };
     let listed = filter.map(|filter| {
-        let all = all_here(node);
-        let mut names = top_level(&all);
-        names.extend(all.iter().map(|facts| facts.name.clone()));
+        let all = enabled_commands(node);
+        let mut names = top_level_names(&all);
+        names.extend(all.iter().map(|command| command.name.clone()));
         names.sort_unstable();
         names.dedup();
-        names.retain(|name| filter.lets_through(&all, name));
+        names.retain(|name| filter.matches(&all, name));
         Reply::Array(names.into_iter().map(Reply::bulk_owned).collect())
     });
     listed.into()
 }
 
-/// FILTERBY of COMMAND LIST.
-enum Filter {
+/// The FILTERBY argument of COMMAND LIST.
+enum ListFilter {
     None,
-    /// There are no modules.
+    /// Matches nothing, because modules are not supported.
     Module,
-    /// None if there is no such category.
+    /// `None` if the category is unknown.
     Category(Option<Categories>),
-    /// In lower case.
+    /// A glob pattern in lower case.
     Pattern(Vec<u8>),
 }
 
-fn filter(kind: &[u8], value: &[u8]) -> Result<Filter, ReplyError> {
+fn filter(kind: &[u8], value: &[u8]) -> Result<ListFilter, ReplyError> {
     let value = value.to_ascii_lowercase();
     match kind.to_ascii_uppercase().as_slice() {
-        b"MODULE" => Ok(Filter::Module),
-        b"ACLCAT" => Ok(Filter::Category(Categories::named(&value))),
-        b"PATTERN" => glob::check(&value).map(|()| Filter::Pattern(value)),
+        b"MODULE" => Ok(ListFilter::Module),
+        b"ACLCAT" => Ok(ListFilter::Category(Categories::parse_category(&value))),
+        b"PATTERN" => glob::check(&value).map(|()| ListFilter::Pattern(value)),
         _ => Err(ReplyError::SYNTAX),
     }
 }
 
-impl Filter {
-    fn lets_through(&self, all: &[Facts], name: &str) -> bool {
+impl ListFilter {
+    fn matches(&self, all: &[CommandInfo], name: &str) -> bool {
         match self {
             Self::None => true,
             Self::Module => false,
             Self::Category(category) => category.is_some_and(|category| {
-                described(all, name)
-                    .is_some_and(|facts| facts.spec.acl_categories().intersects(category))
+                lookup_command(all, name)
+                    .is_some_and(|command| command.spec.acl_categories().intersects(category))
             }),
             Self::Pattern(pattern) => glob::matches(pattern, name.as_bytes()),
         }
@@ -465,22 +491,28 @@ impl Filter {
 mod tests {
     use super::*;
 
-    /// Names are looked up in the list that the call made, and nowhere else: none of them makes it anew.
+    /// A lookup must not rebuild the command list for each name.
     #[test]
-    fn names_are_looked_up_in_one_list() {
+    fn lookups_use_the_given_command_list() {
         let all = all();
-        assert!(all.is_sorted_by(|one, other| one.name < other.name), "names are searched for");
-        let some: Vec<Facts> = all.into_iter().filter(|facts| facts.name != "get").collect();
+        assert!(
+            all.is_sorted_by(|one, other| one.name < other.name),
+            "binary search needs sorted names"
+        );
+        let without_get: Vec<CommandInfo> =
+            all.into_iter().filter(|command| command.name != "get").collect();
         let argv: [&[u8]; 6] = [b"COMMAND", b"INFO", b"get", b"SET", b"client", b"set"];
-        let Reply::Array(infos) = info_in(&some, &argv) else { panic!("it is an array") };
+        let Reply::Array(infos) = info_reply(&without_get, &argv) else {
+            panic!("expected an array")
+        };
         let name = |info: &Reply<'static>| match info {
             Reply::Array(entry) => entry.first().cloned().unwrap_or(Reply::Nil),
             other => other.clone(),
         };
-        let word = |word: &'static str| Reply::bulk(word.as_bytes());
-        let expected = [Reply::Nil, word("set"), word("client"), word("set")];
+        let arg = |text: &'static str| Reply::bulk(text.as_bytes());
+        let expected = [Reply::Nil, arg("set"), arg("client"), arg("set")];
         assert_eq!(infos.iter().map(name).collect::<Vec<_>>(), expected);
-        let Reply::Map(docs) = docs_in(&some, &argv) else { panic!("it is a map") };
+        let Reply::Map(docs) = docs_reply(&without_get, &argv) else { panic!("expected a map") };
         assert_eq!(
             docs.iter().map(|(name, _)| name).collect::<Vec<_>>(),
             expected[1..].iter().collect::<Vec<_>>()

@@ -1,9 +1,11 @@
-//! CONFIG SET, whose settings are of two kinds: this node's own, and those that all nodes share as a part of the state
-//! (`core/src/state/settings.rs`). The latter go through the log, and what one command says of both kinds holds as a whole or not at all:
-//! it is looked at first, and this node's part follows once the log has applied the other. Where clients find this node is its own, and the
-//! others hear of it in the same way.
+//! CONFIG SET. A setting is either local to this node or replicated as part of the state
+//! (`core/src/state/settings.rs`).
+//!
+//! A command that mixes both kinds is atomic. It is validated first, the replicated settings then
+//! go through the log, and the local settings are applied last. The announced client address is a
+//! local setting, but it also goes through the log so that the other nodes learn it.
 
-use steadfast_core::acl::{Part, Users};
+use steadfast_core::acl::{AclPart, Users};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::spec::wrong_arity;
@@ -15,27 +17,31 @@ use crate::config::{Config, directives};
 use crate::os::logging;
 use crate::ports::ListenError;
 
-/// The words of a command.
-type Words = Vec<Vec<u8>>;
+/// A command name and its arguments.
+type Argv = Vec<Vec<u8>>;
 
-/// What a CONFIG SET makes of this node's settings, and the words of a command for the log that sets the others; none if there are none.
+/// Validates a CONFIG SET. Returns the new local configuration and, if any replicated setting
+/// changes, the command to propose to the log.
 ///
 /// # Errors
-/// Redis's own texts, if anything of it can't be done.
+/// Returns Redis's error text if any name or value is invalid.
 pub(crate) fn config_change(
     config: &Config,
     argv: &[&[u8]],
-) -> Result<(Config, Option<Words>), ReplyError> {
-    let (head, words) = argv.split_at(argv.len().min(2));
-    let (pairs, left) = words.as_chunks::<2>();
-    if !left.is_empty() {
+) -> Result<(Config, Option<Argv>), ReplyError> {
+    let (head, args) = argv.split_at(argv.len().min(2));
+    let (pairs, remainder) = args.as_chunks::<2>();
+    if !remainder.is_empty() {
         return Err(wrong_arity("config|set"));
     }
-    let (before, mut config, mut shared) = (config.announced(), config.clone(), head.to_vec());
-    let (requirepass, mut password) = (Part::DefaultPasswords.name().as_bytes(), Vec::new());
+    let (before, mut config, mut replicated) = (config.announced(), config.clone(), head.to_vec());
+    let (requirepass, mut password) = (AclPart::DefaultPasswords.name().as_bytes(), Vec::new());
     for (at, [name, value]) in pairs.iter().enumerate() {
         if pairs.iter().take(at).any(|[earlier, _]| earlier.eq_ignore_ascii_case(name)) {
-            return Err(settings::refusal(&String::from_utf8_lossy(name), "duplicate parameter"));
+            return Err(settings::invalid_value_error(
+                &String::from_utf8_lossy(name),
+                "duplicate parameter",
+            ));
         }
         let is_named = |alias: &str| alias.as_bytes().eq_ignore_ascii_case(name);
         let directive = directives().find(|directive| directive.names().any(is_named));
@@ -45,64 +51,67 @@ pub(crate) fn config_change(
             None if *value == UNKNOWN_PASSWORD.as_bytes() => {}
             None => {
                 config.set(name, value)?;
-                Users::of_password(value).write(&mut password);
+                Users::from_password(value).write(&mut password);
             }
             Some(outcome) => {
                 outcome?;
-                shared.extend([main_name, *value]);
+                replicated.extend([main_name, *value]);
             }
         }
     }
     if !password.is_empty() {
-        shared.extend([requirepass, &password]);
+        replicated.extend([requirepass, &password]);
     }
     let announced = config.announced();
     if announced != before {
-        shared.extend([&b"announced"[..], announced.as_bytes()]);
+        replicated.extend([&b"announced"[..], announced.as_bytes()]);
     }
-    let shared =
-        (shared.len() > head.len()).then(|| shared.into_iter().map(<[u8]>::to_vec).collect());
-    Ok((config, shared))
+    let logged_argv = (replicated.len() > head.len())
+        .then(|| replicated.into_iter().map(<[u8]>::to_vec).collect());
+    Ok((config, logged_argv))
 }
 
 /// Replaces the settings of this node.
 ///
 /// # Errors
-/// The listeners cannot use the new certificates or addresses. No setting was changed.
+/// Fails if the listeners cannot use the new certificates or addresses. In that case, no setting is
+/// changed.
 pub(super) fn configure(node: &mut Context<'_>, config: Config) -> Result<(), ListenError> {
     if let Err(error) = node.listeners.apply(node.front.env.config(), &config) {
-        // Another program may have taken the new port while the log was committing the new address.
+        // Another program may have taken the new port while the new address was being committed. If
+        // the new address is already announced, revert to the old one.
         let (old, new) = (node.config().announced(), config.announced());
         if old != new && node.machine().announced(node.replica.node_id()).unwrap_or("") == new {
-            let words = ["CONFIG", "SET", "announced", &old].map(|word| word.as_bytes().to_vec());
-            node.replica.propose_internal_until(UnixMillis(u64::MAX), 0, &words);
+            let args = ["CONFIG", "SET", "announced", &old].map(|arg| arg.as_bytes().to_vec());
+            node.replica.propose_internal_until(UnixMillis(u64::MAX), 0, &args);
         }
         return Err(error);
     }
     if config.logs != node.config().logs {
-        logging::follow(&config.logs);
+        logging::reload_settings(&config.logs);
     }
-    node.front.stats.activity.configure(&config.watching);
+    node.front.stats.activity.configure(&config.stats);
     let before = node.front.env.replace_config(config);
-    node.replica.follow_config(&node.front.env, &before);
+    node.replica.apply_config(&node.front.env, &before);
     Ok(())
 }
 
-/// Redis's reply to the CONFIG SET in `argv`.
-pub(super) fn listen_refusal(error: &ListenError, argv: &[&[u8]]) -> ReplyError {
+/// Converts a listener error into Redis's reply to the CONFIG SET in `argv`.
+pub(super) fn listen_error_reply(error: &ListenError, argv: &[&[u8]]) -> ReplyError {
     match error {
         ListenError::Tls(_) => {
             let mut names = argv.iter().skip(2).step_by(2).map(|it| it.to_ascii_lowercase());
             let name = names.find(|name| name.starts_with(b"tls-")).unwrap_or_default();
             let text = "Unable to update TLS configuration. Check server logs.";
-            settings::refusal(&String::from_utf8_lossy(&name), text)
+            settings::invalid_value_error(&String::from_utf8_lossy(&name), text)
         }
         ListenError::Bind { setting: "bind", .. } => {
-            settings::refusal("bind", "Failed to bind to specified addresses.")
+            settings::invalid_value_error("bind", "Failed to bind to specified addresses.")
         }
-        ListenError::Bind { setting, .. } => {
-            settings::refusal(setting, "Unable to listen on this port. Check server logs.")
-        }
+        ListenError::Bind { setting, .. } => settings::invalid_value_error(
+            setting,
+            "Unable to listen on this port. Check server logs.",
+        ),
     }
 }
 
@@ -110,31 +119,34 @@ pub(super) fn listen_refusal(error: &ListenError, argv: &[&[u8]]) -> ReplyError 
 mod tests {
     use super::*;
 
-    fn ask(line: &str) -> Result<(usize, Option<String>), String> {
+    fn config_set(line: &str) -> Result<(usize, Option<String>), String> {
         let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         match config_change(&Config::default(), &argv) {
-            Ok((config, shared)) => Ok((config.maxclients, shared.map(|it| text(&it.join(&b' '))))),
+            Ok((config, replicated)) => {
+                Ok((config.maxclients, replicated.map(|it| text(&it.join(&b' ')))))
+            }
             Err(error) => Err(text(error.text())),
         }
     }
 
-    /// Each setting goes where it belongs, and one that is refused refuses all, whichever it is.
+    /// A single invalid setting, local or replicated, causes the whole command to be rejected.
     #[test]
-    fn settings_go_where_they_belong() {
-        assert_eq!(ask("CONFIG SET maxclients 5"), Ok((5, None)));
-        let mixed =
-            ask("config set notify-keyspace-events KEA maxclients 5 script-instructions-max 9");
-        let shared = "config set notify-keyspace-events KEA script-instructions-max 9";
-        assert_eq!(mixed, Ok((5, Some(shared.to_owned()))));
-        let announced = ask("CONFIG SET cluster-announce-ip a cluster-announce-port 7");
+    fn settings_are_split_into_local_and_replicated() {
+        assert_eq!(config_set("CONFIG SET maxclients 5"), Ok((5, None)));
+        let mixed = config_set(
+            "config set notify-keyspace-events KEA maxclients 5 script-instructions-max 9",
+        );
+        let replicated = "config set notify-keyspace-events KEA script-instructions-max 9";
+        assert_eq!(mixed, Ok((5, Some(replicated.to_owned()))));
+        let announced = config_set("CONFIG SET cluster-announce-ip a cluster-announce-port 7");
         assert_eq!(announced, Ok((10_000, Some("CONFIG SET announced a:7".to_owned()))));
         assert_eq!(
-            ask("CONFIG SET replica-announce-port 7"),
+            config_set("CONFIG SET replica-announce-port 7"),
             Ok((10_000, None)),
-            "of no known host"
+            "a port without a host is not announced"
         );
-        for (line, why) in [
+        for (line, expected_error) in [
             ("CONFIG SET announced a:7", "Unknown option"),
             ("CONFIG SET maxclients 5 notify-keyspace-events q", "Invalid event class character"),
             ("CONFIG SET notify-keyspace-events A maxclients q", "'maxclients'"),
@@ -142,7 +154,7 @@ mod tests {
             ("CONFIG SET notify-keyspace-events A NOTIFY-keyspace-events A", "duplicate parameter"),
             ("CONFIG SET notify-keyspace-events A maxclients", "wrong number of arguments"),
         ] {
-            assert!(ask(line).is_err_and(|error| error.contains(why)), "{line}");
+            assert!(config_set(line).is_err_and(|error| error.contains(expected_error)), "{line}");
         }
     }
 }

@@ -1,19 +1,19 @@
-//! Commands about the connection itself. Table first; handlers below in the same order.
+//! Commands that inspect or change the current connection.
 
 use std::rc::Rc;
 
-use steadfast_core::acl::{DEFAULT, Users, hash_of_password};
+use steadfast_core::acl::{DEFAULT, Users, hash_password};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::spec::{
-    Arity, CommandSpec, Family, Group, Keys, categories, flags, local_commands,
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags, local_commands,
 };
 use steadfast_core::state::settings::DATABASES_MAX;
 
 use super::LocalHandler::{self, Plain};
-use super::clients::{ClientType, client_type};
+use super::clients::{ClientType, parse_client_type};
 use super::{Context, LocalOutcome};
 use crate::client::login::Credential;
 use crate::client::session::{Consistency, Session};
@@ -23,12 +23,13 @@ use crate::resp::Protocol;
 type Result<T> = core::result::Result<T, ReplyError>;
 
 const WRONG_PASSWORD: ReplyError =
-    ReplyError::fixed("WRONGPASS invalid username-password pair or user is disabled.");
-const UNPRINTABLE_NAME: ReplyError =
-    ReplyError::fixed("ERR Client names cannot contain spaces, newlines or special characters.");
+    ReplyError::from_static("WRONGPASS invalid username-password pair or user is disabled.");
+const UNPRINTABLE_NAME: ReplyError = ReplyError::from_static(
+    "ERR Client names cannot contain spaces, newlines or special characters.",
+);
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Connection,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Connection,
     commands: &[
         CommandSpec {
             name: "AUTH",
@@ -37,7 +38,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(FAST | NO_AUTH | STALE | SECRET_ARGUMENTS),
             categories: categories!(CONNECTION),
             handler: Plain(auth),
-            summary: "Authenticates the connection.",
+            summary: "Logs in with a password, as the given user or the default user.",
             syntax: "[username] password",
             since: "1.0.0",
             complexity: "O(1)",
@@ -49,7 +50,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE),
             categories: categories!(CONNECTION),
             handler: Plain(client_consistency),
-            summary: "Sets what reads of the connection may miss.",
+            summary: "Chooses whether this connection's reads are linearizable or may be stale.",
             syntax: "LINEARIZABLE | STALE",
             since: "7.0.0",
             complexity: "O(1)",
@@ -61,7 +62,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE),
             categories: categories!(CONNECTION),
             handler: Plain(client_getname),
-            summary: "Returns the name of the connection.",
+            summary: "Returns the name set by CLIENT SETNAME for this connection.",
             syntax: "",
             since: "2.6.9",
             complexity: "O(1)",
@@ -73,7 +74,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE),
             categories: categories!(CONNECTION),
             handler: Plain(client_id),
-            summary: "Returns the unique client ID of the connection.",
+            summary: "Returns this connection's ID.",
             syntax: "",
             since: "5.0.0",
             complexity: "O(1)",
@@ -85,7 +86,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE | NONDETERMINISTIC),
             categories: categories!(CONNECTION),
             handler: Plain(client_info),
-            summary: "Returns information about the connection.",
+            summary: "Describes this connection in the format of CLIENT LIST.",
             syntax: "",
             since: "6.2.0",
             complexity: "O(1)",
@@ -97,10 +98,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE | NONDETERMINISTIC),
             categories: categories!(CONNECTION),
             handler: Plain(client_list),
-            summary: "Lists open connections.",
+            summary: "Describes this node's client connections, one per line.",
             syntax: "[TYPE normal | master | replica | pubsub] [ID client-id [client-id ...]]",
             since: "2.4.0",
-            complexity: "O(N) where N is the number of connections",
+            complexity: "O(N) in the number of connections",
         },
         CommandSpec {
             name: "CLIENT|NO-EVICT",
@@ -109,7 +110,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE),
             categories: categories!(CONNECTION),
             handler: Plain(client_no_evict),
-            summary: "Sets the client eviction mode of the connection.",
+            summary: "Controls whether this connection is exempt from client eviction.",
             syntax: "ON | OFF",
             since: "7.0.0",
             complexity: "O(1)",
@@ -121,7 +122,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE),
             categories: categories!(CONNECTION),
             handler: Plain(client_no_touch),
-            summary: "Controls whether commands sent by the client affect the LRU/LFU of accessed keys.",
+            summary: "Stops or resumes updating LRU and LFU data when this connection accesses keys.",
             syntax: "ON | OFF",
             since: "7.2.0",
             complexity: "O(1)",
@@ -133,7 +134,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE | NO_PAUSE | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(CONNECTION),
             handler: Plain(client_setinfo),
-            summary: "Sets information specific to the client or connection.",
+            summary: "Records the name or version of the client library.",
             syntax: "LIB-NAME libname | LIB-VER libver",
             since: "7.2.0",
             complexity: "O(1)",
@@ -145,7 +146,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE | NO_PAUSE | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(CONNECTION),
             handler: Plain(client_setname),
-            summary: "Sets the connection name.",
+            summary: "Gives this connection a name, which CLIENT LIST shows.",
             syntax: "connection-name",
             since: "2.6.9",
             complexity: "O(1)",
@@ -158,7 +159,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(FAST | NO_AUTH | STALE),
             categories: categories!(CONNECTION),
             handler: Plain(hello),
-            summary: "Handshakes with the server.",
+            summary: "Selects the protocol version, optionally logs in, and returns server details.",
             syntax: "[protover [AUTH username password] [SETNAME clientname]]",
             since: "6.0.0",
             complexity: "O(1)",
@@ -170,7 +171,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(FAST | NO_AUTH | STALE | NO_QUEUE | WHILE_SUBSCRIBED),
             categories: categories!(CONNECTION),
             handler: Plain(quit),
-            summary: "Closes the connection.",
+            summary: "Replies OK and disconnects.",
             syntax: "",
             since: "1.0.0",
             complexity: "O(1)",
@@ -182,7 +183,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(FAST | NO_AUTH | STALE | NO_QUEUE | WHILE_SUBSCRIBED),
             categories: categories!(CONNECTION),
             handler: Plain(reset),
-            summary: "Resets the connection.",
+            summary: "Restores this connection to its initial state.",
             syntax: "",
             since: "6.2.0",
             complexity: "O(1)",
@@ -191,23 +192,24 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
     ],
 };
 
-/// What AUTH and HELLO need of the node. They also run during a script, when a [`Context`] is not available.
-pub(crate) trait Login {
-    /// The node's settings.
+/// The node state that AUTH and HELLO need. These commands can also run while a script is
+/// executing, when no [`Context`] is available.
+pub(crate) trait AuthContext {
+    /// Returns the node's settings.
     fn config(&self) -> &Config;
-    /// The ACL users.
+    /// Returns the ACL users.
     fn users(&self) -> &Users;
-    /// Log time as the node estimates it.
+    /// Returns the node's estimate of the log time.
     fn log_time(&self) -> UnixMillis;
-    /// Fails with `LOADING` until the node serves clients.
+    /// Fails with `LOADING` until the node is ready to serve clients.
     fn check_serving(&self) -> Result<()>;
-    /// Whether the node reports itself as a replica.
+    /// Returns whether the node reports itself as a replica.
     fn is_replica(&self) -> bool;
     /// Logs a failed attempt to authenticate as `user`.
-    fn note_wrong_password(&mut self, session: &Session, user: &[u8]);
+    fn record_auth_failure(&mut self, session: &Session, user: &[u8]);
 }
 
-impl Login for Context<'_> {
+impl AuthContext for Context<'_> {
     fn config(&self) -> &Config {
         self.view().config()
     }
@@ -228,9 +230,9 @@ impl Login for Context<'_> {
         self.view().is_replica()
     }
 
-    fn note_wrong_password(&mut self, session: &Session, user: &[u8]) {
+    fn record_auth_failure(&mut self, session: &Session, user: &[u8]) {
         let (client, now) = (self.describe_client(session), self.view().log_time().0);
-        self.front.stats.acl_log.note_wrong_password(
+        self.front.stats.acl_log.record_wrong_password(
             self.front.env.config(),
             session,
             user,
@@ -247,11 +249,11 @@ fn auth(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalO
 /// Runs AUTH.
 pub(crate) fn authenticate(
     session: &mut Session,
-    node: &mut impl Login,
+    node: &mut impl AuthContext,
     argv: &[&[u8]],
 ) -> Result<Reply<'static>> {
     let outcome = match argv {
-        [_, _password] if needs_no_password(node) => Err(ReplyError::fixed(
+        [_, _password] if needs_no_password(node) => Err(ReplyError::from_static(
             "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
              configuration is correct?",
         )),
@@ -262,30 +264,32 @@ pub(crate) fn authenticate(
     outcome.map(|()| Reply::Ok)
 }
 
-/// Whether every new connection is `default` without a password, as far as the node knows.
-pub(crate) fn is_open(node: &impl Login) -> bool {
-    node.config().seems_open(node.users(), node.check_serving().is_ok())
+/// Returns whether new connections are logged in as `default` without a password, according to this
+/// node's state.
+pub(crate) fn allows_unauthenticated(node: &impl AuthContext) -> bool {
+    node.config().allows_unauthenticated(node.users(), node.check_serving().is_ok())
 }
 
-/// Whether any password will do for `default`. A node that is starting cannot say so yet.
-fn needs_no_password(node: &impl Login) -> bool {
+/// Returns whether `default` accepts any password. Returns `false` during startup, when this is not
+/// yet known.
+fn needs_no_password(node: &impl AuthContext) -> bool {
     node.users().default_user().needs_no_password() && node.check_serving().is_ok()
 }
 
-/// Compares passwords by their hashes, and without telling by time how much of one was right.
+/// Authenticates the session. Passwords are compared by hash and in constant time.
 fn log_in(
     session: &mut Session,
-    node: &mut impl Login,
+    node: &mut impl AuthContext,
     name: &[u8],
     password: &[u8],
 ) -> Result<()> {
-    let hash = hash_of_password(password);
+    let hash = hash_password(password);
     if let Err(loading) = node.check_serving() {
         if name != DEFAULT || !node.config().will_accept(&hash) {
             return Err(loading);
         }
     } else if !node.users().get(name).is_some_and(|user| user.accepts(&hash)) {
-        node.note_wrong_password(session, name);
+        node.record_auth_failure(session, name);
         return Err(WRONG_PASSWORD);
     }
     session.credential = Credential::new(hash, node.log_time());
@@ -295,8 +299,8 @@ fn log_in(
 }
 
 fn client_consistency(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let word = argv.get(2).map(|word| word.to_ascii_uppercase());
-    session.consistency = match word.as_deref() {
+    let arg = argv.get(2).map(|level| level.to_ascii_uppercase());
+    session.consistency = match arg.as_deref() {
         Some(b"LINEARIZABLE") => Consistency::Linearizable,
         Some(b"STALE") => Consistency::Stale,
         _ => return Err(ReplyError::SYNTAX).into(),
@@ -319,7 +323,7 @@ fn client_info(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> Lo
 }
 
 fn client_list(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    // The session of the caller is borrowed, so its line is added separately.
+    // The caller's own session is already borrowed, so its line is added separately.
     let others = node.front.clients.iter().filter_map(|client| client.session.try_borrow().ok());
     let mut lines: Vec<String> = others.map(|other| node.describe_client(&other)).collect();
     lines.push(node.describe_client(session));
@@ -327,54 +331,54 @@ fn client_list(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) ->
         line.strip_prefix("id=")?.split(' ').next().and_then(|id| id.parse().ok())
     };
     lines.sort_by_key(id_of);
-    let kept = wanted_clients(&argv[2..]).map(|wanted| {
-        let kept = lines.into_iter().filter(|line| match &wanted {
-            Wanted::All => true,
-            Wanted::Type(kind) => kind.has(is_subscriber(line)),
-            Wanted::Ids(ids) => id_of(line).is_some_and(|id| ids.contains(&id)),
+    let matching = parse_list_filter(&argv[2..]).map(|filter| {
+        let kept = lines.into_iter().filter(|line| match &filter {
+            ClientListFilter::All => true,
+            ClientListFilter::Type(kind) => kind.matches(is_subscriber(line)),
+            ClientListFilter::Ids(ids) => id_of(line).is_some_and(|id| ids.contains(&id)),
         });
         Reply::Verbatim(kept.collect::<String>().into_bytes().into())
     });
-    kept.into()
+    matching.into()
 }
 
-/// Whether a line of CLIENT LIST is that of a client with subscriptions.
+/// Returns whether a line of CLIENT LIST describes a client with subscriptions.
 fn is_subscriber(line: &str) -> bool {
     let flags = line.split(' ').find_map(|field| field.strip_prefix("flags="));
     flags.is_some_and(|flags| flags.contains('P'))
 }
 
-/// Which clients CLIENT LIST is asked for.
-enum Wanted {
+/// The filter of CLIENT LIST.
+enum ClientListFilter {
     All,
     Type(ClientType),
     Ids(Vec<i64>),
 }
 
-/// TYPE or ID.
-fn wanted_clients(filter: &[&[u8]]) -> Result<Wanted> {
-    let Some((kind, words)) = filter.split_first() else { return Ok(Wanted::All) };
-    match (kind.to_ascii_uppercase().as_slice(), words) {
-        (b"TYPE", [name]) => client_type(name).map(Wanted::Type),
+/// Parses the optional TYPE or ID filter.
+fn parse_list_filter(filter: &[&[u8]]) -> Result<ClientListFilter> {
+    let Some((kind, args)) = filter.split_first() else { return Ok(ClientListFilter::All) };
+    match (kind.to_ascii_uppercase().as_slice(), args) {
+        (b"TYPE", [name]) => parse_client_type(name).map(ClientListFilter::Type),
         (b"ID", [_, ..]) => {
-            let ids: Option<Vec<i64>> = words.iter().map(|word| parse_int(word)).collect();
-            ids.map(Wanted::Ids).ok_or(ReplyError::fixed("ERR Invalid client ID"))
+            let ids: Option<Vec<i64>> = args.iter().map(|arg| parse_int(arg)).collect();
+            ids.map(ClientListFilter::Ids).ok_or(ReplyError::from_static("ERR Invalid client ID"))
         }
         _ => Err(ReplyError::SYNTAX),
     }
 }
 
 fn client_no_evict(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    switch(argv).map(|is_on| session.no_evict = is_on).map(|()| Reply::Ok).into()
+    parse_on_off(argv).map(|is_on| session.no_evict = is_on).map(|()| Reply::Ok).into()
 }
 
 fn client_no_touch(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    switch(argv).map(|is_on| session.no_touch = is_on).map(|()| Reply::Ok).into()
+    parse_on_off(argv).map(|is_on| session.no_touch = is_on).map(|()| Reply::Ok).into()
 }
 
-/// ON or OFF, behind the subcommand.
-fn switch(argv: &[&[u8]]) -> Result<bool> {
-    match argv.get(2).map(|word| word.to_ascii_uppercase()).as_deref() {
+/// Parses the ON or OFF argument that follows the subcommand.
+fn parse_on_off(argv: &[&[u8]]) -> Result<bool> {
+    match argv.get(2).map(|arg| arg.to_ascii_uppercase()).as_deref() {
         Some(b"ON") => Ok(true),
         Some(b"OFF") => Ok(false),
         _ => Err(ReplyError::SYNTAX),
@@ -385,17 +389,17 @@ fn client_setinfo(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) ->
     let (Some(name), Some(value)) = (argv.get(2), argv.get(3)) else {
         return Err(ReplyError::SYNTAX).into();
     };
-    if !printable(value) {
+    if !is_printable(value) {
         let text =
             "ERR lib-name and lib-ver cannot contain spaces, newlines or special characters.";
-        return Err(ReplyError::fixed(text)).into();
+        return Err(ReplyError::from_static(text)).into();
     }
     match name.to_ascii_uppercase().as_slice() {
         b"LIB-NAME" => session.library = value.to_vec(),
         b"LIB-VER" => session.library_version = value.to_vec(),
         _ => {
             let text = [b"ERR Unrecognized option '", *name, b"'"].concat();
-            return Err(ReplyError::made(text)).into();
+            return Err(ReplyError::new(text)).into();
         }
     }
     LocalOutcome::Reply(Reply::Ok)
@@ -403,60 +407,60 @@ fn client_setinfo(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) ->
 
 fn client_setname(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let name = argv[2];
-    if !printable(name) {
+    if !is_printable(name) {
         return Err(UNPRINTABLE_NAME).into();
     }
     session.name = name.to_vec();
     LocalOutcome::Reply(Reply::Ok)
 }
 
-fn printable(word: &[u8]) -> bool {
-    word.iter().all(u8::is_ascii_graphic)
+fn is_printable(arg: &[u8]) -> bool {
+    arg.iter().all(u8::is_ascii_graphic)
 }
 
 fn hello(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    say_hello(session, node, argv).into()
+    run_hello(session, node, argv).into()
 }
 
 /// Runs HELLO.
-pub(crate) fn say_hello(
+pub(crate) fn run_hello(
     session: &mut Session,
-    node: &mut impl Login,
+    node: &mut impl AuthContext,
     argv: &[&[u8]],
 ) -> Result<Reply<'static>> {
     let mut protocol = session.protocol;
-    let mut words = argv.iter().skip(1);
-    if let Some(version) = words.next() {
+    let mut args = argv.iter().skip(1);
+    if let Some(version) = args.next() {
         protocol = match parse_int(version) {
             Some(2) => Protocol::Resp2,
             Some(3) => Protocol::Resp3,
-            Some(_) => return Err(ReplyError::fixed("NOPROTO unsupported protocol version")),
+            Some(_) => return Err(ReplyError::from_static("NOPROTO unsupported protocol version")),
             None => {
-                return Err(ReplyError::fixed(
+                return Err(ReplyError::from_static(
                     "ERR Protocol version is not an integer or out of range",
                 ));
             }
         };
     }
     let (mut name, mut login) = (None, None);
-    while let Some(option) = words.next() {
-        match (option.to_ascii_uppercase().as_slice(), words.next()) {
+    while let Some(option) = args.next() {
+        match (option.to_ascii_uppercase().as_slice(), args.next()) {
             (b"AUTH", Some(user)) => {
-                login = Some((user, words.next().ok_or_else(|| hello_option(option))?));
+                login = Some((user, args.next().ok_or_else(|| hello_syntax_error(option))?));
             }
-            (b"SETNAME", Some(word)) if printable(word) => name = Some(*word),
+            (b"SETNAME", Some(arg)) if is_printable(arg) => name = Some(*arg),
             (b"SETNAME", Some(_)) => return Err(UNPRINTABLE_NAME),
-            _ => return Err(hello_option(option)),
+            _ => return Err(hello_syntax_error(option)),
         }
     }
     if let Some((user, password)) = login {
         log_in(session, node, user, password)?;
     }
-    if !session.authenticated && !is_open(node) {
+    if !session.authenticated && !allows_unauthenticated(node) {
         if node.config().users.is_default_open() {
-            node.check_serving()?; // the start may still remove the password
+            node.check_serving()?; // the password may still be removed during startup
         }
-        return Err(ReplyError::fixed(
+        return Err(ReplyError::from_static(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> \
              option can be used to authenticate the client and select the RESP protocol version at the same time",
         ));
@@ -471,14 +475,14 @@ pub(crate) fn say_hello(
         (text("version"), text(steadfast_core::commands::REDIS_VERSION)),
         (text("proto"), Reply::Int(if protocol == Protocol::Resp3 { 3 } else { 2 })),
         (text("id"), Reply::Int(session.id as i64)),
-        (text("mode"), text(node.config().mode.name(session.ends.at_sentinel))),
+        (text("mode"), text(node.config().mode.name(session.endpoints.is_sentinel_port))),
         (text("role"), text(if node.is_replica() { "replica" } else { "master" })),
         (text("modules"), Reply::Array(Vec::new())),
     ]))
 }
 
-fn hello_option(option: &[u8]) -> ReplyError {
-    ReplyError::made([b"ERR Syntax error in HELLO option '", option, b"'"].concat())
+fn hello_syntax_error(option: &[u8]) -> ReplyError {
+    ReplyError::new([b"ERR Syntax error in HELLO option '", option, b"'"].concat())
 }
 
 fn quit(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -486,20 +490,22 @@ fn quit(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
 }
 
 fn reset(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    if session.monitors {
+    if session.is_monitor {
         node.set_monitor(session, false);
     }
     node.front.set_tracking(session, None);
-    session.reset(node.front.lifecycle.is_serving() && is_open(node), node.log_time());
+    session
+        .reset(node.front.lifecycle.is_serving() && allows_unauthenticated(node), node.log_time());
     LocalOutcome::Reply(Reply::status("RESET"))
 }
 
 fn select(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let mut count = node.machine().settings().databases();
     if !node.front.lifecycle.is_serving() {
-        count = count.max(node.config().shared_settings().databases()); // the log is not applied yet
+        // the log has not been applied yet
+        count = count.max(node.config().replicated_settings().databases());
     }
-    let selected = database(argv[1], count);
+    let selected = parse_database(argv[1], count);
     selected
         .map(|db| {
             session.db = db;
@@ -508,32 +514,36 @@ fn select(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Loca
         .into()
 }
 
-/// The database that a SELECT names, if there are `count` databases.
-fn database(word: &[u8], count: usize) -> Result<usize> {
-    match parse_int(word) {
+/// Parses the argument of SELECT. `count` is the number of databases.
+fn parse_database(arg: &[u8], count: usize) -> Result<usize> {
+    match parse_int(arg) {
         Some(db) if (0..count as i64).contains(&db) => Ok(db as usize),
-        Some(index) if i32::try_from(index).is_err() => Err(ReplyError::fixed(
+        Some(index) if i32::try_from(index).is_err() => Err(ReplyError::from_static(
             "ERR value is out of range, value must between -2147483648 and 2147483647",
         )),
-        Some(_) => Err(ReplyError::fixed("ERR DB index is out of range")),
+        Some(_) => Err(ReplyError::from_static("ERR DB index is out of range")),
         None => Err(ReplyError::NOT_AN_INTEGER),
     }
 }
 
-/// The arguments with which a queued command runs after its transaction. A SELECT that is out of range now must fail then, even if
-/// `databases` has been raised in between, because the commands after it have not run in that database.
+/// Returns the arguments to use when a queued command is run after its transaction.
+///
+/// An out-of-range SELECT is rewritten to `SELECT -1`, so that it still fails even if `databases`
+/// is raised in the meantime. It must fail because the commands that followed it did not run in
+/// that database.
 pub(crate) fn planned_select(argv: &[&[u8]], count: usize) -> Vec<Vec<u8>> {
     match selected_database(argv, DATABASES_MAX) {
         Some(db) if db >= count => vec![b"SELECT".to_vec(), b"-1".to_vec()],
-        _ => argv.iter().map(|word| word.to_vec()).collect(),
+        _ => argv.iter().map(|arg| arg.to_vec()).collect(),
     }
 }
 
-/// The database that a queued command will select when it runs; none if it selects none.
+/// Returns the database that a queued command will select, or `None` if the command is not a valid
+/// SELECT.
 pub(crate) fn selected_database(argv: &[&[u8]], count: usize) -> Option<usize> {
-    let [name, word] = argv else { return None };
+    let [name, arg] = argv else { return None };
     if !name.eq_ignore_ascii_case(b"SELECT") {
         return None;
     }
-    database(word, count).ok()
+    parse_database(arg, count).ok()
 }

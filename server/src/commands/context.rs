@@ -8,18 +8,19 @@ use crate::config::Config;
 use crate::frontend::Frontend;
 use crate::info::NodeView;
 use crate::ports::Reconfigure;
-use crate::replica::sandbox::LuaSurroundings;
-use crate::replica::{RdbSaves, Replica, Startup, Waits};
+use crate::replica::sandbox::LuaSandbox;
+use crate::replica::{DeferredCommands, RdbSaves, Replica, Startup};
 
-/// What a handler gets besides the session of its client. It cannot change the replicated state other than by proposing a request.
+/// The node state that a handler receives in addition to the client's session. A handler can change
+/// the replicated state only by proposing a request.
 pub struct Context<'a> {
     pub(crate) front: &'a mut Frontend,
     pub(crate) replica: &'a mut Replica,
     pub(crate) startup: &'a mut Startup,
     pub(crate) rdb_saves: &'a mut RdbSaves,
     pub(crate) listeners: &'a mut dyn Reconfigure,
-    pub(crate) waits: &'a Waits,
-    pub(crate) sandbox: &'a LuaSurroundings,
+    pub(crate) waits: &'a DeferredCommands,
+    pub(crate) sandbox: &'a LuaSandbox,
 }
 
 impl Context<'_> {
@@ -27,7 +28,7 @@ impl Context<'_> {
         NodeView {
             front: self.front,
             replica: self.replica,
-            waits: self.waits,
+            deferred_commands: self.waits,
             rdb_saves: self.rdb_saves,
             sandbox: self.sandbox,
         }
@@ -41,25 +42,26 @@ impl Context<'_> {
         self.replica.machine()
     }
 
-    /// What the Raft driver publishes.
+    /// Returns the status that the Raft driver publishes.
     pub(super) fn status(&self) -> &Status {
         self.replica.status()
     }
 
-    /// A client's line of CLIENT LIST.
+    /// Formats the CLIENT LIST line for a client.
     pub(super) fn describe_client(&self, session: &Session) -> String {
         self.front.describe_client(self.machine(), session)
     }
 
-    /// Begins or ends MONITOR for a session. A queued command may run after its connection has ended.
-    pub(super) fn set_monitor(&mut self, session: &Session, begins: bool) {
+    /// Starts or stops MONITOR for a session. Does nothing if the client is gone, because a queued
+    /// command may run after its connection has closed.
+    pub(super) fn set_monitor(&mut self, session: &Session, enabled: bool) {
         if let Some(client) = self.front.clients.get(session.id) {
-            self.front.stats.activity.monitor(client, begins);
+            self.front.stats.activity.set_monitor(client, enabled);
         }
     }
 
     /// Records that CONFIG REWRITE or ACL SAVE has written a file.
-    pub(super) fn note_file_saved(&mut self) {
-        self.startup.note_files_synchronized(self.replica, self.front, true);
+    pub(super) fn record_file_saved(&mut self) {
+        self.startup.record_files_synchronized(self.replica, self.front, true);
     }
 }

@@ -1,4 +1,5 @@
-//! DEBUG: the subcommands that the test suites of clients use. None of them changes replicated state or stops the node.
+//! The DEBUG subcommands that client test suites use. None of them changes replicated state or
+//! stops the node.
 
 use std::time::Duration;
 
@@ -11,41 +12,41 @@ use crate::client::session::Session;
 
 type Result<T> = core::result::Result<T, ReplyError>;
 
-const NOT_ALLOWED: ReplyError = ReplyError::fixed(
+const NOT_ALLOWED: ReplyError = ReplyError::from_static(
     "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it from a local connection, \
      otherwise you need to set this option in the configuration file, and then restart the server.",
 );
 
-/// The type byte, the RDB version and the checksum around a value in a DUMP payload.
+/// The overhead of a DUMP payload: the type byte, the RDB version and the checksum.
 const DUMP_FRAME_BYTES: usize = 11;
 
 const HELP: [&str; 17] = [
     "DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "ERROR <string>",
-    "    Return an error reply with <string> as its message.",
+    "    Fail with the error text <string>.",
     "LOG <message>",
-    "    Write <message> to the server log.",
+    "    Log <message> as a warning on this node.",
     "OBJECT <key>",
-    "    Show the encoding, serialized length and idle time of <key>, as this node has applied it.",
+    "    Show the encoding, serialized length and idle time of <key> on this node.",
     "PROTOCOL <type>",
-    "    Reply with a test value of the given RESP3 type.",
+    "    Return a sample value of the RESP3 type <type>.",
     "RELOAD",
-    "    Has no effect: the data are already on disk.",
+    "    No effect, because the data is already on disk.",
     "SLEEP <seconds>",
-    "    Stop serving this node's clients for <seconds>. Decimals are allowed.",
+    "    Block this node's event loop for <seconds>, which may be fractional.",
     "DICT-RESIZING, PAUSE-CRON, QUICKLIST-PACKED-THRESHOLD, SET-ACTIVE-EXPIRE <value>",
-    "    Have no effect.",
+    "    Accepted for compatibility and ignored.",
     "HELP",
-    "    Print this help.",
+    "    Show this list of subcommands.",
 ];
 
 pub(super) fn debug(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    if !node.config().mode.debug_command.admits(session.ends.client.is_local()) {
+    if !node.config().mode.debug_command.allows(session.endpoints.client.is_local()) {
         return Err(NOT_ALLOWED).into();
     }
     let [_, name, arguments @ ..] = argv else { return Err(ReplyError::SYNTAX).into() };
     match (&*name.to_ascii_uppercase(), arguments) {
-        (b"ERROR", [text]) => Err(ReplyError::made(one_line(text))),
+        (b"ERROR", [text]) => Err(ReplyError::new(one_line(text))),
         (b"HELP", []) => Ok(Reply::Array(HELP.map(Reply::status).into())),
         (b"LOG", [text]) => {
             tracing::warn!("DEBUG LOG: {}", one_line(text));
@@ -54,7 +55,7 @@ pub(super) fn debug(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]
         (b"OBJECT", [key, ..]) => object(node, session.db, key),
         (b"PROTOCOL", [kind]) => protocol(session, kind),
         (b"SLEEP", [seconds]) => {
-            // Redis takes anything that is no number for zero.
+            // Redis treats an invalid number as zero.
             let seconds = one_line(seconds).parse().unwrap_or(0.0);
             node.front
                 .env
@@ -67,7 +68,7 @@ pub(super) fn debug(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]
             b"DICT-RESIZING" | b"PAUSE-CRON" | b"QUICKLIST-PACKED-THRESHOLD" | b"SET-ACTIVE-EXPIRE",
             [_],
         ) => Ok(Reply::Ok),
-        _ => Err(ReplyError::made(format!(
+        _ => Err(ReplyError::new(format!(
             "ERR unknown subcommand or wrong number of arguments for '{:.128}'. Try DEBUG HELP.",
             one_line(name)
         ))),
@@ -86,7 +87,7 @@ fn object(node: &Context<'_>, db: usize, key: &[u8]) -> Result<Reply<'static>> {
         ReadOutcome::AwaitStamp(_) => Reply::Nil,
     };
     let Reply::Bulk(encoding) = read(&[b"OBJECT", b"ENCODING", key]) else {
-        return Err(ReplyError::fixed("ERR no such key"));
+        return Err(ReplyError::from_static("ERR no such key"));
     };
     let idle = if let Reply::Int(idle) = read(&[b"OBJECT", b"IDLETIME", key]) { idle } else { 0 };
     let length = match read(&[b"DUMP", key]) {
@@ -103,7 +104,7 @@ fn object(node: &Context<'_>, db: usize, key: &[u8]) -> Result<Reply<'static>> {
     Ok(Reply::Status(text.into_bytes().into()))
 }
 
-/// The values are those of Redis, because tests compare them.
+/// Returns the same values as Redis, because client tests compare them.
 fn protocol(session: &Session, kind: &[u8]) -> Result<Reply<'static>> {
     let text = |text: &'static str| Reply::bulk(text.as_bytes());
     let numbers = || (0..3).map(Reply::Int).collect();
@@ -122,12 +123,14 @@ fn protocol(session: &Session, kind: &[u8]) -> Result<Reply<'static>> {
             text("Some real reply following the push reply"),
             Reply::Push(vec![text("server-cpu-usage"), Reply::Int(42)]),
         ]),
-        b"push" => return Err(ReplyError::fixed("ERR RESP2 is not supported by this command")),
+        b"push" => {
+            return Err(ReplyError::from_static("ERR RESP2 is not supported by this command"));
+        }
         b"verbatim" => Reply::Verbatim(b"This is a verbatim\nstring".as_slice().into()),
         b"true" => Reply::Bool(true),
         b"false" => Reply::Bool(false),
         _ => {
-            return Err(ReplyError::fixed(
+            return Err(ReplyError::from_static(
                 "ERR Wrong protocol type name. Please use one of the following: \
                  string|integer|double|bignum|null|array|set|map|attrib|push|verbatim|true|false",
             ));

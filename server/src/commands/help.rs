@@ -1,4 +1,4 @@
-//! HELP of the containers that this node's table has: it is made from both tables.
+//! The HELP subcommand of node-local containers. Its text is generated from both command tables.
 
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands;
@@ -8,7 +8,7 @@ use super::LocalHandler::{self, Plain};
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 
-/// `CONTAINER|HELP`, for the table of its family.
+/// Returns the table entry for `CONTAINER|HELP`.
 pub(super) const fn help(name: &'static str, since: &'static str) -> CommandSpec<LocalHandler> {
     CommandSpec {
         name,
@@ -16,16 +16,16 @@ pub(super) const fn help(name: &'static str, since: &'static str) -> CommandSpec
         keys: Keys::None,
         flags: flags!(STALE),
         categories: categories!(),
-        handler: Plain(answer),
+        handler: Plain(help_reply),
 
-        summary: "Returns helpful text about the different subcommands.",
+        summary: "Lists the subcommands and describes each one.",
         syntax: "",
         since,
         complexity: "O(1)",
     }
 }
 
-fn answer(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+fn help_reply(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let container = argv[0];
     let name = String::from_utf8_lossy(container).to_ascii_uppercase();
     let mut lines =

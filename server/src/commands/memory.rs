@@ -1,23 +1,25 @@
-//! MEMORY, but for what it says of a key (`core/src/commands/server/memory.rs`); LOLWUT; DEBUG (`debug.rs`); and MODULE, of which there are
-//! none. Table first; handlers below in the same order.
+//! MEMORY, LOLWUT and MODULE, plus the table entry for DEBUG, which is implemented in `debug.rs`.
+//! MEMORY USAGE is in `core/src/commands/server/memory.rs`. Modules are not supported.
 
 use steadfast_core::base::reply::Reply;
-use steadfast_core::spec::{Arity, CommandSpec, Family, Flags, Group, Keys, categories, flags};
+use steadfast_core::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
+};
 
 use super::LocalHandler::{self, Plain};
 use super::debug::debug;
 use super::help::help;
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
-use crate::info::Memory;
+use crate::info::MemoryInfo;
 
-type Run = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
+type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn command(
     name: &'static str,
     arity: Arity,
     flags: Flags,
-    run: Run,
+    handler: HandlerFn,
     (summary, syntax, since): (&'static str, &'static str, &'static str),
 ) -> CommandSpec<LocalHandler> {
     CommandSpec {
@@ -26,7 +28,7 @@ const fn command(
         keys: Keys::None,
         flags,
         categories: categories!(),
-        handler: Plain(run),
+        handler: Plain(handler),
         summary,
         syntax,
         since,
@@ -34,19 +36,15 @@ const fn command(
     }
 }
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Server,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Server,
     commands: &[
         command(
             "DEBUG",
             Arity::AtLeast(2),
             flags!(ADMIN | STALE),
             debug,
-            (
-                "A container for debugging commands; it needs `enable-debug-command`.",
-                "subcommand",
-                "1.0.0",
-            ),
+            ("Runs a testing subcommand. Requires `enable-debug-command`.", "subcommand", "1.0.0"),
         ),
         CommandSpec {
             categories: categories!(READ),
@@ -55,7 +53,11 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
                 Arity::AtLeast(1),
                 flags!(FAST | STALE),
                 lolwut,
-                ("Displays the version that this server is like.", "[VERSION version]", "5.0.0"),
+                (
+                    "Returns the Redis version that this server is compatible with.",
+                    "[VERSION version]",
+                    "5.0.0",
+                ),
             )
         },
         command(
@@ -63,7 +65,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Arity::Exactly(2),
             Flags::STALE,
             doctor,
-            ("Outputs a memory problems report.", "", "4.0.0"),
+            ("Checks this node's memory usage and describes any problems.", "", "4.0.0"),
         )
         .with(flags!(NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL)),
         help("MEMORY|HELP", "4.0.0"),
@@ -72,7 +74,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Arity::Exactly(2),
             Flags::STALE,
             malloc_stats,
-            ("Returns the allocator statistics.", "", "4.0.0"),
+            ("Reports that allocator statistics are not available.", "", "4.0.0"),
         )
         .with(flags!(NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL)),
         command(
@@ -80,7 +82,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Arity::Exactly(2),
             Flags::STALE,
             purge,
-            ("Asks the allocator to release memory.", "", "4.0.0"),
+            ("Returns free memory pages to the operating system.", "", "4.0.0"),
         )
         .with(flags!(REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED)),
         command(
@@ -88,7 +90,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Arity::Exactly(2),
             Flags::STALE,
             stats,
-            ("Returns details about memory usage.", "", "4.0.0"),
+            ("Breaks down this node's memory usage by purpose.", "", "4.0.0"),
         )
         .with(flags!(NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL)),
         help("MODULE|HELP", "5.0.0"),
@@ -97,21 +99,23 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Arity::Exactly(2),
             Flags::ADMIN,
             modules,
-            ("Returns all loaded modules: there are none.", "", "4.0.0"),
+            ("Returns an empty list, because modules are not supported.", "", "4.0.0"),
         )
         .with(Flags::NONDETERMINISTIC_ORDER),
     ],
 };
 
-/// Below this the doctor has nothing to say, in bytes.
-const LITTLE_MEMORY: u64 = 5 << 20;
-const LITTLE: &str = "Hi Sam, this instance is empty or is using very little memory, my issues detector can't be used in these conditions. Please, leave for your mission on Earth and fill it with some data. The new Sam and I will be back to our programming as soon as I finished rebooting.\n";
-const HEALTHY: &str = "Hi Sam, I can't find any memory issue in your instance. I can only account for what occurs on this base.\n";
-const ISSUES: &str = "Sam, I detected a few issues in this Redis instance memory implants:\n\n";
-/// Where a finding begins: by what factor more was taken than now, and more is taken than is used; and bytes of a client.
-const PEAK_MUCH: f64 = 1.5;
-const FRAGMENTED_MUCH: f64 = 1.4;
-const CLIENT_BYTES_MUCH: u64 = 200 << 10;
+/// MEMORY DOCTOR reports no findings below this many bytes of used memory.
+const DOCTOR_MIN_BYTES: u64 = 5 << 20;
+const TOO_LITTLE_DATA_REPORT: &str = "This node uses too little memory for a meaningful analysis. Try again when it holds more \
+     data.\n";
+const HEALTHY_REPORT: &str = "No memory problems were found on this node.\n";
+const ISSUES_HEADER: &str = "The following memory problems were found on this node:\n\n";
+/// The thresholds of MEMORY DOCTOR: the ratio of peak to used memory, the ratio of resident to used
+/// memory, and the average buffer size per client.
+const PEAK_RATIO_THRESHOLD: f64 = 1.5;
+const FRAGMENTATION_THRESHOLD: f64 = 1.4;
+const CLIENT_BYTES_THRESHOLD: u64 = 200 << 10;
 
 fn lolwut(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let text = format!("Redis ver. {}\n", steadfast_core::commands::REDIS_VERSION);
@@ -119,36 +123,39 @@ fn lolwut(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
 }
 
 fn doctor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let memory = Memory::of(node.view(), Some(&*session), &node.front.env.process().usage());
+    let memory = MemoryInfo::of(node.view(), Some(&*session), &node.front.env.process().usage());
     let clients = node.front.clients.count().max(1) as u64;
     let findings = [
         (
-            memory.peak as f64 / memory.used.max(1) as f64 > PEAK_MUCH,
-            " * Peak memory: In the past this instance used more than 150% the memory that is currently using. What was freed is given back to \
-             the system little by little; MEMORY PURGE does so at once.\n\n",
+            memory.peak as f64 / memory.used.max(1) as f64 > PEAK_RATIO_THRESHOLD,
+            " * High peak: Memory usage was once more than 1.5 times its current level. Freed \
+             memory is returned to the system gradually. Run MEMORY PURGE to return it now.\n\n",
         ),
         (
-            memory.fragmentation() > FRAGMENTED_MUCH,
-            " * High total RSS: This instance has a memory fragmentation and RSS overhead greater than 1.4. MEMORY PURGE gives free pages back; a \
-             restart writes everything anew.\n\n",
+            memory.fragmentation() > FRAGMENTATION_THRESHOLD,
+            " * Fragmentation: The resident size of the process is more than 1.4 times the memory \
+             in use. MEMORY PURGE releases free pages, and a restart removes the \
+             fragmentation.\n\n",
         ),
         (
-            memory.clients / clients > CLIENT_BYTES_MUCH,
-            " * Big client buffers: The clients of this instance have more than 200K of buffers each on average. They may send large commands, or \
-             not take their replies: CLIENT LIST tells which.\n\n",
+            memory.clients / clients > CLIENT_BYTES_THRESHOLD,
+            " * Large client buffers: Buffers average more than 200 KiB per client. Clients may \
+             be sending large commands or not reading their replies. Use CLIENT LIST to find \
+             them.\n\n",
         ),
     ];
-    let found: String =
-        findings.iter().filter(|(is_so, _)| *is_so).map(|(_, text)| *text).collect();
+    let issues: String =
+        findings.iter().filter(|(applies, _)| *applies).map(|(_, text)| *text).collect();
     let text = match () {
-        () if memory.used < LITTLE_MEMORY => LITTLE.to_owned(),
-        () if found.is_empty() => HEALTHY.to_owned(),
-        () => [ISSUES, &found, "I'm here to keep you safe, Sam. I want to help you.\n"].concat(),
+        () if memory.used < DOCTOR_MIN_BYTES => TOO_LITTLE_DATA_REPORT.to_owned(),
+        () if issues.is_empty() => HEALTHY_REPORT.to_owned(),
+        () => [ISSUES_HEADER, &issues, "Run MEMORY STATS for details.\n"].concat(),
     };
     LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
 }
 
-/// The C library's allocator tells nothing that would help anybody here; Redis says the same with it.
+/// The C library's allocator has no useful statistics. Redis gives the same reply when it uses that
+/// allocator.
 fn malloc_stats(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::bulk(b"Stats not supported for the current allocator"))
 }
@@ -159,7 +166,7 @@ fn purge(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
 }
 
 fn stats(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let memory = Memory::of(node.view(), Some(&*session), &node.front.env.process().usage());
+    let memory = MemoryInfo::of(node.view(), Some(&*session), &node.front.env.process().usage());
     let name = |name: &'static str| Reply::bulk(name.as_bytes());
     let int = |number: u64| Reply::Int(number as i64);
     let percent = |part: u64, whole: u64| Reply::Double(part as f64 * 100.0 / whole.max(1) as f64);
@@ -211,7 +218,7 @@ fn stats(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
     LocalOutcome::Reply(Reply::Map(fields))
 }
 
-/// Clients and tools ask before they use what a module brings.
+/// Returns an empty list. Clients and tools call MODULE LIST before they use module commands.
 fn modules(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     LocalOutcome::Reply(Reply::Array(Vec::new()))
 }

@@ -1,5 +1,8 @@
-//! Node-local commands: answered by the node that the client is connected to, never logged, never called from scripts.
-//! The same kind of table as the core's; `COMMAND` lists both.
+//! Node-local commands, which are handled by the node that the client is connected to. They are
+//! never written to the log verbatim, and scripts cannot call them. Their table has the same format
+//! as the core command table, and `COMMAND` lists both.
+//!
+//! Each file has its command table first, followed by the handlers in the same order.
 
 mod acl;
 mod admin;
@@ -20,12 +23,13 @@ mod sentinel;
 mod tracking;
 mod wait;
 
-use steadfast_core::acl::Asked;
+use steadfast_core::acl::AclRequest;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands;
 use steadfast_core::spec::{
-    Arity, CommandSpec, Family, Flags, Group, KeyFlags, Keys, Table, categories, flags,
+    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, KeyFlags, Keys, Table, categories,
+    flags,
 };
 use steadfast_core::txn::Handler;
 
@@ -34,20 +38,21 @@ pub(crate) use cluster::check_enabled;
 pub use command::docs as command_docs;
 pub(crate) use config::config_change;
 pub(crate) use connection::{
-    Login, authenticate, is_open, planned_select, say_hello, selected_database,
+    AuthContext, allows_unauthenticated, authenticate, planned_select, run_hello, selected_database,
 };
 pub use context::Context;
 
 use crate::client::session::Session;
 use crate::config::Config;
-use crate::replica::wait::Awaited;
+use crate::replica::wait::DeferredCommand;
 
-/// What runs a node-local command.
+/// How a node-local command is run.
 #[derive(Clone, Copy, Debug)]
 pub enum LocalHandler {
-    /// A function of session and node.
+    /// A function that computes the reply immediately.
     Plain(fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome),
-    /// MULTI. The event loop runs this variant and the following ones itself (`event_loop/local.rs`).
+    /// MULTI. The event loop handles this variant and the following ones itself
+    /// (`event_loop/local.rs`).
     Multi,
     /// EXEC
     Exec,
@@ -55,25 +60,26 @@ pub enum LocalHandler {
     Discard,
     /// WATCH
     Watch,
-    /// CLIENT UNBLOCK, which the state answers
+    /// CLIENT UNBLOCK, which the state machine executes.
     Unblock,
-    /// What the state answers, asked in the log in other words: the function makes them.
-    Logged(InLog),
-    /// SYNC, which is answered by a dump of the state
+    /// The function rewrites the command into an internal form, which is then proposed to the log
+    /// and applied.
+    Logged(RewriteFn),
+    /// SYNC, which replies with a dump of the state.
     Dump,
-    /// What is answered once something has come about: the function says what.
-    Await(fn(&[&[u8]]) -> Result<Awaited, ReplyError>),
+    /// The reply is deferred until an event occurs. The function returns the event to wait for.
+    Await(fn(&[&[u8]]) -> Result<DeferredCommand, ReplyError>),
 }
 
-/// The words in which the state is asked for what a command says.
-pub type InLog = fn(&Config, &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError>;
+/// Rewrites a client's command into the arguments that are written to the log.
+pub type RewriteFn = fn(&Config, &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError>;
 
-/// What a node-local command answers.
+/// The result of a node-local command.
 #[derive(Debug)]
 pub enum LocalOutcome {
-    /// The reply.
+    /// Send this reply.
     Reply(Reply<'static>),
-    /// The reply, if there is one, after which the connection closes.
+    /// Send the reply, if any, and then close the connection.
     Close(Option<Reply<'static>>),
 }
 
@@ -83,8 +89,8 @@ impl From<Result<Reply<'static>, ReplyError>> for LocalOutcome {
     }
 }
 
-/// Every family of this table.
-pub const FAMILIES: &[Family<LocalHandler>] = &[
+/// All families of node-local commands.
+pub const FAMILIES: &[CommandFamily<LocalHandler>] = &[
     connection::FAMILY,
     clients::FAMILY,
     tracking::FAMILY,
@@ -101,7 +107,7 @@ pub const FAMILIES: &[Family<LocalHandler>] = &[
     sentinel::FAMILY,
 ];
 
-/// The commands of all families.
+/// The lookup table of node-local commands.
 pub(crate) static TABLE: Table<LocalHandler> = Table::new(FAMILIES);
 
 const fn transaction(
@@ -125,36 +131,36 @@ const fn transaction(
     }
 }
 
-const TRANSACTIONS: Family<LocalHandler> = Family {
-    group: Group::Transactions,
+const TRANSACTIONS: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Transactions,
     commands: &[
         transaction(
             "DISCARD",
             Arity::Exactly(1),
             flags!(FAST | STALE),
             LocalHandler::Discard,
-            ("Discards a transaction.", "", "2.0.0"),
+            ("Drops the queued commands and leaves the transaction.", "", "2.0.0"),
         ),
         transaction(
             "EXEC",
             Arity::Exactly(1),
             flags!(CHANGES_USERS | SKIP_SLOWLOG),
             LocalHandler::Exec,
-            ("Executes all commands in a transaction.", "", "1.2.0"),
+            ("Atomically runs all commands queued since MULTI.", "", "1.2.0"),
         ),
         transaction(
             "MULTI",
             Arity::Exactly(1),
             flags!(FAST | STALE),
             LocalHandler::Multi,
-            ("Starts a transaction.", "", "1.2.0"),
+            ("Begins queuing commands for EXEC.", "", "1.2.0"),
         ),
         transaction(
             "UNWATCH",
             Arity::Exactly(1),
             flags!(FAST | STALE),
             LocalHandler::Plain(unwatch),
-            ("Forgets about watched keys of a transaction.", "", "2.2.0"),
+            ("Stops watching all keys.", "", "2.2.0"),
         ),
         CommandSpec {
             name: "WATCH",
@@ -163,33 +169,34 @@ const TRANSACTIONS: Family<LocalHandler> = Family {
             flags: flags!(FAST),
             categories: categories!(TRANSACTION),
             handler: LocalHandler::Watch,
-            summary: "Monitors changes to keys to determine the execution of a transaction.",
+            summary: "Makes the next EXEC abort if any of the given keys changes first.",
             syntax: "key [key ...]",
             since: "2.2.0",
-            complexity: "O(1) for every key",
+            complexity: "O(1) per key",
         },
     ],
 };
 
-/// Queued or not, it drops the preconditions; EXEC has taken its own by then.
+/// Clears the watched keys. A queued UNWATCH does not affect its transaction, because EXEC has
+/// already taken the keys.
 fn unwatch(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     session.unwatch();
     LocalOutcome::Reply(Reply::Ok)
 }
 
-/// A command found in one of the two tables.
+/// A command from either the core table or the node-local table.
 #[derive(Clone, Copy)]
-pub(crate) enum Found {
+pub(crate) enum ResolvedCommand {
     Core(&'static CommandSpec<Handler>),
     Local(&'static CommandSpec<LocalHandler>),
 }
 
-impl Found {
-    /// As ACL rules look at it.
-    pub(crate) fn asked<'a>(self, argv: &'a [&'a [u8]]) -> Asked<'a> {
+impl ResolvedCommand {
+    /// Returns the request to check against ACL rules.
+    pub(crate) fn acl_request<'a>(self, argv: &'a [&'a [u8]]) -> AclRequest<'a> {
         match self {
-            Self::Core(spec) => Asked::new(spec, argv),
-            Self::Local(spec) => Asked::new(spec, argv),
+            Self::Core(spec) => AclRequest::new(spec, argv),
+            Self::Local(spec) => AclRequest::new(spec, argv),
         }
     }
 
@@ -215,23 +222,25 @@ impl Found {
     }
 }
 
-/// The command in one of the two tables, its arity checked; else Redis's own error text.
+/// Looks up a command in both tables and checks its arity. Fails with Redis's error text.
 #[inline]
-pub(crate) fn find(argv: &[&[u8]]) -> Result<Found, ReplyError> {
-    // The core's table is an index and has the commands that come most often: it is asked first. No name is in both.
+pub(crate) fn find(argv: &[&[u8]]) -> Result<ResolvedCommand, ReplyError> {
+    // Try the core table first, because it is indexed and has the most frequent commands. No name
+    // is in both tables.
     commands::TABLE
         .resolve_top_level(argv)
-        .map_or_else(|| find_other(argv), |found| found.map(Found::Core))
+        .map_or_else(|| find_slow_path(argv), |found| found.map(ResolvedCommand::Core))
 }
 
-fn find_other(argv: &[&[u8]]) -> Result<Found, ReplyError> {
+fn find_slow_path(argv: &[&[u8]]) -> Result<ResolvedCommand, ReplyError> {
     match find_local(argv) {
-        Some(found) => found.map(Found::Local),
-        None => commands::resolve(argv).map(Found::Core),
+        Some(found) => found.map(ResolvedCommand::Local),
+        None => commands::resolve(argv).map(ResolvedCommand::Core),
     }
 }
 
-/// The node-local command of an argv, arity checked; none if the name is not in this table.
+/// Looks up a node-local command and checks its arity. Returns `None` if the command is not
+/// node-local.
 fn find_local(argv: &[&[u8]]) -> Option<Result<&'static CommandSpec<LocalHandler>, ReplyError>> {
     let name = argv.first()?;
     let is_container = TABLE.is_container(name);
@@ -245,7 +254,7 @@ fn find_local(argv: &[&[u8]]) -> Option<Result<&'static CommandSpec<LocalHandler
     }
 }
 
-/// The name in one of the two tables that an argv begins with, whether the rest fits or not.
+/// Returns the canonical name of the command in `argv`, even if its arguments are invalid.
 pub(crate) fn known_name(argv: &[&[u8]]) -> Option<&'static str> {
     let core = commands::TABLE.identify(argv).map(|spec| spec.name);
     core.or_else(|| TABLE.identify(argv).map(|spec| spec.name))
@@ -256,9 +265,8 @@ mod tests {
     use super::*;
     use steadfast_core::spec::local_commands;
 
-    /// Names are upper case, sorted in their family, and in one table only.
     #[test]
-    fn table_laws() {
+    fn names_are_upper_case_sorted_and_unique() {
         for family in FAMILIES {
             let names: Vec<&str> = family.commands.iter().map(|spec| spec.name).collect();
             assert!(names.is_sorted(), "{names:?}");
@@ -266,7 +274,7 @@ mod tests {
                 assert_eq!(spec.name, spec.name.to_ascii_uppercase());
                 assert!(
                     commands::lookup(spec.name.as_bytes()).is_none(),
-                    "{} is the core's",
+                    "{} is also in the core table",
                     spec.name
                 );
                 assert!(!spec.summary.is_empty(), "{}", spec.name);
@@ -274,12 +282,13 @@ mod tests {
         }
     }
 
-    /// The core knows the names of all of them, and no other name, to tell scripts that they may not.
+    /// The core needs the exact list of names to reject these commands in scripts.
     #[test]
-    fn the_core_knows_their_names() {
+    fn core_lists_all_local_commands() {
         let specs = FAMILIES.iter().flat_map(|family| family.commands);
-        let mut names: Vec<&str> =
-            specs.map(|spec| spec.name.split('|').next().expect("split answers one")).collect();
+        let mut names: Vec<&str> = specs
+            .map(|spec| spec.name.split('|').next().expect("split always yields at least one part"))
+            .collect();
         names.sort_unstable();
         names.dedup();
         assert_eq!(names, local_commands::LOCAL.iter().map(|(name, _)| *name).collect::<Vec<_>>());
@@ -288,29 +297,29 @@ mod tests {
         }
     }
 
-    /// An unknown subcommand is answered with the advice to try HELP: there is one in every container.
+    /// The error for an unknown subcommand suggests HELP, so every container must have it.
     #[test]
     fn containers_have_help() {
-        let own = FAMILIES.iter().flat_map(|family| family.commands).map(|spec| spec.name);
+        let local = FAMILIES.iter().flat_map(|family| family.commands).map(|spec| spec.name);
         let core = commands::FAMILIES.iter().flat_map(|family| family.commands);
-        let all = own.chain(core.map(|spec| spec.name));
+        let all = local.chain(core.map(|spec| spec.name));
         for (container, _) in all.filter_map(|name| name.split_once('|')) {
             assert!(find(&[container.as_bytes(), b"help"]).is_ok(), "{container}");
         }
     }
 
-    /// Containers resolve to their subcommands, in any case.
     #[test]
-    fn subcommands_are_found() {
+    fn subcommands_resolve_case_insensitively() {
         let found = |argv: &[&str]| {
-            let argv: Vec<&[u8]> = argv.iter().map(|word| word.as_bytes()).collect();
+            let argv: Vec<&[u8]> = argv.iter().map(|arg| arg.as_bytes()).collect();
             find_local(&argv)
                 .map(|found| found.map(|spec| spec.name).map_err(|e| e.text().to_vec()))
         };
         assert_eq!(found(&["config", "get", "x"]), Some(Ok("CONFIG|GET")));
         assert_eq!(found(&["COMMAND"]), Some(Ok("COMMAND")));
         assert_eq!(found(&["get", "k"]), None);
-        let unknown = found(&["CLIENT", "nope"]).and_then(Result::err).expect("it is unknown");
+        let unknown =
+            found(&["CLIENT", "nope"]).and_then(Result::err).expect("the subcommand is unknown");
         assert!(unknown.starts_with(b"ERR unknown subcommand 'nope'. Try CLIENT HELP."));
         assert!(found(&["CONFIG", "GET"]).is_some_and(|found| found.is_err()));
     }

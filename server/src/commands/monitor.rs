@@ -1,23 +1,25 @@
-//! MONITOR, SLOWLOG and LATENCY: what this node does, and what takes long. Table first; handlers below in the same order.
+//! MONITOR, SLOWLOG and LATENCY, which report this node's commands and slow operations.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
+use steadfast_core::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
+};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{Context, LocalOutcome};
 use crate::client::login::PastLogin;
 use crate::client::session::Session;
-use crate::stats::CommandFigures;
+use crate::stats::CommandStats;
 
-type Run = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
+type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn command(
     name: &'static str,
     arity: Arity,
-    run: Run,
+    handler: HandlerFn,
     (summary, syntax, since): (&'static str, &'static str, &'static str),
 ) -> CommandSpec<LocalHandler> {
     let flags = flags!(ADMIN | STALE);
@@ -27,29 +29,29 @@ const fn command(
         keys: Keys::None,
         flags,
         categories: categories!(),
-        handler: Plain(run),
+        handler: Plain(handler),
         summary,
         syntax,
         since,
-        complexity: "O(N) where N is what is told",
+        complexity: "O(N) in the size of the reply",
     }
 }
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Server,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Server,
     commands: &[
         command(
             "LATENCY|DOCTOR",
             Arity::Exactly(2),
             latency_doctor,
-            ("Returns a human-readable latency analysis report.", "", "2.8.13"),
+            ("Summarizes this node's latency spikes in plain text.", "", "2.8.13"),
         )
         .with(flags!(NONDETERMINISTIC | REQUEST_ALL_NODES | RESPONSE_SPECIAL)),
         command(
             "LATENCY|GRAPH",
             Arity::Exactly(3),
             latency_graph,
-            ("Returns a latency graph for an event.", "event", "2.8.13"),
+            ("Draws an event's recent latency spikes as a text chart.", "event", "2.8.13"),
         )
         .with(flags!(NONDETERMINISTIC | REQUEST_ALL_NODES | RESPONSE_SPECIAL)),
         help("LATENCY|HELP", "2.8.13"),
@@ -58,7 +60,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             Arity::AtLeast(2),
             latency_histogram,
             (
-                "Returns the cumulative distribution of latencies of a subset or all commands.",
+                "Returns a latency histogram for each given command, or for every command that \
+                 has run.",
                 "[command [command ...]]",
                 "7.0.0",
             ),
@@ -68,34 +71,43 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             "LATENCY|HISTORY",
             Arity::Exactly(3),
             latency_history,
-            ("Returns timestamp-latency samples for an event.", "event", "2.8.13"),
+            ("Lists the time and duration of an event's recent latency spikes.", "event", "2.8.13"),
         )
         .with(flags!(NONDETERMINISTIC | REQUEST_ALL_NODES | RESPONSE_SPECIAL)),
         command(
             "LATENCY|LATEST",
             Arity::Exactly(2),
             latency_latest,
-            ("Returns the latest latency samples for all events.", "", "2.8.13"),
+            ("Lists the most recent and the worst latency spike of each event.", "", "2.8.13"),
         )
         .with(flags!(NONDETERMINISTIC | REQUEST_ALL_NODES | RESPONSE_SPECIAL)),
         command(
             "LATENCY|RESET",
             Arity::AtLeast(2),
             latency_reset,
-            ("Resets the latency data for one or more events.", "[event [event ...]]", "2.8.13"),
+            (
+                "Deletes the recorded spikes of the given events, or of all events.",
+                "[event [event ...]]",
+                "2.8.13",
+            ),
         )
         .with(flags!(REQUEST_ALL_NODES | RESPONSE_AGG_SUM)),
         command(
             "MONITOR",
             Arity::Exactly(1),
             monitor,
-            ("Listens for all requests received by this node in real-time.", "", "1.0.0"),
+            ("Streams a live feed of every command that this node receives.", "", "1.0.0"),
         ),
         command(
             "SLOWLOG|GET",
             Arity::AtLeast(2),
             slowlog_get,
-            ("Returns the slow log's entries.", "[count]", "2.2.12"),
+            (
+                "Lists the most recent slow commands. The default count is 10, and -1 lists all \
+                 of them.",
+                "[count]",
+                "2.2.12",
+            ),
         )
         .with(flags!(REQUEST_ALL_NODES | NONDETERMINISTIC)),
         help("SLOWLOG|HELP", "6.2.0"),
@@ -103,21 +115,21 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             "SLOWLOG|LEN",
             Arity::Exactly(2),
             slowlog_len,
-            ("Returns the number of entries in the slow log.", "", "2.2.12"),
+            ("Counts the commands recorded as slow.", "", "2.2.12"),
         )
         .with(flags!(REQUEST_ALL_NODES | RESPONSE_AGG_SUM | NONDETERMINISTIC)),
         command(
             "SLOWLOG|RESET",
             Arity::Exactly(2),
             slowlog_reset,
-            ("Clears all entries from the slow log.", "", "2.2.12"),
+            ("Empties the slow log.", "", "2.2.12"),
         )
         .with(flags!(REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED)),
     ],
 };
 
-/// Slow commands that are told unless more are asked for.
-const SLOW_TOLD: usize = 10;
+/// Default number of entries that SLOWLOG GET returns.
+const DEFAULT_SLOWLOG_COUNT: usize = 10;
 
 fn int(number: u64) -> Reply<'static> {
     Reply::Int(i64::try_from(number).unwrap_or(i64::MAX))
@@ -136,38 +148,44 @@ fn latency_graph(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Loc
     let graph = node.front.stats.activity.latency.graph(event, node.view().wall_us() / 1_000_000);
     graph.map_or_else(
         || {
-            let none = [b"ERR No samples available for event '", event, b"'"].concat();
-            Err(ReplyError::made(none)).into()
+            let message = [b"ERR No samples available for event '", event, b"'"].concat();
+            Err(ReplyError::new(message)).into()
         },
         text,
     )
 }
 
-/// A container stands for its subcommands.
+/// Naming a container command selects all of its subcommands.
 fn latency_histogram(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let wanted = &argv[2..];
-    let is_wanted = |name: &str| {
-        let container = name.split('|').next().expect("a split yields one part");
-        let is = |own: &str| wanted.iter().any(|word| word.eq_ignore_ascii_case(own.as_bytes()));
-        wanted.is_empty() || is(name) || is(container)
+    let requested = &argv[2..];
+    let is_requested = |name: &str| {
+        let container = name.split('|').next().expect("split always yields at least one part");
+        let is_named = |command: &str| {
+            requested.iter().any(|arg| arg.eq_ignore_ascii_case(command.as_bytes()))
+        };
+        requested.is_empty() || is_named(name) || is_named(container)
     };
     let all = node.front.stats.activity.commands.all();
-    let told = all.into_iter().filter(|own| is_wanted(own.name) && own.times.is_some());
-    let one = |own: &CommandFigures| {
-        let buckets = own.distribution().into_iter().map(|(bound, calls)| (int(bound), int(calls)));
-        let about = vec![
-            (Reply::bulk(b"calls"), int(own.calls)),
+    let selected =
+        all.into_iter().filter(|command| is_requested(command.name) && command.times.is_some());
+    let histogram_entry = |command: &CommandStats| {
+        let buckets =
+            command.distribution().into_iter().map(|(bound, calls)| (int(bound), int(calls)));
+        let fields = vec![
+            (Reply::bulk(b"calls"), int(command.calls)),
             (Reply::bulk(b"histogram_usec"), Reply::Map(buckets.collect())),
         ];
-        (Reply::bulk_owned(own.name.to_ascii_lowercase()), Reply::Map(about))
+        (Reply::bulk_owned(command.name.to_ascii_lowercase()), Reply::Map(fields))
     };
-    LocalOutcome::Reply(Reply::Map(told.map(one).collect()))
+    LocalOutcome::Reply(Reply::Map(selected.map(histogram_entry).collect()))
 }
 
 fn latency_history(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let event = node.front.stats.activity.latency.event(argv[2]);
     let samples = event.into_iter().flat_map(|(_, event)| event.samples());
-    let sample = |one: crate::stats::Sample| Reply::Array(vec![int(one.second), int(one.millis)]);
+    let sample = |point: crate::stats::LatencySample| {
+        Reply::Array(vec![int(point.second), int(point.millis)])
+    };
     LocalOutcome::Reply(Reply::Array(samples.map(sample).collect()))
 }
 
@@ -175,7 +193,7 @@ fn latency_latest(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> Local
     let events = node.front.stats.activity.latency.events().map(|(name, event)| {
         let last = event.latest();
         let name = Reply::bulk(name.as_bytes());
-        Reply::Array(vec![name, int(last.second), int(last.millis), int(event.worst)])
+        Reply::Array(vec![name, int(last.second), int(last.millis), int(event.max_millis)])
     });
     LocalOutcome::Reply(Reply::Array(events.collect()))
 }
@@ -187,7 +205,7 @@ fn latency_reset(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Loc
 
 fn monitor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     const MONITOR: &[&[u8]] = &[b"MONITOR"];
-    session.monitors = true;
+    session.is_monitor = true;
     session.monitor_login = Some(PastLogin::of(session, MONITOR, node.view().log_time()));
     node.set_monitor(session, true);
     LocalOutcome::Reply(Reply::Ok)
@@ -195,36 +213,37 @@ fn monitor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalO
 
 fn slowlog_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let count = match &argv[2..] {
-        [] => Some(SLOW_TOLD),
-        [word] => match parse_int(word) {
+        [] => Some(DEFAULT_SLOWLOG_COUNT),
+        [arg] => match parse_int(arg) {
             Some(-1) => Some(usize::MAX),
             count => count.and_then(|count| usize::try_from(count).ok()),
         },
         _ => {
             let text =
                 "ERR unknown subcommand or wrong number of arguments for 'GET'. Try SLOWLOG HELP.";
-            return Err(ReplyError::fixed(text)).into();
+            return Err(ReplyError::from_static(text)).into();
         }
     };
     let Some(count) = count else {
-        return Err(ReplyError::fixed("ERR count should be greater than or equal to -1")).into();
+        return Err(ReplyError::from_static("ERR count should be greater than or equal to -1"))
+            .into();
     };
-    let told = node.front.stats.activity.slowlog.all().take(count).map(|slow| {
-        let words = slow.words.iter().map(|word| Reply::bulk_owned(word.clone()));
+    let entries = node.front.stats.activity.slowlog.entries().take(count).map(|entry| {
+        let args = entry.args.iter().map(|arg| Reply::bulk_owned(arg.clone()));
         Reply::Array(vec![
-            int(slow.id),
-            int(slow.second),
-            int(u64::try_from(slow.took.as_micros()).unwrap_or(u64::MAX)),
-            Reply::Array(words.collect()),
-            Reply::bulk_owned(slow.client.clone()),
-            Reply::bulk_owned(slow.name.clone()),
+            int(entry.id),
+            int(entry.second),
+            int(u64::try_from(entry.took.as_micros()).unwrap_or(u64::MAX)),
+            Reply::Array(args.collect()),
+            Reply::bulk_owned(entry.client.clone()),
+            Reply::bulk_owned(entry.name.clone()),
         ])
     });
-    LocalOutcome::Reply(Reply::Array(told.collect()))
+    LocalOutcome::Reply(Reply::Array(entries.collect()))
 }
 
 fn slowlog_len(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(int(node.front.stats.activity.slowlog.all().len() as u64))
+    LocalOutcome::Reply(int(node.front.stats.activity.slowlog.entries().len() as u64))
 }
 
 fn slowlog_reset(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {

@@ -1,29 +1,34 @@
-//! Commands that change who is a member; asked of the leader. They answer OK if it is so already, or else a ticket: how it goes, `INFO
-//! raft` tells, which lists the members, and by its ticket why a change was not made. Table first; handlers below in the same order.
+//! Commands that change the cluster's membership. They must be sent to the leader.
+//!
+//! A command replies OK if the change is already in effect. Otherwise it replies with a ticket
+//! number, and the client polls `INFO raft`. That section lists the current members, and the ticket
+//! number and reason for each rejected change.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
-use steadfast_replication::api::{KnownMember, MembershipChange};
-use steadfast_replication::membership::{Goal, HOST_BYTES_MAX, Member};
+use steadfast_core::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
+};
+use steadfast_replication::api::{MemberInfo, MembershipChange};
+use steadfast_replication::membership::{HOST_BYTES_MAX, LearnerGoal, Member};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
-use super::replication::check_leads;
+use super::replication::check_is_leader;
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::config::{address, parse_address};
 use crate::errors;
 
-type Run = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
+type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn command(
     name: &'static str,
     arity: Arity,
     syntax: &'static str,
     summary: &'static str,
-    run: Run,
+    handler: HandlerFn,
 ) -> CommandSpec<LocalHandler> {
     let flags = flags!(ADMIN | NO_MULTI | WHILE_DIVERGED);
     CommandSpec {
@@ -32,7 +37,7 @@ const fn command(
         keys: Keys::None,
         flags,
         categories: categories!(),
-        handler: Plain(run),
+        handler: Plain(handler),
         summary,
         syntax,
         since: "7.0.0",
@@ -40,14 +45,15 @@ const fn command(
     }
 }
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Server,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Server,
     commands: &[
         command(
             "RAFT|ADD",
             Arity::AtLeast(4),
             "node-id host:port [LEARNER | REPLACES node-id]",
-            "Has a new node join, and vote once it has caught up; asked of the leader.",
+            "Adds a node, which by default becomes a voter once it has caught up. Must be sent to \
+             the leader.",
             add,
         ),
         help("RAFT|HELP", "7.0.0"),
@@ -65,38 +71,39 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             "RAFT|PROMOTE",
             Arity::Exactly(3),
             "node-id",
-            "Has a learner vote once it has caught up; asked of the leader.",
+            "Promotes a learner to voter once it has caught up. Must be sent to the leader.",
             promote,
         ),
         command(
             "RAFT|REMOVE",
             Arity::Exactly(3),
             "node-id",
-            "Has a node leave for ever; asked of the leader.",
+            "Removes a node from the cluster permanently. Must be sent to the leader.",
             remove,
         ),
     ],
 };
 
-/// A node's id.
-fn id(word: Option<&&[u8]>) -> Result<u64, ReplyError> {
-    let id = word.and_then(|word| parse_int(word)).and_then(|id| u64::try_from(id).ok());
-    id.filter(|id| (1..=u64::from(u32::MAX)).contains(id)).ok_or(errors::NO_NEW_MEMBER)
+/// Parses a node id.
+fn id(arg: Option<&&[u8]>) -> Result<u64, ReplyError> {
+    let id = arg.and_then(|arg| parse_int(arg)).and_then(|id| u64::try_from(id).ok());
+    id.filter(|id| (1..=u64::from(u32::MAX)).contains(id)).ok_or(errors::INVALID_MEMBER)
 }
 
 fn add(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let asked = check_leads(node).and_then(|()| {
-        let place = argv.get(3).and_then(|word| core::str::from_utf8(word).ok());
-        let place = place.and_then(parse_address).filter(|(host, _)| host.len() <= HOST_BYTES_MAX);
-        let (id, (host, port)) = (id(argv.get(2))?, place.ok_or(errors::NO_NEW_MEMBER)?);
-        let option = argv.get(4).map(|word| word.to_ascii_uppercase());
+    let result = check_is_leader(node).and_then(|()| {
+        let endpoint = argv.get(3).and_then(|arg| core::str::from_utf8(arg).ok());
+        let host_port =
+            endpoint.and_then(parse_address).filter(|(host, _)| host.len() <= HOST_BYTES_MAX);
+        let (id, (host, port)) = (id(argv.get(2))?, host_port.ok_or(errors::INVALID_MEMBER)?);
+        let option = argv.get(4).map(|arg| arg.to_ascii_uppercase());
         let goal = match (option.as_deref(), argv.get(5..).unwrap_or_default()) {
-            (None, _) => Goal::Voter,
-            (Some(b"LEARNER"), []) => Goal::Learner,
-            (Some(b"REPLACES"), [other]) => Goal::Replacement(member(node, Some(other))?.id),
+            (None, _) => LearnerGoal::Voter,
+            (Some(b"LEARNER"), []) => LearnerGoal::Learner,
+            (Some(b"REPLACES"), [other]) => LearnerGoal::Replacement(member(node, Some(other))?.id),
             _ => return Err(ReplyError::SYNTAX),
         };
-        if goal == Goal::Replacement(id) {
+        if goal == LearnerGoal::Replacement(id) {
             return Err(errors::REPLACES_ITSELF);
         }
         if node.config().persistence.is_off() {
@@ -106,13 +113,15 @@ fn add(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome 
             return Err(errors::NO_PEER_ADDRESS);
         }
         if node.status().is_former_member(id) {
-            return Err(errors::was_a_member(id));
+            return Err(errors::former_member(id));
         }
         match node.status().members().into_iter().find(|member| member.id == id) {
-            Some(known) if (&known.host, known.port) != (&host, port) => {
-                Err(errors::is_elsewhere(id, &address(&known.host, known.port)))
+            Some(existing) if (&existing.host, existing.port) != (&host, port) => {
+                Err(errors::member_at_other_address(id, &address(&existing.host, existing.port)))
             }
-            Some(known) if known.votes && goal == Goal::Learner => Err(errors::votes_already(id)),
+            Some(existing) if existing.is_voter && goal == LearnerGoal::Learner => {
+                Err(errors::already_voter(id))
+            }
             Some(_) => Ok(Reply::Ok),
             None => {
                 let member = Member { id, host, port };
@@ -122,7 +131,7 @@ fn add(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome 
             }
         }
     });
-    asked.into()
+    result.into()
 }
 
 fn ticket(number: u64) -> Reply<'static> {
@@ -130,33 +139,34 @@ fn ticket(number: u64) -> Reply<'static> {
 }
 
 fn promote(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let asked = check_leads(node).and_then(|()| {
-        let KnownMember { id, votes, .. } = member(node, argv.get(2))?;
-        let promoted = |node: &mut Context<'_>| {
+    let result = check_is_leader(node).and_then(|()| {
+        let MemberInfo { id, is_voter, .. } = member(node, argv.get(2))?;
+        let request_promotion = |node: &mut Context<'_>| {
             ticket(node.replica.raft().change_members(MembershipChange::Promote { id }))
         };
-        Ok(if votes { Reply::Ok } else { promoted(node) })
+        Ok(if is_voter { Reply::Ok } else { request_promotion(node) })
     });
-    asked.into()
+    result.into()
 }
 
-/// A leader that is to go has another one lead, and refuses what it was asked for then: whoever leads is to be asked.
+/// A leader that is asked to remove itself transfers leadership and then rejects the change. The
+/// command must be sent again to the new leader.
 fn remove(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let asked = check_leads(node).and_then(|()| {
+    let result = check_is_leader(node).and_then(|()| {
         if node.status().is_former_member(id(argv.get(2))?) {
             return Ok(Reply::Ok);
         }
-        let KnownMember { id, .. } = member(node, argv.get(2))?;
+        let MemberInfo { id, .. } = member(node, argv.get(2))?;
         if node.status().members().len() == 1 {
-            return Err(errors::LAST_ONE_STAYS);
+            return Err(errors::CANNOT_REMOVE_LAST_NODE);
         }
         Ok(ticket(node.replica.raft().change_members(MembershipChange::Remove { id })))
     });
-    asked.into()
+    result.into()
 }
 
-/// A member by its id.
-fn member(node: &Context<'_>, word: Option<&&[u8]>) -> Result<KnownMember, ReplyError> {
-    let (id, members) = (id(word)?, node.status().members());
+/// Returns the member with the given id.
+fn member(node: &Context<'_>, arg: Option<&&[u8]>) -> Result<MemberInfo, ReplyError> {
+    let (id, members) = (id(arg)?, node.status().members());
     members.into_iter().find(|member| member.id == id).ok_or(errors::NO_SUCH_NODE)
 }

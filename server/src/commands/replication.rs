@@ -1,10 +1,12 @@
-//! Commands about who leads and who follows. Table first; handlers below in the same order.
+//! Commands for replication roles and leadership transfer.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
-use steadfast_replication::api::KnownMember;
+use steadfast_core::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
+};
+use steadfast_replication::api::MemberInfo;
 use steadfast_replication::types::Role;
 
 use super::LocalHandler::{self, Plain};
@@ -13,8 +15,8 @@ use crate::client::session::Session;
 use crate::errors;
 use crate::info::topology::{self, ReportedRole};
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Server,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Server,
     commands: &[
         CommandSpec {
             name: "FAILOVER",
@@ -23,7 +25,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE),
             categories: categories!(),
             handler: Plain(failover),
-            summary: "Is refused: leadership moves by itself, without loss.",
+            summary: "Not supported, because failover is automatic and loses no data.",
             syntax: "",
             since: "6.2.0",
             complexity: "O(1)",
@@ -35,7 +37,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | NO_MULTI),
             categories: categories!(),
             handler: Plain(|_, _, _| Err(errors::NO_REPLICAS).into()),
-            summary: "Is refused: no Redis can follow a node. SYNC copies one.",
+            summary: "Not supported, because Redis cannot replicate from a node. Use SYNC to get a \
+                 copy of the data.",
             syntax: "replicationid offset",
             since: "2.8.0",
             complexity: "O(1)",
@@ -47,7 +50,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | NO_MULTI | WHILE_DIVERGED),
             categories: categories!(),
             handler: Plain(stepdown),
-            summary: "Has another node lead; asked of the leader.",
+            summary: "Transfers leadership to another node. Must be sent to the leader.",
             syntax: "",
             since: "7.0.0",
             complexity: "O(1)",
@@ -59,7 +62,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | NO_MULTI | WHILE_DIVERGED),
             categories: categories!(),
             handler: Plain(transfer),
-            summary: "Has the given node lead; asked of the leader.",
+            summary: "Transfers leadership to the given node. Must be sent to the leader.",
             syntax: "node-id",
             since: "7.0.0",
             complexity: "O(1)",
@@ -71,7 +74,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE),
             categories: categories!(),
             handler: Plain(replconf),
-            summary: "Says what SYNC is to send: `rdb-only 1` goes before it.",
+            summary: "Sets options for SYNC. SYNC requires `REPLCONF rdb-only 1` to be sent first.",
             syntax: "[option value [option value ...]]",
             since: "3.0.0",
             complexity: "O(1)",
@@ -83,7 +86,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE),
             categories: categories!(),
             handler: Plain(replicaof),
-            summary: "Accepts NO ONE, which changes nothing. Following another server is refused.",
+            summary: "Accepts NO ONE, which has no effect. Replicating from another server is not \
+                 supported.",
             syntax: "host port | NO ONE",
             since: "5.0.0",
             complexity: "O(1)",
@@ -107,7 +111,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | STALE),
             categories: categories!(),
             handler: Plain(replicaof),
-            summary: "An older name of REPLICAOF.",
+            summary: "The old name of REPLICAOF.",
             syntax: "host port | NO ONE",
             since: "1.0.0",
             complexity: "O(1)",
@@ -119,10 +123,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(ADMIN | NO_MULTI),
             categories: categories!(),
             handler: LocalHandler::Dump,
-            summary: "Answers the whole state as an RDB file, and ends the connection.",
+            summary: "Sends all data as an RDB file, and then closes the connection.",
             syntax: "",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of keys, in steps",
+            complexity: "O(N) in the number of keys, done incrementally",
         },
     ],
 };
@@ -131,48 +135,49 @@ fn failover(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     Err(errors::NO_FAILOVER).into()
 }
 
-/// The answer says that it was asked for: who leads then, `INFO raft` tells.
+/// OK means only that the transfer was requested. `INFO raft` shows the new leader.
 fn stepdown(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let asked = check_leads(node).and_then(|()| {
+    let result = check_is_leader(node).and_then(|()| {
         if node.status().members().len() <= 1 {
-            return Err(errors::NOBODY_ELSE);
+            return Err(errors::NO_OTHER_NODE);
         }
         node.replica.raft().transfer_leadership(None);
         Ok(Reply::Ok)
     });
-    asked.into()
+    result.into()
 }
 
 fn transfer(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let id = argv.get(2).and_then(|word| parse_int(word)).and_then(|id| u64::try_from(id).ok());
+    let id = argv.get(2).and_then(|arg| parse_int(arg)).and_then(|id| u64::try_from(id).ok());
     let members = node.status().members();
-    let known = id.and_then(|id| members.iter().find(|member| member.id == id));
-    let asked = check_leads(node).and_then(|()| {
-        let Some(KnownMember { id, votes, .. }) = known.cloned() else {
+    let target = id.and_then(|id| members.iter().find(|member| member.id == id));
+    let result = check_is_leader(node).and_then(|()| {
+        let Some(MemberInfo { id, is_voter, .. }) = target.cloned() else {
             return Err(errors::NO_SUCH_NODE);
         };
-        if !votes {
-            return Err(errors::LEARNERS_DO_NOT_LEAD);
+        if !is_voter {
+            return Err(errors::LEARNER_CANNOT_LEAD);
         }
         if id != node.replica.node_id() {
             if !node.status().is_connected(id) {
-                return Err(errors::NODE_OUT_OF_REACH);
+                return Err(errors::NODE_UNREACHABLE);
             }
             node.replica.raft().transfer_leadership(Some(id));
         }
         Ok(Reply::Ok)
     });
-    asked.into()
+    result.into()
 }
 
-pub(super) fn check_leads(node: &Context<'_>) -> Result<(), ReplyError> {
+pub(super) fn check_is_leader(node: &Context<'_>) -> Result<(), ReplyError> {
     if node.status().role() == Role::Leader {
         return Ok(());
     }
-    Err(errors::does_not_lead(node.status().leader_id()))
+    Err(errors::not_leader(node.status().leader_id()))
 }
 
-/// What Redis's replicas say of themselves is accepted: they are told at PSYNC that there is nothing to follow.
+/// Accepts the options that Redis replicas send. The replica is rejected later, when it sends
+/// PSYNC.
 fn replconf(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let (pairs, rest) = argv[1..].as_chunks::<2>();
     if !rest.is_empty() {
@@ -180,25 +185,26 @@ fn replconf(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> Local
     }
     for [option, value] in pairs {
         if option.eq_ignore_ascii_case(b"rdb-only") {
-            session.takes_dump = *value == b"1";
+            session.rdb_only = *value == b"1";
         }
         if option.eq_ignore_ascii_case(b"rdb-filter-only") && !value.is_empty() {
-            return Err(errors::DUMPS_ARE_WHOLE).into();
+            return Err(errors::FILTERED_DUMP_UNSUPPORTED).into();
         }
     }
     LocalOutcome::Reply(Reply::Ok)
 }
 
-/// Every node takes writes already, so `NO ONE` has nothing to change, as on a Redis master.
+/// Every node already accepts writes, so `NO ONE` has no effect, as on a Redis master.
 fn replicaof(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let is_no_one = matches!(argv, [_, host, port] if host.eq_ignore_ascii_case(b"NO") && port.eq_ignore_ascii_case(b"ONE"));
     if is_no_one { Ok(Reply::Ok) } else { Err(errors::NO_REPLICAOF) }.into()
 }
 
-/// At its port a sentinel says that it is one. Otherwise the offset is the applied index.
+/// Reports the role `sentinel` on the Sentinel port. For the other roles, the offset is the applied
+/// index.
 fn role(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let text = |text: &str| Reply::bulk_owned(text);
-    if session.ends.at_sentinel {
+    if session.endpoints.is_sentinel_port {
         let masters = Reply::Array(vec![text(&node.config().sentinel_master)]);
         return LocalOutcome::Reply(Reply::Array(vec![text("sentinel"), masters]));
     }
@@ -207,8 +213,8 @@ fn role(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutc
     LocalOutcome::Reply(Reply::Array(match topology::role(node.view(), Some(session)) {
         ReportedRole::Master(replicas) => {
             let replicas = replicas.into_iter().map(|replica| {
-                let words = [replica.host, replica.port.to_string(), index.to_string()];
-                Reply::Array(words.into_iter().map(Reply::bulk_owned).collect())
+                let fields = [replica.host, replica.port.to_string(), index.to_string()];
+                Reply::Array(fields.into_iter().map(Reply::bulk_owned).collect())
             });
             vec![text("master"), Reply::Int(offset), Reply::Array(replicas.collect())]
         }

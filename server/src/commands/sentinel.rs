@@ -1,33 +1,35 @@
-//! Sentinel's questions, which every node answers at its client port: who is the master, who are the others.
-//! Table first; handlers below in the same order.
+//! Sentinel's discovery commands. Every node serves them on its client port, and reports the leader
+//! as the master.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
+use steadfast_core::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
+};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
-use crate::info::topology::{self, KnownNode};
+use crate::info::topology::{self, TopologyNode};
 
-type Run = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
+type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn sentinel(
     name: &'static str,
-    words: usize,
+    arg_count: usize,
     syntax: &'static str,
     summary: &'static str,
-    run: Run,
+    handler: HandlerFn,
 ) -> CommandSpec<LocalHandler> {
     let flags = flags!(ADMIN | NO_SCRIPT);
     CommandSpec {
         name,
-        arity: Arity::Exactly(words),
+        arity: Arity::Exactly(arg_count),
         keys: Keys::None,
         flags,
         categories: categories!(),
-        handler: Plain(run),
+        handler: Plain(handler),
         summary,
         syntax,
         since: "2.8.4",
@@ -37,10 +39,16 @@ const fn sentinel(
 
 const NAME: &str = "master-name";
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Sentinel,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Sentinel,
     commands: &[
-        sentinel("SENTINEL|CKQUORUM", 3, NAME, "Tells whether there is a quorum.", ckquorum),
+        sentinel(
+            "SENTINEL|CKQUORUM",
+            3,
+            NAME,
+            "Checks that a leader is known and a majority of the nodes is reachable.",
+            ckquorum,
+        ),
         sentinel(
             "SENTINEL|GET-MASTER-ADDR-BY-NAME",
             3,
@@ -49,25 +57,25 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             get_master_addr_by_name,
         ),
         help("SENTINEL|HELP", "6.2.0"),
-        sentinel("SENTINEL|MASTER", 3, NAME, "Returns what is known of the leader.", master),
-        sentinel("SENTINEL|MASTERS", 2, "", "Returns the leader, as the only master.", masters),
-        sentinel("SENTINEL|MYID", 2, "", "Returns the name of the node.", myid),
-        sentinel("SENTINEL|REPLICAS", 3, NAME, "Returns the nodes that do not lead.", replicas),
-        sentinel("SENTINEL|SENTINELS", 3, NAME, "Returns the nodes but the asked one.", sentinels),
-        sentinel("SENTINEL|SLAVES", 3, NAME, "Returns the nodes that do not lead.", replicas),
+        sentinel("SENTINEL|MASTER", 3, NAME, "Describes the leader.", master),
+        sentinel("SENTINEL|MASTERS", 2, "", "Lists the leader as the only master.", masters),
+        sentinel("SENTINEL|MYID", 2, "", "Returns this node's Sentinel ID.", myid),
+        sentinel("SENTINEL|REPLICAS", 3, NAME, "Lists all nodes except the leader.", replicas),
+        sentinel("SENTINEL|SENTINELS", 3, NAME, "Lists all other nodes as sentinels.", sentinels),
+        sentinel("SENTINEL|SLAVES", 3, NAME, "The old name of SENTINEL REPLICAS.", replicas),
     ],
 };
 
-/// Whether the client names our master.
+/// Checks that the client passed the configured master name.
 fn check_name(node: &Context<'_>, argv: &[&[u8]]) -> Result<(), ReplyError> {
     if argv.get(2).is_some_and(|name| *name == node.config().sentinel_master.as_bytes()) {
         return Ok(());
     }
-    Err(ReplyError::fixed("ERR No such master with that name"))
+    Err(ReplyError::from_static("ERR No such master with that name"))
 }
 
 fn ckquorum(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let answer = check_name(node, argv).and_then(|()| {
+    let result = check_name(node, argv).and_then(|()| {
         let nodes = topology::nodes(node.view(), session);
         let up = nodes.iter().filter(|node| node.is_up).count();
         if node.status().leader_id() != 0 && up * 2 > nodes.len() {
@@ -76,11 +84,11 @@ fn ckquorum(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Lo
             );
             return Ok(Reply::Status(text.into_bytes().into()));
         }
-        Err(ReplyError::made(format!(
-            "NOQUORUM {up} usable Sentinels. The node that was asked knows of no leader, or of no majority"
+        Err(ReplyError::new(format!(
+            "NOQUORUM {up} usable Sentinels. This node has no leader or cannot reach a majority"
         )))
     });
-    answer.into()
+    result.into()
 }
 
 fn get_master_addr_by_name(
@@ -89,10 +97,11 @@ fn get_master_addr_by_name(
     argv: &[&[u8]],
 ) -> LocalOutcome {
     if check_name(node, argv).is_err() {
-        return LocalOutcome::Reply(Reply::NilArray); // as Sentinel does, and as clients expect
+        // matches Sentinel, which is what clients expect
+        return LocalOutcome::Reply(Reply::NilArray);
     }
     let nodes = topology::nodes(node.view(), session);
-    let leader = nodes.into_iter().find(|node| node.leads);
+    let leader = nodes.into_iter().find(|node| node.is_leader);
     LocalOutcome::Reply(leader.map_or(Reply::NilArray, |leader| {
         Reply::Array(vec![
             Reply::bulk_owned(leader.host),
@@ -103,28 +112,28 @@ fn get_master_addr_by_name(
 
 fn master(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let leader = check_name(node, argv).and_then(|()| {
-        let leader = masters_of(session, node).into_iter().next();
-        leader.ok_or(ReplyError::fixed("ERR internal error: a node without nodes"))
+        let leader = master_entries(session, node).into_iter().next();
+        leader.ok_or(ReplyError::from_static("ERR internal error: the node list has no leader"))
     });
     leader.into()
 }
 
 fn masters(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Array(masters_of(session, node)))
+    LocalOutcome::Reply(Reply::Array(master_entries(session, node)))
 }
 
-fn masters_of(session: &Session, node: &Context<'_>) -> Vec<Reply<'static>> {
+fn master_entries(session: &Session, node: &Context<'_>) -> Vec<Reply<'static>> {
     let nodes = topology::nodes(node.view(), session);
     let others = nodes.len().saturating_sub(1);
-    let leaders = nodes.iter().filter(|node| node.leads).map(|leader| {
-        let mut facts = facts(node, leader, node.config().sentinel_master.clone(), "master");
-        facts.push(("role-reported", "master".to_owned()));
-        facts.push(("config-epoch", node.status().term().to_string()));
-        facts.push(("num-slaves", others.to_string()));
-        facts.push(("num-other-sentinels", others.to_string()));
-        facts.push(("quorum", (nodes.len() / 2 + 1).to_string()));
-        facts.push(("parallel-syncs", "1".to_owned()));
-        map(facts)
+    let leaders = nodes.iter().filter(|node| node.is_leader).map(|leader| {
+        let mut fields = node_fields(node, leader, node.config().sentinel_master.clone(), "master");
+        fields.push(("role-reported", "master".to_owned()));
+        fields.push(("config-epoch", node.status().term().to_string()));
+        fields.push(("num-slaves", others.to_string()));
+        fields.push(("num-other-sentinels", others.to_string()));
+        fields.push(("quorum", (nodes.len() / 2 + 1).to_string()));
+        fields.push(("parallel-syncs", "1".to_owned()));
+        map(fields)
     });
     leaders.collect()
 }
@@ -135,42 +144,42 @@ fn myid(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
 }
 
 fn replicas(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let found = check_name(node, argv).map(|()| {
+    let result = check_name(node, argv).map(|()| {
         let nodes = topology::nodes(node.view(), session);
-        let leader = nodes.iter().find(|node| node.leads);
+        let leader = nodes.iter().find(|node| node.is_leader);
         let index = node.machine().applied_index().to_string();
-        let replicas = nodes.iter().filter(|node| !node.leads).map(|replica| {
-            let mut facts = facts(node, replica, replica.address(), "slave");
-            facts.push(("role-reported", "slave".to_owned()));
+        let replicas = nodes.iter().filter(|node| !node.is_leader).map(|replica| {
+            let mut fields = node_fields(node, replica, replica.address(), "slave");
+            fields.push(("role-reported", "slave".to_owned()));
             let link = if replica.is_up { "ok" } else { "err" };
-            facts.push(("master-link-status", link.to_owned()));
-            facts.extend(leader.map(|leader| ("master-host", leader.host.clone())));
-            facts.extend(leader.map(|leader| ("master-port", leader.port.to_string())));
-            facts.push(("slave-priority", "100".to_owned()));
-            facts.push(("slave-repl-offset", index.clone()));
-            map(facts)
+            fields.push(("master-link-status", link.to_owned()));
+            fields.extend(leader.map(|leader| ("master-host", leader.host.clone())));
+            fields.extend(leader.map(|leader| ("master-port", leader.port.to_string())));
+            fields.push(("slave-priority", "100".to_owned()));
+            fields.push(("slave-repl-offset", index.clone()));
+            map(fields)
         });
         Reply::Array(replicas.collect())
     });
-    found.into()
+    result.into()
 }
 
 fn sentinels(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let found = check_name(node, argv).map(|()| {
+    let result = check_name(node, argv).map(|()| {
         let nodes = topology::nodes(node.view(), session);
-        let others = nodes.iter().filter(|other| !other.is_own).map(|other| {
+        let others = nodes.iter().filter(|other| !other.is_self).map(|other| {
             let name = topology::cluster_name(node.view(), other.id);
-            map(facts(node, other, name, "sentinel"))
+            map(node_fields(node, other, name, "sentinel"))
         });
         Reply::Array(others.collect())
     });
-    found.into()
+    result.into()
 }
 
-/// What Sentinel says of any node.
-fn facts(
-    asked: &Context<'_>,
-    node: &KnownNode,
+/// Returns the fields that Sentinel reports for every kind of node.
+fn node_fields(
+    context: &Context<'_>,
+    node: &TopologyNode,
     name: String,
     kind: &str,
 ) -> Vec<(&'static str, String)> {
@@ -179,7 +188,7 @@ fn facts(
         ("name", name),
         ("ip", node.host.clone()),
         ("port", node.port.to_string()),
-        ("runid", topology::cluster_name(asked.view(), node.id)),
+        ("runid", topology::cluster_name(context.view(), node.id)),
         ("flags", format!("{kind}{down}")),
         ("link-pending-commands", "0".to_owned()),
         ("link-refcount", "1".to_owned()),
@@ -190,7 +199,7 @@ fn facts(
     ]
 }
 
-fn map(facts: Vec<(&'static str, String)>) -> Reply<'static> {
+fn map(fields: Vec<(&'static str, String)>) -> Reply<'static> {
     let pair = |(name, value)| (Reply::bulk_owned(name), Reply::bulk_owned(value));
-    Reply::Map(facts.into_iter().map(pair).collect())
+    Reply::Map(fields.into_iter().map(pair).collect())
 }

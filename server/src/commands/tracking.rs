@@ -1,32 +1,35 @@
-//! CLIENT subcommands about copies that a client keeps of what it has read. Table first; handlers below in the same order.
+//! CLIENT subcommands for client-side caching.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
+use steadfast_core::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
+};
 
 use super::LocalHandler::{self, Plain};
 use super::{Context, LocalOutcome};
 use crate::client::login::PastLogin;
 use crate::client::session::Session;
-use crate::client::tracking_mode::{Asked, Mode};
+use crate::client::tracking_mode::{TrackingMode, TrackingOptions};
 
 type Result<T> = core::result::Result<T, ReplyError>;
 
-const NO_TRACKING: ReplyError = ReplyError::fixed(
+const NO_TRACKING: ReplyError = ReplyError::from_static(
     "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
 );
-const TWO_CLIENTS: ReplyError =
-    ReplyError::fixed("ERR A client can only redirect to a single other client");
-const NO_CLIENT: ReplyError =
-    ReplyError::fixed("ERR The client ID you want redirect to does not exist");
-const ELSEWHERE: ReplyError = ReplyError::fixed(
-    "ERR The client ID you want redirect to does not exist on this node: it is that of a connection to another node, and each node \
-     tells its own connections alone. Open both connections to the same node",
+const MULTIPLE_REDIRECTS: ReplyError =
+    ReplyError::from_static("ERR A client can only redirect to a single other client");
+const NO_SUCH_REDIRECT_CLIENT: ReplyError =
+    ReplyError::from_static("ERR The client ID you want redirect to does not exist");
+const REDIRECT_CLIENT_ON_OTHER_NODE: ReplyError = ReplyError::from_static(
+    "ERR The client ID you want redirect to does not exist on this node: it belongs to a \
+     connection to another node, and a node sends invalidations only to its own clients. Open \
+     both connections to the same node",
 );
 
-pub(super) const FAMILY: Family<LocalHandler> = Family {
-    group: Group::Connection,
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Connection,
     commands: &[
         CommandSpec {
             name: "CLIENT|CACHING",
@@ -35,7 +38,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE),
             categories: categories!(CONNECTION),
             handler: Plain(caching),
-            summary: "Instructs the server whether to track the keys in the next request.",
+            summary: "Overrides whether the next command's keys are tracked. Requires OPTIN or OPTOUT \
+                 mode.",
             syntax: "YES | NO",
             since: "6.0.0",
             complexity: "O(1)",
@@ -47,7 +51,8 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE),
             categories: categories!(CONNECTION),
             handler: Plain(getredir),
-            summary: "Returns the client ID to which the connection's tracking notifications are redirected.",
+            summary: "Returns the ID of the client that receives this connection's invalidation \
+                 messages.",
             syntax: "",
             since: "6.0.0",
             complexity: "O(1)",
@@ -59,10 +64,10 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE | NO_MULTI),
             categories: categories!(CONNECTION),
             handler: Plain(tracking),
-            summary: "Controls server-assisted client-side caching for the connection.",
+            summary: "Turns invalidation messages for client-side caching on or off.",
             syntax: "ON | OFF [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
             since: "6.0.0",
-            complexity: "O(1). Some options may introduce additional complexity.",
+            complexity: "O(1), plus the cost of checking any prefixes",
         },
         CommandSpec {
             name: "CLIENT|TRACKINGINFO",
@@ -71,7 +76,7 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
             flags: flags!(STALE),
             categories: categories!(CONNECTION),
             handler: Plain(trackinginfo),
-            summary: "Returns information about server-assisted client-side caching for the connection.",
+            summary: "Returns this connection's tracking flags, redirect target and prefixes.",
             syntax: "",
             since: "6.2.0",
             complexity: "O(1)",
@@ -80,12 +85,14 @@ pub(super) const FAMILY: Family<LocalHandler> = Family {
 };
 
 fn caching(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let word = argv[2];
-    let said = session.tracking.as_mut().ok_or(NO_TRACKING).and_then(|mode| mode.say_caching(word));
-    said.map(|()| Reply::Ok).into()
+    let arg = argv[2];
+    let result =
+        session.tracking.as_mut().ok_or(NO_TRACKING).and_then(|mode| mode.set_caching(arg));
+    result.map(|()| Reply::Ok).into()
 }
 
-/// Where a client is told, as it is shown: -1 if it does not track.
+/// Returns the id of the client that receives the invalidations: 0 without a redirect, and -1 if
+/// tracking is off.
 fn redirect(session: &Session) -> Reply<'static> {
     Reply::Int(session.tracking.as_ref().map_or(-1, |mode| mode.redirect as i64))
 }
@@ -97,9 +104,9 @@ fn getredir(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
 fn tracking(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     const TRACKING_ON: &[&[u8]] = &[b"CLIENT", b"TRACKING", b"ON"];
     let old = session.tracking.as_deref();
-    let new = asked(node, &argv[3..]).and_then(|asked| {
-        match argv.get(2).map(|word| word.to_ascii_uppercase()).as_deref() {
-            Some(b"ON") => Mode::changed(old, asked).map(Some),
+    let new = tracking_options(node, &argv[3..]).and_then(|options| {
+        match argv.get(2).map(|arg| arg.to_ascii_uppercase()).as_deref() {
+            Some(b"ON") => TrackingMode::with_options(old, options).map(Some),
             Some(b"OFF") => Ok(None),
             _ => Err(ReplyError::SYNTAX),
         }
@@ -115,42 +122,47 @@ fn tracking(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Lo
     .into()
 }
 
-/// Options are looked at in any case, also by OFF.
-fn asked(node: &Context<'_>, words: &[&[u8]]) -> Result<Asked> {
-    let mut asked = Asked::default();
-    let mut words = words.iter();
-    while let Some(option) = words.next() {
+/// Parses the options of CLIENT TRACKING. They are validated even with OFF.
+fn tracking_options(node: &Context<'_>, args: &[&[u8]]) -> Result<TrackingOptions> {
+    let mut tracking_options = TrackingOptions::default();
+    let mut remaining = args.iter();
+    while let Some(option) = remaining.next() {
         match option.to_ascii_uppercase().as_slice() {
-            b"BCAST" => asked.broadcast = true,
-            b"OPTIN" => asked.opts.0 = true,
-            b"OPTOUT" => asked.opts.1 = true,
-            b"NOLOOP" => asked.no_loop = true,
+            b"BCAST" => tracking_options.broadcast = true,
+            b"OPTIN" => tracking_options.opts.0 = true,
+            b"OPTOUT" => tracking_options.opts.1 = true,
+            b"NOLOOP" => tracking_options.no_loop = true,
             b"PREFIX" => {
-                let prefix = words.next().ok_or(ReplyError::SYNTAX)?;
-                asked.prefixes.push(prefix.to_vec());
+                let prefix = remaining.next().ok_or(ReplyError::SYNTAX)?;
+                tracking_options.prefixes.push(prefix.to_vec());
             }
             b"REDIRECT" => {
-                let id = words.next().ok_or(ReplyError::SYNTAX)?;
-                if asked.redirect != 0 {
-                    return Err(TWO_CLIENTS);
+                let id = remaining.next().ok_or(ReplyError::SYNTAX)?;
+                if tracking_options.redirect != 0 {
+                    return Err(MULTIPLE_REDIRECTS);
                 }
                 let id = parse_int(id).ok_or(ReplyError::NOT_AN_INTEGER)?;
-                asked.redirect = u64::try_from(id).map_err(|_| NO_CLIENT)?;
-                if node.front.clients.get(asked.redirect).is_none() {
-                    let is_own =
-                        asked.redirect == 0 || node.front.clients.is_own_id(asked.redirect);
-                    return Err(if is_own { NO_CLIENT } else { ELSEWHERE });
+                tracking_options.redirect =
+                    u64::try_from(id).map_err(|_| NO_SUCH_REDIRECT_CLIENT)?;
+                if node.front.clients.get(tracking_options.redirect).is_none() {
+                    let is_local = tracking_options.redirect == 0
+                        || node.front.clients.is_local_id(tracking_options.redirect);
+                    return Err(if is_local {
+                        NO_SUCH_REDIRECT_CLIENT
+                    } else {
+                        REDIRECT_CLIENT_ON_OTHER_NODE
+                    });
                 }
             }
             _ => return Err(ReplyError::SYNTAX),
         }
     }
-    Ok(asked)
+    Ok(tracking_options)
 }
 
 fn trackinginfo(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let mode = session.tracking.as_deref();
-    let flags = mode.map_or_else(|| vec!["off"], Mode::flags);
+    let flags = mode.map_or_else(|| vec!["off"], TrackingMode::flags);
     let flags = flags.into_iter().map(|flag| Reply::bulk(flag.as_bytes())).collect();
     let prefixes = mode.into_iter().flat_map(|mode| mode.prefixes.iter().cloned());
     LocalOutcome::Reply(Reply::Map(vec![

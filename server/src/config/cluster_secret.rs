@@ -1,4 +1,5 @@
-//! Reads the cluster secret from `cluster-secret-file` or the environment. No message quotes it.
+//! Reads the cluster secret from `cluster-secret-file` or the environment. Messages never include
+//! the secret.
 
 use std::fs;
 
@@ -7,14 +8,16 @@ use steadfast_replication::secret::ClusterSecret;
 use super::Config;
 use super::error::ConfigError;
 
-/// The second variable holds the other value during a rotation.
+/// The second variable is used only during a rotation, when two secrets are valid.
 const VARIABLES: [&str; 2] = ["STEADFAST_CLUSTER_SECRET", "STEADFAST_CLUSTER_SECRET_OLD"];
-/// An impostor can test guesses offline against one recorded handshake, so a shorter secret gets a warning.
+/// Shorter secrets trigger a warning, because an attacker who records one handshake can brute-force
+/// the secret offline.
 const ADVISED_BYTES_MIN: usize = 16;
-pub(super) const ADVICE: &str = "`openssl rand -hex 32` makes a good secret";
+pub(super) const ADVICE: &str = "generate a strong secret with `openssl rand -hex 32`";
 
 impl Config {
-    /// Sets `cluster_secret` from the file, or else from the environment. Returns a note for the log if the secret is weak.
+    /// Sets `cluster_secret` from the file, or else from the environment. Returns a warning to log
+    /// if the secret is weak.
     pub(super) fn read_cluster_secret(
         &mut self,
         environment: &dyn Fn(&str) -> Option<String>,

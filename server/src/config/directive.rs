@@ -1,56 +1,60 @@
-//! What there is to be set: one row each. redis.conf, the command line with its help, CONFIG GET and SET and docs/configuration.md go by
-//! them.
+//! The table of settings, with one row per setting. It drives redis.conf parsing, the command line
+//! and its help, CONFIG GET and SET, and docs/configuration.md.
 
 use steadfast_core::base::glob;
 use steadfast_core::state::settings::Settings;
 
 use super::error::ValueError;
 use super::secret::Secret;
-use super::syntax::Form;
+use super::syntax::ValueSyntax;
 use super::{Config, ignored, listeners, persistence, process, server, server_mode};
 
-/// See the file's head.
+/// The definition of one setting.
 #[derive(Debug, Clone, Copy)]
 pub struct Directive {
-    /// Its name, in lower case.
+    /// The name, in lower case.
     pub name: &'static str,
-    /// Other names, which mean the same.
-    pub others: &'static [&'static str],
-    /// What stands behind the name.
-    pub form: Form,
-    /// What it does. Of one that does nothing here: what takes its place. Of one that is refused: why.
-    pub about: &'static str,
-    /// Who goes by it.
+    /// Alternative names.
+    pub aliases: &'static [&'static str],
+    /// The syntax of the value.
+    pub syntax: ValueSyntax,
+    /// The help text. For an ignored or unsupported setting, it explains why the setting does not
+    /// apply.
+    pub description: &'static str,
+    /// Where the value is stored and when it can change.
     pub effect: Effect,
 }
 
-/// Who goes by a directive.
+/// The scope of a setting, and when it can change.
 #[derive(Debug, Clone, Copy)]
 pub enum Effect {
-    /// This node, for as long as it runs.
-    Start(Own),
-    /// This node; CONFIG SET changes it.
-    Live(Own),
-    /// This node, for as long as it runs, line by line: there may be several, and CONFIG tells none of them.
-    Lines(fn(&mut Config, &[String]) -> Result<(), ValueError>),
-    /// All nodes: it is a part of the state (`core/src/state/settings.rs`).
-    Shared,
-    /// Nobody; it is this until another value is set, which is kept for whoever asks.
-    Idle(&'static str),
-    /// Nobody, and a node that is to do it does not start. What it says of itself is this, which may be set.
-    Refused(&'static str),
+    /// Local to this node and fixed at startup.
+    Startup(Accessors),
+    /// Local to this node. CONFIG SET can change it.
+    Runtime(Accessors),
+    /// Local to this node and fixed at startup. It may appear on several lines, and CONFIG GET does
+    /// not report it.
+    Repeated(fn(&mut Config, &[String]) -> Result<(), ValueError>),
+    /// Part of the replicated state (`core/src/state/settings.rs`), so it applies to all nodes.
+    Replicated,
+    /// Accepted but ignored. Holds the default value. If the user sets a value, it is stored only
+    /// so that CONFIG GET can report it.
+    Ignored(&'static str),
+    /// Not supported. Holds the only accepted value, which CONFIG GET reports. Any other value
+    /// prevents startup.
+    Unsupported(&'static str),
 }
 
-/// How a setting of this node is shown and set.
+/// The getter and setter of a node-local setting.
 #[derive(Debug, Clone, Copy)]
-pub struct Own {
-    /// As CONFIG GET tells it.
+pub struct Accessors {
+    /// Returns the value as CONFIG GET reports it.
     pub show: fn(&Config) -> String,
-    /// Takes a value in the form in which it is shown; says what is wrong otherwise.
+    /// Sets the value from text in the format that `show` returns.
     pub set: fn(&mut Config, &str) -> Result<(), ValueError>,
 }
 
-/// All of them.
+/// Returns all settings.
 pub fn all() -> impl Iterator<Item = &'static Directive> {
     server::TABLE
         .iter()
@@ -61,90 +65,106 @@ pub fn all() -> impl Iterator<Item = &'static Directive> {
         .chain(ignored::TABLE)
 }
 
-/// Whether the setting of this name, in any case, holds a secret.
+/// Returns whether the setting `name` (case-insensitive) holds a secret.
 pub(crate) fn is_secret(name: &[u8]) -> bool {
-    let is_meant = |own: &str| own.as_bytes().eq_ignore_ascii_case(name);
-    all().any(|directive| directive.form.is_secret() && directive.names().any(is_meant))
+    let matches_name = |candidate: &str| candidate.as_bytes().eq_ignore_ascii_case(name);
+    all().any(|directive| directive.syntax.is_secret() && directive.names().any(matches_name))
 }
 
-/// Whether CONFIG GET returns the setting `name` for `pattern`. As in Redis, a hidden setting needs its exact name.
+/// Returns whether CONFIG GET lists the setting `name` for `pattern`. As in Redis, a hidden setting
+/// only matches its exact name.
 pub(super) fn is_listed(pattern: &[u8], name: &str) -> bool {
     pattern == name.as_bytes()
         || glob::matches(pattern, name.as_bytes()) && !ignored::HIDDEN.contains(&name)
 }
 
-/// The one of that name, in lower case.
-pub(super) fn named(name: &str) -> Option<&'static Directive> {
-    all().find(|directive| directive.names().any(|own| own == name))
+/// Looks up a setting by its lower-case name or alias.
+pub(super) fn find(name: &str) -> Option<&'static Directive> {
+    all().find(|directive| directive.names().any(|candidate| candidate == name))
 }
 
 impl Directive {
-    /// Its own name and all others.
+    /// Returns the name, followed by the aliases.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
-        std::iter::once(self.name).chain(self.others.iter().copied())
+        std::iter::once(self.name).chain(self.aliases.iter().copied())
     }
 
-    /// Its value, but for what all nodes share.
+    /// Returns the current value, or `None` for replicated and repeated settings.
     pub(super) fn show(&self, config: &Config) -> Option<String> {
         match self.effect {
-            Effect::Start(own) | Effect::Live(own) => Some((own.show)(config)),
-            Effect::Shared | Effect::Lines(_) => None,
-            Effect::Idle(default) => {
-                let set = config.idle.get(self.name);
+            Effect::Startup(accessors) | Effect::Runtime(accessors) => {
+                Some((accessors.show)(config))
+            }
+            Effect::Replicated | Effect::Repeated(_) => None,
+            Effect::Ignored(default) => {
+                let set = config.ignored_values.get(self.name);
                 Some(set.map_or(default, Secret::reveal).to_owned())
             }
-            Effect::Refused(value) => Some(value.to_owned()),
+            Effect::Unsupported(value) => Some(value.to_owned()),
         }
     }
 
-    /// Takes what stands behind its name when the node starts. Answers what there is to be said of it to whoever reads the log.
+    /// Applies the setting's arguments at startup. Returns a note to log if the value has no
+    /// effect.
     ///
     /// # Errors
     /// The value is invalid.
-    pub(super) fn start(
+    pub(super) fn apply_at_startup(
         &self,
         config: &mut Config,
-        words: &[String],
+        args: &[String],
     ) -> Result<Option<String>, ValueError> {
-        let value = self.form.read(words)?;
-        let (name, about) = (self.name, self.about);
+        let value = self.syntax.normalize(args)?;
+        let (name, description) = (self.name, self.description);
         match self.effect {
-            Effect::Lines(take) => take(config, words)?,
-            Effect::Start(own) | Effect::Live(own) => (own.set)(config, &value)?,
-            Effect::Shared => {
+            Effect::Repeated(apply_line) => apply_line(config, args)?,
+            Effect::Startup(entry) | Effect::Runtime(entry) => (entry.set)(config, &value)?,
+            Effect::Replicated => {
                 let mut settings = Settings::default();
                 let set = settings.set(name.as_bytes(), value.as_bytes());
                 if let Some(Err(error)) = set {
                     return Err(ValueError::Replicated(error));
                 }
-                let shown = settings.all().find(|(own, _)| *own == name);
-                config.shared.extend(shown);
+                let shown = settings.all().find(|(entry, _)| *entry == name);
+                config.replicated.extend(shown);
             }
-            Effect::Idle(default) => {
+            Effect::Ignored(default) => {
                 let is_default = value == default;
-                config.idle.insert(name, value.clone().into());
-                let value = self.form.quote(&value);
-                return Ok((!is_default).then(|| format!("{name} {value} has no effect: {about}")));
+                config.ignored_values.insert(name, value.clone().into());
+                let value = self.syntax.redact(&value);
+                return Ok(
+                    (!is_default).then(|| format!("{name} {value} has no effect: {description}"))
+                );
             }
-            Effect::Refused(_) if name == "replicaof" && value.eq_ignore_ascii_case("no one") => {}
-            Effect::Refused(allowed) if value != allowed => return Err(ValueError::Invalid(about)),
-            Effect::Refused(_) => {}
+            Effect::Unsupported(_)
+                if name == "replicaof" && value.eq_ignore_ascii_case("no one") => {}
+            Effect::Unsupported(allowed) if value != allowed => {
+                return Err(ValueError::Invalid(description));
+            }
+            Effect::Unsupported(_) => {}
         }
         Ok(None)
     }
 
-    /// CONFIG SET, but of what all nodes share.
+    /// Applies CONFIG SET to a setting that is not replicated.
     ///
     /// # Errors
-    /// Redis's words for what is wrong.
-    pub(super) fn change(&self, config: &mut Config, value: &str) -> Result<(), ValueError> {
-        let words = [value.to_owned()];
-        let value = self.form.read(&words)?;
+    /// The value is invalid, or the setting cannot change at runtime.
+    pub(super) fn apply_at_runtime(
+        &self,
+        config: &mut Config,
+        value: &str,
+    ) -> Result<(), ValueError> {
+        let args = [value.to_owned()];
+        let value = self.syntax.normalize(&args)?;
         match self.effect {
-            Effect::Live(own) => (own.set)(config, &value)?,
-            Effect::Idle(_) => drop(config.idle.insert(self.name, value.into())),
-            Effect::Start(_) | Effect::Refused(_) | Effect::Shared | Effect::Lines(_) => {
-                if self.show(config).is_none_or(|own| own != value) {
+            Effect::Runtime(current) => (current.set)(config, &value)?,
+            Effect::Ignored(_) => drop(config.ignored_values.insert(self.name, value.into())),
+            Effect::Startup(_)
+            | Effect::Unsupported(_)
+            | Effect::Replicated
+            | Effect::Repeated(_) => {
+                if self.show(config).is_none_or(|current| current != value) {
                     return Err(ValueError::Immutable);
                 }
             }
@@ -157,24 +177,28 @@ impl Directive {
 mod tests {
     use super::*;
 
-    /// No name is there twice, each in lower case; each row says something, and takes the value that it shows.
+    /// Names are unique and in lower case. Each row has a description and accepts the value that it
+    /// reports.
     #[test]
-    fn the_table_is_sound() {
+    fn table_is_consistent() {
         let names: Vec<_> = all().flat_map(Directive::names).collect();
         for (at, name) in names.iter().enumerate() {
-            assert!(!names[at + 1..].contains(name), "{name} is there twice");
+            assert!(!names[at + 1..].contains(name), "duplicate name {name}");
             assert!(!name.contains(|c: char| c.is_ascii_uppercase() || c == ' '), "{name}");
         }
         for directive in all() {
             let name = directive.name;
-            assert!(directive.about.len() > 10 && !directive.about.ends_with('.'), "{name}");
-            if let Form::OneOf(choices) = directive.form
-                && matches!(directive.effect, Effect::Start(_) | Effect::Live(_))
+            assert!(
+                directive.description.len() > 10 && !directive.description.ends_with('.'),
+                "{name}"
+            );
+            if let ValueSyntax::OneOf(choices) = directive.syntax
+                && matches!(directive.effect, Effect::Startup(_) | Effect::Runtime(_))
             {
                 for choice in choices.iter().map(ToString::to_string) {
                     let mut config = Config::default();
                     assert_eq!(
-                        directive.start(&mut config, std::slice::from_ref(&choice)),
+                        directive.apply_at_startup(&mut config, std::slice::from_ref(&choice)),
                         Ok(None)
                     );
                     assert_eq!(directive.show(&config), Some(choice), "{name}");
@@ -182,12 +206,12 @@ mod tests {
             }
             let mut config = Config::default();
             if let Some(value) = directive.show(&config) {
-                let words: Vec<String> = if directive.form.has_words() {
+                let args: Vec<String> = if directive.syntax.is_list() {
                     value.split(' ').map(str::to_owned).collect()
                 } else {
                     vec![value.clone()]
                 };
-                let started = directive.start(&mut config, &words);
+                let started = directive.apply_at_startup(&mut config, &args);
                 assert_eq!(started, Ok(None), "{name} {value}");
                 assert_eq!(directive.show(&config), Some(value), "{name}");
             }

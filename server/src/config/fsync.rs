@@ -1,4 +1,6 @@
-//! `appendfsync`. The log's policy is chosen at the start; a weaker one that is requested later, or in a cluster, is only recorded.
+//! The `appendfsync` setting. The log's sync policy is fixed at startup. If a weaker policy is
+//! requested at runtime or on a cluster member, the value is stored for CONFIG GET but has no
+//! effect.
 
 use steadfast_replication::storage::Fsync;
 
@@ -7,30 +9,32 @@ use super::error::ValueError;
 use super::server::name_of;
 
 const NAME: &str = "appendfsync";
-/// From the strongest to the weakest.
+/// Ordered from strongest to weakest.
 const POLICIES: &[(&str, Fsync)] =
     &[("always", Fsync::Always), ("everysec", Fsync::EverySecond), ("no", Fsync::No)];
 
-/// The policy that was requested last.
+/// Returns the most recently requested policy.
 pub(super) fn show(config: &Config) -> String {
-    let requested = config.idle.get(NAME);
+    let requested = config.ignored_values.get(NAME);
     requested.map_or_else(|| name_of(POLICIES, config.appendfsync), |name| name.reveal()).to_owned()
 }
 
-/// Records a requested policy, unless the log is synced less often than it asks for.
+/// Records a requested policy. Fails if it is stronger than the log's actual policy.
 pub(super) fn request(config: &mut Config, text: &str) -> Result<(), ValueError> {
     let mut satisfied = POLICIES.iter().skip_while(|(_, policy)| *policy != config.appendfsync);
     if !satisfied.any(|(name, _)| *name == text) {
         return Err(ValueError::Invalid(
-            "the log cannot be synced more often than at the start; restart the node with this value",
+            "the log cannot be synced more often than was configured at startup; restart the node \
+             with this value",
         ));
     }
-    config.idle.insert(NAME, text.into());
+    config.ignored_values.insert(NAME, text.into());
     Ok(())
 }
 
 impl Config {
-    /// Makes the requested policy that of the log. A cluster keeps `always`, and the result is then a note for the log.
+    /// Applies the requested policy to the log. A cluster member keeps `always`, in which case this
+    /// returns a note to log.
     pub(super) fn adopt_appendfsync(&mut self) -> Option<String> {
         let requested = show(self);
         let (_, policy) = POLICIES.iter().find(|(name, _)| *name == requested)?;

@@ -1,39 +1,41 @@
 //! Memory limits for clients: `maxmemory-clients` and `client-output-buffer-limit`.
 //!
-//! How much output a client may leave untaken before its connection ends, by class, in the form of Redis's
-//! `client-output-buffer-limit`. Messages come without being asked for, so subscribers have a limit that ordinary replies do not need:
-//! those stop by themselves, since no further command of a client runs while it does not take its replies. If one is set, it is checked
-//! before a large reply is sent, and once a second for the soft limit.
+//! `client-output-buffer-limit` bounds a connection's unsent output, per client class, as in Redis.
+//! Subscribers need a limit because messages are pushed to them. Normal clients do not, because
+//! their commands stop running while they are not reading replies. If normal clients do have a
+//! limit, it is checked before each large reply is sent. The soft limit is also checked once per
+//! second.
 
 use std::time::Duration;
 
 use super::error::ValueError;
 use super::parse_memory;
 
-/// One class.
+/// The output buffer limit of one client class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OutputLimit {
-    /// Bytes beyond which the connection ends at once; 0 for none.
+    /// The connection is closed as soon as its output exceeds this many bytes. 0 means no limit.
     pub hard_bytes: u64,
-    /// Bytes beyond which it ends when they have been exceeded for longer than `soft_time`; 0 for none.
+    /// The connection is closed if its output exceeds this many bytes for longer than `soft_time`.
+    /// 0 means no limit.
     pub soft_bytes: u64,
-    /// See `soft_bytes`.
+    /// How long `soft_bytes` may be exceeded.
     pub soft_time: Duration,
 }
 
-/// All classes that can be set. The limit for replicas applies to a client that takes a dump.
+/// The output buffer limits of all client classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OutputLimits {
-    /// `normal`.
+    /// The limit for normal clients.
     pub normal: OutputLimit,
-    /// `slave`.
+    /// The limit of the `slave` class, which applies to a client that downloads an RDB dump.
     pub replica: OutputLimit,
-    /// `pubsub`.
+    /// The limit for subscribers.
     pub pubsub: OutputLimit,
 }
 
 impl Default for OutputLimits {
-    /// Redis's.
+    /// Returns Redis's defaults.
     fn default() -> Self {
         let limit = |hard_bytes, soft_bytes| OutputLimit {
             hard_bytes,
@@ -55,19 +57,20 @@ impl OutputLimit {
 }
 
 impl OutputLimits {
-    /// As CONFIG GET tells them.
+    /// Formats the limits for CONFIG GET.
     pub(crate) fn show(self) -> String {
         let (normal, replica, pubsub) = (self.normal, self.replica, self.pubsub);
         format!("normal {} slave {} pubsub {}", normal.show(), replica.show(), pubsub.show())
     }
 
-    /// These, with the classes that `text` names: `class hard soft seconds`, once or several times.
+    /// Returns these limits updated from `text`, which holds one or more `class hard soft seconds`
+    /// groups.
     ///
     /// # Errors
-    /// Redis's words for what is wrong; nothing is changed then.
+    /// `text` is malformed. The message matches Redis's.
     pub(crate) fn with(mut self, text: &str) -> Result<Self, ValueError> {
-        let words: Vec<&str> = text.split_ascii_whitespace().collect();
-        let (classes, []) = words.as_chunks::<4>() else {
+        let args: Vec<&str> = text.split_ascii_whitespace().collect();
+        let (classes, []) = args.as_chunks::<4>() else {
             return Err(ValueError::Invalid(
                 "Wrong number of arguments in buffer limit configuration.",
             ));
@@ -104,15 +107,16 @@ fn parse(hard: &str, soft: &str, seconds: &str) -> Option<OutputLimit> {
     })
 }
 
-/// The lowest effective `maxmemory-clients`. A lower one, set by mistake, would disconnect every client.
-const ALL_BYTES_MIN: u64 = 128 << 10;
+/// The minimum effective value of `maxmemory-clients`. Without it, an accidentally low value would
+/// disconnect every client.
+const CLIENTS_LIMIT_BYTES_MIN: u64 = 128 << 10;
 
-/// The value of `maxmemory-clients`: the memory that all connections may use together.
+/// The value of `maxmemory-clients`: the limit on the total memory of all connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientsLimit {
     /// A number of bytes; 0 for no limit.
     Bytes(u64),
-    /// A percentage of the data limit; no limit if data have none.
+    /// A percentage of the data limit. There is no limit if data is unlimited.
     Percent(u64),
 }
 
@@ -120,7 +124,7 @@ impl ClientsLimit {
     /// Parses an amount of memory or a percentage.
     ///
     /// # Errors
-    /// Redis's words for what is wrong.
+    /// `text` is malformed. The message matches Redis's.
     pub(crate) fn parse(text: &str) -> Result<Self, ValueError> {
         let Some(percent) = text.strip_suffix('%') else {
             let bytes = parse_memory(text)
@@ -136,7 +140,7 @@ impl ClientsLimit {
         Ok(Self::Percent(percent))
     }
 
-    /// The value for CONFIG GET.
+    /// Formats the limit for CONFIG GET.
     pub(crate) fn show(self) -> String {
         match self {
             Self::Bytes(bytes) => bytes.to_string(),
@@ -144,13 +148,13 @@ impl ClientsLimit {
         }
     }
 
-    /// The limit in bytes, given the data limit. `None` if there is no limit.
+    /// Returns the limit in bytes, given the data limit, or `None` if there is no limit.
     pub(crate) fn bytes(self, data: Option<u64>) -> Option<u64> {
         let bytes = match self {
             Self::Bytes(bytes) => bytes,
             Self::Percent(percent) => data.unwrap_or(0) / 100 * percent,
         };
-        (bytes > 0).then_some(bytes.max(ALL_BYTES_MIN))
+        (bytes > 0).then_some(bytes.max(CLIENTS_LIMIT_BYTES_MIN))
     }
 }
 
@@ -158,17 +162,17 @@ impl ClientsLimit {
 mod tests {
     use super::*;
 
-    /// Classes are set one by one or together, and all or none.
     #[test]
-    fn classes_are_set() {
+    fn parses_output_limit_classes() {
         let limits = OutputLimits::default();
         let text = "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60";
         assert_eq!(limits.show(), text);
         assert_eq!(limits.with(text), Ok(limits));
-        let changed =
-            limits.with("normal 7 8 9 pubsub 1mb 2k 3 REPLICA 4 5 6").expect("it is well formed");
+        let changed = limits
+            .with("normal 7 8 9 pubsub 1mb 2k 3 REPLICA 4 5 6")
+            .expect("the limits are valid");
         assert_eq!(changed.show(), "normal 7 8 9 slave 4 5 6 pubsub 1048576 2000 3");
-        for (text, why) in [
+        for (text, expected) in [
             ("pubsub 1mb 0", "Wrong number"),
             ("foo 1 2 3", "Invalid client class"),
             ("master 1 2 3", "Invalid client class"),
@@ -177,17 +181,16 @@ mod tests {
             ("pubsub 1 1 x", "Error in hard"),
         ] {
             let error = limits.with(text).expect_err(text).to_string();
-            assert!(error.contains(why), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 
-    /// Bytes or a part, in Redis's words.
     #[test]
-    fn limits_are_read() {
+    fn parses_bytes_and_percentages() {
         for (text, shown, bytes) in [
             ("0", "0", None),
             ("1mb", "1048576", Some(1 << 20)),
-            ("10", "10", Some(ALL_BYTES_MIN)),
+            ("10", "10", Some(CLIENTS_LIMIT_BYTES_MIN)),
             ("5%", "5%", Some(50 << 20)),
             ("0%", "0%", None),
         ] {
@@ -195,8 +198,8 @@ mod tests {
             assert_eq!((&*limit.show(), limit.bytes(Some(1000 << 20))), (shown, bytes), "{text}");
         }
         assert_eq!(ClientsLimit::Percent(5).bytes(None), None);
-        for wrong in ["x", "-1", "5.5%", "%", "101%"] {
-            assert!(ClientsLimit::parse(wrong).is_err(), "{wrong}");
+        for invalid in ["x", "-1", "5.5%", "%", "101%"] {
+            assert!(ClientsLimit::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -1,11 +1,13 @@
-//! The settings of a node. Each setting is one [`Directive`] in a table, from which redis.conf, the command line, CONFIG GET and SET, and
-//! docs/configuration.md are derived. Contradictions are found before the node starts.
+//! Node configuration. Each setting is one [`Directive`] in a table, from which redis.conf, the
+//! command line, CONFIG GET and SET, and docs/configuration.md are derived. Conflicting settings
+//! are detected before the node starts.
 //!
-//! The tables are in `server`, `listeners`, `persistence`, `process` and `server_mode`; `ignored` has the settings of Redis that have no
-//! effect here. `start` builds a [`Config`] from the lines that `sources` and `file` read, and `rewrite` is CONFIG REWRITE.
+//! The tables are in `server`, `listeners`, `persistence`, `process` and `server_mode`. `ignored`
+//! lists the Redis settings that have no effect. `start` builds a [`Config`] from the lines that
+//! `sources` and `file` read, and `rewrite` implements CONFIG REWRITE.
 //!
-//! Settings that change replies, and the ACL users, are replicated state. `start_values` decides which of a node's own values a start
-//! applies to that state (docs/decisions/2026-12-26-flags-and-files-win.md).
+//! ACL users and settings that affect replies are replicated state. `start_values` decides which of
+//! a node's configured values are applied to that state at startup.
 
 mod access;
 mod cluster_secret;
@@ -44,163 +46,175 @@ use steadfast_replication::driver::ReplicationConfig;
 use steadfast_replication::membership::Member;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::{Fsync, LogConfig};
-use steadfast_replication::types::PARCEL_BYTES_MAX;
+use steadfast_replication::types::PROPOSAL_BYTES_MAX;
 
 pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, all as directives};
 pub use error::{ConfigError, TlsError, ValidationError, ValueError};
 pub use listeners::{AuthClients, TlsSettings};
-pub use persistence::{Import, Persistence, SaveRule};
+pub use persistence::{ImportMode, Persistence, SaveRule};
 pub use process::{LogFormat, LogLevel, LogSettings};
 pub use server_mode::{Allowed, ServerMode};
-pub use start::Started;
-pub use start_values::Sources;
-pub use stats::Watching;
+pub use start::LoadedConfig;
+pub use start_values::ConfigSources;
+pub use stats::StatsSettings;
 pub use users::UserLine;
-pub(crate) use value::{Announced, parse_memory};
+pub(crate) use value::{AnnouncedAddress, parse_memory};
 pub use value::{address, parse_address, parse_cluster};
 
 use limits::{ClientsLimit, OutputLimits};
 use secret::Secret;
-use value::may_be_host;
+use value::is_valid_host;
 
-use crate::resp::Limits;
+use crate::resp::RequestLimits;
 
-/// Bytes of one request, whatever the flags say: its parts must fit into the way to replication, which is never waited for.
-const MAX_REQUEST_MAX: usize = CHANNEL_MESSAGES_MAX / 2 * PARCEL_BYTES_MAX;
+/// The upper bound of `max-request`. All chunks of a request must fit into the channel to the Raft
+/// driver, because the event loop never waits for that channel.
+const MAX_REQUEST_MAX: usize = CHANNEL_MESSAGES_MAX / 2 * PROPOSAL_BYTES_MAX;
 
-/// All settings of a node. Made by `cli`, or by the simulator from `Config::default()`.
+/// All settings of a node. The CLI parses them, and the simulator builds them from
+/// `Config::default()`.
 #[allow(clippy::struct_excessive_bools)] // each is a setting
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Addresses for clients, in Redis's form.
+    /// The addresses to listen on for clients, in Redis's `bind` syntax.
     pub bind: String,
-    /// Whether a server without a password serves its own machine only.
+    /// Whether a server without a password accepts only local clients.
     pub protected_mode: bool,
     /// Port for clients; 0 for none.
     pub port: u16,
-    /// A Unix socket for clients; empty for none.
+    /// The path of the Unix socket for clients; empty for none.
     pub unixsocket: String,
-    /// Its permissions; 0 for those that the umask leaves.
+    /// The permissions of the Unix socket; 0 to use the umask.
     pub unixsocketperm: u32,
-    /// Connections that may wait to be accepted.
+    /// The listen backlog.
     pub tcp_backlog: u32,
-    /// Where this node calls other nodes from; none if the system is to say.
+    /// The source address of peer connections. With `None`, the OS chooses it.
     pub bind_source_addr: Option<IpAddr>,
-    /// TLS, with clients and among nodes.
+    /// TLS settings for client and peer connections.
     pub tls: TlsSettings,
     /// Data directory.
     pub dir: String,
-    /// RDB files, and whether anything is kept on disk.
+    /// RDB file settings, and whether persistence is enabled.
     pub persistence: Persistence,
-    /// Whether a member of a cluster of several may start from a copy of its data directory.
+    /// Whether a member of a multi-node cluster may start from a copy of its data directory.
     pub adopt_copy: bool,
-    /// What becomes of what a Redis has left in the data directory.
-    pub import_redis: Import,
-    /// Own id; 1 for a node on its own.
+    /// What to do with Redis files found in the data directory.
+    pub import_redis: ImportMode,
+    /// This node's id; 1 for a standalone node.
     pub node_id: u64,
-    /// All nodes; empty for a node on its own.
+    /// All cluster members; empty for a standalone node.
     pub members: Vec<Member>,
-    /// Whether a node with an empty directory waits to be added to a cluster, and forms none.
+    /// Whether a node with an empty directory waits to be added to a cluster instead of
+    /// bootstrapping one.
     pub join: bool,
     /// The file with the cluster secret; empty for none.
     pub cluster_secret_file: String,
     /// The cluster secret from that file or the environment; empty to use the stored one.
     pub cluster_secret: ClusterSecret,
-    /// Where clients find this node, `host:port`; empty to follow from the other settings.
+    /// The `host:port` announced to clients; empty to derive it from the other settings.
     pub announce: String,
-    /// What of that is said by itself, as Redis has it.
-    pub announced_parts: AnnouncedParts,
-    /// A second port for clients, at which ROLE says `sentinel`; 0 for none.
+    /// Redis settings that override individual parts of the announced address.
+    pub announce_overrides: AnnounceOverrides,
+    /// A second client port, on which ROLE returns `sentinel`; 0 for none.
     pub sentinel_port: u16,
-    /// The name that Sentinel clients know the cluster by.
+    /// The master name that Sentinel clients use for the cluster.
     pub sentinel_master: String,
     /// Cluster discovery, protected commands and background operation.
     pub mode: ServerMode,
-    /// Durability.
+    /// When the log is synced to disk.
     pub appendfsync: Fsync,
-    /// How long a request may wait.
+    /// How long a request may wait while the cluster makes no progress.
     pub request_timeout: Duration,
-    /// Bytes of one request.
+    /// The maximum size of a request, in bytes.
     pub max_request: usize,
-    /// Bytes of one argument.
+    /// The maximum size of an argument, in bytes.
     pub proto_max_bulk_len: usize,
-    /// Clients at once.
+    /// The maximum number of connected clients.
     pub maxclients: usize,
-    /// Silence after which a connection ends, but for subscribers; zero for never.
+    /// The idle time after which a connection is closed, except for subscribers; zero for never.
     pub timeout: Duration,
-    /// Silence after which the system asks whether a client is still there; zero for never.
+    /// The idle time after which TCP keepalive probes are sent; zero for never.
     pub tcp_keepalive: Duration,
     /// How long a script runs before other clients get `BUSY`; zero for never.
     pub busy_reply_threshold: Duration,
-    /// Output that clients may leave untaken, by class.
+    /// Limits on unsent output, by client class.
     pub output_limits: OutputLimits,
-    /// Bytes that one client may have sent without their being run.
+    /// The maximum size of a client's unprocessed input, in bytes.
     pub query_buffer_limit: usize,
-    /// What all clients' connections may take in memory.
+    /// The limit on the total memory of all client connections.
     pub maxmemory_clients: ClientsLimit,
-    /// Keys of which it is kept who has read them; 0 for any number.
+    /// The maximum number of keys tracked for client-side caching; 0 for no limit.
     pub tracking_table_max_keys: usize,
-    /// What is kept of the commands that run.
-    pub watching: Watching,
-    /// The last `requirepass` that this node was given, for CONFIG GET and REWRITE. Logins are checked against the replicated users.
+    /// Slow log and latency monitor settings.
+    pub stats: StatsSettings,
+    /// The last `requirepass` that this node was given, for CONFIG GET and REWRITE. Logins are
+    /// checked against the replicated users.
     pub requirepass: Secret,
     /// A file of ACL users; empty for none.
     pub aclfile: String,
-    /// The users of the file with which the node was started.
+    /// The `user` lines that the node was started with.
     pub user_lines: Vec<UserLine>,
-    /// The users that `aclfile`, the `user` lines and `requirepass` defined at the start.
+    /// The users that `aclfile`, the `user` lines and `requirepass` defined at startup.
     pub users: Users,
     /// Where the settings came from.
-    pub sources: Sources,
-    /// Whether this start applies its replicated values even if they have not changed.
+    pub sources: ConfigSources,
+    /// Whether startup applies this node's replicated values even if they have not changed.
     pub reapply_config: bool,
-    /// Whether new users hear all channels.
-    pub hears_all_by_default: bool,
-    /// Entries of the ACL log.
+    /// Whether new users may access all pub/sub channels.
+    pub all_channels_by_default: bool,
+    /// The maximum number of entries in the ACL log.
     pub acllog_max_len: usize,
-    /// Commands that have other names here, as `steadfast_core::entry::aliases::Renamed` has them.
+    /// The renamed commands, in the encoding of `steadfast_core::entry::aliases::Renamed`.
     pub renamed: Vec<u8>,
-    /// Bytes of memory that this process may take; 0 if nobody has bounded it.
+    /// The memory limit of this process, in bytes; 0 if there is none.
     pub memory_limit: u64,
-    /// Bytes of memory that the machine has; 0 if that is not known. No flag: it is the limit where `memory_limit` is 0.
+    /// The machine's memory in bytes; 0 if unknown. It is used as the limit if `memory_limit` is 0.
+    /// There is no flag for it.
     pub machine_memory: u64,
-    /// Bytes of log after which a snapshot is taken; 0 for as many as the last one has, from 64 MiB to 1 GiB.
+    /// The log size in bytes that triggers a snapshot. If 0, the size of the last snapshot is used,
+    /// clamped to the range 64 MiB to 1 GiB.
     pub snapshot_log_bytes: u64,
-    /// See `ReplicationConfig::held_bytes`; 0 for as much as memory allows.
+    /// See `ReplicationConfig::held_bytes`; 0 to derive it from the memory limit.
     pub held_log_bytes: u64,
-    /// Bytes of a snapshot that are encoded in one step, unless writes make it owe more. No flag: the simulator makes it small.
+    /// The number of snapshot bytes encoded per step. Concurrent writes can force a larger step.
+    /// There is no flag for it; the simulator lowers it.
     pub snapshot_step_bytes: usize,
-    /// Bytes of a snapshot that are written for each byte that writes make it keep, if those are more. No flag either.
+    /// Paces snapshots: for each byte of old values that concurrent writes force a snapshot to
+    /// retain, at least this many snapshot bytes are written. There is no flag for it.
     pub snapshot_pace: u64,
-    /// The least of `snapshot_log_bytes` where that is 0: as Redis rewrites its own log. No flag either.
+    /// The lowest snapshot threshold when `snapshot_log_bytes` is 0. It matches Redis's minimum
+    /// size for an AOF rewrite. There is no flag for it.
     pub snapshot_log_bytes_min: u64,
-    /// Whether applied state answers writes that would change nothing. No flag: the simulator has seeds with and without.
-    pub answers_no_ops: bool,
-    /// Bytes of one log segment.
+    /// Whether no-op writes are answered from the applied state instead of being logged. There is
+    /// no flag for it; the simulator tests both values.
+    pub skip_noop_writes: bool,
+    /// The size of a log segment, in bytes.
     pub segment_bytes: u64,
-    /// What is logged, and where to.
+    /// Logging settings.
     pub logs: LogSettings,
-    /// The file for the process's id; empty for none.
+    /// The path of the PID file; empty for none.
     pub pidfile: String,
-    /// Port for figures and health by HTTP; 0 for none.
+    /// The HTTP port for metrics and health checks; 0 for none.
     pub metrics_port: u16,
-    /// Addresses for it, in Redis's form.
+    /// The addresses for `metrics_port`, in Redis's `bind` syntax.
     pub metrics_bind: String,
-    /// The file that it was started with.
+    /// The config file that the node was started with.
     pub file: Option<String>,
-    /// Values of directives that nothing here goes by, for whoever asks. Some are passwords.
-    pub idle: BTreeMap<&'static str, Secret>,
-    /// The replicated settings that the flags and files state.
-    pub shared: BTreeMap<&'static str, String>,
-    /// Length of a raft tick.
+    /// The values of ignored settings, kept for CONFIG GET. Some are passwords.
+    pub ignored_values: BTreeMap<&'static str, Secret>,
+    /// The replicated settings specified by this node's flags and files.
+    pub replicated: BTreeMap<&'static str, String>,
+    /// The duration of a Raft tick.
     pub tick: Duration,
-    /// Whether a leader answers reads by itself while its lease holds.
+    /// Whether the leader serves reads without a quorum round trip while its lease is valid.
     pub lease_reads: bool,
-    /// Pause between two rounds in which all that lies on the disk is read again. No flag: the simulator makes it short.
+    /// The pause between two scrubs of the data on disk. There is no flag for it; the simulator
+    /// shortens it.
     pub scrub_pause: Duration,
-    /// The highest semantics level that is known. No flag: it is that of the release, and the simulator has releases of its own.
-    pub level: u32,
+    /// The highest semantics level that this release supports. There is no flag for it; the
+    /// simulator varies it to model other releases.
+    pub semantics_level: u32,
 }
 
 impl Default for Config {
@@ -217,14 +231,14 @@ impl Default for Config {
             dir: "./data".to_owned(),
             persistence: Persistence::default(),
             adopt_copy: false,
-            import_redis: Import::Yes,
+            import_redis: ImportMode::Yes,
             node_id: 1,
             members: Vec::new(),
             join: false,
             cluster_secret_file: String::new(),
             cluster_secret: ClusterSecret::default(),
             announce: String::new(),
-            announced_parts: AnnouncedParts::default(),
+            announce_overrides: AnnounceOverrides::default(),
             sentinel_port: 0,
             sentinel_master: "mymaster".to_owned(),
             mode: ServerMode::default(),
@@ -240,14 +254,14 @@ impl Default for Config {
             query_buffer_limit: 1 << 30,
             maxmemory_clients: ClientsLimit::Bytes(0),
             tracking_table_max_keys: 1_000_000,
-            watching: Watching::default(),
+            stats: StatsSettings::default(),
             requirepass: Secret::default(),
             aclfile: String::new(),
             user_lines: Vec::new(),
             users: Users::default(),
-            sources: Sources::default(),
+            sources: ConfigSources::default(),
             reapply_config: false,
-            hears_all_by_default: false,
+            all_channels_by_default: false,
             acllog_max_len: 128,
             renamed: Vec::new(),
             memory_limit: 0,
@@ -257,64 +271,70 @@ impl Default for Config {
             snapshot_step_bytes: 64 << 10,
             snapshot_pace: 4,
             snapshot_log_bytes_min: 64 << 20,
-            answers_no_ops: true,
+            skip_noop_writes: true,
             segment_bytes: 16 << 20,
             logs: LogSettings::default(),
             pidfile: String::new(),
             metrics_port: 0,
             metrics_bind: "127.0.0.1".to_owned(),
             file: None,
-            idle: BTreeMap::new(),
-            shared: BTreeMap::new(),
+            ignored_values: BTreeMap::new(),
+            replicated: BTreeMap::new(),
             tick: Duration::from_millis(50),
             lease_reads: true,
             scrub_pause: Duration::from_secs(600),
-            level: SEMANTICS_LEVEL,
+            semantics_level: SEMANTICS_LEVEL,
         }
     }
 }
 
-/// Redis's settings for where clients find a node: `cluster-announce-…`, and `replica-announce-…`, which are other names of the same here.
+/// Redis's `cluster-announce-*` settings, which override parts of the address announced to clients.
+/// The `replica-announce-*` settings are aliases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct AnnouncedParts {
-    /// The host; empty to follow from the other settings.
+pub struct AnnounceOverrides {
+    /// The host; empty to derive it from the other settings.
     pub ip: String,
-    /// The host where no `ip` is said.
+    /// The host to use if `ip` is empty.
     pub hostname: String,
-    /// The port; 0 to follow from the other settings.
+    /// The port; 0 to derive it from the other settings.
     pub port: u16,
-    /// That for TLS; 0 to follow from the other settings.
+    /// The TLS port; 0 to derive it from the other settings.
     pub tls_port: u16,
     /// The value of `cluster-preferred-endpoint-type`, if it is set.
     pub endpoint_type: Option<String>,
 }
 
-/// Part of the memory, beyond what the process takes by itself, that data may fill.
-const ROOM_PERCENT: u64 = 75;
+/// The percentage of memory available for data, before `PROCESS_BYTES` and the log's share are
+/// subtracted.
+const DATA_PERCENT: u64 = 75;
 const PROCESS_BYTES: u64 = 24 << 20;
-/// The part that they may fill in any case, however small it is.
-const ROOM_PART_MIN: u64 = 4;
-/// The part that one of several nodes gives to the log, for those that lack its end.
-const HELD_LOG_PART: u64 = 8;
-/// The most that the held log takes where only the machine limits memory.
+/// The data limit is at least `1 / DATA_MIN_DIVISOR` of the memory limit.
+const DATA_MIN_DIVISOR: u64 = 4;
+/// A cluster member reserves `1 / HELD_LOG_DIVISOR` of the memory limit for log entries that
+/// lagging peers need.
+const HELD_LOG_DIVISOR: u64 = 8;
+/// The memory reserved for the in-memory log when only the machine's memory limits the process.
 const HELD_LOG_BYTES_UNLIMITED: u64 = 128 << 20;
-/// The part that clients can always use, and its least size.
-const CLIENT_PART: u64 = 16;
+/// Clients are guaranteed `1 / CLIENT_DIVISOR` of the memory limit or `CLIENT_BYTES_MIN`, whichever
+/// is larger.
+const CLIENT_DIVISOR: u64 = 16;
 const CLIENT_BYTES_MIN: u64 = 8 << 20;
 
-/// Silence on an accepted connection after which the system asks whether the other end is still there: Redis's default.
+/// The default idle time before TCP keepalive probes are sent on an accepted connection, as in
+/// Redis.
 pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(300);
 
-/// Ticks in the election timeout and between heartbeats: 0.7 s (an election begins 0.8 to 1.35 s after the leader's last word), and 0.1 s.
-/// Nodes with other ones speak another `PROTOCOL`, for leases rely on it.
+/// The election timeout (0.7 s) and heartbeat interval (0.1 s), in ticks. An election begins 0.8 to
+/// 1.35 s after the leader's last message. Leases depend on these values, so changing them requires
+/// a new `PROTOCOL` version.
 const ELECTION_TICKS: usize = 14;
 const HEARTBEAT_TICKS: usize = 2;
 
 impl Config {
-    /// Checks what no single flag can.
+    /// Validates the settings against each other.
     ///
     /// # Errors
-    /// A setting is invalid, or contradicts another.
+    /// A setting is invalid, or conflicts with another.
     pub(crate) fn validate(&self) -> Result<(), ValidationError> {
         if self.max_request > MAX_REQUEST_MAX {
             return Err(ValidationError::MaxRequest(self.max_request));
@@ -322,8 +342,8 @@ impl Config {
         if !self.announce.is_empty() && parse_address(&self.announce).is_none() {
             return Err(ValidationError::Announce(self.announce.clone()));
         }
-        for host in [&self.announced_parts.ip, &self.announced_parts.hostname] {
-            if !may_be_host(host) {
+        for host in [&self.announce_overrides.ip, &self.announce_overrides.hostname] {
+            if !is_valid_host(host) {
                 return Err(ValidationError::AnnouncedHost(host.clone()));
             }
         }
@@ -340,7 +360,7 @@ impl Config {
         if ids.len() != self.members.len() {
             return Err(ValidationError::DuplicateId);
         }
-        let Some(own) = self.members.iter().find(|member| member.id == self.node_id) else {
+        let Some(this_node) = self.members.iter().find(|member| member.id == self.node_id) else {
             return Err(ValidationError::NotAMember { id: self.node_id, ids });
         };
         let mut addresses: Vec<(&str, u16)> =
@@ -350,13 +370,16 @@ impl Config {
         if addresses.len() != self.members.len() {
             return Err(ValidationError::DuplicateAddress);
         }
-        if own.port == self.sentinel_port {
-            return Err(ValidationError::PeerPort { flags: "--sentinel-port", port: own.port });
+        if this_node.port == self.sentinel_port {
+            return Err(ValidationError::PeerPort {
+                flags: "--sentinel-port",
+                port: this_node.port,
+            });
         }
-        if [self.port, self.tls.port].contains(&own.port) {
+        if [self.port, self.tls.port].contains(&this_node.port) {
             return Err(ValidationError::PeerPort {
                 flags: "--port or --tls-port",
-                port: own.port,
+                port: this_node.port,
             });
         }
         if self.appendfsync != Fsync::Always {
@@ -365,14 +388,15 @@ impl Config {
         Ok(())
     }
 
-    /// Whether there is a port, or a file, for each way in.
+    /// Checks that there is at least one listener, that ports do not collide, and that the TLS
+    /// files are configured.
     fn validate_listeners(&self) -> Result<(), ValidationError> {
-        let (port, secure) = (self.port, self.tls.port);
-        if port == 0 && secure == 0 && self.unixsocket.is_empty() {
+        let (port, tls_port) = (self.port, self.tls.port);
+        if port == 0 && tls_port == 0 && self.unixsocket.is_empty() {
             return Err(ValidationError::NoListener);
         }
-        if secure > 0 && [port, self.sentinel_port].contains(&secure) {
-            return Err(ValidationError::TlsPort(secure));
+        if tls_port > 0 && [port, self.sentinel_port].contains(&tls_port) {
+            return Err(ValidationError::TlsPort(tls_port));
         }
         if self.sentinel_port == port && port != 0 {
             return Err(ValidationError::SentinelPort(port));
@@ -380,79 +404,84 @@ impl Config {
         self.tls.validate()
     }
 
-    /// Where this node says that clients find it, as `Announced` is written. One of several is on the host that the others know; of a node
-    /// on its own only its clients can tell: empty.
+    /// Returns the address that this node announces to clients, in the format of
+    /// `AnnouncedAddress`. A cluster member defaults to its peer host. The result is empty if the
+    /// address is unknown, as for a standalone node without announce settings.
     pub fn announced(&self) -> String {
-        let own = self.members.iter().find(|member| member.id == self.node_id);
-        let host = own.map(|own| own.host.clone()).unwrap_or_default();
+        let this_node = self.members.iter().find(|member| member.id == self.node_id);
+        let host = this_node.map(|this_node| this_node.host.clone()).unwrap_or_default();
         let announced = self.announced_at(host);
         let is_known = !announced.host.is_empty() && announced.port_for(false) > 0;
         if is_known { announced.to_string() } else { String::new() }
     }
 
-    /// The same, if it is found on this host when nothing else is said.
-    pub(crate) fn announced_at(&self, host: String) -> Announced {
+    /// Returns the announced address, using `host` unless a setting overrides it.
+    pub(crate) fn announced_at(&self, host: String) -> AnnouncedAddress {
         let (host, port) = parse_address(&self.announce).unwrap_or((host, self.port));
-        let parts = &self.announced_parts;
+        let parts = &self.announce_overrides;
         let by_name = parts.endpoint_type.as_deref() == Some("hostname");
         let preferred = if by_name { &parts.hostname } else { &parts.ip };
         let host =
             [preferred, &parts.ip, &parts.hostname, &host].into_iter().find(|it| !it.is_empty());
-        let said_or = |said: u16, port: u16| if said > 0 { said } else { port };
-        Announced {
+        let override_or = |value: u16, port: u16| if value > 0 { value } else { port };
+        AnnouncedAddress {
             host: host.cloned().unwrap_or_default(),
-            port: said_or(parts.port, port),
-            tls_port: said_or(parts.tls_port, self.tls.port),
+            port: override_or(parts.port, port),
+            tls_port: override_or(parts.tls_port, self.tls.port),
         }
     }
 
-    /// The hosts at which clients are waited for, and whether each may be missing on this machine.
+    /// Returns the hosts to listen on for clients, and whether each is optional.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = (&str, bool)> {
-        hosts_of(&self.bind)
+        parse_bind_hosts(&self.bind)
     }
 
-    /// The same of the port for figures and health.
+    /// Returns the hosts to listen on for metrics and health checks, and whether each is optional.
     pub(crate) fn metrics_hosts(&self) -> impl Iterator<Item = (&str, bool)> {
-        hosts_of(&self.metrics_bind)
+        parse_bind_hosts(&self.metrics_bind)
     }
 
-    /// Port for clients.
+    /// Returns the client port.
     pub const fn port(&self) -> u16 {
         self.port
     }
 
-    /// How long a request may wait.
+    /// Returns how long a request may wait while the cluster makes no progress.
     pub const fn request_timeout(&self) -> Duration {
         self.request_timeout
     }
 
-    /// Bytes of memory that this process may use: its limit, or else the machine's memory. 0 if neither is known.
+    /// Returns the memory available to this process in bytes: its limit, or else the machine's
+    /// memory. Returns 0 if neither is known.
     pub const fn memory_bytes(&self) -> u64 {
         if self.memory_limit > 0 { self.memory_limit } else { self.machine_memory }
     }
 
-    /// Bytes that clients can use even when data fill `room_bytes`. `None` if there is no limit.
+    /// Returns the bytes that clients can use even when data fills `data_limit_bytes`, or `None` if
+    /// there is no limit.
     pub(crate) fn client_bytes(&self) -> Option<u64> {
-        (self.memory_bytes() > 0).then(|| CLIENT_BYTES_MIN.max(self.memory_bytes() / CLIENT_PART))
+        (self.memory_bytes() > 0)
+            .then(|| CLIENT_BYTES_MIN.max(self.memory_bytes() / CLIENT_DIVISOR))
     }
 
-    /// Bytes of data that this node can hold, by the state's own count; 0 for any number. What is left is for the process itself, for
-    /// snapshots under way, and for what the allocator can't use.
-    pub(crate) const fn room_bytes(&self) -> u64 {
-        let data = self.memory_bytes() / 100 * ROOM_PERCENT;
-        let data = data.saturating_sub(PROCESS_BYTES).saturating_sub(self.log_room_bytes());
-        let least = self.memory_bytes() / ROOM_PART_MIN + 1;
+    /// Returns how many bytes of data this node can hold, as counted by the state machine, or 0 for
+    /// no limit. The remaining memory is for the process itself, snapshots in progress and
+    /// allocator overhead.
+    pub(crate) const fn data_limit_bytes(&self) -> u64 {
+        let data = self.memory_bytes() / 100 * DATA_PERCENT;
+        let data = data.saturating_sub(PROCESS_BYTES).saturating_sub(self.log_reserve_bytes());
+        let minimum = self.memory_bytes() / DATA_MIN_DIVISOR + 1;
         if self.memory_bytes() == 0 {
             0
-        } else if data > least {
+        } else if data > minimum {
             data
         } else {
-            least
+            minimum
         }
     }
 
-    /// What such a log takes of the memory that data would have.
-    const fn log_room_bytes(&self) -> u64 {
+    /// Returns the bytes reserved for the in-memory log, which are not available for data.
+    const fn log_reserve_bytes(&self) -> u64 {
         match self.held_log_bytes() {
             _ if !self.join && self.members.is_empty() => 0,
             u64::MAX => HELD_LOG_BYTES_UNLIMITED,
@@ -460,50 +489,57 @@ impl Config {
         }
     }
 
-    /// Whether this node can't hold two states at once, if each has about `state_bytes`.
+    /// Returns whether this node lacks the memory to hold two copies of a state of about
+    /// `state_bytes`.
     pub(crate) const fn is_memory_short(&self, state_bytes: u64) -> bool {
         self.held_log_bytes() < u64::MAX
-            || self.machine_memory > 0 && 2 * state_bytes > self.room_bytes()
+            || self.machine_memory > 0 && 2 * state_bytes > self.data_limit_bytes()
     }
 
-    /// Bytes of the log that others may need, and that are kept in memory for them.
+    /// Returns how many bytes of the log may be kept in memory for lagging peers.
     const fn held_log_bytes(&self) -> u64 {
         match (self.held_log_bytes, self.memory_limit) {
             (0, 0) => u64::MAX,
-            (0, limit) => limit / HELD_LOG_PART,
+            (0, limit) => limit / HELD_LOG_DIVISOR,
             (held, _) => held,
         }
     }
 
-    /// The most that data may take together with what a snapshot under way keeps of it: a quarter of what is left beside the data.
-    /// Beyond that writes wait for the snapshot. None if there is no limit.
-    pub(crate) const fn snapshot_room_bytes(&self) -> Option<u64> {
-        let data = self.room_bytes();
+    /// Returns the limit for data plus the old values retained by a snapshot in progress. It is the
+    /// data limit plus a quarter of the remaining memory. While the limit is exceeded, writes wait
+    /// for the snapshot. Returns `None` if there is no limit.
+    pub(crate) const fn snapshot_limit_bytes(&self) -> Option<u64> {
+        let data = self.data_limit_bytes();
         let rest = self.memory_bytes().saturating_sub(data + PROCESS_BYTES);
-        let rest = rest.saturating_sub(self.log_room_bytes());
+        let rest = rest.saturating_sub(self.log_reserve_bytes());
         if self.memory_bytes() == 0 { None } else { Some(data + rest / 4) }
     }
 
-    /// The most that data, the request being applied and a snapshot in progress may take together: five eighths of the memory beside the
-    /// data. The rest is for clients and the allocator. `u64::MAX` if there is no limit.
+    /// Returns the combined limit for data, the request being applied and a snapshot in progress:
+    /// the data limit plus five eighths of the remaining memory. The rest is for clients and the
+    /// allocator. Returns `u64::MAX` if there is no limit.
     pub(crate) const fn apply_bytes_max(&self) -> u64 {
-        let Some(with_snapshot) = self.snapshot_room_bytes() else { return u64::MAX };
-        let (data, quarter) = (self.room_bytes(), with_snapshot - self.room_bytes());
+        let Some(with_snapshot) = self.snapshot_limit_bytes() else { return u64::MAX };
+        let (data, quarter) = (self.data_limit_bytes(), with_snapshot - self.data_limit_bytes());
         data + quarter * 5 / 2
     }
 
-    /// How long a node may be silent until the leader gives up what its clients wait for, and are subscribed to. Longer than requests wait,
-    /// and than any change of leaders takes.
-    pub fn session_time(&self) -> Duration {
+    /// Returns how long a node may be unreachable before the leader expires its session, which
+    /// cancels its clients' blocking commands and subscriptions. The timeout exceeds both the
+    /// request timeout and the duration of a leader change.
+    pub fn session_timeout(&self) -> Duration {
         (self.request_timeout * 2).max(self.tick * 4 * ELECTION_TICKS as u32)
     }
 
-    /// Limits of requests.
-    pub const fn limits(&self) -> Limits {
-        Limits { bulk_bytes_max: self.proto_max_bulk_len, request_bytes_max: self.max_request }
+    /// Returns the request size limits.
+    pub const fn limits(&self) -> RequestLimits {
+        RequestLimits {
+            bulk_bytes_max: self.proto_max_bulk_len,
+            request_bytes_max: self.max_request,
+        }
     }
 
-    /// Replication's part.
+    /// Returns the configuration of the replication layer.
     pub(crate) fn replication(&self, seed: u64) -> ReplicationConfig {
         let snapshot_log_grows = self.snapshot_log_bytes == 0;
         let snapshot_log_bytes =
@@ -521,7 +557,7 @@ impl Config {
             log: LogConfig {
                 segment_bytes: self.segment_bytes,
                 fsync: self.appendfsync,
-                scrub_pause: self.scrub_pause,
+                scrub_interval: self.scrub_pause,
                 ..LogConfig::default()
             },
             snapshot_log_bytes,
@@ -533,62 +569,69 @@ impl Config {
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: HEARTBEAT_TICKS,
             lease_reads: self.lease_reads,
-            session_time: self.session_time(),
-            settings: self.shared_settings().encode_changed(),
+            session_time: self.session_timeout(),
+            settings: self.replicated_settings().encode_changed(),
             users,
-            level: self.level,
+            level: self.semantics_level,
             seed,
         }
     }
 
-    /// CONFIG GET, of these settings and those that all nodes share.
-    pub fn matching(&self, shared: &Settings, patterns: &[&[u8]]) -> Vec<(&'static str, String)> {
+    /// Implements CONFIG GET: returns the local and replicated settings that match any of the
+    /// patterns, sorted by name.
+    pub fn matching(
+        &self,
+        cluster_settings: &Settings,
+        patterns: &[&[u8]],
+    ) -> Vec<(&'static str, String)> {
         let patterns: Vec<_> =
             patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
-        let fits = |name: &str| patterns.iter().any(|pattern| directive::is_listed(pattern, name));
-        let of_each = |directive: &'static Directive| {
-            let replicated = || shared.all().find(|(name, _)| *name == directive.name);
+        let is_listed =
+            |name: &str| patterns.iter().any(|pattern| directive::is_listed(pattern, name));
+        let entries_of = |directive: &'static Directive| {
+            let replicated = || cluster_settings.all().find(|(name, _)| *name == directive.name);
             let value = directive.show(self).or_else(|| Some(replicated()?.1));
             value
                 .into_iter()
                 .flat_map(|value| directive.names().map(move |name| (name, value.clone())))
         };
-        let all = directives().flat_map(of_each);
-        let mut found: Vec<_> = all.filter(|(name, _)| fits(name)).collect();
-        found.sort_unstable();
-        found
+        let all = directives().flat_map(entries_of);
+        let mut matches: Vec<_> = all.filter(|(name, _)| is_listed(name)).collect();
+        matches.sort_unstable();
+        matches
     }
 
-    /// CONFIG SET of one of these settings.
+    /// Implements CONFIG SET for one node-local setting.
     ///
     /// # Errors
-    /// Redis's texts for a setting that is not known, can't be changed while running, or does not take the value.
+    /// The setting is unknown or immutable, or the value is invalid. The message matches Redis's.
     pub fn set(&mut self, name: &[u8], value: &[u8]) -> Result<(), ReplyError> {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-        let directive = directive::named(&name).filter(|it| !matches!(it.effect, Effect::Lines(_)));
-        let directive = directive.ok_or_else(|| settings::unknown(&name))?;
+        let directive =
+            directive::find(&name).filter(|it| !matches!(it.effect, Effect::Repeated(_)));
+        let directive = directive.ok_or_else(|| settings::unknown_setting_error(&name))?;
         if name == "save" {
             self.persistence.clear_save_rules();
         }
-        let changed = directive.change(self, &String::from_utf8_lossy(value));
-        changed.map_err(|why| settings::refusal(&name, &why.to_string()))
+        let changed = directive.apply_at_runtime(self, &String::from_utf8_lossy(value));
+        changed.map_err(|reason| settings::invalid_value_error(&name, &reason.to_string()))
     }
 
-    /// What all nodes are to share, if this one founds the cluster.
-    pub fn shared_settings(&self) -> Settings {
+    /// Returns the replicated settings to use if this node bootstraps the cluster.
+    pub fn replicated_settings(&self) -> Settings {
         let mut settings = Settings::default();
-        for (name, value) in &self.shared {
+        for (name, value) in &self.replicated {
             let set = settings.set(name.as_bytes(), value.as_bytes());
-            set.expect("the table names it").expect("it was looked at when it was said");
+            set.expect("the setting is replicated").expect("the value was validated at startup");
         }
         settings
     }
 }
 
-/// Hosts as `bind` has them, and whether each may be missing on this machine.
-fn hosts_of(text: &str) -> impl Iterator<Item = (&str, bool)> {
+/// Parses a `bind` value into hosts, and whether each is optional (has a `-` prefix).
+fn parse_bind_hosts(text: &str) -> impl Iterator<Item = (&str, bool)> {
     text.split_ascii_whitespace().map(|address| {
-        let (host, may_lack) = match address.strip_prefix('-') {
+        let (host, is_optional) = match address.strip_prefix('-') {
             Some(host) => (host, true),
             None => (address, false),
         };
@@ -597,7 +640,7 @@ fn hosts_of(text: &str) -> impl Iterator<Item = (&str, bool)> {
             "::*" => "::",
             named => named,
         };
-        (host, may_lack)
+        (host, is_optional)
     })
 }
 
@@ -605,106 +648,120 @@ fn hosts_of(text: &str) -> impl Iterator<Item = (&str, bool)> {
 mod tests {
     use super::*;
 
-    /// A container's data never get all of its memory, and always some of it.
     #[test]
-    fn data_have_room_in_any_container() {
-        for (limit, room) in
+    fn data_limit_is_a_nonzero_share_of_memory_limit() {
+        for (limit, expected) in
             [(0, 0), (256 << 20, 168 << 20), (32 << 20, 8 << 20), (1 << 20, 256 << 10)]
         {
             let config = Config { memory_limit: limit, ..Config::default() };
-            assert!(config.room_bytes().abs_diff(room) < 100, "{limit}: {}", config.room_bytes());
+            assert!(
+                config.data_limit_bytes().abs_diff(expected) < 100,
+                "{limit}: {}",
+                config.data_limit_bytes()
+            );
         }
-        // One of several holds a part of its log, for those who lack it.
+        // A cluster member reserves memory for the log.
         let one = Config { memory_limit: 256 << 20, ..cluster("1=a:1,2=b:1,3=c:1") };
-        assert!(one.room_bytes().abs_diff(136 << 20) < 100, "{}", one.room_bytes());
+        assert!(one.data_limit_bytes().abs_diff(136 << 20) < 100, "{}", one.data_limit_bytes());
     }
 
-    /// Without a limit the machine's memory bounds data and clients, but the log is held and states are restored as if nothing did.
+    /// Without a memory limit, the machine's memory bounds data and clients, but not the in-memory
+    /// log.
     #[test]
-    fn the_machine_is_the_limit_of_last_resort() {
+    fn machine_memory_is_the_fallback_limit() {
         let config = Config { machine_memory: 8 << 30, ..cluster("1=a:1,2=b:1,3=c:1") };
-        assert!((5 << 30..6 << 30).contains(&config.room_bytes()), "{}", config.room_bytes());
+        assert!(
+            (5 << 30..6 << 30).contains(&config.data_limit_bytes()),
+            "{}",
+            config.data_limit_bytes()
+        );
         assert_eq!((config.client_bytes(), config.held_log_bytes()), (Some(512 << 20), u64::MAX));
         assert!(!config.is_memory_short(1 << 30) && config.is_memory_short(4 << 30));
     }
 
     fn cluster(text: &str) -> Config {
-        Config { members: parse_cluster(text).expect("it parses"), ..Config::default() }
-    }
-
-    /// Each contradiction is named.
-    #[test]
-    fn contradictions_are_named() {
-        let three = "1=a:1,2=b:1,3=c:1";
-        assert_eq!(cluster(three).validate(), Ok(()));
-        let refused = |config: Config, word: &str| {
-            let text = config.validate().expect_err("it must be refused").to_string();
-            assert!(text.contains(word), "{text}");
-        };
-        refused(Config { node_id: 9, ..cluster(three) }, "9");
-        refused(Config { appendfsync: Fsync::No, ..cluster(three) }, "appendfsync");
-        refused(Config { port: 1, ..cluster(three) }, "peer port");
-        refused(Config { sentinel_port: 1, ..cluster(three) }, "peer port");
-        refused(Config { sentinel_port: 6379, ..cluster(three) }, "also --port");
-        assert_eq!(cluster("1=a:1").validate(), Ok(()), "it can grow");
-        refused(Config { join: true, ..Config::default() }, "--join");
-        refused(Config { max_request: 8 << 30, ..Config::default() }, "max-request");
-        refused(cluster("1=a:1,1=b:1,3=c:1"), "twice");
-        refused(cluster("1=a:1,2=a:1,3=c:1"), "address twice");
-        for wrong in ["x", "1=", "0=a:1", "4294967296=a:1", "1=a", "1=:5", "1=a:x"] {
-            assert!(parse_cluster(wrong).is_err(), "{wrong}");
+        Config {
+            members: parse_cluster(text).expect("the member list is valid"),
+            ..Config::default()
         }
     }
 
-    /// Where clients find a node: as it is told, or else on the host that its peers know, at its own port.
     #[test]
-    fn addresses_follow() {
+    fn validation_reports_conflicts() {
+        let three = "1=a:1,2=b:1,3=c:1";
+        assert_eq!(cluster(three).validate(), Ok(()));
+        let assert_rejected = |config: Config, expected: &str| {
+            let text = config.validate().expect_err("validation fails").to_string();
+            assert!(text.contains(expected), "{text}");
+        };
+        assert_rejected(Config { node_id: 9, ..cluster(three) }, "9");
+        assert_rejected(Config { appendfsync: Fsync::No, ..cluster(three) }, "appendfsync");
+        assert_rejected(Config { port: 1, ..cluster(three) }, "peer port");
+        assert_rejected(Config { sentinel_port: 1, ..cluster(three) }, "peer port");
+        assert_rejected(Config { sentinel_port: 6379, ..cluster(three) }, "also --port");
+        assert_eq!(cluster("1=a:1").validate(), Ok(()), "a one-node cluster is valid");
+        assert_rejected(Config { join: true, ..Config::default() }, "--join");
+        assert_rejected(Config { max_request: 8 << 30, ..Config::default() }, "max-request");
+        assert_rejected(cluster("1=a:1,1=b:1,3=c:1"), "twice");
+        assert_rejected(cluster("1=a:1,2=a:1,3=c:1"), "address twice");
+        for invalid in ["x", "1=", "0=a:1", "4294967296=a:1", "1=a", "1=:5", "1=a:x"] {
+            assert!(parse_cluster(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn announced_address_is_derived_from_settings() {
         assert_eq!(Config::default().announced(), "");
         let three = cluster("1=a:1,2=[::1]:1,3=c:1");
         assert_eq!(three.announced(), "a:6379");
         let two = Config { node_id: 2, ..three.clone() };
         assert_eq!(two.announced(), "[::1]:6379");
         assert_eq!(parse_address(&two.announced()), Some(("::1".to_owned(), 6379)));
-        let told = Config { announce: "redis.example:7".to_owned(), ..three };
-        assert_eq!((told.announced().as_str(), told.validate()), ("redis.example:7", Ok(())));
+        let explicit = Config { announce: "redis.example:7".to_owned(), ..three };
+        assert_eq!(
+            (explicit.announced().as_str(), explicit.validate()),
+            ("redis.example:7", Ok(()))
+        );
         let with = |config: &Config, name: &str, value: &str| {
             let mut config = config.clone();
             assert_eq!(config.set(name.as_bytes(), value.as_bytes()), Ok(()), "{name}");
             config
         };
         let port = with(&two, "cluster-announce-port", "8");
-        assert_eq!(port.announced(), "[::1]:8", "the host is what it was");
-        assert_eq!(with(&told, "replica-announce-port", "8").announced(), "redis.example:8");
+        assert_eq!(port.announced(), "[::1]:8", "the host is unchanged");
+        assert_eq!(with(&explicit, "replica-announce-port", "8").announced(), "redis.example:8");
         let named = with(&port, "cluster-announce-hostname", "b.example");
         assert_eq!(named.announced(), "b.example:8");
         assert_eq!(with(&named, "replica-announce-ip", "10.0.0.2").announced(), "10.0.0.2:8");
         assert_eq!(with(&Config::default(), "cluster-announce-port", "8").announced(), "");
         assert!(Config::default().set(b"cluster-announce-ip", b"a b").is_err());
-        for wrong in ["a", "a:", ":1", "a:x", "a:70000", "a b:1", "a:0"] {
-            let told = Config { announce: wrong.to_owned(), ..Config::default() };
-            assert!(told.validate().is_err_and(|why| why.to_string().contains(wrong)), "{wrong}");
+        for invalid in ["a", "a:", ":1", "a:x", "a:70000", "a b:1", "a:0"] {
+            let explicit = Config { announce: invalid.to_owned(), ..Config::default() };
+            assert!(
+                explicit.validate().is_err_and(|reason| reason.to_string().contains(invalid)),
+                "{invalid}"
+            );
         }
     }
 
-    /// CONFIG GET takes patterns; CONFIG SET refuses what is unknown or fixed.
+    /// CONFIG GET accepts patterns. CONFIG SET rejects unknown and immutable settings.
     #[test]
     fn get_and_set() {
         let mut config = Config::default();
         assert!(config.matching(&Settings::default(), &[b"MAXMEMORY-P*"]).len() == 1);
         assert!(config.set(b"maxclients", b"5").is_ok() && config.maxclients == 5);
         assert!(config.set(b"unixsocket", b"s").is_err());
-        assert!(config.set(b"max-request", b"1GB").is_ok(), "it is what it was");
+        assert!(config.set(b"max-request", b"1GB").is_ok(), "the value is unchanged");
         assert!(config.set(b"max-request", b"2gb").is_err());
-        assert!(config.set(b"save", b"").is_ok(), "setting what is set changes nothing");
+        assert!(config.set(b"save", b"").is_ok(), "the value is unchanged");
         assert!(config.set(b"nonsense", b"1").is_err());
         let all = config.matching(&Settings::default(), &[b"*"]);
         let names: Vec<_> = all.iter().map(|(name, _)| *name).collect();
         assert!(names.is_sorted() && names.len() > directives().count());
     }
 
-    /// Amounts of memory in Redis's units, refused in its words.
     #[test]
-    fn memory_has_units() {
+    fn memory_values_accept_redis_units() {
         let mut config = Config::default();
         for (text, bytes) in [
             ("1mb", 1 << 20),
@@ -721,7 +778,7 @@ mod tests {
         }
         let range = "argument must be between 1048576 and 9223372036854775807 inclusive";
         let memory = "argument must be a memory value";
-        for (text, why) in [
+        for (text, reason) in [
             ("1k", range),
             ("", range),
             ("mb", range),
@@ -735,7 +792,7 @@ mod tests {
             let error = config.set(b"proto-max-bulk-len", text.as_bytes()).expect_err(text);
             let start =
                 "ERR CONFIG SET failed (possibly related to argument 'proto-max-bulk-len') - ";
-            assert_eq!(error.text(), format!("{start}{why}").as_bytes(), "{text}");
+            assert_eq!(error.text(), format!("{start}{reason}").as_bytes(), "{text}");
         }
     }
 }

@@ -1,28 +1,29 @@
-//! The settings that say when a node writes an RDB file, and whether it keeps anything on disk.
+//! Settings that control when a node writes an RDB file, and whether persistence is enabled.
 
 use std::time::Duration;
 
 use super::Config;
-use super::directive::{Directive, Effect, named};
+use super::directive::{Directive, Effect, find};
 use super::error::ValueError;
-use super::server::{directive, own, yes_no};
-use super::syntax::Form;
-use crate::redis_format::{Names, is_reserved_name};
+use super::server::{accessors, directive, yes_no};
+use super::syntax::ValueSyntax;
+use crate::redis_format::{RedisFileNames, is_reserved_name};
 
-/// The value of `import-redis`: what a starting node does with the files of Redis in its data directory.
+/// The value of `import-redis`: what a node does at startup with Redis files in its data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Import {
-    /// Import them at the first start, and fail if anything would be missing.
+pub enum ImportMode {
+    /// Import them on the first start, and fail if any data would be lost.
     Yes,
-    /// Import them at the first start, but skip what Steadfast does not support.
+    /// Import them on the first start, but skip what Steadfast does not support.
     Supported,
-    /// Like `Yes`, and replace the node's data if a later start finds an unknown RDB file or a newer append-only file.
+    /// Like `Yes`, but also replace the node's data if a restart finds an unknown RDB file or a
+    /// newer append-only file.
     Newer,
     /// Ignore them.
     No,
 }
 
-/// A `save` rule: write an RDB file when both this much time has passed and this many changes were made since the last one.
+/// A `save` rule. It triggers a save once both thresholds are reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SaveRule {
     /// The time since the last save.
@@ -31,7 +32,8 @@ pub struct SaveRule {
     pub changes: u64,
 }
 
-/// The values of `save`, `appendonly`, `dbfilename`, `shutdown-on-sigterm` and `shutdown-on-sigint`.
+/// The values of `save`, `appendonly`, `dbfilename`, `shutdown-on-sigterm` and
+/// `shutdown-on-sigint`.
 #[derive(Debug, Clone)]
 pub struct Persistence {
     /// `None` if `save` was never set, which is not the same as `save ""`.
@@ -40,7 +42,7 @@ pub struct Persistence {
     rdb_name: String,
     on_sigterm: String,
     on_sigint: String,
-    /// Decided at the start, and fixed from then on.
+    /// Fixed at startup.
     is_off: bool,
 }
 
@@ -49,7 +51,7 @@ impl Default for Persistence {
         Self {
             save_rules: None,
             append_only: true,
-            rdb_name: Names::default().rdb,
+            rdb_name: RedisFileNames::default().rdb,
             on_sigterm: "default".to_owned(),
             on_sigint: "default".to_owned(),
             is_off: false,
@@ -64,7 +66,7 @@ impl Persistence {
     }
 
     /// Whether the settings are `save ""` and `appendonly no`.
-    pub(crate) fn is_asked_to_be_off(&self) -> bool {
+    pub(crate) fn is_off_requested(&self) -> bool {
         !self.append_only && self.save_rules.as_ref().is_some_and(Vec::is_empty)
     }
 
@@ -83,18 +85,20 @@ impl Persistence {
         &self.rdb_name
     }
 
-    /// Whether SIGINT, or else SIGTERM, writes an RDB file. `None` leaves that to the `save` rules.
+    /// Returns whether the node writes an RDB file on SIGINT (if `is_interrupt`) or SIGTERM. `None`
+    /// means that it does so only if there are `save` rules.
     pub(crate) fn saves_on_signal(&self, is_interrupt: bool) -> Option<bool> {
         let options = if is_interrupt { &self.on_sigint } else { &self.on_sigterm };
         options.split(' ').find(|option| option.ends_with("save")).map(|option| option == "save")
     }
 
-    /// Switches persistence off if the settings ask for that and the node is not part of a cluster.
+    /// Disables persistence if the settings request it and the node is not part of a cluster.
     pub(super) fn decide(&mut self, is_in_cluster: bool) {
-        self.is_off = self.is_asked_to_be_off() && !is_in_cluster;
+        self.is_off = self.is_off_requested() && !is_in_cluster;
     }
 
-    /// Removes all `save` rules. CONFIG SET replaces the rules, whereas each line of a file adds to them.
+    /// Removes all `save` rules. CONFIG SET replaces the rules, whereas each line of a file adds to
+    /// them.
     pub(super) fn clear_save_rules(&mut self) {
         self.save_rules = Some(Vec::new());
     }
@@ -102,56 +106,60 @@ impl Persistence {
 
 impl Config {
     /// The names of Redis's files in the data directory.
-    pub(crate) fn file_names(&self) -> Names {
-        let (folder, aof) = (self.shown("appenddirname"), self.shown("appendfilename"));
-        Names { rdb: self.persistence.rdb_name.clone(), folder, aof }
+    pub(crate) fn file_names(&self) -> RedisFileNames {
+        let (aof_dir, aof) =
+            (self.setting_value("appenddirname"), self.setting_value("appendfilename"));
+        RedisFileNames { rdb: self.persistence.rdb_name.clone(), aof_dir, aof }
     }
 
-    fn shown(&self, name: &str) -> String {
-        named(name)
-            .and_then(|directive| directive.show(self))
-            .expect("it is a setting of this node")
+    fn setting_value(&self, name: &str) -> String {
+        find(name).and_then(|directive| directive.show(self)).expect("the setting is node-local")
     }
 }
 
-/// The rows of these settings.
+/// The persistence settings.
 pub(super) const TABLE: &[Directive] = &[
     directive(
         "save",
-        Form::Words("seconds changes ..."),
-        "write the RDB file `dbfilename` when so many seconds have passed and so many changes were made, and at a shutdown. It is for \
-         backups: durability comes from the log",
-        Effect::Live(own(show_save_rules, add_save_rules)),
+        ValueSyntax::List("seconds changes ..."),
+        "when to write the RDB file automatically. A rule triggers once the given time has passed \
+         and the given number of changes has been made. If any rule is set, the file is also \
+         written at shutdown. The file is only for backups: durability comes from the log",
+        Effect::Runtime(accessors(show_save_rules, add_save_rules)),
     ),
     directive(
         "appendonly",
-        Form::YesNo,
-        "`no` together with `save \"\"` at the start of a single node switches persistence off. In every other case all writes go to the log",
-        Effect::Live(own(|c| yes_no(c.persistence.append_only), set_append_only)),
+        ValueSyntax::YesNo,
+        "log all writes to disk. `no` disables persistence, but only on a standalone node that is \
+         also started with `save \"\"`",
+        Effect::Runtime(accessors(|c| yes_no(c.persistence.append_only), set_append_only)),
     ),
     directive(
         "dbfilename",
-        Form::Word("name"),
-        "the RDB file in the data directory that SAVE, BGSAVE and `save` rules write, and that a start looks for. CONFIG SET needs \
+        ValueSyntax::Text("name"),
+        "name of the RDB file in the data directory. SAVE, BGSAVE and `save` rules write it, and \
+         the node looks for it at startup. Changing it with CONFIG SET requires \
          `enable-protected-configs`",
-        Effect::Live(own(|c| c.persistence.rdb_name.clone(), set_rdb_name)),
+        Effect::Runtime(accessors(|c| c.persistence.rdb_name.clone(), set_rdb_name)),
     ),
     directive(
         "shutdown-on-sigterm",
-        Form::Words("options"),
-        "whether SIGTERM writes an RDB file: `save`, `nosave`, or `default` to write one if there are `save` rules",
-        Effect::Live(own(
+        ValueSyntax::List("options"),
+        "whether SIGTERM writes an RDB file. Use `save`, `nosave`, or `default` to write one if \
+         there are `save` rules",
+        Effect::Runtime(accessors(
             |c| c.persistence.on_sigterm.clone(),
-            |c, text| put_shutdown_options(&mut c.persistence.on_sigterm, text),
+            |c, text| set_shutdown_options(&mut c.persistence.on_sigterm, text),
         )),
     ),
     directive(
         "shutdown-on-sigint",
-        Form::Words("options"),
-        "whether SIGINT writes an RDB file: `save`, `nosave`, or `default` to write one if there are `save` rules",
-        Effect::Live(own(
+        ValueSyntax::List("options"),
+        "whether SIGINT writes an RDB file. Use `save`, `nosave`, or `default` to write one if \
+         there are `save` rules",
+        Effect::Runtime(accessors(
             |c| c.persistence.on_sigint.clone(),
-            |c, text| put_shutdown_options(&mut c.persistence.on_sigint, text),
+            |c, text| set_shutdown_options(&mut c.persistence.on_sigint, text),
         )),
     ),
 ];
@@ -183,8 +191,8 @@ fn add_save_rules(config: &mut Config, text: &str) -> Result<(), ValueError> {
 fn set_append_only(config: &mut Config, text: &str) -> Result<(), ValueError> {
     if text == "yes" && config.persistence.is_off {
         return Err(ValueError::Invalid(
-            "this node was started without persistence and can't begin a log while it runs. Run SAVE, then restart it with \
-                    --appendonly yes",
+            "this node was started without persistence and cannot enable it at runtime. Run SAVE, \
+             then restart it with --appendonly yes",
         ));
     }
     config.persistence.append_only = text == "yes";
@@ -197,14 +205,14 @@ fn set_rdb_name(config: &mut Config, text: &str) -> Result<(), ValueError> {
     }
     if is_reserved_name(text) {
         return Err(ValueError::Invalid(
-            "the node uses such names for its own files: choose another, such as dump.rdb",
+            "this name is reserved for the node's own files: choose another, such as dump.rdb",
         ));
     }
     text.clone_into(&mut config.persistence.rdb_name);
     Ok(())
 }
 
-fn put_shutdown_options(field: &mut String, text: &str) -> Result<(), ValueError> {
+fn set_shutdown_options(field: &mut String, text: &str) -> Result<(), ValueError> {
     const OPTIONS: &[&str] = &["default", "save", "nosave", "now", "force"];
     let text = text.to_ascii_lowercase();
     let options: Vec<&str> = text.split_whitespace().collect();

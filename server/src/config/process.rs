@@ -1,44 +1,44 @@
-//! Settings of the process itself: what it logs and where to, and where it is watched.
+//! Process settings: logging, the PID file and the metrics endpoint.
 
-use super::directive::{Directive, Effect, Own};
-use super::server::{PORT, directive, name_of, put, put_named, put_yes_no, yes_no};
-use super::syntax::Form;
+use super::directive::{Accessors, Directive, Effect};
+use super::server::{PORT, directive, name_of, set_named, set_parsed, set_yes_no, yes_no};
+use super::syntax::ValueSyntax;
 
-/// What is logged: Redis's levels, each with all that stand below it here.
+/// Redis's log levels. Each level includes those listed after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogLevel {
-    /// Also what helps to find a fault in the server itself.
+    /// Details for debugging the server itself.
     Debug,
-    /// Also what happens often, such as links between nodes that come and go.
+    /// Frequent events, such as peers connecting and disconnecting.
     Verbose,
-    /// What an operator may want to know of.
+    /// Events of interest to an operator.
     Notice,
-    /// What somebody should look at.
+    /// Problems that need attention.
     Warning,
-    /// Nothing at all.
+    /// Disables logging.
     Nothing,
 }
 
-/// How a line of the log looks.
+/// The format of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// As Redis writes it.
+    /// Redis's text format.
     Text,
-    /// An object of JSON.
+    /// One JSON object per line.
     Json,
 }
 
-/// What is logged, and where to.
+/// Logging settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogSettings {
-    /// What.
+    /// The minimum level to log.
     pub level: LogLevel,
-    /// The file; empty for standard output.
+    /// The log file; empty for standard output.
     pub file: String,
-    /// How.
+    /// The line format.
     pub format: LogFormat,
-    /// Whether a panic is logged with where it came from.
-    pub crashes: bool,
+    /// Whether the log includes the source location of a panic.
+    pub crash_log_enabled: bool,
 }
 
 impl Default for LogSettings {
@@ -47,7 +47,7 @@ impl Default for LogSettings {
             level: LogLevel::Notice,
             file: String::new(),
             format: LogFormat::Text,
-            crashes: true,
+            crash_log_enabled: true,
         }
     }
 }
@@ -61,69 +61,73 @@ const LEVELS: &[(&str, LogLevel)] = &[
 ];
 const FORMATS: &[(&str, LogFormat)] = &[("text", LogFormat::Text), ("json", LogFormat::Json)];
 
-/// See the file's head.
+/// The process settings.
 pub(super) const TABLE: &[Directive] = &[
     directive(
         "loglevel",
-        Form::OneOf(&["debug", "verbose", "notice", "warning", "nothing"]),
-        "what is logged. Where the environment has RUST_LOG, that counts until this is changed by CONFIG SET",
-        Effect::Live(Own {
+        ValueSyntax::OneOf(&["debug", "verbose", "notice", "warning", "nothing"]),
+        "minimum level of logged messages. If RUST_LOG is set, it takes precedence until CONFIG \
+         SET changes this setting",
+        Effect::Runtime(Accessors {
             show: |c| name_of(LEVELS, c.logs.level).to_owned(),
-            set: |c, text| put_named(&mut c.logs.level, LEVELS, text),
+            set: |c, text| set_named(&mut c.logs.level, LEVELS, text),
         }),
     ),
     directive(
         "logfile",
-        Form::Word("file"),
-        "file for the log; without one it goes to standard output. The file may be moved away at any time: the next line begins a new one",
-        Effect::Start(Own {
+        ValueSyntax::Text("file"),
+        "path of the log file. The default is standard output. The file can be rotated at any \
+         time: after it is moved, the next line creates a new one",
+        Effect::Startup(Accessors {
             show: |c| c.logs.file.clone(),
-            set: |c, text| put(&mut c.logs.file, text),
+            set: |c, text| set_parsed(&mut c.logs.file, text),
         }),
     ),
     directive(
         "log-format",
-        Form::OneOf(&["text", "json"]),
-        "how a line of the log looks: as Redis writes it, or an object with `timestamp`, `level` and `message`",
-        Effect::Start(Own {
+        ValueSyntax::OneOf(&["text", "json"]),
+        "format of log lines. `text` matches Redis, and `json` writes objects with `timestamp`, \
+         `level` and `message`",
+        Effect::Startup(Accessors {
             show: |c| name_of(FORMATS, c.logs.format).to_owned(),
-            set: |c, text| put_named(&mut c.logs.format, FORMATS, text),
+            set: |c, text| set_named(&mut c.logs.format, FORMATS, text),
         }),
     ),
     directive(
         "crash-log-enabled",
-        Form::YesNo,
-        "whether the log says of a fault in the server where in it that was, and not only what",
-        Effect::Live(Own {
-            show: |c| yes_no(c.logs.crashes),
-            set: |c, text| put_yes_no(&mut c.logs.crashes, text),
+        ValueSyntax::YesNo,
+        "log the source location of a crash in addition to its message",
+        Effect::Runtime(Accessors {
+            show: |c| yes_no(c.logs.crash_log_enabled),
+            set: |c, text| set_yes_no(&mut c.logs.crash_log_enabled, text),
         }),
     ),
     directive(
         "pidfile",
-        Form::Word("file"),
-        "a file that holds the process's id while the node runs",
-        Effect::Start(Own {
+        ValueSyntax::Text("file"),
+        "file that holds the process ID while the node runs",
+        Effect::Startup(Accessors {
             show: |c| c.pidfile.clone(),
-            set: |c, text| put(&mut c.pidfile, text),
+            set: |c, text| set_parsed(&mut c.pidfile, text),
         }),
     ),
     directive(
         "metrics-port",
         PORT,
-        "port for `/metrics`, `/healthz` and `/readyz` by HTTP (docs/monitoring.md); 0 for none. It asks for no password, and tells no secrets",
-        Effect::Start(Own {
+        "HTTP port for `/metrics`, `/healthz` and `/readyz`. 0 disables it. It requires no \
+         password and exposes no secrets (docs/monitoring.md)",
+        Effect::Startup(Accessors {
             show: |c| c.metrics_port.to_string(),
-            set: |c, text| put(&mut c.metrics_port, text),
+            set: |c, text| set_parsed(&mut c.metrics_port, text),
         }),
     ),
     directive(
         "metrics-bind",
-        Form::Words("address ..."),
-        "addresses for `metrics-port`, as in `bind`",
-        Effect::Start(Own {
+        ValueSyntax::List("address ..."),
+        "addresses to listen on for `metrics-port`, in the same syntax as `bind`",
+        Effect::Startup(Accessors {
             show: |c| c.metrics_bind.clone(),
-            set: |c, text| put(&mut c.metrics_bind, text),
+            set: |c, text| set_parsed(&mut c.metrics_bind, text),
         }),
     ),
 ];

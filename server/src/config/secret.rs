@@ -1,18 +1,20 @@
-//! A text that must not get anywhere by accident. It has no `Display`, and `Debug` does not show it: what holds one can be logged whole.
+//! A wrapper that keeps passwords out of logs and error messages.
 
 use std::fmt;
 
-/// See the file's head.
+/// A secret string. It does not implement `Display`, and `Debug` hides it, so a struct that
+/// contains one is safe to log.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// The text, for whoever has to compare it, or to tell it to somebody who may know it.
+    /// Returns the secret as a string. Use the result only for comparisons or in a reply to an
+    /// authorized client.
     pub fn reveal(&self) -> &str {
         &self.0
     }
 
-    /// Whether there is none.
+    /// Returns whether the secret is empty.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -40,29 +42,27 @@ impl fmt::Debug for Secret {
 mod tests {
     use crate::config::Config;
 
-    /// A node's settings can be shown without the password, and without those that it was told for Redis.
     #[test]
-    fn settings_are_shown_without_secrets() {
-        let words = ["--requirepass", "hunter2", "--masterauth", "hunter2", "--maxclients", "77"];
-        let words = words.map(str::to_owned);
-        let started = Config::start(&words, &|_| None).expect("it starts");
-        let shown = format!("{started:?} {:#?}", started.config);
-        assert!(shown.contains("77") && shown.contains("requirepass: hidden"), "{shown}");
-        assert!(!shown.contains("hunter2"), "{shown}");
+    fn debug_output_hides_secrets() {
+        let args = ["--requirepass", "hunter2", "--masterauth", "hunter2", "--maxclients", "77"];
+        let argv = args.map(str::to_owned);
+        let started = Config::load(&argv, &|_| None).expect("the settings are valid");
+        let output = format!("{started:?} {:#?}", started.config);
+        assert!(output.contains("77") && output.contains("requirepass: hidden"), "{output}");
+        assert!(!output.contains("hunter2"), "{output}");
     }
 
-    /// What is wrong beside a password is said without it.
     #[test]
-    fn refusals_do_not_quote_secrets() {
-        for words in
+    fn errors_do_not_include_secrets() {
+        for args in
             [&["--requirepass", "hunter2", "x"][..], &["--tls-key-file-pass", "hunter2", "x"]]
         {
-            let words: Vec<String> = words.iter().map(|&word| word.to_owned()).collect();
-            let refused = Config::start(&words, &|_| None)
+            let argv: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
+            let message = Config::load(&argv, &|_| None)
                 .map(|_| ())
-                .expect_err("two words are none")
+                .expect_err("the setting takes one argument")
                 .to_string();
-            assert!(refused.contains("wrong number") && !refused.contains("hunter2"), "{refused}");
+            assert!(message.contains("wrong number") && !message.contains("hunter2"), "{message}");
         }
     }
 }

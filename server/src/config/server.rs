@@ -1,119 +1,127 @@
-//! Settings that a node goes by, and those that all nodes share.
+//! The main table of node-local and replicated settings.
 
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::directive::{Directive, Effect, Own};
+use super::directive::{Accessors, Directive, Effect};
 use super::error::ValueError;
 use super::limits::ClientsLimit;
 use super::listeners::FILE;
 use super::renaming::rename;
-use super::syntax::Form;
+use super::syntax::ValueSyntax;
 use super::users::user_line;
-use super::value::{may_be_host, parse_cluster, parse_duration};
-use super::{Config, Import, fsync};
+use super::value::{is_valid_host, parse_cluster, parse_duration};
+use super::{Config, ImportMode, fsync};
 
-pub(super) const PORT: Form = Form::Number(0, 65_535);
-pub(super) const SECONDS: Form = Form::Number(0, i32::MAX as i64);
-const HOST: Form = Form::Word("host");
-const IMPORTS: &[(&str, Import)] = &[
-    ("yes", Import::Yes),
-    ("supported", Import::Supported),
-    ("newer", Import::Newer),
-    ("no", Import::No),
+pub(super) const PORT: ValueSyntax = ValueSyntax::Number(0, 65_535);
+pub(super) const SECONDS: ValueSyntax = ValueSyntax::Number(0, i32::MAX as i64);
+const HOST: ValueSyntax = ValueSyntax::Text("host");
+const IMPORTS: &[(&str, ImportMode)] = &[
+    ("yes", ImportMode::Yes),
+    ("supported", ImportMode::Supported),
+    ("newer", ImportMode::Newer),
+    ("no", ImportMode::No),
 ];
 
-pub(super) const fn own(
+pub(super) const fn accessors(
     show: fn(&Config) -> String,
     set: fn(&mut Config, &str) -> Result<(), ValueError>,
-) -> Own {
-    Own { show, set }
+) -> Accessors {
+    Accessors { show, set }
 }
 
-/// A directive with one name.
+/// Defines a setting without aliases.
 pub(super) const fn directive(
     name: &'static str,
-    form: Form,
-    about: &'static str,
+    syntax: ValueSyntax,
+    description: &'static str,
     effect: Effect,
 ) -> Directive {
-    Directive { name, others: &[], form, about, effect }
+    Directive { name, aliases: &[], syntax, description, effect }
 }
 
-/// See the file's head.
+/// The client, cluster, storage and replicated settings.
 pub(super) const TABLE: &[Directive] = &[
-    // ---- clients ---------------------------------------------------------------------------------------------------
+    // ---- clients ----
     directive(
         "port",
         PORT,
-        "port for clients; 0 for none",
-        Effect::Live(own(|c| c.port.to_string(), |c, text| put(&mut c.port, text))),
+        "TCP port for clients. 0 disables it",
+        Effect::Runtime(accessors(|c| c.port.to_string(), |c, text| set_parsed(&mut c.port, text))),
     ),
     directive(
         "bind",
-        Form::Words("address ..."),
-        "addresses for clients; `*` and `::*` are all of IPv4 and IPv6, and one behind a `-` may be missing on this machine",
-        Effect::Live(own(|c| c.bind.clone(), |c, text| put(&mut c.bind, text))),
+        ValueSyntax::List("address ..."),
+        "addresses to listen on for clients. `*` means all IPv4 addresses and `::*` all IPv6 \
+         addresses. An address with a `-` prefix is skipped if it is unavailable",
+        Effect::Runtime(accessors(|c| c.bind.clone(), |c, text| set_parsed(&mut c.bind, text))),
     ),
     directive(
         "protected-mode",
-        Form::YesNo,
-        "whether a server without a password serves this machine only, wherever it listens",
-        Effect::Live(own(
+        ValueSyntax::YesNo,
+        "accept only local clients while no password is set. This applies regardless of `bind`",
+        Effect::Runtime(accessors(
             |c| yes_no(c.protected_mode),
-            |c, text| put_yes_no(&mut c.protected_mode, text),
+            |c, text| set_yes_no(&mut c.protected_mode, text),
         )),
     ),
     directive(
         "maxclients",
-        Form::Number(1, u32::MAX as i64),
-        "clients at once at the most",
-        Effect::Live(own(|c| c.maxclients.to_string(), |c, text| put(&mut c.maxclients, text))),
+        ValueSyntax::Number(1, u32::MAX as i64),
+        "maximum number of connected clients",
+        Effect::Runtime(accessors(
+            |c| c.maxclients.to_string(),
+            |c, text| set_parsed(&mut c.maxclients, text),
+        )),
     ),
     directive(
         "timeout",
         SECONDS,
-        "seconds of silence after which a connection ends, but for one that waits or listens; 0 for never",
-        Effect::Live(own(
+        "seconds after which an idle connection is closed. Blocked clients and subscribers are \
+         exempt. 0 disables the timeout",
+        Effect::Runtime(accessors(
             |c| c.timeout.as_secs().to_string(),
-            |c, text| put_seconds(&mut c.timeout, text),
+            |c, text| set_seconds(&mut c.timeout, text),
         )),
     ),
     directive(
         "tcp-keepalive",
         SECONDS,
-        "seconds of silence after which the system asks whether a client is still there; 0 for never",
-        Effect::Live(own(
+        "idle seconds before TCP keepalive probes are sent to a client. 0 disables them",
+        Effect::Runtime(accessors(
             |c| c.tcp_keepalive.as_secs().to_string(),
-            |c, text| put_seconds(&mut c.tcp_keepalive, text),
+            |c, text| set_seconds(&mut c.tcp_keepalive, text),
         )),
     ),
     Directive {
         name: "busy-reply-threshold",
-        others: &["lua-time-limit"],
-        form: Form::Number(0, i64::MAX),
-        about: "milliseconds that a script runs before this node answers other clients with BUSY; 0 for never",
-        effect: Effect::Live(own(
+        aliases: &["lua-time-limit"],
+        syntax: ValueSyntax::Number(0, i64::MAX),
+        description: "milliseconds a script may run before other clients get BUSY. 0 disables the BUSY \
+             reply",
+        effect: Effect::Runtime(accessors(
             |c| c.busy_reply_threshold.as_millis().to_string(),
             |c, text| {
                 let mut millis = 0;
-                put(&mut millis, text)
+                set_parsed(&mut millis, text)
                     .map(|()| c.busy_reply_threshold = Duration::from_millis(millis))
             },
         )),
     },
     directive(
         "requirepass",
-        Form::Secret("password"),
-        "the password of the user `default` on **all nodes**; an empty one is none",
-        Effect::Live(own(|c| c.requirepass.reveal().to_owned(), set_password)),
+        ValueSyntax::Secret("password"),
+        "password of the user `default`. It applies to **all nodes**. An empty value means no \
+         password",
+        Effect::Runtime(accessors(|c| c.requirepass.reveal().to_owned(), set_password)),
     ),
     directive(
         "user",
-        Form::SecretWords("name rule ..."),
-        "an ACL user, as ACL SETUSER makes it. Users are the same on **all nodes**; a start that applies these lines deletes all other users",
-        Effect::Lines(|c, words| {
-            let line = user_line(&c.user_lines, words)?;
+        ValueSyntax::SecretList("name rule ..."),
+        "define an ACL user, with the rules of ACL SETUSER. Users are the same on **all nodes**. \
+         When these lines are applied at startup, all other users are deleted",
+        Effect::Repeated(|c, args| {
+            let line = user_line(&c.user_lines, args)?;
             c.user_lines.push(line);
             Ok(())
         }),
@@ -121,52 +129,60 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "aclfile",
         FILE,
-        "a file of ACL users, instead of `user` lines: it is read at each start and by ACL LOAD; ACL SAVE writes it",
-        Effect::Start(own(|c| c.aclfile.clone(), |c, text| put(&mut c.aclfile, text))),
+        "file that defines the ACL users. It is an alternative to `user` lines. It is read at \
+         startup and by ACL LOAD, and written by ACL SAVE",
+        Effect::Startup(accessors(
+            |c| c.aclfile.clone(),
+            |c, text| set_parsed(&mut c.aclfile, text),
+        )),
     ),
     directive(
         "reapply-config",
-        Form::YesNo,
-        "apply this node's replicated settings and ACL users to all nodes even if they have not changed since its last start, and reset \
-         the user `default` to what its flags and files state. Use it for one start, such as after a lost password",
-        Effect::Start(own(
+        ValueSyntax::YesNo,
+        "force this node's replicated settings and ACL users onto the cluster. They are applied \
+         even if they have not changed since the last startup, and the user `default` is reset to \
+         match this node's flags and files. Set it for a single startup only, for example to \
+         recover from a lost password",
+        Effect::Startup(accessors(
             |c| yes_no(c.reapply_config),
-            |c, text| put_yes_no(&mut c.reapply_config, text),
+            |c, text| set_yes_no(&mut c.reapply_config, text),
         )),
     ),
     directive(
         "acl-pubsub-default",
-        Form::OneOf(&["allchannels", "resetchannels"]),
-        "what users may hear that are made or reset by this node and are told nothing of channels",
-        Effect::Live(own(
-            |c| if c.hears_all_by_default { "allchannels" } else { "resetchannels" }.to_owned(),
+        ValueSyntax::OneOf(&["allchannels", "resetchannels"]),
+        "default pub/sub channel access for ACL users. It applies to users that are created or \
+         reset through this node",
+        Effect::Runtime(accessors(
+            |c| if c.all_channels_by_default { "allchannels" } else { "resetchannels" }.to_owned(),
             |c, text| {
-                c.hears_all_by_default = text == "allchannels";
+                c.all_channels_by_default = text == "allchannels";
                 Ok(())
             },
         )),
     ),
     directive(
         "acllog-max-len",
-        Form::Number(0, i64::MAX),
-        "entries of this node's ACL LOG at the most",
-        Effect::Live(own(
+        ValueSyntax::Number(0, i64::MAX),
+        "maximum number of entries in this node's ACL LOG",
+        Effect::Runtime(accessors(
             |c| c.acllog_max_len.to_string(),
-            |c, text| put(&mut c.acllog_max_len, text),
+            |c, text| set_parsed(&mut c.acllog_max_len, text),
         )),
     ),
     directive(
         "rename-command",
-        Form::SecretWords("command name"),
-        "another name for a command on this node, also in scripts that are run here; an empty one takes the command away",
-        Effect::Lines(rename),
+        ValueSyntax::SecretList("command name"),
+        "rename a command on this node. The new name also applies in scripts that clients of this \
+         node run. An empty name disables the command",
+        Effect::Repeated(rename),
     ),
     directive(
         "client-output-buffer-limit",
-        Form::Words("class hard soft seconds"),
-        "output that clients may leave untaken: of a class (normal or pubsub) a hard limit, a soft one, and seconds for which that one may \
-         be exceeded",
-        Effect::Live(own(
+        ValueSyntax::List("class hard soft seconds"),
+        "limits on a client's unsent output. For each class (normal or pubsub), give a hard \
+         limit, a soft limit, and the seconds for which the soft limit may be exceeded",
+        Effect::Runtime(accessors(
             |c| c.output_limits.show(),
             |c, text| {
                 c.output_limits = c.output_limits.with(text)?;
@@ -176,19 +192,21 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     directive(
         "client-query-buffer-limit",
-        Form::Memory(1 << 20, i64::MAX as u64),
-        "bytes that a client may have sent without their being run, what it has queued by MULTI counted in; beyond it the connection ends",
-        Effect::Live(own(
+        ValueSyntax::Memory(1 << 20, i64::MAX as u64),
+        "maximum size of a client's unprocessed input. This includes commands queued by MULTI. A \
+         client that exceeds it is disconnected",
+        Effect::Runtime(accessors(
             |c| c.query_buffer_limit.to_string(),
-            |c, text| put(&mut c.query_buffer_limit, text),
+            |c, text| set_parsed(&mut c.query_buffer_limit, text),
         )),
     ),
     directive(
         "maxmemory-clients",
-        Form::Word("memory or percent%"),
-        "bytes that the connections of all clients may take, or a part of what data may take, such as 5%; 0 for any number. Beyond it \
-         those end that take most, but for clients that have said CLIENT NO-EVICT",
-        Effect::Live(own(
+        ValueSyntax::Text("memory or percent%"),
+        "limit on the total memory of all client connections. Give a size, or a percentage of the \
+         data limit such as 5%. 0 means no limit. When the limit is exceeded, the clients that \
+         use the most memory are disconnected, unless they have set CLIENT NO-EVICT",
+        Effect::Runtime(accessors(
             |c| c.maxmemory_clients.show(),
             |c, text| {
                 c.maxmemory_clients = ClientsLimit::parse(text)?;
@@ -198,184 +216,202 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     directive(
         "proto-max-bulk-len",
-        Form::Memory(1 << 20, i64::MAX as u64),
-        "bytes of one argument at the most",
-        Effect::Live(own(
+        ValueSyntax::Memory(1 << 20, i64::MAX as u64),
+        "maximum size of one command argument",
+        Effect::Runtime(accessors(
             |c| c.proto_max_bulk_len.to_string(),
-            |c, text| put(&mut c.proto_max_bulk_len, text),
+            |c, text| set_parsed(&mut c.proto_max_bulk_len, text),
         )),
     ),
     directive(
         "max-request",
-        Form::Memory(1 << 20, i64::MAX as u64),
-        "bytes of one request at the most",
-        Effect::Start(own(|c| c.max_request.to_string(), |c, text| put(&mut c.max_request, text))),
+        ValueSyntax::Memory(1 << 20, i64::MAX as u64),
+        "maximum size of one request",
+        Effect::Startup(accessors(
+            |c| c.max_request.to_string(),
+            |c, text| set_parsed(&mut c.max_request, text),
+        )),
     ),
     directive(
         "request-timeout",
-        Form::Word("duration"),
-        "how long a request may wait while the cluster makes no progress, such as 10s or 1500ms",
-        Effect::Live(own(
+        ValueSyntax::Text("duration"),
+        "how long a request may wait while the cluster makes no progress. For example, 10s or \
+         1500ms",
+        Effect::Runtime(accessors(
             |c| c.request_timeout.as_millis().to_string(),
             |c, text| {
-                c.request_timeout =
-                    parse_duration(text).ok_or(ValueError::Invalid("argument is no duration"))?;
+                c.request_timeout = parse_duration(text).ok_or(ValueError::Invalid(
+                    "argument must be a duration, such as 10s or 1500ms",
+                ))?;
                 Ok(())
             },
         )),
     ),
     directive(
         "lease-reads",
-        Form::YesNo,
-        "whether a leader answers reads by itself while its lease holds. It trusts the clocks of two nodes to run apart by less than a \
-         fifth, and to go on while a machine stands still; say no on every node where they do not, and each read asks a quorum",
-        Effect::Start(own(
+        ValueSyntax::YesNo,
+        "serve reads under the leader's lease, without a quorum round trip. This assumes that the \
+         clock rates of any two nodes differ by less than 20%, and that clocks keep running while \
+         a machine is paused. If you cannot guarantee this, set `no` on every node so that a \
+         quorum confirms each read",
+        Effect::Startup(accessors(
             |c| yes_no(c.lease_reads),
-            |c, text| put_yes_no(&mut c.lease_reads, text),
+            |c, text| set_yes_no(&mut c.lease_reads, text),
         )),
     ),
     directive(
         "tracking-table-max-keys",
-        Form::Number(0, i64::MAX),
-        "keys of which a node keeps which clients have read them (CLIENT TRACKING); 0 for any number. Of those beyond it clients are \
-         told as if they had changed",
-        Effect::Live(own(
+        ValueSyntax::Number(0, i64::MAX),
+        "maximum number of keys that a node tracks for CLIENT TRACKING. When the limit is \
+         exceeded, keys are invalidated as if they had changed. 0 means no limit",
+        Effect::Runtime(accessors(
             |c| c.tracking_table_max_keys.to_string(),
-            |c, text| put(&mut c.tracking_table_max_keys, text),
+            |c, text| set_parsed(&mut c.tracking_table_max_keys, text),
         )),
     ),
-    // ---- what is kept of the commands that run ------------------------------------------------------------------------
+    // ---- slow log and latency ----
     directive(
         "slowlog-log-slower-than",
-        Form::Number(-1, i64::MAX),
-        "microseconds from which on a command is kept in the slow log; 0 for all, -1 for none",
-        Effect::Live(own(
-            |c| c.watching.slowlog_log_slower_than.to_string(),
-            |c, text| put(&mut c.watching.slowlog_log_slower_than, text),
+        ValueSyntax::Number(-1, i64::MAX),
+        "slow log threshold, in microseconds. 0 logs every command, and -1 logs none",
+        Effect::Runtime(accessors(
+            |c| c.stats.slowlog_log_slower_than.to_string(),
+            |c, text| set_parsed(&mut c.stats.slowlog_log_slower_than, text),
         )),
     ),
     directive(
         "slowlog-max-len",
-        Form::Number(0, i64::MAX),
-        "commands that the slow log keeps",
-        Effect::Live(own(
-            |c| c.watching.slowlog_max_len.to_string(),
-            |c, text| put(&mut c.watching.slowlog_max_len, text),
+        ValueSyntax::Number(0, i64::MAX),
+        "maximum number of entries in the slow log",
+        Effect::Runtime(accessors(
+            |c| c.stats.slowlog_max_len.to_string(),
+            |c, text| set_parsed(&mut c.stats.slowlog_max_len, text),
         )),
     ),
     directive(
         "latency-monitor-threshold",
-        Form::Number(0, i64::MAX),
-        "milliseconds from which on LATENCY keeps what has held up this node; 0 for nothing",
-        Effect::Live(own(
-            |c| c.watching.latency_monitor_threshold.to_string(),
-            |c, text| put(&mut c.watching.latency_monitor_threshold, text),
+        ValueSyntax::Number(0, i64::MAX),
+        "minimum delay that the latency monitor records, in milliseconds. 0 disables the monitor",
+        Effect::Runtime(accessors(
+            |c| c.stats.latency_monitor_threshold.to_string(),
+            |c, text| set_parsed(&mut c.stats.latency_monitor_threshold, text),
         )),
     ),
     directive(
         "latency-tracking",
-        Form::YesNo,
-        "whether it is kept how long each command took, for LATENCY HISTOGRAM and INFO latencystats",
-        Effect::Live(own(
-            |c| yes_no(c.watching.latency_tracking),
-            |c, text| put_yes_no(&mut c.watching.latency_tracking, text),
+        ValueSyntax::YesNo,
+        "record per-command latencies. LATENCY HISTOGRAM and INFO latencystats report them",
+        Effect::Runtime(accessors(
+            |c| yes_no(c.stats.latency_tracking),
+            |c, text| set_yes_no(&mut c.stats.latency_tracking, text),
         )),
     ),
     directive(
         "latency-tracking-info-percentiles",
-        Form::Words("percentiles"),
-        "which percentiles INFO latencystats tells",
-        Effect::Live(own(
-            |c| c.watching.show_percentiles(),
-            |c, text| c.watching.set_percentiles(text),
+        ValueSyntax::List("percentiles"),
+        "percentiles that INFO latencystats reports",
+        Effect::Runtime(accessors(
+            |c| c.stats.show_percentiles(),
+            |c, text| c.stats.set_percentiles(text),
         )),
     ),
-    // ---- the cluster -----------------------------------------------------------------------------------------------
+    // ---- cluster ----
     directive(
         "node-id",
-        Form::Number(1, u32::MAX as i64),
+        ValueSyntax::Number(1, u32::MAX as i64),
         "this node's id in `cluster`",
-        Effect::Start(own(|c| c.node_id.to_string(), |c, text| put(&mut c.node_id, text))),
+        Effect::Startup(accessors(
+            |c| c.node_id.to_string(),
+            |c, text| set_parsed(&mut c.node_id, text),
+        )),
     ),
     directive(
         "cluster",
-        Form::Word("id=host:port,..."),
-        "all nodes and where they reach each other: 1=host:port,2=host:port,3=host:port. A node that is named alone is a cluster of one, to \
-         which others can be added while it runs (steadfast cluster add)",
-        Effect::Start(own(show_members, |c, text| {
+        ValueSyntax::Text("id=host:port,..."),
+        "IDs and peer addresses of all nodes. For example, 1=host:port,2=host:port,3=host:port. A \
+         single entry creates a one-node cluster, which you can expand online with `steadfast \
+         cluster add`",
+        Effect::Startup(accessors(show_members, |c, text| {
             c.members = if text.is_empty() { Vec::new() } else { parse_cluster(text)? };
             Ok(())
         })),
     ),
     directive(
         "join",
-        Form::YesNo,
-        "with an empty directory, wait to be added to a cluster that runs (steadfast cluster add), and form none. Later on it says nothing",
-        Effect::Start(own(|c| yes_no(c.join), |c, text| put_yes_no(&mut c.join, text))),
+        ValueSyntax::YesNo,
+        "wait to be added to a running cluster instead of creating one. Add the node with \
+         `steadfast cluster add`. This setting only matters while the data directory is empty",
+        Effect::Startup(accessors(|c| yes_no(c.join), |c, text| set_yes_no(&mut c.join, text))),
     ),
     directive(
         "cluster-secret-file",
         FILE,
-        "a file with the secret by which nodes authenticate each other, or with two on separate lines during a rotation. Without it the \
-         secret comes from STEADFAST_CLUSTER_SECRET, or else is generated when the cluster forms (docs/membership.md)",
-        Effect::Start(own(
+        "file with the secret that nodes use to authenticate each other. During a rotation, put \
+         both secrets on separate lines. Without this file, the secret comes from \
+         STEADFAST_CLUSTER_SECRET, or is generated when the cluster forms (docs/membership.md)",
+        Effect::Startup(accessors(
             |c| c.cluster_secret_file.clone(),
-            |c, text| put(&mut c.cluster_secret_file, text),
+            |c, text| set_parsed(&mut c.cluster_secret_file, text),
         )),
     ),
     directive(
         "announce",
-        Form::Word("host:port"),
-        "where clients find this node that ask for a cluster or for sentinels. Without it: on its host in `cluster`, at `port`; a node on its \
-         own is where its client has reached it",
-        Effect::Start(own(|c| c.announce.clone(), |c, text| put(&mut c.announce, text))),
+        ValueSyntax::Text("host:port"),
+        "address that this node announces to Cluster and Sentinel clients. The default is the \
+         node's host from `cluster`, combined with `port`. A standalone node announces the \
+         address that the client connected to",
+        Effect::Startup(accessors(
+            |c| c.announce.clone(),
+            |c, text| set_parsed(&mut c.announce, text),
+        )),
     ),
     Directive {
         name: "cluster-announce-ip",
-        others: &["replica-announce-ip", "slave-announce-ip"],
-        form: HOST,
-        about: "the host of `announce` alone. Without it, or a host name, it is where it is anyway",
-        effect: Effect::Live(own(
-            |c| c.announced_parts.ip.clone(),
-            |c, text| put_host(&mut c.announced_parts.ip, text),
+        aliases: &["replica-announce-ip", "slave-announce-ip"],
+        syntax: HOST,
+        description: "override the host in `announce`",
+        effect: Effect::Runtime(accessors(
+            |c| c.announce_overrides.ip.clone(),
+            |c, text| set_host(&mut c.announce_overrides.ip, text),
         )),
     },
     Directive {
         name: "cluster-announce-port",
-        others: &["replica-announce-port", "slave-announce-port"],
-        form: PORT,
-        about: "the port of `announce` alone",
-        effect: Effect::Live(own(
-            |c| c.announced_parts.port.to_string(),
-            |c, text| put(&mut c.announced_parts.port, text),
+        aliases: &["replica-announce-port", "slave-announce-port"],
+        syntax: PORT,
+        description: "override the port in `announce`",
+        effect: Effect::Runtime(accessors(
+            |c| c.announce_overrides.port.to_string(),
+            |c, text| set_parsed(&mut c.announce_overrides.port, text),
         )),
     },
     directive(
         "cluster-announce-tls-port",
         PORT,
-        "the port that clients are told that speak TLS, if it is not `tls-port`",
-        Effect::Live(own(
-            |c| c.announced_parts.tls_port.to_string(),
-            |c, text| put(&mut c.announced_parts.tls_port, text),
+        "port announced to TLS clients. The default is `tls-port`",
+        Effect::Runtime(accessors(
+            |c| c.announce_overrides.tls_port.to_string(),
+            |c, text| set_parsed(&mut c.announce_overrides.tls_port, text),
         )),
     ),
     directive(
         "cluster-announce-hostname",
         HOST,
-        "the host of `announce` alone, where no IP address is announced",
-        Effect::Live(own(
-            |c| c.announced_parts.hostname.clone(),
-            |c, text| put_host(&mut c.announced_parts.hostname, text),
+        "host name to announce if `cluster-announce-ip` is not set",
+        Effect::Runtime(accessors(
+            |c| c.announce_overrides.hostname.clone(),
+            |c, text| set_host(&mut c.announce_overrides.hostname, text),
         )),
     ),
     directive(
         "cluster-preferred-endpoint-type",
-        Form::OneOf(&["ip", "hostname", "unknown-endpoint"]),
-        "with `hostname`, this node announces `cluster-announce-hostname` even if `cluster-announce-ip` is set",
-        Effect::Live(own(
-            |c| c.announced_parts.endpoint_type.as_deref().unwrap_or("ip").to_owned(),
+        ValueSyntax::OneOf(&["ip", "hostname", "unknown-endpoint"]),
+        "whether to announce the IP address or the host name. With `hostname`, this node \
+         announces `cluster-announce-hostname` even if `cluster-announce-ip` is set",
+        Effect::Runtime(accessors(
+            |c| c.announce_overrides.endpoint_type.as_deref().unwrap_or("ip").to_owned(),
             |c, text| {
-                c.announced_parts.endpoint_type = Some(text.to_owned());
+                c.announce_overrides.endpoint_type = Some(text.to_owned());
                 Ok(())
             },
         )),
@@ -383,109 +419,122 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "sentinel-port",
         PORT,
-        "a second port for clients, such as 26379, for Sentinel clients that verify roles (redis-rs): ROLE answers `sentinel` there, and \
-         followers report themselves as replicas at `port`",
-        Effect::Start(own(
+        "additional port for Sentinel clients, such as 26379. It is needed by clients that verify \
+         roles, such as redis-rs. ROLE returns `sentinel` on this port, and followers report \
+         themselves as replicas on `port`",
+        Effect::Startup(accessors(
             |c| c.sentinel_port.to_string(),
-            |c, text| put(&mut c.sentinel_port, text),
+            |c, text| set_parsed(&mut c.sentinel_port, text),
         )),
     ),
     directive(
         "sentinel-master",
-        Form::Word("name"),
-        "the name that Sentinel clients ask for",
-        Effect::Start(own(
+        ValueSyntax::Text("name"),
+        "master name that Sentinel clients look up",
+        Effect::Startup(accessors(
             |c| c.sentinel_master.clone(),
-            |c, text| put(&mut c.sentinel_master, text),
+            |c, text| set_parsed(&mut c.sentinel_master, text),
         )),
     ),
-    // ---- the disk --------------------------------------------------------------------------------------------------
+    // ---- storage ----
     directive(
         "dir",
-        Form::Word("directory"),
-        "data directory; made if it is missing",
-        Effect::Start(own(|c| c.dir.clone(), |c, text| put(&mut c.dir, text))),
+        ValueSyntax::Text("directory"),
+        "data directory. It is created if it does not exist",
+        Effect::Startup(accessors(|c| c.dir.clone(), |c, text| set_parsed(&mut c.dir, text))),
     ),
     directive(
         "adopt-copy",
-        Form::YesNo,
-        "start from a copy of the data directory, although this is one of several nodes: only if the node was stopped when the copy was made \
-         and has not run since, or if all nodes go back to copies together. A node on its own needs it only to keep a copy from before \
-         others joined it, against what they say",
-        Effect::Start(own(|c| yes_no(c.adopt_copy), |c, text| put_yes_no(&mut c.adopt_copy, text))),
+        ValueSyntax::YesNo,
+        "allow a cluster member to start from a copy of its data directory. This is safe only if \
+         the node was stopped when the copy was made and has not run since, or if all nodes are \
+         restored from copies together. A single node needs this setting only if other nodes \
+         joined after the copy was made and you want the copy to override their data",
+        Effect::Startup(accessors(
+            |c| yes_no(c.adopt_copy),
+            |c, text| set_yes_no(&mut c.adopt_copy, text),
+        )),
     ),
     directive(
         "import-redis",
-        Form::OneOf(&["yes", "supported", "newer", "no"]),
-        "what a node does at its first start with what Redis has left in its directory: import it, and not start if anything would be missing \
-         (yes); import it but for what there is not here, such as values of modules (supported); or leave it alone (no). If a later start \
-         finds another dump.rdb or a newer append-only file, it replaces the node's data (newer) or is left alone (no); a node that \
-         is told neither does not start",
-        Effect::Start(own(
+        ValueSyntax::OneOf(&["yes", "supported", "newer", "no"]),
+        "how to handle Redis files in the data directory. On the first startup, `yes` imports \
+         them and refuses to start if any data would be lost, `supported` skips unsupported data \
+         such as module values, and `no` ignores them. If the node finds a different dump.rdb or \
+         a newer append-only file after a restart, `newer` replaces the node's data with that \
+         file, `no` ignores the file, and the other values prevent startup",
+        Effect::Startup(accessors(
             |c| name_of(IMPORTS, c.import_redis).to_owned(),
-            |c, text| put_named(&mut c.import_redis, IMPORTS, text),
+            |c, text| set_named(&mut c.import_redis, IMPORTS, text),
         )),
     ),
     directive(
         "appendfsync",
-        Form::OneOf(&["always", "everysec", "no"]),
-        "when a write is answered: after it is on disk (always), or before. Then a loss of power takes what was not synced: at most the last \
-         second (everysec), or what the system likes (no). Both are for a node on its own: a cluster always syncs. CONFIG SET \
-         accepts a weaker value, which takes effect at a start after CONFIG REWRITE",
-        Effect::Live(own(fsync::show, fsync::request)),
+        ValueSyntax::OneOf(&["always", "everysec", "no"]),
+        "when the log is synced to disk. `always` syncs before a write is acknowledged. With \
+         `everysec`, a power failure can lose up to one second of writes. With `no`, it can lose \
+         everything that the OS has not flushed. `everysec` and `no` apply only to a standalone \
+         node: a cluster always syncs. CONFIG SET accepts a weaker value, which takes effect \
+         after CONFIG REWRITE and a restart",
+        Effect::Runtime(accessors(fsync::show, fsync::request)),
     ),
     directive(
         "snapshot-log-bytes",
-        Form::Memory(0, i64::MAX as u64),
-        "bytes of log after which a snapshot is taken; 0 for as many as the last snapshot has, from 64mb to 1gb, while the disk has room. Fewer shorten a start and spare room on the disk; more spare its time",
-        Effect::Start(own(
+        ValueSyntax::Memory(0, i64::MAX as u64),
+        "log size that triggers a snapshot. 0 uses the size of the last snapshot, clamped to the \
+         range 64mb to 1gb, as long as the disk has enough free space. Smaller values speed up \
+         restarts and save disk space, and larger values reduce disk I/O",
+        Effect::Startup(accessors(
             |c| c.snapshot_log_bytes.to_string(),
-            |c, text| put(&mut c.snapshot_log_bytes, text),
+            |c, text| set_parsed(&mut c.snapshot_log_bytes, text),
         )),
     ),
     directive(
         "segment-bytes",
-        Form::Memory(4096, i64::MAX as u64),
-        "bytes of one log segment",
-        Effect::Start(own(
+        ValueSyntax::Memory(4096, i64::MAX as u64),
+        "size of one log segment file",
+        Effect::Startup(accessors(
             |c| c.segment_bytes.to_string(),
-            |c, text| put(&mut c.segment_bytes, text),
+            |c, text| set_parsed(&mut c.segment_bytes, text),
         )),
     ),
     directive(
         "memory-limit",
-        Form::Memory(0, i64::MAX as u64),
-        "bytes of memory that this process may take; 0 for what its container or control group is given, or else the machine's memory. Data \
-         may use at most three quarters of the smallest node's limit",
-        Effect::Start(own(
+        ValueSyntax::Memory(0, i64::MAX as u64),
+        "memory limit of this process. 0 uses the limit of its container or cgroup, or else the \
+         machine's memory. Data may use at most three quarters of the smallest limit in the \
+         cluster",
+        Effect::Startup(accessors(
             |c| c.memory_limit.to_string(),
-            |c, text| put(&mut c.memory_limit, text),
+            |c, text| set_parsed(&mut c.memory_limit, text),
         )),
     ),
-    // ---- what all nodes share ----------------------------------------------------------------------------------------
+    // ---- replicated settings ----
     directive(
         "databases",
-        Form::Number(1, i32::MAX as i64),
-        "the number of databases; a value above 65536 means 65536. It never falls below the highest database that contains keys. An unused \
-         database costs nothing, and a used one up to 3 MB in addition to `maxmemory`. From database 16 on, that counts against the data \
-         limit that follows from `memory-limit`",
-        Effect::Shared,
+        ValueSyntax::Number(1, i32::MAX as i64),
+        "number of databases. Values above 65536 are treated as 65536. The number is never \
+         lowered so far that it would exclude a database that contains keys. An unused database \
+         costs nothing. A database in use takes up to 3 MB on top of `maxmemory`. For databases \
+         16 and higher, this overhead counts against the data limit derived from `memory-limit`",
+        Effect::Replicated,
     ),
     directive(
         "notify-keyspace-events",
-        Form::Word("classes"),
-        "which events of keys are published, in Redis's letters",
-        Effect::Shared,
+        ValueSyntax::Text("classes"),
+        "classes of keyspace events to publish. The letters are the same as in Redis",
+        Effect::Replicated,
     ),
     directive(
         "maxmemory",
-        Form::Memory(0, u64::MAX),
-        "bytes that all data may take, by a count that is the same on all nodes; 0 for no limit but `memory-limit`",
-        Effect::Shared,
+        ValueSyntax::Memory(0, u64::MAX),
+        "memory limit for data. Usage is counted identically on all nodes. With 0, only \
+         `memory-limit` applies",
+        Effect::Replicated,
     ),
     directive(
         "maxmemory-policy",
-        Form::OneOf(&[
+        ValueSyntax::OneOf(&[
             "volatile-lru",
             "volatile-lfu",
             "volatile-random",
@@ -495,89 +544,98 @@ pub(super) const TABLE: &[Directive] = &[
             "allkeys-random",
             "noeviction",
         ]),
-        "which keys go when memory is full",
-        Effect::Shared,
+        "which keys to evict when memory is full",
+        Effect::Replicated,
     ),
     directive(
         "evict-protect",
-        Form::YesNo,
-        "whether eviction spares lists, sorted sets and streams without a TTL, and strings set with NX and a TTL while they take a small \
-         share of memory (docs/eviction.md). When nothing else is left, writes are refused",
-        Effect::Shared,
+        ValueSyntax::YesNo,
+        "protect queues and locks from eviction. This covers lists, sorted sets and streams \
+         without a TTL. It also covers strings set with NX and a TTL, as long as those strings \
+         use only a small share of memory (docs/eviction.md). If only protected keys remain, \
+         writes are rejected",
+        Effect::Replicated,
     ),
     directive(
         "evict-protect-keys",
-        Form::Words("pattern ..."),
-        "glob patterns for keys that are never evicted, whatever their type and `evict-protect`. A later value replaces the whole list",
-        Effect::Shared,
+        ValueSyntax::List("pattern ..."),
+        "glob patterns for keys that are never evicted. They apply regardless of the key's type \
+         and of `evict-protect`. A new value replaces the whole list",
+        Effect::Replicated,
     ),
     directive(
         "lfu-log-factor",
-        Form::Number(0, i32::MAX as i64),
-        "how much more slowly a key's frequency grows the higher it is",
-        Effect::Shared,
+        ValueSyntax::Number(0, i32::MAX as i64),
+        "growth factor of the logarithmic LFU counter. With higher values, the counter needs more \
+         accesses to grow",
+        Effect::Replicated,
     ),
     directive(
         "lfu-decay-time",
-        Form::Number(0, i32::MAX as i64),
-        "minutes without a use in which a key's frequency falls by one; 0 for never",
-        Effect::Shared,
+        ValueSyntax::Number(0, i32::MAX as i64),
+        "idle minutes after which a key's LFU counter drops by one. 0 disables decay",
+        Effect::Replicated,
     ),
     directive(
         "script-instructions-max",
-        Form::Number(1, 50_000_000_000),
-        "instructions after which a script is stopped and undone, at the same one on every node",
-        Effect::Shared,
+        ValueSyntax::Number(1, 50_000_000_000),
+        "maximum number of instructions per script. A script that exceeds it is stopped and \
+         rolled back, at the same instruction on every node",
+        Effect::Replicated,
     ),
     Directive {
         name: "min-replicas-to-write",
-        others: &["min-slaves-to-write"],
-        form: Form::Number(0, i32::MAX as i64),
-        about: "nodes besides the leader that must be reachable, or writes get NOREPLICAS; 0 for no check. A single node has none. A write \
-                needs a quorum whatever this says",
-        effect: Effect::Shared,
+        aliases: &["min-slaves-to-write"],
+        syntax: ValueSyntax::Number(0, i32::MAX as i64),
+        description: "number of reachable followers required for writes. With fewer, writes fail with \
+             NOREPLICAS. 0 disables the check. A single node has no followers. Writes always need \
+             a quorum, regardless of this setting",
+        effect: Effect::Replicated,
     },
     Directive {
         name: "min-replicas-max-lag",
-        others: &["min-slaves-max-lag"],
-        form: Form::Number(0, i32::MAX as i64),
-        about: "seconds for which an unreachable node still counts for `min-replicas-to-write`; 0 for no check",
-        effect: Effect::Shared,
+        aliases: &["min-slaves-max-lag"],
+        syntax: ValueSyntax::Number(0, i32::MAX as i64),
+        description: "seconds for which an unreachable node still counts toward `min-replicas-to-write`. 0 \
+             disables the check",
+        effect: Effect::Replicated,
     },
     directive(
         "stream-node-max-entries",
-        Form::Number(0, i64::MAX),
-        "entries in one node of a stream; 0 for no limit. Approximate trimming (`~`) removes whole nodes",
-        Effect::Shared,
+        ValueSyntax::Number(0, i64::MAX),
+        "maximum number of entries in one stream node. 0 means no limit. Approximate trimming \
+         (`~`) removes whole nodes",
+        Effect::Replicated,
     ),
     directive(
         "stream-node-max-bytes",
-        Form::Memory(0, i64::MAX as u64),
-        "bytes in one node of a stream, counted as Redis stores it; 0 for no limit",
-        Effect::Shared,
+        ValueSyntax::Memory(0, i64::MAX as u64),
+        "maximum size of one stream node. The size is counted as Redis would store it. 0 means no \
+         limit",
+        Effect::Replicated,
     ),
     directive(
         "hll-sparse-max-bytes",
-        Form::Memory(0, i64::MAX as u64),
-        "size above which a HyperLogLog changes from the sparse to the dense encoding",
-        Effect::Shared,
+        ValueSyntax::Memory(0, i64::MAX as u64),
+        "size above which a HyperLogLog switches to the dense encoding",
+        Effect::Replicated,
     ),
 ];
 
-/// Sets a field to a value whose form was looked at.
-pub(super) fn put<T: FromStr>(field: &mut T, text: &str) -> Result<(), ValueError> {
+/// Parses a value whose syntax was already validated, and stores it in `field`.
+pub(super) fn set_parsed<T: FromStr>(field: &mut T, text: &str) -> Result<(), ValueError> {
     *field = text.parse().map_err(|_| ValueError::Invalid("argument is out of range"))?;
     Ok(())
 }
 
-pub(super) fn put_seconds(field: &mut Duration, text: &str) -> Result<(), ValueError> {
+pub(super) fn set_seconds(field: &mut Duration, text: &str) -> Result<(), ValueError> {
     let mut seconds = 0;
-    put(&mut seconds, text)?;
+    set_parsed(&mut seconds, text)?;
     *field = Duration::from_secs(seconds);
     Ok(())
 }
 
-pub(super) fn put_yes_no(field: &mut bool, text: &str) -> Result<(), ValueError> {
+pub(super) fn set_yes_no(field: &mut bool, text: &str) -> Result<(), ValueError> {
     *field = text == "yes";
     Ok(())
 }
@@ -586,9 +644,9 @@ pub(super) fn yes_no(value: bool) -> String {
     if value { "yes" } else { "no" }.to_owned()
 }
 
-fn put_host(field: &mut String, text: &str) -> Result<(), ValueError> {
-    if !may_be_host(text) {
-        return Err(ValueError::Invalid("argument is no host"));
+fn set_host(field: &mut String, text: &str) -> Result<(), ValueError> {
+    if !is_valid_host(text) {
+        return Err(ValueError::Invalid("argument must be a valid host name or IP address"));
     }
     text.clone_into(field);
     Ok(())
@@ -599,23 +657,23 @@ fn set_password(config: &mut Config, text: &str) -> Result<(), ValueError> {
     Ok(())
 }
 
-/// Sets a field to the value that has this name.
-pub(super) fn put_named<T: Copy>(
+/// Sets `field` to the value in `all` that is named `text`.
+pub(super) fn set_named<T: Copy>(
     field: &mut T,
     all: &[(&str, T)],
     text: &str,
 ) -> Result<(), ValueError> {
-    *field = all.iter().find(|(name, _)| *name == text).expect("the form lists the same names").1;
+    *field = all.iter().find(|(name, _)| *name == text).expect("the syntax lists the same names").1;
     Ok(())
 }
 
 pub(super) fn name_of<T: Copy + PartialEq>(all: &[(&'static str, T)], value: T) -> &'static str {
-    all.iter().find(|(_, own)| *own == value).expect("every value has a name").0
+    all.iter().find(|(_, entry)| *entry == value).expect("every value has a name").0
 }
 
 fn show_members(config: &Config) -> String {
-    let one = |member: &steadfast_replication::membership::Member| {
+    let format_member = |member: &steadfast_replication::membership::Member| {
         format!("{}={}:{}", member.id, member.host, member.port)
     };
-    config.members.iter().map(one).collect::<Vec<_>>().join(",")
+    config.members.iter().map(format_member).collect::<Vec<_>>().join(",")
 }

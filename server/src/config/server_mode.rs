@@ -1,4 +1,5 @@
-//! Settings for how the server presents itself and how it is run: cluster discovery, protected commands, and background operation.
+//! Settings for how the server presents itself and how it is run: cluster discovery, protected
+//! commands, and background operation.
 
 use std::path::Path;
 
@@ -8,13 +9,13 @@ use steadfast_core::state::settings;
 use super::Config;
 use super::directive::{Directive, Effect};
 use super::error::ValueError;
-use super::server::{directive, name_of, own, put_named, put_yes_no, yes_no};
-use super::syntax::Form;
+use super::server::{accessors, directive, name_of, set_named, set_yes_no, yes_no};
+use super::syntax::ValueSyntax;
 
 const ALLOWED: &[(&str, Allowed)] =
     &[("no", Allowed::No), ("yes", Allowed::Yes), ("local", Allowed::Local)];
-const ALLOWED_FORM: Form = Form::OneOf(&["no", "yes", "local"]);
-/// Settings with which a client could make the server write to a file of its choice.
+const ALLOWED_SYNTAX: ValueSyntax = ValueSyntax::OneOf(&["no", "yes", "local"]);
+/// Settings that would let a client make the server write to an arbitrary file.
 const PROTECTED: [&str; 2] = ["dbfilename", "dir"];
 
 /// Which clients may use a protected feature.
@@ -30,8 +31,9 @@ pub enum Allowed {
 }
 
 impl Allowed {
-    /// Whether a client may use the feature. `is_local` says whether it is on this machine.
-    pub(crate) fn admits(self, is_local: bool) -> bool {
+    /// Returns whether a client may use the feature. `is_local` is true for a client on this
+    /// machine.
+    pub(crate) fn allows(self, is_local: bool) -> bool {
         self == Self::Yes || self == Self::Local && is_local
     }
 }
@@ -52,24 +54,26 @@ pub struct ServerMode {
 }
 
 impl ServerMode {
-    /// Refuses a CONFIG SET that names a protected setting, unless `enable-protected-configs` admits the client.
+    /// Rejects a CONFIG SET of a protected setting, unless `enable-protected-configs` allows it for
+    /// the client.
     pub(crate) fn check_config_set(
         &self,
         is_local: bool,
         argv: &[&[u8]],
     ) -> Result<(), ReplyError> {
         let is_named = |name: &&str| {
-            argv.iter().skip(2).step_by(2).any(|word| word.eq_ignore_ascii_case(name.as_bytes()))
+            argv.iter().skip(2).step_by(2).any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()))
         };
         match PROTECTED.into_iter().find(is_named) {
-            Some(name) if !self.protected_configs.admits(is_local) => {
-                Err(settings::refusal(name, "can't set protected config"))
+            Some(name) if !self.protected_configs.allows(is_local) => {
+                Err(settings::invalid_value_error(name, "can't set protected config"))
             }
             _ => Ok(()),
         }
     }
 
-    /// The mode that INFO and HELLO report to a client, which may be connected to the Sentinel port.
+    /// Returns the mode that INFO and HELLO report. `at_sentinel` is true for a client on the
+    /// Sentinel port.
     pub(crate) const fn name(&self, at_sentinel: bool) -> &'static str {
         match (at_sentinel, self.cluster_enabled) {
             (true, _) => "sentinel",
@@ -80,59 +84,64 @@ impl ServerMode {
 }
 
 impl Config {
-    /// Whether followers report themselves as replicas. Cluster and Sentinel clients may verify that, but some plain clients refuse to
-    /// write to a replica.
+    /// Whether followers report themselves as replicas. Cluster and Sentinel clients may check a
+    /// node's role, whereas some plain clients refuse to write to a replica.
     pub(crate) const fn reports_replicas(&self) -> bool {
         self.mode.cluster_enabled || self.sentinel_port != 0
     }
 }
 
-/// The rows of these settings.
+/// The server mode settings.
 pub(super) const TABLE: &[Directive] = &[
     directive(
         "cluster-enabled",
-        Form::YesNo,
-        "whether this node answers Redis Cluster clients, as a member of one shard that owns all slots (docs/discovery.md). Replication \
-         does not need it: nodes form a cluster by the setting `cluster`",
-        Effect::Start(own(
+        ValueSyntax::YesNo,
+        "answer Redis Cluster clients. The nodes appear as one shard that owns all slots \
+         (docs/discovery.md). Replication does not depend on this setting; it is configured with \
+         `cluster`",
+        Effect::Startup(accessors(
             |c| yes_no(c.mode.cluster_enabled),
-            |c, text| put_yes_no(&mut c.mode.cluster_enabled, text),
+            |c, text| set_yes_no(&mut c.mode.cluster_enabled, text),
         )),
     ),
     directive(
         "enable-debug-command",
-        ALLOWED_FORM,
-        "which clients may run DEBUG; `local` means those on the loopback interface or the Unix socket",
-        Effect::Start(own(
+        ALLOWED_SYNTAX,
+        "which clients may run DEBUG. `local` means clients on the loopback interface or the Unix \
+         socket",
+        Effect::Startup(accessors(
             |c| name_of(ALLOWED, c.mode.debug_command).to_owned(),
-            |c, text| put_named(&mut c.mode.debug_command, ALLOWED, text),
+            |c, text| set_named(&mut c.mode.debug_command, ALLOWED, text),
         )),
     ),
     directive(
         "enable-protected-configs",
-        ALLOWED_FORM,
-        "which clients may name `dbfilename` and `dir` in CONFIG SET. `dir` can never change while the node runs",
-        Effect::Start(own(
+        ALLOWED_SYNTAX,
+        "which clients may use CONFIG SET on `dbfilename` and `dir`. `dir` can never change while \
+         the node runs",
+        Effect::Startup(accessors(
             |c| name_of(ALLOWED, c.mode.protected_configs).to_owned(),
-            |c, text| put_named(&mut c.mode.protected_configs, ALLOWED, text),
+            |c, text| set_named(&mut c.mode.protected_configs, ALLOWED, text),
         )),
     ),
     directive(
         "daemonize",
-        Form::YesNo,
-        "whether the server runs in the background. The command returns when the server is ready, or fails with the server's error. \
-         Set `logfile` to keep the log. The first process of a container stays in the foreground",
-        Effect::Start(own(
+        ValueSyntax::YesNo,
+        "run the server in the background. The command returns when the server is ready, or fails \
+         with the server's error. Set `logfile` to keep the log. A server that runs as PID 1 in a \
+         container stays in the foreground",
+        Effect::Startup(accessors(
             |c| yes_no(c.mode.daemonize),
-            |c, text| put_yes_no(&mut c.mode.daemonize, text),
+            |c, text| set_yes_no(&mut c.mode.daemonize, text),
         )),
     ),
     directive(
         "supervised",
-        Form::OneOf(&["no", "systemd", "upstart", "auto"]),
-        "with any value but `no`, a server that systemd started with `Type=notify` ignores `daemonize`. It reports readiness to systemd \
-         with every value",
-        Effect::Start(own(
+        ValueSyntax::OneOf(&["no", "systemd", "upstart", "auto"]),
+        "whether a service manager supervises the server. With any value except `no`, a server \
+         that systemd started with `Type=notify` ignores `daemonize`. Readiness is reported to \
+         systemd regardless of this setting",
+        Effect::Startup(accessors(
             |c| c.mode.supervisor.as_deref().unwrap_or("no").to_owned(),
             |c, text| {
                 c.mode.supervisor = (text != "no").then(|| text.to_owned());
@@ -142,15 +151,15 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     directive(
         "loadmodule",
-        Form::Words("path arguments"),
-        "accepted for redis-cell, whose command is built in. Any other module prevents the start: it may guard or process data, and \
-         modules cannot run here",
-        Effect::Lines(load_module),
+        ValueSyntax::List("path arguments"),
+        "accepted only for redis-cell, whose command is built in. Any other module prevents \
+         startup, because Steadfast cannot run modules and your data may depend on it",
+        Effect::Repeated(load_module),
     ),
 ];
 
-fn load_module(_: &mut Config, words: &[String]) -> Result<(), ValueError> {
-    let name = words.first().and_then(|path| Path::new(path).file_stem());
+fn load_module(_: &mut Config, args: &[String]) -> Result<(), ValueError> {
+    let name = args.first().and_then(|path| Path::new(path).file_stem());
     if name.is_some_and(|name| name == "libredis_cell") {
         return Ok(());
     }

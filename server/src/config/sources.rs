@@ -1,5 +1,6 @@
-//! Collects the directives of files, standard input and flags into one list, as `redis-server` does: it expands `include`, resolves
-//! relative paths, and drops directives that a later one overrides.
+//! Collects the directives of files, standard input and flags into one list, as `redis-server`
+//! does: it expands `include`, resolves relative paths, and drops directives that a later one
+//! overrides.
 
 use std::fs;
 use std::io::{self, Read};
@@ -7,14 +8,14 @@ use std::path::{Path, PathBuf};
 
 use glob::{MatchOptions, Pattern};
 
-use super::directive::{Directive, Effect, named};
+use super::directive::{Directive, Effect, find};
 use super::error::ConfigError;
-use super::file::{self, Line};
+use super::file::{self, ConfigLine};
 
-/// The deepest nesting of `include`.
+/// The maximum nesting depth of `include`.
 const INCLUDES_MAX: usize = 16;
 
-/// Settings whose repeated lines add up.
+/// Settings whose repeated lines accumulate.
 const CUMULATIVE: [&str; 2] = ["save", "client-output-buffer-limit"];
 /// Settings that name a file which the node creates.
 const OUTPUT_FILES: [&str; 3] = ["logfile", "pidfile", "unixsocket"];
@@ -32,23 +33,26 @@ const INPUT_FILES: [&str; 8] = [
 
 /// The directives that have been read so far.
 #[derive(Debug, Default)]
-pub(super) struct Collector {
-    lines: Vec<Line>,
-    /// The last `dir`. Redis makes it the working directory, so relative paths start there.
+pub(super) struct DirectiveCollector {
+    lines: Vec<ConfigLine>,
+    /// The most recent `dir` value. Redis makes it the working directory, so relative paths are
+    /// resolved against it.
     dir: Option<PathBuf>,
     stdin: String,
-    /// Stands in for standard input, which a running node must not read again.
+    /// Text to use in place of standard input, which a running node must not read again.
     saved_stdin: Option<String>,
 }
 
-impl Collector {
-    /// Starts with directives that all others override. A `dir` among them does not affect relative paths. With `saved_stdin`, `-`
-    /// gives that text instead of standard input.
-    pub(super) fn with_defaults(lines: Vec<Line>, saved_stdin: Option<String>) -> Self {
+impl DirectiveCollector {
+    /// Creates a collector that starts with the default directives in `lines`. Directives added
+    /// later override them. A `dir` in `lines` does not affect relative paths. If `saved_stdin` is
+    /// given, `-` reads that text instead of standard input.
+    pub(super) fn with_defaults(lines: Vec<ConfigLine>, saved_stdin: Option<String>) -> Self {
         Self { lines, saved_stdin, ..Self::default() }
     }
 
-    /// Adds the directives of a file, of all files that match a wildcard pattern, or of standard input for `-`.
+    /// Adds the directives of a file, of all files that match a wildcard pattern, or of standard
+    /// input for `-`.
     pub(super) fn read(&mut self, path: &str, depth: usize) -> Result<(), ConfigError> {
         if path == "-" {
             let text = if let Some(saved) = &mut self.saved_stdin {
@@ -59,23 +63,23 @@ impl Collector {
                 String::from_utf8_lossy(&bytes).into_owned()
             };
             self.stdin.push_str(&text);
-            return self.add(file::lines(path, &text)?, depth);
+            return self.add(file::parse_lines(path, &text)?, depth);
         }
         let has_wildcard = path.contains(['*', '?', '[']);
         for path in if has_wildcard { self.expand(path) } else { vec![self.locate(path)] } {
             let name = path.to_string_lossy();
             let bytes = fs::read(&path).map_err(|error| unreadable(&name, error))?;
-            self.add(file::lines(&name, &String::from_utf8_lossy(&bytes))?, depth)?;
+            self.add(file::parse_lines(&name, &String::from_utf8_lossy(&bytes))?, depth)?;
         }
         Ok(())
     }
 
     /// Adds directives, and reads the files that they include.
-    pub(super) fn add(&mut self, lines: Vec<Line>, depth: usize) -> Result<(), ConfigError> {
+    pub(super) fn add(&mut self, lines: Vec<ConfigLine>, depth: usize) -> Result<(), ConfigError> {
         for mut line in lines {
-            match (&*line.name, &mut line.words[..]) {
+            match (&*line.name, &mut line.args[..]) {
                 ("include", _) if depth == INCLUDES_MAX => {
-                    return Err(ConfigError::IncludeLoop(line.place));
+                    return Err(ConfigError::IncludeLoop(line.location));
                 }
                 ("include", paths) => {
                     paths.iter().try_for_each(|path| self.read(path, depth + 1))?;
@@ -92,16 +96,17 @@ impl Collector {
         Ok(())
     }
 
-    /// Returns the directives that take effect, in order, and the text that was read from standard input.
-    pub(super) fn finish(self) -> (Vec<Line>, String) {
+    /// Returns the directives that take effect, in order, and the text that was read from standard
+    /// input.
+    pub(super) fn finish(self) -> (Vec<ConfigLine>, String) {
         let (mut kept, mut seen) = (Vec::new(), Vec::new());
         for mut line in self.lines.iter().rev().cloned() {
-            if let Some(directive) = named(&line.name).filter(|it| !is_lines(it)) {
+            if let Some(directive) = find(&line.name).filter(|it| !is_repeated(it)) {
                 if seen.contains(&directive.name) && !CUMULATIVE.contains(&directive.name) {
                     continue;
                 }
                 seen.push(directive.name);
-                self.normalize(directive, &mut line.words);
+                self.normalize(directive, &mut line.args);
             }
             kept.push(line);
         }
@@ -109,51 +114,56 @@ impl Collector {
         (kept, self.stdin)
     }
 
-    /// Splits several values that came as one argument (`--save "60 1"`), and resolves a relative path.
-    fn normalize(&self, directive: &Directive, words: &mut Vec<String>) {
-        let [word] = &mut words[..] else { return };
-        if word.is_empty() {
+    /// Splits multiple values that were passed as one argument (`--save "60 1"`), and resolves a
+    /// relative path.
+    fn normalize(&self, directive: &Directive, args: &mut Vec<String>) {
+        let [arg] = &mut args[..] else { return };
+        if arg.is_empty() {
             return;
         }
-        if directive.form.has_words() {
-            if let Ok(parts) = file::split(word) {
-                *words = parts;
+        if directive.syntax.is_list() {
+            if let Ok(parts) = file::split(arg) {
+                *args = parts;
             }
         } else if INPUT_FILES.contains(&directive.name) {
-            *word = self.locate(word).to_string_lossy().into_owned();
+            *arg = self.locate(arg).to_string_lossy().into_owned();
         } else if let Some(dir) = &self.dir
             && OUTPUT_FILES.contains(&directive.name)
         {
-            *word = dir.join(&*word).to_string_lossy().into_owned();
+            *arg = dir.join(&*arg).to_string_lossy().into_owned();
         }
     }
 
-    /// A relative path is in `dir` if it exists there, as in Redis, and otherwise in the working directory.
+    /// Resolves a relative path against `dir`, as Redis does. If the resulting path does not exist,
+    /// falls back to the working directory.
     fn locate(&self, path: &str) -> PathBuf {
         let in_dir = self.dir.as_ref().map(|dir| dir.join(path));
         in_dir.filter(|path| path.exists()).unwrap_or_else(|| path.into())
     }
 
-    /// The paths that match a pattern, in alphabetical order. Like `locate`, it tries `dir` first.
+    /// Returns the paths that match a pattern, in alphabetical order. Like `locate`, it tries `dir`
+    /// first.
     fn expand(&self, pattern: &str) -> Vec<PathBuf> {
         let escaped = self.dir.as_ref().map(|dir| Pattern::escape(&dir.to_string_lossy()));
-        let in_dir = escaped.map(|dir| matching(&Path::new(&dir).join(pattern).to_string_lossy()));
-        in_dir.filter(|paths| !paths.is_empty()).unwrap_or_else(|| matching(pattern))
+        let in_dir =
+            escaped.map(|dir| glob_paths(&Path::new(&dir).join(pattern).to_string_lossy()));
+        in_dir.filter(|paths| !paths.is_empty()).unwrap_or_else(|| glob_paths(pattern))
     }
 }
 
-/// Returns a path as an absolute one, without `.` components and without a trailing slash.
+/// Returns the absolute form of a path, without `.` components or a trailing slash.
 pub(super) fn absolute(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
     path.components().collect::<PathBuf>().to_string_lossy().into_owned()
 }
 
-const fn is_lines(directive: &Directive) -> bool {
-    matches!(directive.effect, Effect::Lines(_))
+const fn is_repeated(directive: &Directive) -> bool {
+    matches!(directive.effect, Effect::Repeated(_))
 }
 
-/// Matches like glob(3): `**` is not special, a wildcard matches no leading dot, and a malformed pattern matches nothing.
-fn matching(pattern: &str) -> Vec<PathBuf> {
+/// Matches like glob(3): `**` is not special, wildcards do not match a leading dot, and a malformed
+/// pattern matches nothing.
+fn glob_paths(pattern: &str) -> Vec<PathBuf> {
     let mut pattern = pattern.replace("[^", "[!");
     while pattern.contains("**") {
         pattern = pattern.replace("**", "*");

@@ -1,9 +1,9 @@
-//! What a node's flags and files state about the replicated settings and users, and which of those values a start applies. The rules are
-//! in docs/passwords-and-settings.md. This file only decides; `replica/startup.rs` carries the decision out.
+//! Decides which of the replicated settings and users in a node's flags and files are applied at
+//! startup. The rules are in docs/security.md, and `replica/startup.rs` applies the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steadfast_core::acl::{Part, Users, hash_of_password, hex};
+use steadfast_core::acl::{AclPart, Users, hash_password, hex};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::state::settings::Settings;
 
@@ -11,26 +11,27 @@ use super::Config;
 use super::error::ConfigError;
 use super::secret::Secret;
 
-/// The line of a start record that names the incarnation that wrote it.
+/// The key of the start record line that holds the writer's incarnation.
 const INCARNATION: &str = "incarnation";
-/// Begins a line of a start record that names a value in `StartRecord::only_saved`.
+/// The key of the start record lines that list the entries of `StartRecord::only_saved`.
 const ONLY_SAVED: &str = "only-saved";
 
-/// Replicated values by name: all settings, and all parts of the users.
-pub(crate) type Values = BTreeMap<&'static str, Vec<u8>>;
+/// Replicated values by name: every setting and every `AclPart` of the users.
+pub(crate) type ReplicatedValues = BTreeMap<&'static str, Vec<u8>>;
 
 /// Where the settings of a node came from.
 #[derive(Debug, Clone, Default)]
-pub struct Sources {
+pub struct ConfigSources {
     /// The command line.
     pub(super) arguments: Vec<Secret>,
-    /// The settings that the start has read from standard input.
+    /// The settings that were read from standard input at startup.
     pub(super) stdin: Secret,
-    /// The `requirepass` of the start, from any source.
+    /// The `requirepass` at startup, from any source.
     pub(super) password: Option<Secret>,
-    /// Whether that password is a flag, which overrides the config file.
+    /// Whether `password` came from a command-line flag, which overrides the config file.
     pub(super) is_password_flag: bool,
-    /// The password that a start has if neither a flag nor the config file states one.
+    /// The password from the environment, which applies if neither a flag nor the config file sets
+    /// one.
     pub(super) environment_password: Secret,
     /// How the ACL file or the `user` lines define `default`.
     pub(super) default_user: DefaultDefinition,
@@ -39,21 +40,24 @@ pub struct Sources {
 /// How an ACL file or `user` lines define the user `default`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum DefaultDefinition {
-    /// They do not name it.
+    /// They do not define it.
     #[default]
     Missing,
     /// They give it `nopass`, so `requirepass` applies.
     WithoutPasswords,
-    /// They decide which passwords it has, so `requirepass` is ignored.
+    /// They define its passwords, so `requirepass` is ignored.
     WithPasswords,
 }
 
-/// A hash of each value that a node's flags and files stated. The replicated state keeps one record for each node.
+/// A hash of each value that a node's flags and files specified. The replicated state keeps one
+/// record for each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StartRecord {
     hashes: BTreeMap<String, String>,
-    /// The parts of the users that the last start lacked, and that CONFIG REWRITE or ACL SAVE has written since. A start that lacks them
-    /// again does not remove them, because the node may have been given its original file again, as in Kubernetes.
+    /// The ACL parts that were not configured at the last startup, but have since been written by
+    /// CONFIG REWRITE or ACL SAVE. If such a part is missing again after a restart, it is not
+    /// removed from the cluster, because the node's original file may have been restored, as
+    /// happens in Kubernetes.
     only_saved: BTreeSet<String>,
 }
 
@@ -72,7 +76,8 @@ impl StartRecord {
         (!bytes.is_empty()).then_some(record)
     }
 
-    /// Writes one `name hash` line for each value. The incarnation lets a node recognize the record of its present start.
+    /// Writes one `name hash` line for each value. The incarnation lets a node recognize the record
+    /// of its current run.
     pub(crate) fn encode(&self, incarnation: u64) -> Vec<u8> {
         let lines = self.hashes.iter().map(|(name, hash)| format!("{name} {hash}\n"));
         let first = format!("{INCARNATION} {incarnation}\n");
@@ -80,77 +85,82 @@ impl StartRecord {
         std::iter::once(first).chain(lines).chain(saved).collect::<String>().into_bytes()
     }
 
-    /// Whether the node stated no value.
+    /// Returns whether the node specified no values.
     pub(crate) fn is_empty(&self) -> bool {
         self.hashes.is_empty()
     }
 
-    /// Whether the node did not state a value. `requirepass ""` and `nopass` state no password.
+    /// Returns whether the node did not specify the value `name`. `requirepass ""` and `nopass`
+    /// count as no password.
     fn lacks(&self, name: &str) -> bool {
         self.hashes.get(name).is_none_or(|hash| {
-            let part = Part::DefaultPasswords;
+            let part = AclPart::DefaultPasswords;
             name == part.name() && *hash == hash_of(&value_of(part, &Users::default()))
         })
     }
 }
 
-/// How a node starts.
+/// The kind of startup, which determines the values to apply.
 #[derive(Debug)]
 pub(crate) enum StartKind {
-    /// It has `--reapply-config`.
+    /// The node was started with `--reapply-config`.
     Reapply,
-    /// It is the only node.
+    /// The node is standalone.
     Single,
-    /// It is a member that has served before.
+    /// The node is a member that has served before.
     Restart,
-    /// It is an initial member that has not served yet. These are the records of the other members.
+    /// The node is an initial member that has not served yet. Holds the start records of the other
+    /// members.
     Initial(Vec<StartRecord>),
-    /// It has just joined a running cluster.
+    /// The node has just joined a running cluster.
     Join,
 }
 
 /// The replicated values of a node's flags and files.
 #[derive(Debug)]
-pub(crate) struct Stated {
-    /// Includes the default of each value that is not stated.
-    values: Values,
+pub(crate) struct ConfiguredValues {
+    /// Includes the default of each value that is not specified.
+    values: ReplicatedValues,
     record: StartRecord,
 }
 
-impl Stated {
+impl ConfiguredValues {
     /// The record of these values.
     pub(crate) const fn record(&self) -> &StartRecord {
         &self.record
     }
 
-    /// The values that a start must set. `previous` is the node's last record, and `current` is what the cluster has.
+    /// Returns the values to apply at startup. `previous` is the node's last record, and `current`
+    /// holds the cluster's values.
     pub(crate) fn changes(
         &self,
         kind: &StartKind,
         previous: &StartRecord,
-        current: &Values,
-    ) -> Values {
-        let is_stated = |name: &str| self.record.hashes.contains_key(name);
+        current: &ReplicatedValues,
+    ) -> ReplicatedValues {
+        let is_configured = |name: &str| self.record.hashes.contains_key(name);
         let is_changed = |name: &str, since: &StartRecord| {
             let is_still_lacking = since.only_saved.contains(name) && self.record.lacks(name);
             self.record.hashes.get(name) != since.hashes.get(name) && !is_still_lacking
         };
         let is_due = |name: &str| {
-            let is_forced = is_stated(name) || is_changed(name, previous);
-            let part = Part::named(name.as_bytes());
+            let is_forced = is_configured(name) || is_changed(name, previous);
+            let part = AclPart::from_name(name.as_bytes());
             match kind {
                 StartKind::Reapply => {
-                    is_forced || part.is_some_and(|part| part != Part::OtherUsers)
+                    is_forced || part.is_some_and(|part| part != AclPart::OtherUsers)
                 }
-                // A password is of no use while its user is disabled.
+                // A password is useless while `default` is disabled, so the user's rules are
+                // applied too.
                 StartKind::Single => {
-                    let has_password = is_stated(Part::DefaultPasswords.name());
-                    is_forced || part == Some(Part::DefaultRules) && has_password
+                    let has_password = is_configured(AclPart::DefaultPasswords.name());
+                    is_forced || part == Some(AclPart::DefaultRules) && has_password
                 }
                 StartKind::Restart => is_changed(name, previous),
-                // Clients of a faster member may have changed a value that all members were started with.
+                // All members may have been started with the same value, and a client of a member
+                // that started earlier may have changed it since. Do not revert that change.
                 StartKind::Initial(others) => {
-                    is_stated(name) && others.iter().all(|other| is_changed(name, other))
+                    is_configured(name) && others.iter().all(|other| is_changed(name, other))
                 }
                 StartKind::Join => false,
             }
@@ -159,12 +169,13 @@ impl Stated {
         due.map(|(name, value)| (name, value.to_vec())).collect()
     }
 
-    /// Updates a node's record after a command has saved or loaded a file. Only values that the cluster has are recorded: any other
-    /// change to a file is left for the next start to apply.
+    /// Updates a node's record after a command has saved or loaded a file. Only values that match
+    /// the cluster's current values are recorded, so any other change to the file is still applied
+    /// at the next startup.
     pub(crate) fn refresh(
         &self,
         mut record: StartRecord,
-        current: &Values,
+        current: &ReplicatedValues,
         has_saved: bool,
     ) -> StartRecord {
         for (name, _) in
@@ -172,7 +183,10 @@ impl Stated {
         {
             if self.record.lacks(name) {
                 record.only_saved.remove(*name);
-            } else if has_saved && record.lacks(name) && Part::named(name.as_bytes()).is_some() {
+            } else if has_saved
+                && record.lacks(name)
+                && AclPart::from_name(name.as_bytes()).is_some()
+            {
                 record.only_saved.insert((*name).to_owned());
             }
             match self.record.hashes.get(*name) {
@@ -183,20 +197,25 @@ impl Stated {
         record
     }
 
-    /// A warning for each stated value that the cluster does not have. `last_database` is the highest database that contains keys.
-    pub(crate) fn warnings(&self, current: &Values, last_database: Option<usize>) -> Vec<String> {
-        let stated =
+    /// Returns a warning for each configured value that differs from the cluster's. `last_database`
+    /// is the highest database that contains keys.
+    pub(crate) fn warnings(
+        &self,
+        current: &ReplicatedValues,
+        last_database: Option<usize>,
+    ) -> Vec<String> {
+        let configured =
             self.differing(current).filter(|(name, _)| self.record.hashes.contains_key(*name));
         let warning = |(name, value): (&str, &[u8])| {
-            let difference = match (Part::named(name.as_bytes()), current.get(name)) {
-                (None, Some(held)) => format!(
-                    "{name} is `{}` in this cluster, not `{}` as this node's flags and files state",
-                    String::from_utf8_lossy(held),
+            let difference = match (AclPart::from_name(name.as_bytes()), current.get(name)) {
+                (None, Some(cluster_value)) => format!(
+                    "{name} is `{}` in this cluster, not `{}` as in this node's flags and files",
+                    String::from_utf8_lossy(cluster_value),
                     String::from_utf8_lossy(value)
                 ),
                 _ => format!(
                     "this cluster differs from this node's flags and files in {}",
-                    subject(name)
+                    describe_value(name)
                 ),
             };
             let is_beyond = |db: &usize| parse_int(value).is_some_and(|count| count <= *db as i64);
@@ -209,12 +228,12 @@ impl Stated {
                 "{difference}. The node uses the cluster's value. To apply its own to all nodes, start it once with --reapply-config"
             )
         };
-        stated.map(warning).collect()
+        configured.map(warning).collect()
     }
 
     fn differing<'a>(
         &'a self,
-        current: &'a Values,
+        current: &'a ReplicatedValues,
     ) -> impl Iterator<Item = (&'static str, &'a [u8])> {
         let differing =
             self.values.iter().filter(|(name, value)| current.get(*name) != Some(*value));
@@ -222,65 +241,66 @@ impl Stated {
     }
 }
 
-/// Describes a value in a log line, without its content.
-pub(crate) fn subject(name: &str) -> &str {
-    match Part::named(name.as_bytes()) {
-        Some(Part::OtherUsers) => "the ACL users",
-        Some(Part::DefaultRules) => "the rules of the user `default`",
-        Some(Part::DefaultPasswords) => "the password of the user `default` (requirepass)",
+/// Returns a description of the value `name` for the log. It does not reveal the value itself.
+pub(crate) fn describe_value(name: &str) -> &str {
+    match AclPart::from_name(name.as_bytes()) {
+        Some(AclPart::OtherUsers) => "the ACL users",
+        Some(AclPart::DefaultRules) => "the rules of the user `default`",
+        Some(AclPart::DefaultPasswords) => "the password of the user `default` (requirepass)",
         None => name,
     }
 }
 
-/// All replicated values, in the form that CONFIGURE takes.
-pub(crate) fn values_of(settings: &Settings, users: &Users) -> Values {
-    let parts = Part::ALL.map(|part| (part.name(), value_of(part, users)));
+/// Returns all replicated values, in the format that CONFIGURE takes.
+pub(crate) fn values_of(settings: &Settings, users: &Users) -> ReplicatedValues {
+    let parts = AclPart::ALL.map(|part| (part.name(), value_of(part, users)));
     settings.all().map(|(name, value)| (name, value.into_bytes())).chain(parts).collect()
 }
 
-fn value_of(part: Part, users: &Users) -> Vec<u8> {
+fn value_of(part: AclPart, users: &Users) -> Vec<u8> {
     let mut bytes = Vec::new();
     Users::default().with(part, users).write(&mut bytes);
     bytes
 }
 
 fn hash_of(value: &[u8]) -> String {
-    String::from_utf8_lossy(&hex(&hash_of_password(value))).into_owned()
+    String::from_utf8_lossy(&hex(&hash_password(value))).into_owned()
 }
 
 impl Config {
     /// The replicated values that this node was started with.
-    pub(crate) fn stated(&self) -> Stated {
-        let values = values_of(&self.shared_settings(), &self.users);
+    pub(crate) fn configured(&self) -> ConfiguredValues {
+        let values = values_of(&self.replicated_settings(), &self.users);
         let defines_default = self.sources.default_user != DefaultDefinition::Missing;
-        let is_stated = |name: &str| match Part::named(name.as_bytes()) {
-            Some(Part::OtherUsers) => !self.aclfile.is_empty() || !self.user_lines.is_empty(),
-            Some(Part::DefaultRules) => defines_default,
-            Some(Part::DefaultPasswords) => defines_default || self.sources.password.is_some(),
-            None => self.shared.contains_key(name),
+        let is_configured = |name: &str| match AclPart::from_name(name.as_bytes()) {
+            Some(AclPart::OtherUsers) => !self.aclfile.is_empty() || !self.user_lines.is_empty(),
+            Some(AclPart::DefaultRules) => defines_default,
+            Some(AclPart::DefaultPasswords) => defines_default || self.sources.password.is_some(),
+            None => self.replicated.contains_key(name),
         };
-        let stated = values.iter().filter(|(name, _)| is_stated(name));
-        let hashes = stated.map(|(name, value)| ((*name).to_owned(), hash_of(value))).collect();
-        Stated { values, record: StartRecord { hashes, only_saved: BTreeSet::new() } }
+        let configured = values.iter().filter(|(name, _)| is_configured(name));
+        let hashes = configured.map(|(name, value)| ((*name).to_owned(), hash_of(value))).collect();
+        ConfiguredValues { values, record: StartRecord { hashes, only_saved: BTreeSet::new() } }
     }
 
-    /// Reads the config file and the ACL file again, and returns the values that a start would have now.
+    /// Reads the config file and the ACL file again, and returns the values that a restart would
+    /// load.
     ///
     /// # Errors
-    /// A start would fail with this error.
-    pub(crate) fn read_stated_again(&mut self) -> Result<Stated, ConfigError> {
+    /// The configuration is invalid, so a restart would fail too.
+    pub(crate) fn reload_configured_values(&mut self) -> Result<ConfiguredValues, ConfigError> {
         let mut next = self.clone();
         if self.file.is_some() {
-            let arguments = self.sources.arguments.iter().map(|word| word.reveal().to_owned());
+            let arguments = self.sources.arguments.iter().map(|arg| arg.reveal().to_owned());
             let arguments: Vec<String> = arguments.collect();
             let stdin = Some(self.sources.stdin.reveal().to_owned());
             next =
-                Self::start_with_stdin(&arguments, &|name| std::env::var(name).ok(), stdin)?.config;
+                Self::load_with_stdin(&arguments, &|name| std::env::var(name).ok(), stdin)?.config;
         } else {
             next.read_users()?;
         }
         self.sources.default_user = next.sources.default_user;
-        Ok(next.stated())
+        Ok(next.configured())
     }
 }
 
@@ -288,14 +308,14 @@ impl Config {
 mod tests {
     use super::*;
 
-    fn stated(line: &str) -> Stated {
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        Config::start(&words, &|_| None).expect("it starts").config.stated()
+    fn configured(line: &str) -> ConfiguredValues {
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        Config::load(&args, &|_| None).expect("the settings are valid").config.configured()
     }
 
-    /// Which values each kind of start sets, given the previous flags, the cluster's values and the new flags.
+    /// Each case gives the previous flags, the cluster's values and the new flags.
     #[test]
-    fn a_start_sets_what_its_kind_requires() {
+    fn applied_values_depend_on_start_kind() {
         use StartKind::{Initial, Join, Reapply, Restart, Single};
         let (one, two) = ("--maxmemory 1mb", "--maxmemory 2mb");
         let locked = "--maxmemory 2mb --user default off --user ops on";
@@ -325,14 +345,17 @@ mod tests {
                 "requirepass",
             ),
             (Initial(Vec::new()), "", two, one, "maxmemory"),
-            (Initial(vec![stated(one).record]), "", two, one, ""),
-            (Initial(vec![stated(two).record]), "", two, "", ""),
+            (Initial(vec![configured(one).record]), "", two, one, ""),
+            (Initial(vec![configured(two).record]), "", two, "", ""),
             (Join, "", locked, "--maxmemory 1mb --requirepass a", ""),
             (Reapply, one, two, one, "maxmemory"),
             (Reapply, "", locked, "", "default-user requirepass"),
         ] {
-            let changes =
-                stated(now).changes(&kind, &stated(previous).record, &stated(cluster).values);
+            let changes = configured(now).changes(
+                &kind,
+                &configured(previous).record,
+                &configured(cluster).values,
+            );
             let names: Vec<_> = changes.into_keys().collect();
             assert_eq!(
                 names.join(" "),
@@ -342,18 +365,20 @@ mod tests {
         }
     }
 
-    /// A refresh does not record a change that the cluster lacks, so the next start still applies it.
+    /// A change that the cluster does not have yet is not recorded, so the next startup still
+    /// applies it.
     #[test]
-    fn a_refresh_records_only_what_the_cluster_has() {
+    fn refresh_records_only_values_that_match_the_cluster() {
         let (before, files) =
-            (stated("--requirepass a"), stated("--requirepass b --maxmemory 1mb"));
-        let cluster = stated("--requirepass a --maxmemory 1mb");
+            (configured("--requirepass a"), configured("--requirepass b --maxmemory 1mb"));
+        let cluster = configured("--requirepass a --maxmemory 1mb");
         assert_eq!(files.refresh(before.record, &cluster.values, false), cluster.record);
     }
 
-    /// Which values a restart sets, given the flags of the last start, what a command saved or loaded, and the new flags.
+    /// Each case gives the flags of the last startup, the values that a command saved or loaded,
+    /// the new flags, and the values that the restart applies.
     #[test]
-    fn a_restart_does_not_remove_credentials_that_were_only_saved() {
+    fn restart_keeps_credentials_that_were_only_saved() {
         let (password, open) = ("--requirepass a", "--user default on nopass ~* &* +@all");
         for (started, synchronized, has_saved, now, expected) in [
             ("", password, true, "", ""),
@@ -363,45 +388,46 @@ mod tests {
             ("--requirepass b", password, true, "", "requirepass"),
             ("", password, false, "", "requirepass"),
         ] {
-            let files = stated(synchronized);
-            let once = files.refresh(stated(started).record, &files.values, has_saved);
+            let files = configured(synchronized);
+            let once = files.refresh(configured(started).record, &files.values, has_saved);
             let twice = files.refresh(once, &files.values, has_saved);
-            let record = StartRecord::decode(&twice.encode(7)).expect("it is not empty");
-            let changes = stated(now).changes(&StartKind::Restart, &record, &files.values);
+            let record = StartRecord::decode(&twice.encode(7)).expect("the record is not empty");
+            let changes = configured(now).changes(&StartKind::Restart, &record, &files.values);
             let names: Vec<_> = changes.into_keys().collect();
             assert_eq!(names.join(" "), expected, "`{started}`, `{synchronized}`, `{now}`");
-            let later = stated("--requirepass later").values;
+            let later = configured("--requirepass later").values;
             assert!(files.changes(&StartKind::Restart, &record, &later).is_empty());
         }
     }
 
-    /// `--reapply-config` is advised only where it would apply the value.
+    /// The warning recommends `--reapply-config` only if that would apply the value.
     #[test]
-    fn a_warning_names_the_keys_that_keep_databases_high() {
-        let (flags, cluster) = (stated("--databases 2"), stated("--databases 31"));
+    fn databases_warning_names_nonempty_database() {
+        let (flags, cluster) = (configured("--databases 2"), configured("--databases 31"));
         let blocked = flags.warnings(&cluster.values, Some(2)).concat();
         assert!(blocked.contains("database 2 contains keys") && !blocked.contains("reapply"));
         assert!(flags.warnings(&cluster.values, Some(1)).concat().contains("--reapply-config"));
     }
 
-    /// Reading the files again uses the text that standard input gave at the start.
+    /// Reloading the files reuses the text that was read from standard input at startup.
     #[test]
     fn standard_input_is_read_only_once() {
-        let words = ["/dev/null", "-"].map(str::to_owned);
+        let args = ["/dev/null", "-"].map(str::to_owned);
         let stdin = Some("maxmemory 1mb\n".to_owned());
-        let started = Config::start_with_stdin(&words, &|_| None, stdin);
-        let mut config = started.expect("it starts").config;
+        let started = Config::load_with_stdin(&args, &|_| None, stdin);
+        let mut config = started.expect("the settings are valid").config;
         for _ in 0..2 {
-            let again = config.read_stated_again().expect("the file is there");
+            let again = config.reload_configured_values().expect("the file exists");
             assert_eq!(again.values["maxmemory"], b"1048576");
         }
     }
 
-    /// A record without values differs from no record.
+    /// An empty record is distinct from a missing record.
     #[test]
-    fn records_are_read_as_written() {
+    fn record_round_trips() {
         assert_eq!(StartRecord::decode(b""), None);
-        for record in [stated("").record, stated("--requirepass a --maxmemory 1mb").record] {
+        for record in [configured("").record, configured("--requirepass a --maxmemory 1mb").record]
+        {
             assert_eq!(StartRecord::decode(&record.encode(7)), Some(record));
         }
     }

@@ -1,25 +1,25 @@
-//! Settings for what is kept of the commands that run: SLOWLOG and LATENCY go by them.
+//! Settings for SLOWLOG and LATENCY.
 
 use std::time::Duration;
 
 use super::error::ValueError;
 
-/// As CONFIG tells them.
+/// Slow log and latency settings, in the units of CONFIG GET.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Watching {
-    /// Microseconds from which on a command is slow; below 0 none is.
+pub struct StatsSettings {
+    /// The slow log threshold in microseconds. A negative value disables the slow log.
     pub slowlog_log_slower_than: i64,
-    /// Slow commands that are kept.
+    /// The maximum number of slow log entries.
     pub slowlog_max_len: usize,
-    /// Milliseconds from which on an event is kept; 0 for none.
+    /// The latency monitor threshold in milliseconds. 0 disables the monitor.
     pub latency_monitor_threshold: u64,
-    /// Whether it is kept how long each command took.
+    /// Whether per-command latencies are recorded.
     pub latency_tracking: bool,
-    /// What INFO tells of that, in percent.
+    /// The latency percentiles that INFO reports.
     pub percentiles: Vec<f64>,
 }
 
-impl Default for Watching {
+impl Default for StatsSettings {
     fn default() -> Self {
         Self {
             slowlog_log_slower_than: 10_000,
@@ -31,13 +31,13 @@ impl Default for Watching {
     }
 }
 
-impl Watching {
-    /// From when on a command is slow; none if none ever is.
-    pub(crate) fn slower_than(&self) -> Option<Duration> {
+impl StatsSettings {
+    /// Returns the slow log threshold, or `None` if the slow log is disabled.
+    pub(crate) fn slowlog_threshold(&self) -> Option<Duration> {
         u64::try_from(self.slowlog_log_slower_than).ok().map(Duration::from_micros)
     }
 
-    /// From when on an event is kept; the longest time there is, if none is.
+    /// Returns the latency monitor threshold, or `Duration::MAX` if the monitor is disabled.
     pub(crate) const fn latency_threshold(&self) -> Duration {
         match self.latency_monitor_threshold {
             0 => Duration::MAX,
@@ -49,7 +49,7 @@ impl Watching {
         self.percentiles.iter().map(f64::to_string).collect::<Vec<_>>().join(" ")
     }
 
-    /// Takes numbers with blanks between them.
+    /// Sets the percentiles from a space-separated list.
     pub(super) fn set_percentiles(&mut self, text: &str) -> Result<(), ValueError> {
         let numbers = text.split_ascii_whitespace().map(str::parse::<f64>);
         let numbers: Result<Vec<f64>, _> = numbers.collect();
@@ -70,27 +70,26 @@ impl Watching {
 mod tests {
     use super::*;
 
-    /// Percentiles are shown as they are set, and refused in Redis's words.
     #[test]
     fn percentiles() {
-        let mut watching = Watching::default();
-        assert_eq!(watching.show_percentiles(), "50 99 99.9");
-        assert_eq!(watching.set_percentiles("0 99.99 100"), Ok(()));
-        assert_eq!(watching.show_percentiles(), "0 99.99 100");
+        let mut settings = StatsSettings::default();
+        assert_eq!(settings.show_percentiles(), "50 99 99.9");
+        assert_eq!(settings.set_percentiles("0 99.99 100"), Ok(()));
+        assert_eq!(settings.show_percentiles(), "0 99.99 100");
         assert!(
-            watching
+            settings
                 .set_percentiles("101")
-                .is_err_and(|why| why.to_string().contains("sit between"))
+                .is_err_and(|error| error.to_string().contains("sit between"))
         );
         assert!(
-            watching
+            settings
                 .set_percentiles("nan")
-                .is_err_and(|why| why.to_string().contains("sit between"))
+                .is_err_and(|error| error.to_string().contains("sit between"))
         );
         assert!(
-            watching.set_percentiles("x").is_err_and(|why| why.to_string().contains("Invalid"))
+            settings.set_percentiles("x").is_err_and(|error| error.to_string().contains("Invalid"))
         );
-        assert_eq!(watching.set_percentiles(""), Ok(()));
-        assert_eq!(watching.show_percentiles(), "");
+        assert_eq!(settings.set_percentiles(""), Ok(()));
+        assert_eq!(settings.show_percentiles(), "");
     }
 }

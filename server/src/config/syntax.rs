@@ -1,122 +1,122 @@
-//! What may stand behind the name of a directive, refused in Redis's words.
+//! The syntax of setting values. Error messages match Redis's.
 
 use super::error::ValueError;
 use super::value::parse_memory;
 
-/// See the file's head.
+/// The syntax of a setting's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum ValueSyntax {
     /// `yes` or `no`.
     YesNo,
-    /// One of these words, in any case.
+    /// One of these keywords, case-insensitive.
     OneOf(&'static [&'static str]),
-    /// A number within these bounds.
+    /// An integer within these inclusive bounds.
     Number(i64, i64),
-    /// Permissions as chmod has them, in octal digits, up to these.
+    /// Octal file permissions, up to this value.
     Octal(u32),
-    /// An amount of memory within these bounds, in bytes.
+    /// An amount of memory within these inclusive bounds, in bytes.
     Memory(u64, u64),
-    /// One word, which is this.
-    Word(&'static str),
-    /// The same, which only those may see who may ask for settings: no log and no message quotes it.
+    /// One argument. Holds its placeholder for help texts.
+    Text(&'static str),
+    /// One secret argument, which never appears in logs or error messages. Holds its placeholder.
     Secret(&'static str),
-    /// Several words, which are these.
-    Words(&'static str),
-    /// The same, and some of them are secret.
-    SecretWords(&'static str),
+    /// Any number of arguments. Holds their placeholder.
+    List(&'static str),
+    /// Any number of arguments, some of which are secret. Holds their placeholder.
+    SecretList(&'static str),
 }
 
-impl Form {
-    /// The value that words make, as it is shown.
+impl ValueSyntax {
+    /// Validates the arguments and returns the value in its canonical form.
     ///
     /// # Errors
-    /// Redis's words for what is wrong.
-    pub(crate) fn read(self, words: &[String]) -> Result<String, ValueError> {
-        if self.has_words() {
-            return Ok(words.join(" "));
+    /// The arguments do not match this syntax.
+    pub(crate) fn normalize(self, args: &[String]) -> Result<String, ValueError> {
+        if self.is_list() {
+            return Ok(args.join(" "));
         }
-        if let (Self::YesNo, []) = (self, words) {
-            return Ok("yes".to_owned()); // a switch that is named alone
+        if let (Self::YesNo, []) = (self, args) {
+            return Ok("yes".to_owned()); // a boolean flag without a value
         }
-        let [word] = words else { return Err(ValueError::ArgumentCount) };
+        let [arg] = args else { return Err(ValueError::ArgumentCount) };
         match self {
-            Self::YesNo => one_of(word, &["yes", "no"])
+            Self::YesNo => one_of(arg, &["yes", "no"])
                 .ok_or(ValueError::Invalid("argument must be 'yes' or 'no'")),
-            Self::OneOf(all) => one_of(word, all).ok_or(ValueError::NotOneOf(all)),
-            Self::Number(least, most) => {
-                let number: Result<i64, _> = word.parse();
+            Self::OneOf(all) => one_of(arg, all).ok_or(ValueError::NotOneOf(all)),
+            Self::Number(min, max) => {
+                let number: Result<i64, _> = arg.parse();
                 let number = number.map_err(|_| {
                     ValueError::Invalid("argument couldn't be parsed into an integer")
                 })?;
-                within(number, least, most)
+                check_range(number, min, max)
             }
-            Self::Octal(most) => {
-                let number = u32::from_str_radix(word, 8);
+            Self::Octal(max) => {
+                let number = u32::from_str_radix(arg, 8);
                 let number = number.map_err(|_| {
                     ValueError::Invalid("argument couldn't be parsed as an octal number")
                 })?;
-                if number > most {
+                if number > max {
                     return Err(ValueError::OutOfRange {
                         min: "0".to_owned(),
-                        max: format!("{most:o}"),
+                        max: format!("{max:o}"),
                     });
                 }
                 Ok(format!("{number:o}"))
             }
-            Self::Memory(least, most) => {
-                let bytes = parse_memory(word)
+            Self::Memory(min, max) => {
+                let bytes = parse_memory(arg)
                     .ok_or(ValueError::Invalid("argument must be a memory value"))?;
-                within(bytes, least, most)
+                check_range(bytes, min, max)
             }
-            Self::Word(_) | Self::Secret(_) | Self::Words(_) | Self::SecretWords(_) => {
-                Ok(word.clone())
+            Self::Text(_) | Self::Secret(_) | Self::List(_) | Self::SecretList(_) => {
+                Ok(arg.clone())
             }
         }
     }
 
-    /// Whether there may be any number of words.
-    pub(crate) const fn has_words(self) -> bool {
-        matches!(self, Self::Words(_) | Self::SecretWords(_))
+    /// Returns whether the setting takes any number of arguments.
+    pub(crate) const fn is_list(self) -> bool {
+        matches!(self, Self::List(_) | Self::SecretList(_))
     }
 
-    /// Whether only those may see it who may ask for settings.
+    /// Returns whether the value must be kept out of logs and error messages.
     pub(crate) const fn is_secret(self) -> bool {
-        matches!(self, Self::Secret(_) | Self::SecretWords(_))
+        matches!(self, Self::Secret(_) | Self::SecretList(_))
     }
 
-    /// What somebody has written there, for people.
-    pub(crate) const fn quote(self, words: &str) -> &str {
-        if self.is_secret() { "(hidden)" } else { words }
+    /// Returns the value for use in a message, or `(hidden)` if it is secret.
+    pub(crate) const fn redact(self, args: &str) -> &str {
+        if self.is_secret() { "(hidden)" } else { args }
     }
 
-    /// For people: what to write there.
-    pub fn readable(self) -> String {
+    /// Returns the placeholder that stands for the value in help texts.
+    pub fn placeholder(self) -> String {
         match self {
             Self::YesNo => "yes | no".to_owned(),
             Self::OneOf(all) => all.join(" | "),
             Self::Number(..) => "number".to_owned(),
             Self::Octal(_) => "permissions".to_owned(),
             Self::Memory(..) => "memory".to_owned(),
-            Self::Word(what) | Self::Secret(what) | Self::Words(what) | Self::SecretWords(what) => {
-                what.to_owned()
+            Self::Text(name) | Self::Secret(name) | Self::List(name) | Self::SecretList(name) => {
+                name.to_owned()
             }
         }
     }
 }
 
-fn one_of(word: &str, all: &[&str]) -> Option<String> {
-    all.iter().find(|known| known.eq_ignore_ascii_case(word)).map(|known| (*known).to_owned())
+fn one_of(arg: &str, all: &[&str]) -> Option<String> {
+    all.iter().find(|known| known.eq_ignore_ascii_case(arg)).map(|known| (*known).to_owned())
 }
 
-fn within<T: Copy + PartialOrd + std::fmt::Display>(
+fn check_range<T: Copy + PartialOrd + std::fmt::Display>(
     number: T,
-    least: T,
-    most: T,
+    min: T,
+    max: T,
 ) -> Result<String, ValueError> {
-    if (least..=most).contains(&number) {
+    if (min..=max).contains(&number) {
         Ok(number.to_string())
     } else {
-        Err(ValueError::OutOfRange { min: least.to_string(), max: most.to_string() })
+        Err(ValueError::OutOfRange { min: min.to_string(), max: max.to_string() })
     }
 }
 
@@ -124,37 +124,40 @@ fn within<T: Copy + PartialOrd + std::fmt::Display>(
 mod tests {
     use super::*;
 
-    /// Values are shown in one way, however they were written, and refused in Redis's words.
     #[test]
-    fn values_are_read() {
-        let read = |form: Form, text: &str| {
-            let words: Vec<String> = text.split(' ').map(str::to_owned).collect();
-            form.read(&words).map_err(|error| error.to_string())
+    fn values_are_normalized_or_rejected() {
+        let normalize = |syntax: ValueSyntax, text: &str| {
+            let args: Vec<String> = text.split(' ').map(str::to_owned).collect();
+            syntax.normalize(&args).map_err(|error| error.to_string())
         };
-        let policy = Form::OneOf(&["noeviction", "allkeys-lru"]);
-        for (form, text, value) in [
-            (Form::YesNo, "YES", "yes"),
+        let policy = ValueSyntax::OneOf(&["noeviction", "allkeys-lru"]);
+        for (syntax, text, value) in [
+            (ValueSyntax::YesNo, "YES", "yes"),
             (policy, "AllKeys-LRU", "allkeys-lru"),
-            (Form::Number(-1, 5), "05", "5"),
-            (Form::Memory(0, u64::MAX), "2kb", "2048"),
-            (Form::Octal(0o777), "0770", "770"),
-            (Form::Word("path"), "./data", "./data"),
-            (Form::Words("seconds changes"), "900 1", "900 1"),
+            (ValueSyntax::Number(-1, 5), "05", "5"),
+            (ValueSyntax::Memory(0, u64::MAX), "2kb", "2048"),
+            (ValueSyntax::Octal(0o777), "0770", "770"),
+            (ValueSyntax::Text("path"), "./data", "./data"),
+            (ValueSyntax::List("seconds changes"), "900 1", "900 1"),
         ] {
-            assert_eq!(read(form, text), Ok(value.to_owned()));
+            assert_eq!(normalize(syntax, text), Ok(value.to_owned()));
         }
-        for (form, text, why) in [
-            (Form::YesNo, "maybe", "argument must be 'yes' or 'no'"),
+        for (syntax, text, expected) in [
+            (ValueSyntax::YesNo, "maybe", "argument must be 'yes' or 'no'"),
             (policy, "lru", "argument(s) must be one of the following: noeviction, allkeys-lru"),
-            (Form::Number(-1, 5), "six", "argument couldn't be parsed into an integer"),
-            (Form::Number(-1, 5), "6", "argument must be between -1 and 5 inclusive"),
-            (Form::Octal(0o777), "9", "argument couldn't be parsed as an octal number"),
-            (Form::Octal(0o777), "1000", "argument must be between 0 and 777 inclusive"),
-            (Form::Memory(1024, 4096), "1", "argument must be between 1024 and 4096 inclusive"),
-            (Form::Memory(1024, 4096), "1.5kb", "argument must be a memory value"),
-            (Form::Word("path"), "two words", "wrong number of arguments"),
+            (ValueSyntax::Number(-1, 5), "six", "argument couldn't be parsed into an integer"),
+            (ValueSyntax::Number(-1, 5), "6", "argument must be between -1 and 5 inclusive"),
+            (ValueSyntax::Octal(0o777), "9", "argument couldn't be parsed as an octal number"),
+            (ValueSyntax::Octal(0o777), "1000", "argument must be between 0 and 777 inclusive"),
+            (
+                ValueSyntax::Memory(1024, 4096),
+                "1",
+                "argument must be between 1024 and 4096 inclusive",
+            ),
+            (ValueSyntax::Memory(1024, 4096), "1.5kb", "argument must be a memory value"),
+            (ValueSyntax::Text("path"), "two words", "wrong number of arguments"),
         ] {
-            assert_eq!(read(form, text), Err(why.to_owned()));
+            assert_eq!(normalize(syntax, text), Err(expected.to_owned()));
         }
     }
 }

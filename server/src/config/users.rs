@@ -1,11 +1,11 @@
-//! ACL users as files have them: `user` lines of redis.conf, and the ACL file, which holds nothing else. Errors are Redis's, and name no
-//! password.
+//! Reads and writes ACL users: the `user` lines of redis.conf, and the ACL file. Error messages
+//! match Redis's and never include a password.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use steadfast_core::acl::{DEFAULT, KEEP_PASSWORDS, Part, RuleError, Users, hash_of_password};
+use steadfast_core::acl::{AclPart, DEFAULT, KEEP_PASSWORDS, RuleError, Users, hash_password};
 use steadfast_core::commands::TABLE;
 
 use super::Config;
@@ -14,45 +14,47 @@ use super::secret::Secret;
 use super::start_values::DefaultDefinition;
 use crate::private_files::create_replacement;
 
-/// A `user` line: the name, and the rules behind it.
+/// A `user` line: the name and its rules.
 pub type UserLine = (String, Vec<String>);
 
-/// What CONFIG GET shows for a password that this node knows only as a hash. CONFIG SET ignores this value, so that a tool can write back
-/// what it has read.
+/// The value that CONFIG GET reports when this node knows only the hash of the password. CONFIG SET
+/// ignores this value, so that a tool can write back what it has read.
 pub(crate) const UNKNOWN_PASSWORD: &str = "(redacted)";
 
 impl Config {
-    /// Where the ACL file is, if there is one: beside the data, unless its path says otherwise, as in Redis.
+    /// Returns the path of the ACL file, if there is one. As in Redis, a relative path is resolved
+    /// against the data directory.
     pub(crate) fn acl_path(&self) -> Option<PathBuf> {
         (!self.aclfile.is_empty()).then(|| Path::new(&self.dir).join(&self.aclfile))
     }
 
-    /// Reads the users from the ACL file or the `user` lines. If they leave `default` without a password, it gets `requirepass`.
+    /// Reads the users from the ACL file or the `user` lines. If `default` ends up without a
+    /// password, `requirepass` becomes its password.
     ///
     /// # Errors
-    /// Why there are none to go by.
+    /// The users cannot be read, are invalid or too large, or are defined in both places.
     pub(super) fn read_users(&mut self) -> Result<(), ConfigError> {
         let (users, defines_default) = if let Some(path) = self.acl_path() {
             if !self.user_lines.is_empty() {
                 return Err(ValidationError::UsersAndAclFile.into());
             }
-            read(&path, self.hears_all_by_default)?
+            read(&path, self.all_channels_by_default)?
         } else {
             let mut users = Users::default();
             for (name, rules) in &self.user_lines {
                 let rules: Vec<&[u8]> = rules.iter().map(String::as_bytes).collect();
-                let rules =
-                    joined(&rules).map_err(|_| ConfigError::UnclosedSelector(name.clone()))?;
+                let rules = join_selectors(&rules)
+                    .map_err(|_| ConfigError::UnclosedSelector(name.clone()))?;
                 let defined =
-                    users.define(name.as_bytes(), &rules, self.hears_all_by_default, &TABLE);
-                defined.map_err(|(at, why)| {
-                    let rule = told(rules.get(at).map_or(&[], Vec::as_slice));
-                    ConfigError::UserRule { user: name.clone(), rule, reason: why.text() }
+                    users.define(name.as_bytes(), &rules, self.all_channels_by_default, &TABLE);
+                defined.map_err(|(at, error)| {
+                    let rule = redact_rule(rules.get(at).map_or(&[], Vec::as_slice));
+                    ConfigError::UserRule { user: name.clone(), rule, reason: error.text() }
                 })?;
             }
             (users, self.user_lines.iter().any(|(name, _)| name.as_bytes() == DEFAULT))
         };
-        if !users.fit() {
+        if !users.is_within_limit() {
             return Err(ConfigError::UsersTooLarge);
         }
         self.sources.default_user =
@@ -62,7 +64,8 @@ impl Config {
                 (true, false) => DefaultDefinition::WithPasswords,
             };
         let password = self.sources.password.clone().unwrap_or_default();
-        // An operator who is locked out must get back in, whatever the files say about `default`.
+        // An operator who is locked out must be able to log in, regardless of how the files define
+        // `default`.
         let is_forced =
             self.reapply_config && self.sources.is_password_flag && !password.is_empty();
         self.users = if is_forced {
@@ -73,25 +76,29 @@ impl Config {
         Ok(())
     }
 
-    /// Whether this node was started with a `requirepass` that the definition of `default` overrides.
+    /// Whether this node was started with a `requirepass` that the definition of `default`
+    /// overrides.
     pub(crate) fn is_requirepass_overridden(&self) -> bool {
         !self.requirepass.is_empty()
             && self.known_password(&self.users) != Some(self.requirepass.reveal())
     }
 
-    /// The value of `requirepass` for these users. Returns `None` if `default` has passwords of which this node knows only the hashes.
+    /// Returns the value of `requirepass` for `users`, or `None` if this node knows only the hashes
+    /// of the default user's passwords.
     pub(crate) fn known_password(&self, users: &Users) -> Option<&str> {
-        let (default, own) = (users.default_user(), self.requirepass.reveal());
-        if default.has_password(&hash_of_password(own.as_bytes())) {
-            return Some(own);
+        let (default, configured) = (users.default_user(), self.requirepass.reveal());
+        if default.has_password(&hash_password(configured.as_bytes())) {
+            return Some(configured);
         }
         default.passwords().next().is_none().then_some("")
     }
 
-    /// The arguments of `ACL LOAD` in the log, for the users of a file. As at a start, a file does not cancel `requirepass`.
+    /// Returns the arguments of the replicated `ACL LOAD` command for users read from a file. As at
+    /// startup, `requirepass` still applies if the file gives `default` no password.
     pub(crate) fn load_arguments(&self, users: Users) -> Vec<Vec<u8>> {
-        // This node's `requirepass` may have been revoked at another node. So it only replaces passwords that came from the file.
-        // In a cluster, `requirepass` may also have been set at another node.
+        // Usually the cluster keeps its current passwords, because `requirepass` may have been set
+        // or revoked through another node. This node's `requirepass` only replaces passwords that
+        // came from the file.
         let keeps_passwords = users.default_user().needs_no_password()
             && (!self.requirepass.is_empty() || !self.members.is_empty())
             && self.sources.default_user != DefaultDefinition::WithPasswords;
@@ -101,7 +108,7 @@ impl Config {
     }
 }
 
-/// Gives `default` the password, unless its definition decides which passwords it has.
+/// Sets the password of `default`, unless the user already requires a password.
 fn with_requirepass(users: Users, password: &Secret) -> Users {
     if !users.default_user().needs_no_password() {
         return users;
@@ -110,45 +117,46 @@ fn with_requirepass(users: Users, password: &Secret) -> Users {
 }
 
 fn with_password(users: Users, password: &Secret) -> Users {
-    users.with(Part::DefaultPasswords, &Users::of_password(password.reveal().as_bytes()))
+    users.with(AclPart::DefaultPasswords, &Users::from_password(password.reveal().as_bytes()))
 }
 
-/// A `user` line, with its name taken off.
+/// Parses the arguments of a `user` line. `before` holds the previous lines.
 ///
 /// # Errors
-/// It can't be one.
-pub(super) fn user_line(before: &[UserLine], words: &[String]) -> Result<UserLine, ValueError> {
-    let (name, rules) = words.split_first().ok_or(ValueError::ArgumentCount)?;
+/// The user name is missing, invalid or a duplicate.
+pub(super) fn user_line(before: &[UserLine], args: &[String]) -> Result<UserLine, ValueError> {
+    let (name, rules) = args.split_first().ok_or(ValueError::ArgumentCount)?;
     if before.iter().any(|(known, _)| known == name) {
         return Err(ValueError::DuplicateUser(name.clone()));
     }
-    if !Users::is_name(name.as_bytes()) {
+    if !Users::is_valid_name(name.as_bytes()) {
         return Err(ValueError::Invalid("Spaces not allowed in ACL usernames"));
     }
     Ok((name.clone(), rules.to_vec()))
 }
 
-/// A rule as an error may quote it. Any word but a rule for commands may be a password that lacks its `>`, or a part of one.
-fn told(rule: &[u8]) -> String {
+/// Returns a rule for use in an error message. Only command rules are shown, because any other
+/// argument could be part of a password whose `>` prefix was left out.
+fn redact_rule(rule: &[u8]) -> String {
     match rule {
         [b'+' | b'-', ..] => String::from_utf8_lossy(rule).into_owned(),
         _ => "(hidden)".to_owned(),
     }
 }
 
-/// Joins selectors that stand in several words; each is one rule then.
+/// Joins each selector that spans several arguments into one rule.
 ///
 /// # Errors
-/// The number of the word with which one begins that does not end.
-pub(crate) fn joined(words: &[&[u8]]) -> Result<Vec<Vec<u8>>, usize> {
+/// Returns the index of the argument at which an unclosed selector begins.
+pub(crate) fn join_selectors(args: &[&[u8]]) -> Result<Vec<Vec<u8>>, usize> {
     let mut rules: Vec<Vec<u8>> = Vec::new();
     let mut open: Option<(usize, Vec<u8>)> = None;
-    for (at, word) in words.iter().enumerate() {
-        let ends = word.last() == Some(&b')');
+    for (at, arg) in args.iter().enumerate() {
+        let ends = arg.last() == Some(&b')');
         open = match open.take() {
             Some((from, mut selector)) => {
                 selector.push(b' ');
-                selector.extend_from_slice(word);
+                selector.extend_from_slice(arg);
                 if ends {
                     rules.push(selector);
                     None
@@ -156,9 +164,9 @@ pub(crate) fn joined(words: &[&[u8]]) -> Result<Vec<Vec<u8>>, usize> {
                     Some((from, selector))
                 }
             }
-            None if word.first() == Some(&b'(') && !ends => Some((at, word.to_vec())),
+            None if arg.first() == Some(&b'(') && !ends => Some((at, arg.to_vec())),
             None => {
-                rules.push(word.to_vec());
+                rules.push(arg.to_vec());
                 None
             }
         };
@@ -166,20 +174,20 @@ pub(crate) fn joined(words: &[&[u8]]) -> Result<Vec<Vec<u8>>, usize> {
     open.map_or(Ok(rules), |(from, _)| Err(from))
 }
 
-/// Reads the users of an ACL file, and whether it defines `default`.
+/// Reads an ACL file. Returns its users, and whether it defines `default`.
 ///
 /// # Errors
-/// All that is wrong with it, in one line.
+/// The file cannot be read or has invalid lines. The error lists all of them.
 pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), AclFileError> {
-    let shown = path.display();
+    let display_path = path.display();
     let text =
         fs::read(path).map_err(|source| AclFileError::Unreadable { path: path.into(), source })?;
     let (mut users, mut errors, mut seen) = (Users::default(), Vec::new(), Vec::new());
     for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
-        let at = format!("{shown}:{}", number + 1);
-        let words: Vec<&[u8]> =
-            line.trim_ascii().split(|byte| *byte == b' ').filter(|word| !word.is_empty()).collect();
-        let (name, rules) = match words.as_slice() {
+        let at = format!("{display_path}:{}", number + 1);
+        let args: Vec<&[u8]> =
+            line.trim_ascii().split(|byte| *byte == b' ').filter(|arg| !arg.is_empty()).collect();
+        let (name, rules) = match args.as_slice() {
             [] => continue,
             [b"user", name, rules @ ..] => (*name, rules),
             _ => {
@@ -190,7 +198,7 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), Acl
             }
         };
         let shown_name = String::from_utf8_lossy(name);
-        if !Users::is_name(name) {
+        if !Users::is_valid_name(name) {
             errors.push(format!("'{at}: username '{shown_name}' contains invalid characters. "));
             continue;
         }
@@ -202,18 +210,21 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), Acl
             continue;
         }
         seen.push(name);
-        match joined(rules) {
+        match join_selectors(rules) {
             Err(_) => {
                 errors.push(format!("{at}: Unmatched parenthesis in selector definition."));
             }
             Ok(rules) => {
-                if let Err((rule, why)) = users.define(name, &rules, all_channels, &TABLE) {
-                    errors.push(match why {
+                if let Err((rule, error)) = users.define(name, &rules, all_channels, &TABLE) {
+                    errors.push(match error {
                         RuleError::Unknown => {
-                            let rule = told(rules.get(rule).map_or(&[], Vec::as_slice));
-                            format!("{at}: Error in applying operation '{rule}': {}. ", why.text())
+                            let rule = redact_rule(rules.get(rule).map_or(&[], Vec::as_slice));
+                            format!(
+                                "{at}: Error in applying operation '{rule}': {}. ",
+                                error.text()
+                            )
                         }
-                        _ => format!("{at}: {}. ", why.text()),
+                        _ => format!("{at}: {}. ", error.text()),
                     });
                 }
             }
@@ -225,10 +236,10 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), Acl
     Err(AclFileError::Lines(errors))
 }
 
-/// Writes an ACL file: whole, or not at all.
+/// Replaces an ACL file atomically.
 ///
 /// # Errors
-/// The system's; the file is then what it was.
+/// An I/O error occurred. The file is never left partially written.
 pub(crate) fn write(path: &Path, lines: &[Vec<u8>]) -> io::Result<()> {
     let new = path.with_extension(format!("tmp-{}", std::process::id()));
     let write = || {
@@ -239,8 +250,8 @@ pub(crate) fn write(path: &Path, lines: &[Vec<u8>]) -> io::Result<()> {
         }
         file.sync_all()?;
         fs::rename(&new, path)?;
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        File::open(folder.unwrap_or_else(|| Path::new(".")))?.sync_all()
+        let dir = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+        File::open(dir.unwrap_or_else(|| Path::new(".")))?.sync_all()
     };
     write().inspect_err(|_| drop(fs::remove_file(&new)))
 }
@@ -252,39 +263,39 @@ mod tests {
     fn file(text: &str, check: impl FnOnce(&Path, Result<Users, AclFileError>)) {
         let name = format!("steadfast-acl-{}-{:p}", std::process::id(), text);
         let path = std::env::temp_dir().join(name);
-        fs::write(&path, text).expect("there is room");
+        fs::write(&path, text).expect("the file is written");
         check(&path, read(&path, false).map(|(users, _)| users));
-        fs::remove_file(&path).expect("it is there");
+        fs::remove_file(&path).expect("the file is removed");
     }
 
-    /// What is written is read as it was, and selectors may stand in several words.
+    /// Also covers selectors that span several arguments.
     #[test]
-    fn files_keep_users() {
+    fn acl_file_round_trips() {
         let text = "\n  user bob on >p ~a* (+get ~b) ( +set\t%W~c ) \r\nuser default off\n";
         file(text, |path, users| {
-            let users = users.expect("it is sound");
+            let users = users.expect("the file is valid");
             assert_eq!(users.get(b"bob").map(|bob| bob.permissions().len()), Some(3));
             let lines: Vec<_> = users
                 .iter()
                 .map(|(name, user)| crate::redis_format::acl_line(name, &user.rules()))
                 .collect();
-            write(path, &lines).expect("there is room");
+            write(path, &lines).expect("the file is written");
             assert_eq!(
-                read(path, true).expect("it is sound"),
+                read(path, true).expect("the file is valid"),
                 (users, true),
-                "what is said again is no default's business"
+                "saved users do not depend on acl-pubsub-default"
             );
         });
     }
 
-    /// Every mistake is named with its line, and no password is.
     #[test]
-    fn mistakes_are_named() {
+    fn errors_name_the_line_but_no_password() {
         let text =
             "user a +nope\nuser b >secret <other\nusers c\nuser b on\nuser d (+get\nuser e on";
         file(text, |path, users| {
-            let (why, path) = (users.expect_err("it is wrong").to_string(), path.display());
-            for said in [
+            let (error, path) =
+                (users.expect_err("the file is invalid").to_string(), path.display());
+            for expected in [
                 format!("{path}:1: Error in applying operation '+nope': Unknown command or category name in ACL. "),
                 format!("{path}:2: The password you are trying to remove from the user does not exist. "),
                 format!("{path}:3 should start with user keyword followed by the username. "),
@@ -292,13 +303,13 @@ mod tests {
                 format!("{path}:5: Unmatched parenthesis in selector definition."),
                 "WARNING: ACL errors detected, no change to the previously active ACL rules was performed".to_owned(),
             ] {
-                assert!(why.contains(&said), "{said}: {why}");
+                assert!(error.contains(&expected), "{expected}: {error}");
             }
-            assert!(!why.contains("secret") && !why.contains("other"));
+            assert!(!error.contains("secret") && !error.contains("other"));
         });
         let missing = read(Path::new("/nowhere/users.acl"), false);
-        let why =
+        let error =
             "Error loading ACLs, opening file '/nowhere/users.acl': No such file or directory";
-        assert_eq!(missing.expect_err("it is missing").to_string(), why);
+        assert_eq!(missing.expect_err("the file does not exist").to_string(), error);
     }
 }

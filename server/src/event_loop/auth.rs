@@ -1,54 +1,64 @@
-//! Checks the permissions of this node's clients: before a command is admitted, and again when it runs later. The session holds the login.
-//! The users are replicated state (`core/src/acl`), so this file also disconnects clients when an applied entry revokes their access.
+//! Checks the permissions of this node's clients. A command is checked before it is admitted, and
+//! again if it runs later. The login is stored in the session, but the ACL users are replicated
+//! state (`core/src/acl`). This module therefore also disconnects clients when an applied entry
+//! revokes their access.
 
-use steadfast_core::acl::{Asked, Changed, Context, DEFAULT, Denial, Denied, User};
+use steadfast_core::acl::{
+    AclContext, AclRequest, DEFAULT, Denial, DenialReason, User, UserChange,
+};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::{self, By};
+use steadfast_core::entry::{self, Principal};
 use steadfast_core::spec::Flags;
-use steadfast_core::state::pubsub::Kind;
+use steadfast_core::state::pubsub::SubscriptionKind;
 
 use super::EventLoop;
 use crate::client::login::UserName;
 use crate::client::{Client, WaitingRead};
-use crate::commands::{self, Found, find};
+use crate::commands::{self, ResolvedCommand, find};
 use crate::errors;
 use crate::replica::UserEvents;
-use crate::resp::Limits;
-use crate::stats::acl_log::{Reason, Refused};
+use crate::resp::RequestLimits;
+use crate::stats::acl_log::{AclLogEvent, AclLogReason};
 
-/// Bytes of a request that is taken before it is known who the users are: as much as strangers may send later.
+/// The largest request accepted before the ACL users are loaded, in bytes. It matches the limit
+/// that applies to unauthenticated clients afterwards.
 const EARLY_REQUEST_BYTES_MAX: usize = 160 << 10;
 
 impl EventLoop {
-    /// Whether every new connection is `default` without a password, as far as this node knows.
+    /// Whether new connections are logged in as `default` without a password, according to this
+    /// node's current state.
     pub(super) const fn is_open(&self) -> bool {
-        self.config().seems_open(self.machine().users(), self.front.lifecycle.is_serving())
+        self.config()
+            .allows_unauthenticated(self.machine().users(), self.front.lifecycle.is_serving())
     }
 
     /// Whether the client must still authenticate.
-    pub(super) fn is_stranger(&self, client: &Client) -> bool {
+    pub(super) fn is_unauthenticated(&self, client: &Client) -> bool {
         !(client.session.borrow().authenticated
             || self.front.lifecycle.is_serving() && self.is_open())
     }
 
-    /// How large its requests may be. Somebody who comes early may turn out to be a stranger, and is given no more room than one.
-    pub(super) fn limits_of(&self, is_stranger: bool) -> Limits {
+    /// Returns the size limits for a client's requests. Until the node is serving, a client that
+    /// has not logged in gets the limit of an unauthenticated client.
+    pub(super) fn request_limits(&self, is_unauthenticated: bool) -> RequestLimits {
         let limits = self.config().limits();
-        if !is_stranger || self.front.lifecycle.is_serving() {
+        if !is_unauthenticated || self.front.lifecycle.is_serving() {
             return limits;
         }
-        Limits {
+        RequestLimits {
             request_bytes_max: limits.request_bytes_max.min(EARLY_REQUEST_BYTES_MAX),
             ..limits
         }
     }
 
-    /// Whether a client may run a command that has said no password, or said it to this node before that knew its users.
+    /// Checks that the client is authenticated, or that the command does not require
+    /// authentication. Also handles clients that logged in before the ACL users were loaded.
     ///
     /// # Errors
-    /// It has to authenticate, or to wait until it is known whether it has to.
-    pub(super) fn let_in(
+    /// Returns `NOAUTH` if the client must authenticate, or `LOADING` if the node cannot decide
+    /// yet.
+    pub(super) fn check_authenticated(
         &self,
         is_served: bool,
         is_authenticated: bool,
@@ -60,7 +70,7 @@ impl EventLoop {
             () if is_served || !is_authenticated && !self.config().users.is_default_open() => {
                 Err(errors::no_auth())
             }
-            // What administrators do takes a permission, and nobody knows yet who has it.
+            // Admin commands need a permission check, and the ACL users are not loaded yet.
             () if flags.contains(Flags::ADMIN) => {
                 Err(self.replica.loading_error(&self.front.lifecycle))
             }
@@ -69,23 +79,25 @@ impl EventLoop {
         }
     }
 
-    /// The real name of what a client calls so, if it has another one here.
+    /// Returns the original name of a command that has been renamed with `rename-command`.
     #[inline]
     pub(super) fn real_name(&self, client: &Client, name: &[u8]) -> Option<Vec<u8>> {
-        if client.id == entry::NODE_ITSELF {
-            return None; // it brings commands that were renamed already
+        if client.id == entry::INTERNAL_CLIENT {
+            return None; // the internal client always uses the original names
         }
         self.config().real_name(name)
     }
 
-    /// Treats the connections that were accepted during the start as new ones, now that the users are known. A client that has logged in
-    /// stays, because only a password that the start was certain to apply was accepted.
-    pub(super) fn greet_early(&self) {
+    /// Applies the rules for new connections to the connections that were accepted during startup,
+    /// now that the ACL users are loaded. A client that has already logged in stays connected.
+    /// During startup, the node accepts a password only if it is certain to be valid afterwards.
+    pub(super) fn recheck_early_clients(&self) {
         if !self.is_open() {
             return;
         }
-        for client in self.front.clients.iter().filter(|client| client.id != entry::NODE_ITSELF) {
-            let is_local = client.session.borrow().ends.client.is_local();
+        for client in self.front.clients.iter().filter(|client| client.id != entry::INTERNAL_CLIENT)
+        {
+            let is_local = client.session.borrow().endpoints.client.is_local();
             if self.config().protected_mode && !is_local {
                 log_out(client);
             } else {
@@ -94,106 +106,119 @@ impl EventLoop {
         }
     }
 
-    /// Whether commands of this user have to be looked at: those of an unrestricted `default` do not.
-    pub(super) fn is_guarded(&self, user: &UserName) -> bool {
+    /// Whether this user's commands need an ACL check. The internal user and an unrestricted
+    /// `default` user skip it.
+    pub(super) fn needs_acl_check(&self, user: &UserName) -> bool {
         match user.as_deref() {
-            None => !self.machine().users().is_default_free(),
-            Some(user) => user != By::NODE_ITSELF.user,
+            None => !self.machine().users().is_default_unrestricted(),
+            Some(user) => user != Principal::INTERNAL.user,
         }
     }
 
-    pub(super) fn check(&self, name: &[u8], asked: &Asked<'_>) -> Result<(), Denied> {
+    pub(super) fn check_acl(
+        &self,
+        name: &[u8],
+        request: &AclRequest<'_>,
+    ) -> Result<(), DenialReason> {
         let user = self.machine().users().get(name);
-        user.map_or(Err(Denied::Command), |user| user.check(asked))
+        user.map_or(Err(DenialReason::Command), |user| user.check(request))
     }
 
-    /// Whether a client may run a command.
+    /// Checks a command against the ACL rules of the client's user, and records any denial in the
+    /// ACL log.
     ///
     /// # Errors
-    /// Redis's text, by where the command stands. It is in the ACL log then.
-    pub(super) fn permit(
+    /// Returns Redis's `NOPERM` error. Its text depends on `context`.
+    pub(super) fn authorize(
         &mut self,
         client: &Client,
-        found: Found,
+        found: ResolvedCommand,
         argv: &[&[u8]],
-        context: Context,
+        context: AclContext,
     ) -> Result<(), ReplyError> {
         let user = client.session.borrow().user.clone();
         let name = user.as_deref().unwrap_or(DEFAULT);
-        let asked = found.asked(argv);
-        let Err(denied) = self.check(name, &asked) else { return Ok(()) };
+        let request = found.acl_request(argv);
+        let Err(denied) = self.check_acl(name, &request) else { return Ok(()) };
         if denied.is_logged() {
             let in_multi = client.session.borrow().multi.is_some();
-            let context = if in_multi { Context::Multi } else { context };
-            let (reason, object) = (Reason::Denied(denied), asked.object(denied));
-            let line = self.front.describe_client(self.machine(), &client.session.borrow());
-            let refused = Refused { reason, context, object, user: name.to_vec(), client: line };
-            self.front.log_denial(refused, self.replica.log_time(&self.front.env));
+            let context = if in_multi { AclContext::Multi } else { context };
+            let (reason, object) = (AclLogReason::Denied(denied), request.object(denied));
+            let description = self.front.describe_client(self.machine(), &client.session.borrow());
+            let denial =
+                AclLogEvent { reason, context, object, user: name.to_vec(), client: description };
+            self.front.log_denial(denial, self.replica.log_time(&self.front.env));
         }
         Err(match context {
-            Context::Multi => Asked::refusal_in_exec(denied),
-            _ => asked.refusal(name, denied),
+            AclContext::Multi => AclRequest::error_in_exec(denied),
+            _ => request.error(name, denied),
         })
     }
 
-    /// Whether a read that has waited may still run.
-    pub(super) fn still_permits(
+    /// Checks that a queued read is still allowed to run.
+    pub(super) fn reauthorize_read(
         &self,
         read: &WaitingRead,
         argv: &[&[u8]],
     ) -> Result<(), ReplyError> {
         self.replica.check_health()?;
-        if !self.is_guarded(&read.user) {
+        if !self.needs_acl_check(&read.user) {
             return Ok(());
         }
         let (name, found) = (read.user.as_deref().unwrap_or(DEFAULT), find(argv)?);
-        let asked = found.asked(argv);
-        self.check(name, &asked).map_err(|denied| asked.refusal(name, denied))
+        let request = found.acl_request(argv);
+        self.check_acl(name, &request).map_err(|denied| request.error(name, denied))
     }
 
-    /// What the state machine has denied this node's clients.
-    pub(super) fn note_denials(&mut self, denials: Vec<Denial>) {
-        for Denial { client, context, denied, object, user, .. } in denials {
+    /// Adds an ACL log entry for each command from this node's clients that the state machine
+    /// denied.
+    pub(super) fn log_denials(&mut self, denials: Vec<Denial>) {
+        for Denial { client, context, reason: denied, object, user, .. } in denials {
             let client = self.front.clients.get(client);
             let client = client
                 .map(|client| self.front.describe_client(self.machine(), &client.session.borrow()));
-            let (reason, client) = (Reason::Denied(denied), client.unwrap_or_default()); // it may have disconnected
+            // the client may have disconnected
+            let (reason, client) = (AclLogReason::Denied(denied), client.unwrap_or_default());
             self.front.log_denial(
-                Refused { reason, context, object, user, client },
+                AclLogEvent { reason, context, object, user, client },
                 self.replica.log_time(&self.front.env),
             );
         }
     }
 
-    /// Closes the connections of deleted and killed users, of logins that a change has overtaken, and of subscribers that lost a channel.
-    pub(super) fn follow_users(&mut self, events: &UserEvents) {
+    /// Disconnects a client if its user was deleted or killed, its login was revoked, or it lost
+    /// access to a channel that it is subscribed to.
+    pub(super) fn apply_user_events(&mut self, events: &UserEvents) {
         if !self.front.lifecycle.is_serving() {
             return; // these entries are older than any login
         }
-        for (Changed { name, before, now }, time) in &events.changed {
-            let is_narrower = now.as_ref().zip(before.as_ref());
-            let is_narrower = is_narrower.is_some_and(|(now, before)| now.hears_less_than(before));
-            let may_stay = |client: &Client, now: &User| {
+        for (UserChange { name, before, after: current }, time) in &events.changed {
+            let is_narrower = current.as_ref().zip(before.as_ref());
+            let is_narrower =
+                is_narrower.is_some_and(|(user, before)| user.is_missing_channels_of(before));
+            let may_stay = |client: &Client, user: &User| {
                 let session = client.session.borrow();
                 let was_revoked =
-                    session.authenticated && session.credential.was_revoked(now, *time);
-                !was_revoked && (!is_narrower || self.may_listen(client, now))
+                    session.authenticated && session.credential.was_revoked(user, *time);
+                !was_revoked && (!is_narrower || self.may_keep_subscriptions(client, user))
             };
-            let must_go = |client: &&Client| now.as_ref().is_none_or(|now| !may_stay(client, now));
-            self.clients_of(name).filter(must_go).for_each(log_out);
-            if let Some(now) = now {
-                self.drop_revoked_reads(name, now, *time);
+            let must_disconnect =
+                |client: &&Client| current.as_ref().is_none_or(|user| !may_stay(client, user));
+            self.clients_of(name).filter(must_disconnect).for_each(log_out);
+            if let Some(user) = current {
+                self.drop_revoked_reads(name, user, *time);
             }
-            self.drop_revoked_observers(name, now.as_deref(), *time);
+            self.drop_revoked_observers(name, current.as_deref(), *time);
         }
         events.disconnected.iter().flat_map(|name| self.clients_of(name)).for_each(log_out);
         if events.is_file_loaded {
-            self.startup.note_files_synchronized(&mut self.replica, &mut self.front, false);
+            self.startup.record_files_synchronized(&mut self.replica, &mut self.front, false);
         }
     }
 
-    /// Closes the connections that have a waiting read from a login that a change to `user` has overtaken. A later command of a pipeline
-    /// may have replaced that login, so the session does not tell.
+    /// Disconnects clients that have a queued read whose login was revoked by a change to `user`.
+    /// Checking the session is not enough, because a later command in the pipeline may have
+    /// replaced that login.
     fn drop_revoked_reads(&self, name: &[u8], user: &User, changed: UnixMillis) {
         let is_revoked = |read: &WaitingRead| {
             read.user.as_deref().unwrap_or(DEFAULT) == name
@@ -206,17 +231,18 @@ impl EventLoop {
         }
     }
 
-    /// Closes the connections that began `MONITOR` or tracking although an earlier change to the user `name` forbids it.
-    fn drop_revoked_observers(&self, name: &[u8], now: Option<&User>, changed: UnixMillis) {
+    /// Closes connections whose `MONITOR` or `CLIENT TRACKING` command raced with an earlier change
+    /// to the user `name` and should have been denied.
+    fn drop_revoked_observers(&self, name: &[u8], current: Option<&User>, changed: UnixMillis) {
         let permits = |user: &User, argv: &[&[u8]]| {
-            find(argv).is_ok_and(|found| user.check(&found.asked(argv)).is_ok())
+            find(argv).is_ok_and(|found| user.check(&found.acl_request(argv)).is_ok())
         };
         for client in self.front.clients.iter() {
             let session = client.session.borrow();
             let is_revoked = [&session.monitor_login, &session.tracking_login]
                 .into_iter()
                 .flatten()
-                .any(|login| login.was_revoked(name, now, changed, permits));
+                .any(|login| login.was_revoked(name, current, changed, permits));
             drop(session);
             if is_revoked {
                 log_out(client);
@@ -231,25 +257,26 @@ impl EventLoop {
         })
     }
 
-    fn may_listen(&self, client: &Client, user: &User) -> bool {
-        let who = self.front.clients.subscriber(client.id);
-        let may = |kind: Kind| {
-            let names = self.machine().subscriptions_named(kind, who);
-            names.iter().all(|name| user.hears(name, kind == Kind::Pattern))
+    fn may_keep_subscriptions(&self, client: &Client, user: &User) -> bool {
+        let subscriber = self.front.clients.subscriber(client.id);
+        let is_allowed = |kind: SubscriptionKind| {
+            let names = self.machine().subscription_names(kind, subscriber);
+            names.iter().all(|name| user.allows_channel(name, kind == SubscriptionKind::Pattern))
         };
-        Kind::ALL.into_iter().all(may)
+        SubscriptionKind::ALL.into_iter().all(is_allowed)
     }
 }
 
-/// Closes a connection that has lost its access. A client that has changed the users itself still gets its reply.
+/// Closes a connection that has lost its access. If the client made the ACL change itself, it still
+/// gets its reply.
 fn log_out(client: &Client) {
     let mut session = client.session.borrow_mut();
     (session.authenticated, session.multi) = (false, None);
     let last = commands::TABLE.get(session.last_command.as_bytes());
-    let has_asked = last.is_some_and(|spec| spec.flags.contains(Flags::CHANGES_USERS));
+    let changed_users = last.is_some_and(|spec| spec.flags.contains(Flags::CHANGES_USERS));
     drop(session);
-    if has_asked {
-        client.replies.borrow_mut().miss_messages();
+    if changed_users {
+        client.replies.borrow_mut().mute_and_close();
     } else {
         client.disconnect();
     }

@@ -1,5 +1,5 @@
-//! Back-pressure on writes (`docs/decisions/2026-12-26-back-pressure.md`). When the queue of requests for the log is full, a connection
-//! whose next command goes through the log is parked: its input stays in the socket until its turn.
+//! Backpressure on writes. When the proposal queue is full, a connection is parked if its next
+//! command must go through the log. Its input stays in the socket until it is unparked.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -7,45 +7,46 @@ use std::rc::Rc;
 use super::EventLoop;
 use crate::client::Client;
 use crate::client::session::Consistency;
-use crate::commands::{Found, LocalHandler, find};
+use crate::commands::{LocalHandler, ResolvedCommand, find};
 use crate::frontend::Frontend;
 use crate::replica::Replica;
 
-/// The parked connections, in the order of their turns.
+/// The parked connections, in arrival order.
 #[derive(Debug, Default)]
 pub(super) struct Backpressure {
     parked: VecDeque<Rc<Client>>,
 }
 
 impl Backpressure {
-    /// Whether any connection waits for its turn.
+    /// Whether any connection is parked.
     pub(super) fn has_parked(&self) -> bool {
         !self.parked.is_empty()
     }
 
-    /// Gives parked connections their turns, in order, as far as the queue has room.
+    /// Unparks connections in order while the queue has capacity.
     pub(super) fn unpark(&mut self, replica: &Replica, front: &Frontend) {
-        let mut room = replica.queue_room();
+        let mut capacity = replica.queue_free_bytes();
         let admits_all = || front.lifecycle.is_closing() || replica.is_stalled(&front.env);
-        while !self.parked.is_empty() && (room > 0 || admits_all()) {
+        while !self.parked.is_empty() && (capacity > 0 || admits_all()) {
             let client = self.parked.pop_front().expect("the queue is not empty");
-            room = room.saturating_sub(client.unread_bytes().max(1));
-            client.begin_turn();
+            capacity = capacity.saturating_sub(client.unread_bytes().max(1));
+            client.grant_quota();
         }
     }
 }
 
 impl EventLoop {
-    /// Parks the connection if its next command has to wait for room in the queue. Returns whether it did.
+    /// Parks the connection if its next command must wait for space in the queue. Returns whether
+    /// it was parked.
     #[inline]
-    pub(super) fn parks(&mut self, client: &Rc<Client>, argv: &[&[u8]]) -> bool {
-        (self.replica.queue_room() == 0 || self.backpressure.has_parked())
+    pub(super) fn park_if_full(&mut self, client: &Rc<Client>, argv: &[&[u8]]) -> bool {
+        (self.replica.queue_free_bytes() == 0 || self.backpressure.has_parked())
             && self.park(client, argv)
     }
 
     #[cold]
     fn park(&mut self, client: &Rc<Client>, argv: &[&[u8]]) -> bool {
-        if client.has_turn(self.replica.proposals().waiting_bytes())
+        if client.has_quota(self.replica.proposals().waiting_bytes())
             || self.front.lifecycle.is_closing()
             || self.replica.is_stalled(&self.front.env)
             || !self.is_logged(client, argv)
@@ -62,15 +63,15 @@ impl EventLoop {
     fn is_logged(&self, client: &Client, argv: &[&[u8]]) -> bool {
         let session = client.session.borrow();
         let logs_reads =
-            self.machine().hears_misses() && session.consistency == Consistency::Linearizable;
+            self.machine().notifies_misses() && session.consistency == Consistency::Linearizable;
         match find(argv) {
             _ if !session.authenticated => false,
-            Ok(Found::Core(spec)) => {
+            Ok(ResolvedCommand::Core(spec)) => {
                 let is_read = spec.handler.reader(argv).is_some()
                     || self.machine().is_read_only_script(spec, argv);
                 session.multi.is_none() && (logs_reads || !is_read)
             }
-            Ok(Found::Local(spec)) => {
+            Ok(ResolvedCommand::Local(spec)) => {
                 matches!(
                     spec.handler,
                     LocalHandler::Exec | LocalHandler::Logged(_) | LocalHandler::Unblock

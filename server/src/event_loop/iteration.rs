@@ -1,8 +1,8 @@
-//! The steps of an iteration of the event loop, in their order: handle the Raft driver's events, settle what waited for them, and flush
-//! new requests to the driver. Also the steps of a shutdown.
+//! The steps of an event loop iteration, in order: handle the Raft driver's events, run the work
+//! that waited for them, and flush new requests to the driver. Also contains the shutdown steps.
 
-use steadfast_replication::api::Outlet;
-use steadfast_replication::types::Committed;
+use steadfast_replication::api::DriverEvent;
+use steadfast_replication::types::CommittedEntry;
 
 use super::EventLoop;
 use super::busy::NodeParts;
@@ -11,49 +11,52 @@ use crate::replica::{ApplyContext, Startup, UserEvents};
 use crate::stats::Stats;
 
 impl EventLoop {
-    /// Handles one event of the Raft driver. [`Self::settle`] must follow the last one of an iteration.
-    pub(super) fn handle_event(&mut self, event: Outlet) {
-        self.replica.follow_state_health(&mut self.front);
-        if self.replica.is_restoring() && !matches!(event, Outlet::Fatal(_) | Outlet::Stopped) {
+    /// Handles one event from the Raft driver. Call [`Self::settle`] after the last event of an
+    /// iteration.
+    pub(super) fn handle_event(&mut self, event: DriverEvent) {
+        self.replica.update_health(&mut self.front);
+        if self.replica.is_restoring()
+            && !matches!(event, DriverEvent::Fatal(_) | DriverEvent::Stopped)
+        {
             return; // the snapshot could not be read
         }
         match event {
-            Outlet::Apply { entries } => self.apply(&entries),
-            Outlet::Restore { .. } => {
+            DriverEvent::Apply { entries } => self.apply(&entries),
+            DriverEvent::Restore { .. } => {
                 unreachable!("the task that receives events reads snapshots itself")
             }
-            Outlet::Replayed => self.replica.report_restored(&self.front.env),
-            Outlet::ReadIndex { round, index } => {
+            DriverEvent::Replayed => self.replica.report_restored(&self.front.env),
+            DriverEvent::ReadIndex { round, index } => {
                 self.replica.finish_read_round(round, index);
                 self.run_reached_reads();
             }
-            Outlet::TakeSnapshot { pieces } => {
+            DriverEvent::TakeSnapshot { chunks } => {
                 let is_for_file = self.rdb_saves.awaits_snapshot();
-                if let Some((index, reads)) =
-                    self.replica.begin_snapshot(&mut self.front, pieces, is_for_file)
+                if let Some((index, compatibility)) =
+                    self.replica.begin_snapshot(&mut self.front, chunks, is_for_file)
                 {
                     self.rdb_saves.copy_snapshot_to_file(
                         &mut self.replica,
                         &self.front,
                         index,
-                        reads,
+                        compatibility,
                     );
                 }
             }
-            Outlet::SnapshotRead(reading) => self.replica.begin_dump(&self.front, reading),
-            Outlet::Holders { question, holders } => {
-                self.waits.note_match_indexes(question, holders);
+            DriverEvent::SnapshotRead(stream) => self.replica.begin_dump(&self.front, stream),
+            DriverEvent::MatchIndexes { query_id, match_indexes } => {
+                self.deferred_commands.record_match_indexes(query_id, match_indexes);
             }
-            Outlet::StatusChanged => {
+            DriverEvent::StatusChanged => {
                 self.announce_leader();
                 self.front.env.request_flush();
             }
-            Outlet::Fatal(error) => self.stop(Err(error.into())),
-            Outlet::Stopped => self.stop(Ok(())),
+            DriverEvent::Fatal(error) => self.stop(Err(error.into())),
+            DriverEvent::Stopped => self.stop(Ok(())),
         }
     }
 
-    fn apply(&mut self, entries: &[Committed]) {
+    fn apply(&mut self, entries: &[CommittedEntry]) {
         let (env, clients) = (&self.front.env, &self.front.clients);
         let Stats { counters, activity, acl_log, .. } = &mut self.front.stats;
         let users_digest = self.replica.machine().users().digest();
@@ -73,21 +76,21 @@ impl EventLoop {
             Err(error) => return self.stop(Err(error)),
         };
         self.scripts.end_busy(&mut self.front);
-        self.note_denials(denials);
-        self.follow_users(&users);
+        self.log_denials(denials);
+        self.apply_user_events(&users);
         let (tracking, cx) = self.front.split_tracking(self.replica.machine());
         tracking.broadcast(&cx);
     }
 
-    /// Replaces the state by the snapshot that was read.
+    /// Replaces the state with the snapshot that was read.
     pub(super) fn end_restore(&mut self) {
         let Some(before) = self.replica.end_restore(self.front.env.config()) else { return };
-        self.rdb_saves.note_new_state(self.replica.machine());
-        self.follow_users(&UserEvents::between(&before, self.machine()));
+        self.rdb_saves.record_new_state(self.replica.machine());
+        self.apply_user_events(&UserEvents::between(&before, self.machine()));
         self.replica.resume_after_restore(&mut self.front, before);
     }
 
-    /// Reports to the Raft driver how far the state has come, and runs what waited for that.
+    /// Reports the applied index to the Raft driver, and runs the work that was waiting for it.
     pub(super) fn settle(&mut self) {
         self.timers.wake();
         self.replica.report_applied();
@@ -95,36 +98,39 @@ impl EventLoop {
         for transaction in self.replica.take_transactions() {
             self.finish_exec(transaction);
         }
-        self.poll_waits(false);
+        self.poll_deferred_commands(false);
         self.run_ready_reads();
         self.run_reached_reads();
         self.replica.take_ticked_reads().for_each(|to| self.run_reads(&to.client));
         if self.machine().next_deadline().is_some_and(|due| due <= self.machine().last_stamp().time)
         {
-            self.replica.request_tick(); // one entry deletes a bounded number of due keys
+            // a single entry deletes only a limited number of expired keys
+            self.replica.request_tick();
         }
         self.replica.begin_freeing();
         self.update_budget();
-        self.evictor.report_room(&mut self.replica, &self.front);
-        self.evictor.log_refusals(&self.replica, &self.front);
+        self.evictor.report_capacity(&mut self.replica, &self.front);
+        self.evictor.log_rejections(&self.replica, &self.front);
         if self.replica.proposals().has_waiting() {
-            self.front.env.request_flush(); // after the replies, which may bring more writes at once
+            // flush after the replies are sent, because they may trigger more writes
+            self.front.env.request_flush();
         } else {
             self.flush();
         }
         self.close_log_if_drained();
     }
 
-    /// Ends an iteration: sends the control requests, begins a read round, and proposes queued writes as far as the limits allow.
+    /// Ends an iteration: sends the control requests, begins a read round, and proposes queued
+    /// writes as far as the limits allow.
     pub(super) fn flush(&mut self) {
-        self.buffers.note_flush();
+        self.buffers.record_flush();
         if self.replica.raft().is_overloaded() {
             return self.stop(Err(FatalError::ReplicationOverloaded));
         }
         if self.front.lifecycle.is_shutdown_requested() {
             self.begin_shutdown();
         }
-        for client in self.front.clients.take_departed() {
+        for client in self.front.clients.take_disconnected() {
             self.replica.clean_up_client(&self.front.env, &client);
         }
         let (tracking, cx) = self.front.split_tracking(self.replica.machine());
@@ -132,10 +138,10 @@ impl EventLoop {
         self.replica.raft().flush(self.front.env.config());
         self.replica.begin_read_round();
         if self.replica.may_send_proposals(&self.front) {
-            if self.replica.snapshot_strain(self.config()) >= 1.0
-                || self.evictor.make_room(&mut self.replica, &self.front)
+            if self.replica.snapshot_pressure(self.config()) >= 1.0
+                || self.evictor.evict_if_needed(&mut self.replica, &self.front)
             {
-                return; // the next applied entry, or the next step of the snapshot, flushes again
+                return; // the next applied entry or snapshot step triggers another flush
             }
             if !self.replica.send_proposals(&self.front.env) {
                 return;
@@ -149,22 +155,24 @@ impl EventLoop {
     pub(super) fn advance_startup(&mut self) {
         if self.startup.advance(&mut self.replica, &mut self.front) {
             self.rdb_saves.start_counting(self.replica.machine());
-            self.greet_early();
+            self.recheck_early_clients();
             Startup::announce_ready(&self.replica, &self.front);
         }
     }
 
-    /// Answers the deferred commands that are done. If `repeats`, the others query the leader again.
-    pub(super) fn poll_waits(&mut self, repeats: bool) {
-        self.waits.poll(&mut self.replica, &self.front, &mut self.rdb_saves, repeats);
+    /// Replies to the deferred commands that have finished. If `query_all` is set, queries the
+    /// leader again for the remaining commands.
+    pub(super) fn poll_deferred_commands(&mut self, query_all: bool) {
+        self.deferred_commands.poll(&mut self.replica, &self.front, &mut self.rdb_saves, query_all);
     }
 
-    /// Tells the budget how much memory the data and the shared client state use, and offers free memory to waiting connections.
+    /// Updates the budget with the memory used by the data and the shared client state, and offers
+    /// free memory to waiting connections.
     pub(super) fn update_budget(&mut self) {
         let budget = self.budget();
         // The size of a state that is being restored is not known yet.
         let data = if self.replica.is_restoring() {
-            self.config().room_bytes()
+            self.config().data_limit_bytes()
         } else {
             self.machine().stored_bytes() + self.machine().frozen_bytes()
         };
@@ -181,21 +189,22 @@ impl EventLoop {
         }
     }
 
-    /// Refuses further commands, finishes those in flight, and then closes the log.
+    /// Rejects new commands, finishes those in flight, and then closes the log.
     pub(crate) fn begin_shutdown(&mut self) {
         if !self.front.lifecycle.is_closing() {
             self.replica.clean_up_all_clients(&self.front);
         }
         self.front.lifecycle.begin_closing();
         self.replica.begin_shutdown(self.front.env.now());
-        self.poll_waits(false);
+        self.poll_deferred_commands(false);
         self.close_log_if_drained();
     }
 
-    /// Closes the log once no write waits for its reply. Without a quorum, that is when all of them have timed out.
+    /// Closes the log once no write is waiting for its reply. Without a quorum, this happens when
+    /// all writes have timed out.
     pub(super) fn close_log_if_drained(&mut self) {
         if self.front.lifecycle.is_draining()
-            && !self.replica.proposals().owes_answers()
+            && !self.replica.proposals().has_outstanding_replies()
             && !self.rdb_saves.delays_shutdown(&mut self.replica, &self.front)
             && !self.replica.awaits_last_snapshot(&self.front)
         {

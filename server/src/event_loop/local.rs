@@ -1,32 +1,34 @@
-//! Runs node-local commands. Most are plain handlers (`crate::commands`). Some are replaced by another command in the log, in whole or in
-//! part, because they change replicated state: ACL SETUSER, CONFIG SET of shared settings, CLIENT KILL of a user, and CLIENT UNBLOCK.
+//! Runs node-local commands. Most are plain handlers (`crate::commands`). Commands that change
+//! replicated state are rewritten, in whole or in part, into a command for the log. These are ACL
+//! SETUSER, CONFIG SET of replicated settings, CLIENT KILL of a user, and CLIENT UNBLOCK.
 
 use std::rc::Rc;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::entry::{self, Unblock};
+use steadfast_core::entry::{self, UnblockMode};
 use steadfast_core::spec::{CommandSpec, Flags, wrong_arity};
 
 use super::EventLoop;
-use super::dispatch::{Call, answer};
+use super::dispatch::{CallState, send_reply};
 use super::reads::waiting_read;
-use crate::client::{Client, ExecPlan, Planned, Purpose, Slot};
+use crate::client::{Client, ExecPlan, PlannedCall, ReadPurpose, ReplySlot};
 use crate::commands::{
-    Found, InLog, LocalHandler, LocalOutcome, check_enabled, config_change, find, killed_user,
+    LocalHandler, LocalOutcome, ResolvedCommand, RewriteFn, check_enabled, config_change, find,
+    killed_user,
 };
 use crate::config::Config;
 use crate::errors;
 use crate::resp::Protocol;
-use crate::stats::Running;
+use crate::stats::RunningCommand;
 
 /// The arguments of a command.
-type Words = Vec<Vec<u8>>;
+type OwnedArgv = Vec<Vec<u8>>;
 
-/// The memory that a node-local command may use for each byte of its arguments, and for each argument. Handlers copy their arguments, and
-/// errors quote them.
+/// The memory that a node-local command may use for each byte of its arguments, and for each
+/// argument. Handlers copy their arguments, and errors quote them.
 pub(super) const LOCAL_BYTES_PER_BYTE: usize = 8;
 const LOCAL_BYTES_PER_ARGUMENT: usize = 256;
 /// The size of a reply tree that describes one command with its subcommands.
@@ -34,8 +36,12 @@ const DESCRIPTION_BYTES: usize = 64 << 10;
 
 impl EventLoop {
     /// Checks that there is enough memory to run a command on this node.
-    pub(super) fn admit_local(&self, found: Found, argv: &[&[u8]]) -> Result<(), ReplyError> {
-        // WATCH has a check of its own, which also makes the next EXEC fail.
+    pub(super) fn admit_local(
+        &self,
+        found: ResolvedCommand,
+        argv: &[&[u8]],
+    ) -> Result<(), ReplyError> {
+        // WATCH has its own check, which also makes the next EXEC fail.
         let fits = local_bytes(found, argv) as u64 <= self.budget().read_bytes()
             || found.name() == "WATCH";
         if fits { Ok(()) } else { Err(errors::NO_MEMORY_FOR_REQUEST) }
@@ -44,7 +50,7 @@ impl EventLoop {
     pub(super) fn run_local(
         &mut self,
         client: &Rc<Client>,
-        call: &Call,
+        call: &CallState,
         spec: &'static CommandSpec<LocalHandler>,
         argv: &[&[u8]],
     ) {
@@ -53,61 +59,69 @@ impl EventLoop {
                 let protocol = client.session.borrow().protocol;
                 self.replica.reset_subscriber(&mut self.front, client, protocol);
             }
-            LocalHandler::Plain(_) if call.monitors && spec.name == "MONITOR" => {} // Redis sends no reply either
-            LocalHandler::Plain(_) => match self.shared_part(&mut None, argv) {
+            // Redis sends no reply either
+            LocalHandler::Plain(_) if call.is_monitor && spec.name == "MONITOR" => {}
+            LocalHandler::Plain(_) => match self.replicated_part(&mut None, argv) {
                 Ok(None) => self.run_plain(client, spec, argv),
-                Ok(Some(shared)) => self.set_shared(client, call.protocol, argv, shared),
-                Err(error) => answer(client, call, &Reply::Error(error)),
+                Ok(Some(replicated)) => {
+                    self.propose_replicated_part(client, call.protocol, argv, replicated)
+                }
+                Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Multi => {
                 let reply = client.session.borrow_mut().begin_multi();
-                answer(client, call, &reply);
+                send_reply(client, call, &reply);
             }
             LocalHandler::Discard => {
                 let reply = client.session.borrow_mut().discard();
-                answer(client, call, &reply);
-                if is_planted(Canary::DiscardAnswersTwice) {
-                    answer(client, call, &reply);
+                send_reply(client, call, &reply);
+                if is_injected(Canary::DiscardRepliesTwice) {
+                    send_reply(client, call, &reply);
                 }
             }
             LocalHandler::Watch if call.in_multi => {
-                answer(client, call, &Reply::Error(errors::WATCH_IN_MULTI));
+                send_reply(client, call, &Reply::Error(errors::WATCH_IN_MULTI));
             }
             LocalHandler::Watch => self.watch(client, call, argv),
-            LocalHandler::Dump if !client.session.borrow().takes_dump => {
-                answer(client, call, &Reply::Error(errors::NO_REPLICAS));
+            LocalHandler::Dump if !client.session.borrow().rdb_only => {
+                send_reply(client, call, &Reply::Error(errors::NO_REPLICAS));
             }
             LocalHandler::Dump => {
-                self.enqueue_read(client, waiting_read(client, call, argv, Purpose::Dump));
-                client.replies.borrow_mut().stall(); // nothing comes behind it
+                self.enqueue_read(client, waiting_read(client, call, argv, ReadPurpose::Dump));
+                client.replies.borrow_mut().stall(); // no command may follow a dump
             }
             LocalHandler::Exec => {
-                client.session.borrow_mut().note_exec(argv);
+                client.session.borrow_mut().record_exec_name(argv);
                 self.exec(client, call);
             }
-            LocalHandler::Await(parse) => match parse(argv).and_then(|awaited| {
-                self.waits.defer(self.front.env.config(), client, call.protocol, awaited)
+            LocalHandler::Await(parse) => match parse(argv).and_then(|command| {
+                self.deferred_commands.defer(
+                    self.front.env.config(),
+                    client,
+                    call.protocol,
+                    command,
+                )
             }) {
-                Ok(()) => self.poll_waits(false),
-                Err(error) => answer(client, call, &Reply::Error(error)),
+                Ok(()) => self.poll_deferred_commands(false),
+                Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
-            LocalHandler::Logged(words) => match self.words_for_log(words, argv) {
-                Ok(words) => {
-                    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-                    let slot = Slot::Pending { protocol: call.protocol, exec: None };
+            LocalHandler::Logged(logged) => match self.rewrite_for_log(logged, argv) {
+                Ok(logged) => {
+                    let args: Vec<&[u8]> = logged.iter().map(Vec::as_slice).collect();
+                    let slot = ReplySlot::Pending { protocol: call.protocol, exec: None };
                     let id = client.id;
                     self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-                        entry::push_command(batch, id, latest, 0, &words);
+                        entry::push_command(batch, id, latest, 0, &args);
                     });
-                    client.replies.borrow_mut().stall(); // what follows must see what it changes
+                    client.replies.borrow_mut().stall(); // later commands must see this change
                 }
-                Err(error) => answer(client, call, &Reply::Error(error)),
+                Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Unblock => {
-                let slot = Slot::Pending { protocol: call.protocol, exec: None };
+                let slot = ReplySlot::Pending { protocol: call.protocol, exec: None };
                 self.unblock(client, slot, argv);
-                // No command is applied for it, so it is recorded here.
-                let command = Running { name: spec.name, flags: spec.flags };
+                // The state machine does not report this as an executed command, so record it here.
+                let command = RunningCommand { name: spec.name, flags: spec.flags };
                 self.front.stats.activity.begin_command(command);
             }
         }
@@ -120,17 +134,18 @@ impl EventLoop {
         argv: &[&[u8]],
     ) {
         let (reply, close) = self.call_local(client, spec, argv);
-        let protocol = client.session.borrow().answers_in(); // HELLO answers in the new one
+        let protocol = client.session.borrow().reply_protocol(); // HELLO replies in the new protocol
         let mut replies = client.replies.borrow_mut();
         if let Some(reply) = &reply {
-            replies.answer(protocol, reply);
+            replies.reply(protocol, reply);
         }
         if close {
             replies.close_after_replies();
         }
     }
 
-    /// Calls a node-local handler. Returns its reply, if it has one, and whether the connection then closes.
+    /// Calls a node-local handler. Returns its reply, if any, and whether to close the connection
+    /// afterwards.
     pub(super) fn call_local(
         &mut self,
         client: &Rc<Client>,
@@ -140,15 +155,15 @@ impl EventLoop {
         let run = match spec.handler {
             LocalHandler::Plain(run) => run,
             LocalHandler::Await(parse) => {
-                let known = parse(argv).and_then(|awaited| {
-                    self.waits.reply_now(&self.replica, self.config(), client, awaited)
+                let reply = parse(argv).and_then(|command| {
+                    self.deferred_commands.reply_now(&self.replica, self.config(), client, command)
                 });
-                return (Some(known.unwrap_or_else(Reply::Error)), false);
+                return (Some(reply.unwrap_or_else(Reply::Error)), false);
             }
-            LocalHandler::Unblock => return (Some(self.unblock_here(argv)), false),
-            LocalHandler::Logged(words) => {
-                let refused = self.words_for_log(words, argv).err();
-                return (Some(Reply::Error(refused.unwrap_or(ReplyError::SYNTAX))), false);
+            LocalHandler::Unblock => return (Some(self.unblock_locally(argv)), false),
+            LocalHandler::Logged(rewrite) => {
+                let error = self.rewrite_for_log(rewrite, argv).err();
+                return (Some(Reply::Error(error.unwrap_or(ReplyError::SYNTAX))), false);
             }
             _ => return (Some(Reply::Error(ReplyError::SYNTAX)), false),
         };
@@ -162,38 +177,43 @@ impl EventLoop {
         }
     }
 
-    /// The command that is proposed in place of a node-local one.
+    /// Returns the command to propose in place of a node-local command.
     ///
     /// # Errors
-    /// The command is invalid, or this node cannot propose it now.
-    fn words_for_log(&self, words: InLog, argv: &[&[u8]]) -> Result<Words, ReplyError> {
+    /// Fails if the command is invalid, or if this node cannot propose it now.
+    fn rewrite_for_log(&self, rewrite: RewriteFn, argv: &[&[u8]]) -> Result<OwnedArgv, ReplyError> {
         self.replica.check_health()?;
         if !self.front.lifecycle.has_started() {
             return Err(self.replica.loading_error(&self.front.lifecycle));
         }
         self.replica.admit_write(&self.front.env, Flags::empty())?;
-        words(self.config(), argv)
+        rewrite(self.config(), argv)
     }
 
-    /// The command that replaces a queued one in the log; `None` if this node answers it.
-    pub(super) fn logged_words(&self, argv: &[&[u8]]) -> Option<Words> {
-        let Ok(Found::Local(spec)) = find(argv) else { return None };
-        let LocalHandler::Logged(words) = spec.handler else { return None };
-        self.words_for_log(words, argv).ok()
+    /// Returns the command to log in place of a queued node-local command, or `None` if this node
+    /// answers it locally.
+    pub(super) fn logged_argv(&self, argv: &[&[u8]]) -> Option<OwnedArgv> {
+        let Ok(ResolvedCommand::Local(spec)) = find(argv) else { return None };
+        let LocalHandler::Logged(rewrite) = spec.handler else { return None };
+        self.rewrite_for_log(rewrite, argv).ok()
     }
 
-    /// The part of a node-local command that goes through the log: the shared settings of a valid CONFIG SET, or CLIENT KILL of a user in
-    /// a cluster. `config` holds the settings that earlier commands of the same transaction will have made, if they change any.
+    /// Returns the part of a node-local command that must go through the log, if any. For a valid
+    /// CONFIG SET, this is its replicated settings. For CLIENT KILL of a user in a cluster, it is
+    /// the kill itself.
+    ///
+    /// If earlier commands in the same transaction change settings, `config` holds the resulting
+    /// configuration.
     ///
     /// # Errors
-    /// This node cannot propose that part now.
-    pub(super) fn shared_part(
+    /// Fails if this node cannot propose the replicated part now.
+    pub(super) fn replicated_part(
         &self,
         config: &mut Option<Config>,
         argv: &[&[u8]],
-    ) -> Result<Option<Words>, ReplyError> {
+    ) -> Result<Option<OwnedArgv>, ReplyError> {
         if let Some(user) =
-            killed_user(self.machine().users(), argv).filter(|_| !self.replica.is_alone())
+            killed_user(self.machine().users(), argv).filter(|_| !self.replica.is_sole_voter())
         {
             self.replica.check_health()?;
             self.replica.admit_write(&self.front.env, Flags::empty())?;
@@ -203,111 +223,117 @@ impl EventLoop {
             if name.eq_ignore_ascii_case(b"CONFIG") && sub.eq_ignore_ascii_case(b"SET"));
         let before = config.as_ref().unwrap_or_else(|| self.config());
         let set = if is_set { config_change(before, argv).ok() } else { None };
-        let Some((after, shared)) = set else { return Ok(None) };
-        if shared.is_some() && self.listeners.check(before, &after).is_err() {
-            return Ok(None); // it is refused here
+        let Some((after, replicated)) = set else { return Ok(None) };
+        if replicated.is_some() && self.listeners.check(before, &after).is_err() {
+            return Ok(None); // the command is rejected locally, without a proposal
         }
         *config = Some(after);
-        let Some(words) = shared else { return Ok(None) };
+        let Some(args) = replicated else { return Ok(None) };
         self.replica.check_health()?;
         if !self.front.lifecycle.has_started() {
             return Err(self.replica.loading_error(&self.front.lifecycle));
         }
         self.replica.admit_write(&self.front.env, Flags::empty())?;
-        Ok(Some(words))
+        Ok(Some(args))
     }
 
-    /// Proposes the `shared` part of a command. The whole command runs on this node once that part has been applied.
-    fn set_shared(
+    /// Proposes the replicated part of a command. The whole command runs on this node once that
+    /// part has been applied.
+    fn propose_replicated_part(
         &mut self,
         client: &Rc<Client>,
         protocol: Protocol,
         argv: &[&[u8]],
-        shared: Words,
+        replicated: OwnedArgv,
     ) {
-        let own = argv.iter().map(|word| word.to_vec()).collect();
-        let exec = ExecPlan { calls: vec![Planned::Behind(own)], answers_last: true };
-        let (id, slot) = (client.id, Slot::Pending { protocol, exec: Some(Box::new(exec)) });
+        let full_argv = argv.iter().map(|arg| arg.to_vec()).collect();
+        let exec = ExecPlan {
+            calls: vec![PlannedCall::LoggedThenLocal(full_argv)],
+            only_last_reply: true,
+        };
+        let (id, slot) = (client.id, ReplySlot::Pending { protocol, exec: Some(Box::new(exec)) });
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-            entry::push_transaction(batch, id, latest, &[], &[(0, shared)]);
+            entry::push_transaction(batch, id, latest, &[], &[(0, replicated)]);
         });
-        client.replies.borrow_mut().stall(); // what follows must see what it changes
+        client.replies.borrow_mut().stall(); // later commands must see this change
     }
 
-    /// CLIENT UNBLOCK. For a client that is blocked on keys it goes through the log, because a write may serve that client first.
-    fn unblock(&mut self, client: &Rc<Client>, slot: Slot, argv: &[&[u8]]) {
-        let protocol = client.session.borrow().answers_in();
-        match unblock_asked(argv) {
-            Ok((target, how)) if self.unblock_awaiting(target, how) => {
-                client.replies.borrow_mut().answer(protocol, &Reply::Int(1));
+    /// Implements CLIENT UNBLOCK. If the target is blocked on keys, the command goes through the
+    /// log, because a write may unblock the target first.
+    fn unblock(&mut self, client: &Rc<Client>, slot: ReplySlot, argv: &[&[u8]]) {
+        let protocol = client.session.borrow().reply_protocol();
+        match parse_unblock(argv) {
+            Ok((target, mode)) if self.unblock_wait(target, mode) => {
+                client.replies.borrow_mut().reply(protocol, &Reply::Int(1));
             }
             Ok((target, _)) if self.front.clients.get(target).is_none() => {
-                client.replies.borrow_mut().answer(protocol, &Reply::Int(0));
+                client.replies.borrow_mut().reply(protocol, &Reply::Int(0));
             }
-            Ok((target, how)) => {
+            Ok((target, mode)) => {
                 let id = client.id;
                 self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-                    entry::push_unblock(batch, id, latest, target, how);
+                    entry::push_unblock(batch, id, latest, target, mode);
                 });
             }
-            Err(error) => client.replies.borrow_mut().answer(protocol, &Reply::Error(error)),
+            Err(error) => client.replies.borrow_mut().reply(protocol, &Reply::Error(error)),
         }
     }
 
-    /// The command that is logged for a queued CLIENT UNBLOCK. `None` if this node knows the answer: the arguments are invalid, or the
-    /// client is not connected here or waits for disks.
-    pub(super) fn unblocks_in_log(&self, argv: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
+    /// Returns the command to log for a queued CLIENT UNBLOCK, or `None` if this node can answer it
+    /// locally. That is the case if the arguments are invalid, the target is not connected to this
+    /// node, or the target is blocked in WAIT or WAITAOF.
+    pub(super) fn logged_unblock_argv(&self, argv: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
         let [name, sub, ..] = argv else { return None };
         if !name.eq_ignore_ascii_case(b"CLIENT") || !sub.eq_ignore_ascii_case(b"UNBLOCK") {
             return None;
         }
-        let (target, how) = unblock_asked(argv).ok()?;
+        let (target, mode) = parse_unblock(argv).ok()?;
         let client =
             self.front.clients.get(target).filter(|client| !client.block_state.is_deferred())?;
-        let how = if how == Unblock::Error { "ERROR" } else { "TIMEOUT" };
-        let words = ["CLIENT", "UNBLOCK", &client.id.to_string(), how];
-        Some(words.iter().map(|word| word.as_bytes().to_vec()).collect())
+        let mode_name = if mode == UnblockMode::Error { "ERROR" } else { "TIMEOUT" };
+        let args = ["CLIENT", "UNBLOCK", &client.id.to_string(), mode_name];
+        Some(args.iter().map(|arg| arg.as_bytes().to_vec()).collect())
     }
 
-    /// CLIENT UNBLOCK inside a transaction, if it does not go through the log.
-    fn unblock_here(&mut self, argv: &[&[u8]]) -> Reply<'static> {
-        let asked = unblock_asked(argv);
-        asked.map_or_else(Reply::Error, |(target, how)| {
-            Reply::Int(i64::from(self.unblock_awaiting(target, how)))
+    /// Runs a CLIENT UNBLOCK inside a transaction that does not need to go through the log.
+    fn unblock_locally(&mut self, argv: &[&[u8]]) -> Reply<'static> {
+        let parsed = parse_unblock(argv);
+        parsed.map_or_else(Reply::Error, |(target, mode)| {
+            Reply::Int(i64::from(self.unblock_wait(target, mode)))
         })
     }
 
-    /// Ends the WAIT or WAITAOF of a client. Returns whether there was one.
-    fn unblock_awaiting(&mut self, target: u64, how: Unblock) -> bool {
-        let was_waiting = self.waits.unblock(target, how);
+    /// Unblocks a client that is in WAIT or WAITAOF. Returns true if the client was waiting.
+    fn unblock_wait(&mut self, target: u64, mode: UnblockMode) -> bool {
+        let was_waiting = self.deferred_commands.unblock(target, mode);
         if was_waiting {
-            self.poll_waits(false);
+            self.poll_deferred_commands(false);
         }
         was_waiting
     }
 }
 
-/// An upper bound of the memory that a node-local command needs because of its arguments.
-pub(super) fn local_bytes(found: Found, argv: &[&[u8]]) -> usize {
+/// Returns an upper bound on the memory that a node-local command needs for its arguments.
+pub(super) fn local_bytes(found: ResolvedCommand, argv: &[&[u8]]) -> usize {
     let describes = found.flags().contains(Flags::DESCRIBES_COMMANDS);
     let per_argument = if describes { DESCRIPTION_BYTES } else { LOCAL_BYTES_PER_ARGUMENT };
     argv.iter().map(|argument| LOCAL_BYTES_PER_BYTE * argument.len() + per_argument).sum()
 }
 
-/// Parses CLIENT UNBLOCK into the ID of the client and the kind of reply that it gets.
-fn unblock_asked(argv: &[&[u8]]) -> Result<(u64, Unblock), ReplyError> {
-    let how = match argv.get(3) {
-        None => Unblock::Timeout,
-        Some(word) if word.eq_ignore_ascii_case(b"TIMEOUT") => Unblock::Timeout,
-        Some(word) if word.eq_ignore_ascii_case(b"ERROR") => Unblock::Error,
+/// Parses CLIENT UNBLOCK into the target's client ID and the kind of reply that the target gets.
+fn parse_unblock(argv: &[&[u8]]) -> Result<(u64, UnblockMode), ReplyError> {
+    let mode = match argv.get(3) {
+        None => UnblockMode::Timeout,
+        Some(arg) if arg.eq_ignore_ascii_case(b"TIMEOUT") => UnblockMode::Timeout,
+        Some(option) if option.eq_ignore_ascii_case(b"ERROR") => UnblockMode::Error,
         Some(_) => {
             let text = "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR";
-            return Err(ReplyError::fixed(text));
+            return Err(ReplyError::from_static(text));
         }
     };
     if argv.len() > 4 {
         return Err(wrong_arity("client|unblock"));
     }
-    let id = argv.get(2).and_then(|word| parse_int(word)).ok_or(ReplyError::NOT_AN_INTEGER)?;
-    Ok((u64::try_from(id).unwrap_or(0), how))
+    let id = argv.get(2).and_then(|arg| parse_int(arg)).ok_or(ReplyError::NOT_AN_INTEGER)?;
+    Ok((u64::try_from(id).unwrap_or(0), mode))
 }

@@ -1,11 +1,13 @@
 //! The event loop: one thread that owns all parts of a node, and calls them in the right order.
 //!
-//! A connection's task decodes commands (`connection/`) and passes them to `dispatch.rs`, which answers a command at once, queues it as a
-//! read (`reads.rs`), proposes it to the log, or runs it on this node (`local.rs`). The Raft driver's events, and the flush that ends each
-//! iteration, are handled in `iteration.rs`; deadlines in `timers.rs`.
+//! A connection's task decodes commands (`connection/`) and passes them to `dispatch.rs`. That
+//! module answers a command immediately, queues it as a read (`reads.rs`), proposes it to the log,
+//! or runs it on this node (`local.rs`). `iteration.rs` handles the Raft driver's events and the
+//! flush that ends each iteration. `timers.rs` handles deadlines.
 //!
-//! No method of [`EventLoop`] waits. The tasks (`tasks.rs`, `group_commit.rs`, the listeners and the connections) borrow it between their
-//! await points. The parts never call back: they return or queue what has to happen next.
+//! No method of [`EventLoop`] waits. The tasks (`tasks.rs`, `group_commit.rs`, the listeners and
+//! the connections) borrow it between their await points. The parts never call back into the event
+//! loop. Instead, they return or queue any follow-up work.
 
 mod auth;
 mod backpressure;
@@ -41,7 +43,7 @@ use timers::Timers;
 
 use crate::client::Client;
 use crate::client::budget::Budget;
-use crate::client::session::Ends;
+use crate::client::session::Endpoints;
 use crate::commands;
 use crate::config::Config;
 use crate::env::Env;
@@ -50,7 +52,7 @@ use crate::info::NodeView;
 use crate::lifecycle::FatalError;
 use crate::ports::{Observer, Reconfigure};
 use crate::replica::rdb_save::RdbDirectory;
-use crate::replica::{Evictor, Raft, RdbSaves, Replica, Scrubber, Startup, Waits};
+use crate::replica::{DeferredCommands, Evictor, RaftHandle, RdbSaves, Replica, Scrubber, Startup};
 
 /// The event loop, shared by the tasks of its thread.
 pub(crate) type SharedEventLoop = Rc<RefCell<EventLoop>>;
@@ -59,13 +61,13 @@ pub(crate) type SharedEventLoop = Rc<RefCell<EventLoop>>;
 pub(crate) struct EventLoop {
     front: Frontend,
     replica: Replica,
-    // The jobs that build on the replica.
+    // Background jobs that use the replica.
     startup: Startup,
-    waits: Waits,
+    deferred_commands: DeferredCommands,
     rdb_saves: RdbSaves,
     evictor: Evictor,
     scrubber: Scrubber,
-    // The parts that only this folder knows.
+    // Parts that are private to this module.
     listeners: Box<dyn Reconfigure>,
     buffers: Buffers,
     backpressure: Backpressure,
@@ -77,7 +79,7 @@ pub(crate) struct EventLoop {
 impl EventLoop {
     pub(crate) fn new(
         env: Env,
-        raft: Raft,
+        raft: RaftHandle,
         observer: Rc<dyn Observer>,
         rdb_directory: Option<RdbDirectory>,
     ) -> Self {
@@ -85,7 +87,7 @@ impl EventLoop {
         let replica = Replica::new(&env, raft, observer);
         Self {
             startup: Startup::default(),
-            waits: Waits::default(),
+            deferred_commands: DeferredCommands::default(),
             rdb_saves: RdbSaves::new(rdb_directory, now, env.wall_ms()),
             evictor: Evictor::default(),
             scrubber: Scrubber::new(now),
@@ -100,18 +102,18 @@ impl EventLoop {
         }
     }
 
-    /// A read-only view of the node.
+    /// Returns a read-only view of the node.
     pub(crate) const fn view(&self) -> NodeView<'_> {
         NodeView {
             front: &self.front,
             replica: &self.replica,
-            waits: &self.waits,
+            deferred_commands: &self.deferred_commands,
             rdb_saves: &self.rdb_saves,
             sandbox: self.scripts.sandbox(),
         }
     }
 
-    /// The parts that a node-local command may use.
+    /// Returns the parts of the node that a node-local command may use.
     fn command_context(&mut self) -> commands::Context<'_> {
         commands::Context {
             front: &mut self.front,
@@ -119,7 +121,7 @@ impl EventLoop {
             startup: &mut self.startup,
             rdb_saves: &mut self.rdb_saves,
             listeners: &mut *self.listeners,
-            waits: &self.waits,
+            waits: &self.deferred_commands,
             sandbox: self.scripts.sandbox(),
         }
     }
@@ -139,11 +141,11 @@ impl EventLoop {
         self.front.clients.budget()
     }
 
-    /// Creates the client of a new connection.
+    /// Creates the client for a new connection.
     ///
     /// # Errors
-    /// The reply that the connection gets before it is closed.
-    fn admit(&mut self, ends: Ends) -> Result<Rc<Client>, ReplyError> {
+    /// Returns the error reply to send before closing the connection.
+    fn admit(&mut self, endpoints: Endpoints) -> Result<Rc<Client>, ReplyError> {
         let Frontend { env, lifecycle, clients, .. } = &self.front;
         let admission = Admission {
             config: env.config(),
@@ -155,24 +157,26 @@ impl EventLoop {
             wall_ms: env.wall_ms(),
             log_time: self.replica.log_time(env),
         };
-        let admitted = admission.admit(ends);
+        let admitted = admission.admit(endpoints);
         self.front.register(&admitted);
         admitted
     }
 
-    /// Returns the client that imports the files of Redis. No other client is served until [`Self::end_import`].
+    /// Returns the client that imports Redis data files. No other client is served until
+    /// [`Self::end_import`].
     pub(crate) fn begin_import(&mut self) -> Rc<Client> {
         self.front.admit_importer()
     }
 
-    /// Continues the start after an import that has loaded and skipped these numbers of keys.
+    /// Resumes startup after an import that loaded `loaded` keys and skipped `expired` keys.
     pub(crate) fn end_import(&mut self, loaded: u64, expired: u64) {
-        self.rdb_saves.note_import(self.replica.machine(), loaded, expired);
+        self.rdb_saves.record_import(self.replica.machine(), loaded, expired);
         self.front.lifecycle.end_import();
         self.advance_startup();
     }
 
-    /// Stops the node after a failed import. An import that a shutdown has interrupted begins again at the next start.
+    /// Stops the node after a failed import. An import interrupted by a shutdown restarts at the
+    /// next startup.
     pub(crate) fn fail_import(&mut self, error: Box<dyn std::error::Error + Send + Sync>) {
         if !self.front.lifecycle.is_closing() {
             self.stop(Err(FatalError::Import(error)));
@@ -183,12 +187,12 @@ impl EventLoop {
         self.replica.stop(&mut self.front, result);
     }
 
-    /// Is notified when the node has stopped.
+    /// Returns a handle that is notified when the node has stopped.
     pub(crate) fn stopped(&self) -> Rc<Notify> {
         self.front.lifecycle.stopped()
     }
 
-    /// How the node has ended. Call it after [`Self::stopped`] was notified.
+    /// Returns the node's exit result. Call this after [`Self::stopped`] has been notified.
     pub(crate) fn take_result(&mut self) -> Result<(), FatalError> {
         self.front.lifecycle.take_result()
     }

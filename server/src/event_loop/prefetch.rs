@@ -1,6 +1,9 @@
-//! Reads of several connections that come in one turn wait for memory together, as those of a pipeline do. A read that comes alone is put
-//! off until the other connections have had their turn, and its key is prefetched with theirs. To all else it is a request that has come a
-//! little later; its reply would have waited for the end of the turn anyway.
+//! Prefetches the keys of reads that arrive on several connections in one iteration, so that their
+//! CPU cache misses overlap as they would in a pipeline.
+//!
+//! A non-pipelined read is deferred until the other ready connections have run, and its key is
+//! prefetched together with their keys. To the rest of the server, the request simply appears to
+//! arrive slightly later. Its reply would have waited for the end of the iteration anyway.
 
 use std::ops::Range;
 
@@ -12,21 +15,22 @@ use super::EventLoop;
 use crate::client::Client;
 use crate::resp::take_name_and_key;
 
-/// Fewer keys stay in the processor's caches by themselves.
+/// The minimum number of keys for prefetching. A smaller database fits in the CPU caches, so
+/// prefetching would not help.
 pub(super) const KEYS_MIN: usize = 4096;
-/// Bytes of a request that is put off: each connection has room for one.
+/// The maximum size of a deferred request. Each connection has space for one such request.
 const REQUEST_BYTES_MAX: usize = 160;
 
-/// Keys of reads that were put off, and that are not prefetched yet.
+/// The keys of deferred reads that have not been prefetched yet.
 #[derive(Debug, Default)]
-pub(super) struct Lookahead {
+pub(super) struct PrefetchBatch {
     bytes: Vec<u8>,
-    /// The database of each, and where it stands.
+    /// The database of each key, and its range in `bytes`.
     keys: Vec<(usize, Range<usize>)>,
 }
 
-impl Lookahead {
-    /// Prefetches the keys that have gathered.
+impl PrefetchBatch {
+    /// Prefetches the collected keys and clears the batch.
     pub(super) fn prefetch(&mut self, machine: &StateMachine) {
         let Self { bytes, keys } = self;
         if keys.len() > 1 {
@@ -37,45 +41,48 @@ impl Lookahead {
     }
 }
 
-/// A request that was put off, outside of the input buffer: all connections go on sharing one.
-pub(super) struct PutOff {
+/// A deferred request. It is stored outside the input buffer, so that connections can keep sharing
+/// one buffer.
+pub(super) struct DeferredRead {
     bytes: [u8; REQUEST_BYTES_MAX],
     length: usize,
 }
 
-impl PutOff {
+impl DeferredRead {
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
     }
 }
 
-/// Whether a command looks its key up where it arrives. Writes do where they are applied.
+/// Whether a command looks up its key as soon as it arrives. A write looks up its key only when it
+/// is applied.
 pub(super) fn reads_key(argv: &[&[u8]]) -> bool {
     matches!(argv, [name, [_, ..], ..] if commands::lookup(name).is_some_and(|spec| !spec.handler.is_write()))
 }
 
 impl EventLoop {
-    /// Takes all the input of a connection, if it is a single read that is worth putting off.
+    /// Returns a copy of a connection's input if it is a single read that is worth deferring, and
+    /// queues its key for prefetching.
     #[inline]
-    pub(super) fn put_off(&mut self, client: &Client, input: &[u8]) -> Option<PutOff> {
+    pub(super) fn try_defer_read(&mut self, client: &Client, input: &[u8]) -> Option<DeferredRead> {
         let db = client.session.borrow().db;
         if input.len() > REQUEST_BYTES_MAX
             || self.front.clients.count() < 2
             || self.machine().key_count(db) < KEYS_MIN
-            || self.is_stranger(client)
+            || self.is_unauthenticated(client)
         {
             return None;
         }
         let mut rest = input;
         let [_, key] =
-            take_name_and_key(&mut rest).filter(|words| rest.is_empty() && reads_key(words))?;
-        let Lookahead { bytes, keys } = self.buffers.lookahead();
+            take_name_and_key(&mut rest).filter(|args| rest.is_empty() && reads_key(args))?;
+        let PrefetchBatch { bytes, keys } = self.buffers.lookahead();
         keys.push((db, bytes.len()..bytes.len() + key.len()));
         bytes.extend_from_slice(key);
         if keys.len() == PREFETCHED_KEYS_MAX {
             self.buffers.lookahead().prefetch(self.replica.machine());
         }
-        let mut request = PutOff { bytes: [0; REQUEST_BYTES_MAX], length: input.len() };
+        let mut request = DeferredRead { bytes: [0; REQUEST_BYTES_MAX], length: input.len() };
         request.bytes[..input.len()].copy_from_slice(input);
         Some(request)
     }

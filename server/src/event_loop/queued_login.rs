@@ -1,45 +1,49 @@
-//! `AUTH` and `HELLO` inside a transaction. They run on this node after the log has applied the other commands, all under the user that
-//! sent `EXEC`. Redis also checks each command against the user that is logged in when it runs, so that check is made ahead here.
+//! Handles `AUTH` and `HELLO` inside a transaction. They run on this node after the state machine
+//! has applied the other commands, all of which run as the user that sent `EXEC`. Redis also checks
+//! each command against the user that is logged in at that point in the transaction, so this module
+//! performs that check in advance.
 
-use steadfast_core::acl::{Asked, DEFAULT, Users};
+use steadfast_core::acl::{AclRequest, DEFAULT, Users};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
 
 use super::EventLoop;
 use crate::client::session::Session;
-use crate::commands::{Found, Login, authenticate, say_hello};
+use crate::commands::{AuthContext, ResolvedCommand, authenticate, run_hello};
 use crate::config::Config;
 use crate::info::NodeView;
 
-/// Follows who will be logged in at each command of a transaction.
+/// Tracks which user will be logged in at each command of a transaction.
 pub(super) struct QueuedLogin {
     /// A scratch session, which is authenticated once a queued command has logged in.
     session: Session,
 }
 
 impl QueuedLogin {
-    /// Starts before the first queued command of `session`.
+    /// Creates the tracker for the transaction queued in `session`.
     pub(super) fn new(session: &Session) -> Self {
-        Self { session: Session::new(session.id, session.ends.clone(), false, 0) }
+        Self { session: Session::new(session.id, session.endpoints.clone(), false, 0) }
     }
 
-    /// Takes the next queued command.
+    /// Processes the next queued command.
     ///
     /// # Errors
-    /// An earlier command logs in as a user who may not run this one.
+    /// Fails if an earlier command logs in as a user that is not allowed to run this command.
     pub(super) fn admit(
         &mut self,
         event_loop: &EventLoop,
-        found: Found,
+        found: ResolvedCommand,
         argv: &[&[u8]],
     ) -> Result<(), ReplyError> {
-        // A login that fails changes nothing, and gets its error when it runs.
+        // A failed login changes nothing. Its error is reported when the command actually runs.
         match found.name() {
             "AUTH" => drop(authenticate(&mut self.session, &mut DryRun(event_loop.view()), argv)),
-            "HELLO" => drop(say_hello(&mut self.session, &mut DryRun(event_loop.view()), argv)),
+            "HELLO" => drop(run_hello(&mut self.session, &mut DryRun(event_loop.view()), argv)),
             _ if self.session.authenticated => {
                 let user = self.session.user.as_deref().unwrap_or(DEFAULT);
-                event_loop.check(user, &found.asked(argv)).map_err(Asked::refusal_in_exec)?;
+                event_loop
+                    .check_acl(user, &found.acl_request(argv))
+                    .map_err(AclRequest::error_in_exec)?;
             }
             _ => {}
         }
@@ -47,10 +51,10 @@ impl QueuedLogin {
     }
 }
 
-/// Checks a password without logging a failure.
+/// An authentication context that does not log failed attempts.
 struct DryRun<'a>(NodeView<'a>);
 
-impl Login for DryRun<'_> {
+impl AuthContext for DryRun<'_> {
     fn config(&self) -> &Config {
         self.0.config()
     }
@@ -71,5 +75,5 @@ impl Login for DryRun<'_> {
         self.0.check_serving()
     }
 
-    fn note_wrong_password(&mut self, _: &Session, _: &[u8]) {}
+    fn record_auth_failure(&mut self, _: &Session, _: &[u8]) {}
 }

@@ -1,9 +1,10 @@
-//! Runs reads. A read runs at once if the applied state may answer it and its connection is owed no earlier reply. Otherwise it waits in
-//! the reply queue, until the replica reports that its read index or its tick has been reached (`replica/reads`).
+//! Runs reads. A read runs immediately if the applied state is recent enough and its connection has
+//! no pending replies. Otherwise it waits in the reply queue until the replica reaches its read
+//! index or its tick (`replica/reads`).
 
 use std::rc::Rc;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
@@ -11,129 +12,137 @@ use steadfast_core::machine::{ReadOutcome, WatchOutcome};
 use steadfast_core::txn::{NoOpHandler, ReadHandler};
 
 use super::EventLoop;
-use super::dispatch::Call;
+use super::dispatch::CallState;
 use crate::client::packed::PackedCommands;
 use crate::client::session::Consistency;
-use crate::client::{Client, Purpose, ReplyTo, Slot, WaitingRead};
+use crate::client::{Client, ReadPurpose, ReplySlot, ReplyTo, WaitingRead};
 use crate::replica::sandbox::{contain_no_op, contain_read};
-use crate::replica::wait::Awaited;
+use crate::replica::wait::DeferredCommand;
 
 impl EventLoop {
-    /// Answers a write that would change nothing, if a linearizable read could run at once. Returns whether it did. It must not overtake
-    /// any write in flight: a client whose `SET` has timed out may clean up with `DEL`, on any connection and any node.
+    /// The fast path for no-op writes: replies without a log entry if a linearizable read could run
+    /// immediately. Returns true if the write was answered.
+    ///
+    /// A no-op write must not overtake any in-flight write. For example, a client whose `SET` timed
+    /// out may clean up with `DEL`, on any connection and any node.
     pub(super) fn answer_no_op(
         &mut self,
         client: &Client,
-        call: &Call,
+        call: &CallState,
         no_op: NoOpHandler,
         argv: &[&[u8]],
     ) -> bool {
         let mut replies = client.replies.borrow_mut();
         if !(replies.is_empty()
             && self.replica.proposals().is_empty()
-            && self.config().answers_no_ops)
+            && self.config().skip_noop_writes)
         {
             return false;
         }
         let index = self.replica.read_index(&self.front.env, Consistency::Linearizable);
         let index = index.map(|index| index.max(self.replica.status().last_index()));
-        let index = if is_planted(Canary::NoOpWithoutIndex) { Some(0) } else { index };
-        if index.is_none() || index > self.replica.readable() {
+        let index = if is_injected(Canary::NoOpWithoutIndex) { Some(0) } else { index };
+        if index.is_none() || index > self.replica.readable_index() {
             return false;
         }
-        self.front.stats.activity.catch_up(&self.front.env);
+        self.front.stats.activity.restart_timer_if_stale(&self.front.env);
         let clock = self.replica.log_time_at(self.front.stats.activity.began());
-        self.machine().look_away(call.no_touch);
-        let reply = contain_no_op(|| self.machine().answer_no_op(no_op, call.db, argv, clock));
-        self.machine().look_away(false);
+        self.machine().set_no_touch(call.no_touch);
+        let reply = contain_no_op(|| self.machine().no_op_reply(no_op, call.db, argv, clock));
+        self.machine().set_no_touch(false);
         let Some(reply) = reply else { return false };
-        replies.answer(call.protocol, &reply);
-        client.note_write(self.machine().applied_index()); // WAIT is for what it has found, as in Redis
+        replies.reply(call.protocol, &reply);
+        // as in Redis, a later WAIT covers the state that this command saw
+        client.record_write(self.machine().applied_index());
         true
     }
 
-    /// Whether reads go through the log, so that it can publish `keymiss` events. They do not while the log takes no writes.
-    pub(super) fn logs_reads(&self, call: &Call) -> bool {
-        self.machine().hears_misses()
+    /// Whether reads go through the log, so that they can publish `keymiss` events. Reads bypass
+    /// the log while it is not accepting writes.
+    pub(super) fn logs_reads(&self, call: &CallState) -> bool {
+        self.machine().notifies_misses()
             && call.consistency == Consistency::Linearizable
-            && !self.replica.refuses_writes(&self.front.env)
+            && !self.replica.rejects_writes(&self.front.env)
             && !self.replica.status().disk_full()
     }
 
-    /// The hot path: parse, look up, append to the output; no channel, no lock, no allocation.
+    /// Runs a read immediately if possible, and queues it otherwise. This is the hot path, so it
+    /// uses no channels, locks or allocations.
     pub(super) fn read(
         &mut self,
         client: &Rc<Client>,
-        call: &Call,
+        call: &CallState,
         handler: ReadHandler,
         argv: &[&[u8]],
     ) {
         let index = self.replica.read_index(&self.front.env, call.consistency);
-        if index.is_some() && index <= self.replica.readable() {
+        if index.is_some() && index <= self.replica.readable_index() {
             let mut replies = client.replies.borrow_mut();
             if replies.is_empty() || overtakes(call.consistency) {
                 let now = self.front.stats.activity.began();
                 let (clock, seed) =
-                    (self.replica.reading_time(call.consistency, now), self.replica.read_seed());
-                self.machine().look_away(call.no_touch);
+                    (self.replica.read_time(call.consistency, now), self.replica.read_seed());
+                self.machine().set_no_touch(call.no_touch);
                 self.machine().limit_reads(self.budget().read_bytes());
-                let read = || self.machine().read_by(handler, call.db, argv, clock, seed);
+                let read = || self.machine().read_with(handler, call.db, argv, clock, seed);
                 let outcome = contain_read(read);
-                self.machine().look_away(false);
+                self.machine().set_no_touch(false);
                 if let ReadOutcome::Reply(reply) = outcome
-                    && replies.try_answer(call.protocol, &reply)
+                    && replies.try_reply(call.protocol, &reply)
                 {
                     drop((reply, replies));
-                    if call.is_kept {
+                    if call.is_tracked {
                         self.record_read(client, argv);
                     }
                     return;
                 }
             }
         }
-        self.enqueue_read(client, waiting_read(client, call, argv, Purpose::Answer));
+        self.enqueue_read(client, waiting_read(client, call, argv, ReadPurpose::Command));
     }
 
-    /// Queues a read that cannot run at once.
+    /// Queues a read that cannot run immediately.
     pub(super) fn enqueue_read(&mut self, client: &Rc<Client>, mut read: WaitingRead) {
-        if read.purpose.is_answered() {
-            self.front.stats.activity.leave_untimed(); // it is timed when it runs
+        if read.purpose.runs_command() {
+            self.front.stats.activity.leave_untimed(); // the read is timed when it runs
         }
         let index = self.replica.read_index(&self.front.env, read.consistency);
         read.index = index;
-        let ticket = client.replies.borrow_mut().reserve(Slot::Read(Box::new(read)));
-        if index.is_some() && index <= self.replica.readable() {
+        let ticket = client.replies.borrow_mut().reserve(ReplySlot::Read(Box::new(read)));
+        if index.is_some() && index <= self.replica.readable_index() {
             self.run_reads(client);
         } else {
             self.replica.await_read_index(&self.front.env, index, ReplyTo::new(client, ticket));
         }
     }
 
-    /// Runs the reads that have come to the heads of their queues because earlier replies were sent.
+    /// Runs the reads that reached the head of their reply queue after earlier replies were sent.
     pub(super) fn run_ready_reads(&mut self) {
         self.front.clients.take_ready().iter().for_each(|client| self.run_reads(client));
     }
 
-    /// Runs the reads whose read index the state has reached.
+    /// Runs the reads whose read index has been applied.
     pub(super) fn run_reached_reads(&mut self) {
-        while let Some(reads) = self.replica.take_reached_reads() {
+        while let Some(reads) = self.replica.take_ready_reads() {
             reads.for_each(|to| self.run_reads(&to.client));
         }
     }
 
-    /// Runs the reads at the head of a client's reply queue whose read index the state has reached, in order.
+    /// Runs the reads at the head of a client's reply queue in order, as long as their read indexes
+    /// have been applied.
     pub(super) fn run_reads(&mut self, client: &Rc<Client>) {
         while let Some(clock) = self.run_reads_until_script(client)
             && self.run_script_read(client, clock)
         {}
     }
 
-    /// Runs a client's reads up to the first script. If that script can run now, returns the log time that it must use.
+    /// Runs a client's reads up to the first script. If that script can run now, returns the log
+    /// time that it must use.
     fn run_reads_until_script(&mut self, client: &Rc<Client>) -> Option<UnixMillis> {
-        let applied = self.replica.readable()?;
+        let applied = self.replica.readable_index()?;
         let seed = self.replica.read_seed();
-        let (mut wait_for, mut ran, mut dumps) = (None, Vec::new(), false);
-        let (mut kept, mut watches, mut script_clock) = (Vec::new(), false, None);
+        let (mut wait_for, mut finished, mut is_dump) = (None, Vec::new(), false);
+        let (mut tracked_reads, mut has_watched, mut script_clock) = (Vec::new(), false, None);
         let mut replies = client.replies.borrow_mut();
         let first_ticket = replies.head_read_ticket();
         let (env, activity) = (&self.front.env, &self.front.stats.activity);
@@ -141,17 +150,17 @@ impl EventLoop {
             let argv = read.command.first();
             let first = read.tick.map(|tick| tick.clock.max(self.machine().last_stamp().time));
             let began = self.front.env.now();
-            let clock = first.unwrap_or_else(|| self.replica.reading_time(read.consistency, began));
-            let outcome = if let Err(refusal) = self.still_permits(read, &argv) {
-                ReadOutcome::Reply(Reply::Error(refusal))
-            } else if read.purpose == Purpose::Dump {
-                dumps = true;
+            let clock = first.unwrap_or_else(|| self.replica.read_time(read.consistency, began));
+            let outcome = if let Err(error) = self.reauthorize_read(read, &argv) {
+                ReadOutcome::Reply(Reply::Error(error))
+            } else if read.purpose == ReadPurpose::Dump {
+                is_dump = true;
                 return None;
-            } else if read.purpose == Purpose::Script {
+            } else if read.purpose == ReadPurpose::Script {
                 script_clock = Some(clock);
                 return None;
-            } else if read.purpose == Purpose::Watch {
-                watches = true;
+            } else if read.purpose == ReadPurpose::Watch {
+                has_watched = true;
                 self.watch_keys(client, read.db, &argv, clock)
             } else {
                 self.machine().limit_reads(self.budget().read_bytes());
@@ -162,9 +171,9 @@ impl EventLoop {
             }
             match outcome {
                 ReadOutcome::Reply(reply) => {
-                    ran.extend(activity.late_read(env, read, &argv, &reply, began));
-                    if read.is_kept {
-                        kept.push(read.command.clone());
+                    finished.extend(activity.measure_late_read(env, read, &argv, &reply, began));
+                    if read.is_tracked {
+                        tracked_reads.push(read.command.clone());
                     }
                     Some(reply)
                 }
@@ -176,22 +185,23 @@ impl EventLoop {
         }) {}
         replies.wake_after_reads(first_ticket);
         drop(replies);
-        ran.iter()
-            .for_each(|read| self.front.stats.activity.note_late(&self.front.env, client, read));
-        kept.iter().for_each(|command| self.record_read(client, &command.first()));
-        if watches {
+        finished.iter().for_each(|read| {
+            self.front.stats.activity.record_late_read(&self.front.env, client, read)
+        });
+        tracked_reads.iter().for_each(|command| self.record_read(client, &command.first()));
+        if has_watched {
             client.charge_session();
         }
         if let Some((stamp, clock)) = wait_for {
             self.replica.await_tick(&self.front.env, client, stamp, clock);
         }
-        if dumps {
+        if is_dump {
             self.await_dump(client);
         }
         script_clock
     }
 
-    /// WATCH: remembers the precondition of each key in the session.
+    /// Implements WATCH by storing the precondition for each key in the session.
     fn watch_keys(
         &self,
         client: &Rc<Client>,
@@ -210,44 +220,46 @@ impl EventLoop {
         ReadOutcome::Reply(Reply::Ok)
     }
 
-    /// Records the keys of a read whose reply the client caches.
+    /// Records the keys of a read for client-side caching.
     #[cold]
     fn record_read(&mut self, client: &Client, argv: &[&[u8]]) {
         let (tracking, cx) = self.front.split_tracking(self.replica.machine());
         tracking.record_read(&cx, client.id, argv);
     }
 
-    /// Continues a SYNC at the head of its reply queue, now that the state holds all writes that were acknowledged before it.
+    /// Continues a SYNC that is at the head of its reply queue, now that the state includes all
+    /// writes that were acknowledged before it.
     fn await_dump(&mut self, client: &Rc<Client>) {
-        let to = ReplyTo::new(client, client.replies.borrow_mut().await_head());
+        let to = ReplyTo::new(client, client.replies.borrow_mut().defer_head_read());
         if self.config().persistence.is_off() {
             self.replica.request_dump(self.front.env.config(), to);
         } else {
-            self.waits.insert(to, Awaited::Dump);
-            self.poll_waits(false);
+            self.deferred_commands.insert(to, DeferredCommand::Dump);
+            self.poll_deferred_commands(false);
         }
     }
 }
 
-/// Two injected bugs: a read is answered ahead of the earlier commands of its connection.
+/// Whether one of two injected bugs lets a read overtake earlier commands of its connection.
 #[inline]
 fn overtakes(consistency: Consistency) -> bool {
-    is_planted(Canary::KnownRepliesOvertake)
-        || is_planted(Canary::StaleReadOvertakes) && consistency == Consistency::Stale
+    is_injected(Canary::LocalRepliesOvertake)
+        || is_injected(Canary::StaleReadOvertakes) && consistency == Consistency::Stale
 }
 
 pub(super) fn waiting_read(
     client: &Client,
-    call: &Call,
+    call: &CallState,
     argv: &[&[u8]],
-    purpose: Purpose,
+    purpose: ReadPurpose,
 ) -> WaitingRead {
-    let command = PackedCommands::of(argv);
+    let command = PackedCommands::from_argv(argv);
     let (protocol, db, user) = (call.protocol, call.db, call.user.clone());
-    // An old precondition would only let EXEC fail, and an old backup may lack what somebody counts on.
-    let is_answered = purpose.is_answered();
-    let consistency = if is_answered { call.consistency } else { Consistency::Linearizable };
-    let is_kept = call.is_kept && is_answered;
+    // WATCH and dumps are always linearizable. A stale precondition would make EXEC fail, and a
+    // stale backup could miss acknowledged writes.
+    let runs_command = purpose.runs_command();
+    let consistency = if runs_command { call.consistency } else { Consistency::Linearizable };
+    let is_tracked = call.is_tracked && runs_command;
     WaitingRead {
         protocol,
         db,
@@ -256,7 +268,7 @@ pub(super) fn waiting_read(
         command,
         consistency,
         purpose,
-        is_kept,
+        is_tracked,
         index: None,
         tick: None,
     }

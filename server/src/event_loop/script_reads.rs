@@ -1,5 +1,6 @@
-//! Runs read-only scripts as reads. Such a script waits in its client's reply queue like any other read, until the state has reached its
-//! read index. The state machine then runs it without a log entry.
+//! Runs read-only scripts as reads. Such a script waits in its client's reply queue like any other
+//! read, until the state has reached its read index. The state machine then runs it without a log
+//! entry.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use steadfast_core::commands::resolve;
 use steadfast_core::machine::script_reads::{FinishedScript, ScriptRead, ScriptReadOutcome};
 use steadfast_core::script::report::ScriptReport;
 use steadfast_core::spec::CommandSpec;
-use steadfast_core::state::local::tracking::Touched;
+use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_core::state::pubsub::Subscriber;
 use steadfast_core::txn::Handler;
 
@@ -20,18 +21,19 @@ use super::busy::NodeParts;
 use crate::client::Client;
 use crate::client::login::UserName;
 use crate::errors;
-use crate::stats::{Finished, Running};
+use crate::stats::{FinishedCommand, RunningCommand};
 
-const REPLACED_DURING_PAUSE: ReplyError = ReplyError::fixed(
+const REPLACED_DURING_PAUSE: ReplyError = ReplyError::from_static(
     "TRYAGAIN the script was replaced by one that may write, and writes are paused; it was not run. Send it again",
 );
 
 impl EventLoop {
-    /// Runs the script at the head of a client's reply queue at log time `clock`. Returns whether it was answered.
+    /// Runs the script at the head of a client's reply queue at log time `clock`. Returns true if
+    /// the script was answered.
     pub(super) fn run_script_read(&mut self, client: &Rc<Client>, clock: UnixMillis) -> bool {
         let mut replies = client.replies.borrow_mut();
         let Some(read) = replies.head_read() else { return false };
-        let (db, user, tracks_keys) = (read.db, read.user.clone(), read.is_kept);
+        let (db, user, tracks_keys) = (read.db, read.user.clone(), read.is_tracked);
         // The command may be large, so it is moved out and back rather than copied.
         let command = std::mem::take(&mut read.command);
         drop(replies);
@@ -40,7 +42,7 @@ impl EventLoop {
         let began = self.front.env.now();
         let caller = Subscriber { node: self.replica.node_id(), client: client.id };
         let seed = self.replica.read_seed();
-        let read = ScriptRead { spec, argv: &argv, db, clock, seed, caller, by: None };
+        let read = ScriptRead { spec, argv: &argv, db, clock, seed, caller, principal: None };
         let outcome = self.read_script(client, &read, &user, tracks_keys);
         if let ScriptReadOutcome::Done(script) = &outcome {
             self.record_script(client, &read, script, began);
@@ -49,12 +51,13 @@ impl EventLoop {
         if let Some(read) = client.replies.borrow_mut().head_read() {
             read.command = command;
             if matches!(outcome, ScriptReadOutcome::AwaitStamp(_)) {
-                read.index = Some(applied + 1); // another run in the same state would be wasted
+                // rerunning the script on the same state would be pointless
+                read.index = Some(applied + 1);
             }
         }
         match outcome {
             ScriptReadOutcome::Done(FinishedScript { reply, touched, denials, .. }) => {
-                self.note_denials(denials);
+                self.log_denials(denials);
                 let is_answered = answer_head(client, applied, reply);
                 if is_answered && tracks_keys {
                     let (tracking, cx) = self.front.split_tracking(self.replica.machine());
@@ -79,9 +82,12 @@ impl EventLoop {
     ) -> ScriptReadOutcome {
         let Self { front, replica, scripts, .. } = self;
         replica.machine().limit_reads(front.clients.budget().read_bytes());
-        replica.machine().look_away(client.session.borrow().no_touch);
-        let read = ScriptRead { by: Some(front.env.config().by(user.as_deref())), ..*read };
-        let mut surroundings = scripts.monitored(NodeParts {
+        replica.machine().set_no_touch(client.session.borrow().no_touch);
+        let read = ScriptRead {
+            principal: Some(front.env.config().script_caller(user.as_deref())),
+            ..*read
+        };
+        let mut sandbox = scripts.monitored(NodeParts {
             env: &front.env,
             lifecycle: &front.lifecycle,
             clients: &front.clients,
@@ -93,10 +99,10 @@ impl EventLoop {
             &read,
             tracks_keys,
             front.stats.activity.has_monitors(),
-            &mut surroundings,
+            &mut sandbox,
         );
-        let kill_error = surroundings.into_kill_error();
-        replica.machine().look_away(false);
+        let kill_error = sandbox.into_kill_error();
+        replica.machine().set_no_touch(false);
         scripts.end_busy(front);
         match (outcome, kill_error) {
             // A script that was killed must not run again.
@@ -104,7 +110,7 @@ impl EventLoop {
                 ScriptReadOutcome::Done(FinishedScript {
                     reply: Reply::Error(error),
                     report: ScriptReport::default(),
-                    touched: Touched::default(),
+                    touched: TrackedKeys::default(),
                     denials: Vec::new(),
                 })
             }
@@ -112,7 +118,8 @@ impl EventLoop {
         }
     }
 
-    /// Records a script in the statistics, the slow log and the node's log, and shows it to monitors.
+    /// Records a script in the statistics, the slow log and the server log, and sends it to MONITOR
+    /// clients.
     fn record_script(
         &mut self,
         client: &Client,
@@ -122,10 +129,10 @@ impl EventLoop {
     ) {
         let (now, limits) = (self.front.env.now(), self.config().output_limits);
         if let Reply::Error(error) = &script.reply {
-            self.front.stats.activity.commands.note_error(error);
+            self.front.stats.activity.commands.record_error(error);
         }
-        let finished = Finished {
-            command: Running { name: read.spec.name, flags: read.spec.flags },
+        let finished = FinishedCommand {
+            command: RunningCommand { name: read.spec.name, flags: read.spec.flags },
             argv: read.argv,
             db: read.db,
             took: now.saturating_sub(began),
@@ -135,8 +142,11 @@ impl EventLoop {
         self.front.stats.activity.report_script(&script.report, now, limits);
     }
 
-    /// Sends the script at the head of the reply queue through the log, because it was replaced or flushed while it waited. No later write
-    /// of its connection has been proposed, as that would have taken the script along. Returns whether it was answered with an error.
+    /// Proposes the script at the head of the reply queue, because it was replaced or flushed while
+    /// it was waiting and may now write. Returns true if the script was rejected instead.
+    ///
+    /// Ordering is preserved: if a later write on the connection had been proposed, the script
+    /// would have been proposed along with it.
     fn propose_script(&mut self, client: &Rc<Client>, spec: &CommandSpec<Handler>) -> bool {
         let admitted = if self.front.lifecycle.is_closing() {
             Err(errors::shutting_down())
@@ -146,7 +156,7 @@ impl EventLoop {
             self.replica.admit_write(&self.front.env, spec.flags)
         };
         if let Err(error) = admitted {
-            self.front.stats.activity.refuse(Some(spec.name), &error);
+            self.front.stats.activity.record_rejection(Some(spec.name), &error);
             return answer_head(client, self.machine().applied_index(), Reply::Error(error));
         }
         self.replica.propose_head_read(&self.front.env, client);
@@ -154,7 +164,8 @@ impl EventLoop {
     }
 }
 
-/// Answers the read at the head of the reply queue. Returns false if the reply must wait for memory; the read then runs again.
+/// Answers the read at the head of the reply queue. Returns false if the reply must wait for
+/// memory, in which case the read is retried later.
 fn answer_head(client: &Client, applied: u64, reply: Reply<'_>) -> bool {
     client.replies.borrow_mut().run_head(applied, |_| Some(reply))
 }

@@ -1,12 +1,12 @@
-//! Publishes `+switch-master` to the subscribers at the sentinel's port when another node leads.
+//! Publishes `+switch-master` to subscribers on the Sentinel port when the leader changes.
 
 use super::EventLoop;
 use crate::info::topology;
 
-/// The leader that subscribers at the sentinel's port know of.
+/// The leader that was last announced to subscribers on the Sentinel port.
 #[derive(Default)]
 pub(super) struct Sentinel {
-    /// 0 before any leader was known.
+    /// The leader's node ID, or 0 if no leader has been known yet.
     leader: u64,
 }
 
@@ -30,7 +30,8 @@ impl EventLoop {
             let nodes = topology::nodes(self.view(), &session);
             let find_node = |id: u64| nodes.iter().find(|node| node.id == id);
             let Some(new) = find_node(leader) else { continue };
-            let old = find_node(before).unwrap_or(new); // it may have been removed
+            // the old leader may have been removed from the cluster
+            let old = find_node(before).unwrap_or(new);
             let payload = format!(
                 "{} {} {} {} {}",
                 self.config().sentinel_master,

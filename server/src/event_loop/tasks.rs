@@ -1,30 +1,32 @@
-//! The background tasks of the event loop. Each borrows it for a short step, and then lets the connections run.
+//! The background tasks of the event loop. Each task borrows the event loop for a short step, and
+//! then lets the connections run.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_replication::api::Outlet;
+use steadfast_replication::api::DriverEvent;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
 use super::{EventLoop, SharedEventLoop, group_commit, timers};
 use crate::lifecycle::FatalError;
-use crate::replica::snapshot::Pace;
+use crate::replica::snapshot::SnapshotPacer;
 
-/// After this long an iteration takes no further events of the Raft driver. Many may have gathered during a restore.
+/// An iteration stops taking events from the Raft driver after this long. Many events can
+/// accumulate during a restore.
 const ITERATION_MAX: Duration = Duration::from_millis(1);
 /// The pause between two steps of freeing deleted values. About 200 MB are freed per second.
 const FREE_PAUSE: Duration = Duration::from_millis(1);
-/// How often a snapshot that waits for a receiver of a copy checks whether it should stop waiting.
+/// How often a snapshot that is waiting for a slow receiver checks whether to stop waiting.
 const RECEIVER_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// Starts all background tasks. `events` come from the Raft driver.
 pub(crate) fn spawn(
     tasks: &mut JoinSet<()>,
     event_loop: &SharedEventLoop,
-    events: mpsc::Receiver<Outlet>,
+    events: mpsc::Receiver<DriverEvent>,
 ) {
     let snapshot_stepped = Rc::new(Notify::new());
     tasks.spawn_local(receive(Rc::clone(event_loop), events, Rc::clone(&snapshot_stepped)));
@@ -34,10 +36,11 @@ pub(crate) fn spawn(
     tasks.spawn_local(free_deleted(Rc::clone(event_loop)));
 }
 
-/// Handles the Raft driver's events. All that have arrived belong to one iteration, unless that takes too long.
+/// Handles the Raft driver's events. All events that have arrived are handled in one iteration, up
+/// to `ITERATION_MAX`.
 async fn receive(
     event_loop: SharedEventLoop,
-    mut events: mpsc::Receiver<Outlet>,
+    mut events: mpsc::Receiver<DriverEvent>,
     snapshot_stepped: Rc<Notify>,
 ) {
     while let Some(first) = events.recv().await {
@@ -45,14 +48,18 @@ async fn receive(
         let mut is_long = false;
         let mut next = Some(first);
         while let Some(event) = next {
-            if let Outlet::Restore { index, pieces } = event {
-                event_loop.borrow_mut().settle(); // earlier entries must not wait until a whole state is read
-                restore(&event_loop, index, pieces).await;
+            if let DriverEvent::Restore { index, chunks } = event {
+                // replies to earlier entries must not wait for the whole restore
+                event_loop.borrow_mut().settle();
+                restore(&event_loop, index, chunks).await;
             } else {
-                // When memory is short, entries that change the state wait for the snapshot in progress.
-                if matches!(event, Outlet::Apply { .. }) && snapshot_strain(&event_loop) >= 1.0 {
+                // When memory is short, entries that change the state wait for the snapshot in
+                // progress.
+                if matches!(event, DriverEvent::Apply { .. })
+                    && snapshot_pressure(&event_loop) >= 1.0
+                {
                     event_loop.borrow_mut().settle();
-                    while snapshot_strain(&event_loop) >= 1.0 {
+                    while snapshot_pressure(&event_loop) >= 1.0 {
                         snapshot_stepped.notified().await;
                     }
                 }
@@ -66,28 +73,29 @@ async fn receive(
             yield_now().await;
         }
     }
-    event_loop.borrow_mut().stop(Err(FatalError::ReplicationGone)); // unless the driver has reported why it ended
+    // a no-op if the driver has already reported why it ended
+    event_loop.borrow_mut().stop(Err(FatalError::ReplicationGone));
 }
 
-fn snapshot_strain(event_loop: &SharedEventLoop) -> f64 {
+fn snapshot_pressure(event_loop: &SharedEventLoop) -> f64 {
     let event_loop = event_loop.borrow();
-    event_loop.replica.snapshot_strain(event_loop.config())
+    event_loop.replica.snapshot_pressure(event_loop.config())
 }
 
-/// Reads a snapshot as its pieces arrive, and replaces the state by it.
-async fn restore(event_loop: &SharedEventLoop, index: u64, mut pieces: mpsc::Receiver<Bytes>) {
+/// Reads a snapshot as its chunks arrive, and replaces the state with it.
+async fn restore(event_loop: &SharedEventLoop, index: u64, mut chunks: mpsc::Receiver<Bytes>) {
     {
         let EventLoop { front, replica, .. } = &mut *event_loop.borrow_mut();
         replica.begin_restore(front.env.config(), index);
     }
-    while event_loop.borrow_mut().replica.frees_old_state() {
+    while event_loop.borrow_mut().replica.free_old_state_step() {
         yield_now().await;
     }
-    while let Some(mut piece) = pieces.recv().await {
-        while !piece.is_empty() {
+    while let Some(mut chunk) = chunks.recv().await {
+        while !chunk.is_empty() {
             {
                 let EventLoop { front, replica, .. } = &mut *event_loop.borrow_mut();
-                if !replica.step_restore(front, &mut piece) {
+                if !replica.step_restore(front, &mut chunk) {
                     return;
                 }
             }
@@ -97,33 +105,33 @@ async fn restore(event_loop: &SharedEventLoop, index: u64, mut pieces: mpsc::Rec
     event_loop.borrow_mut().end_restore();
 }
 
-/// Encodes one snapshot after the other, as they begin. Notifies `stepped` after each step.
+/// Encodes each snapshot when it begins. Notifies `stepped` after each step.
 async fn save_snapshots(event_loop: SharedEventLoop, stepped: Rc<Notify>) {
-    let begun = event_loop.borrow().replica.snapshots().begun();
+    let started = event_loop.borrow().replica.snapshots().started_notify();
     loop {
-        begun.notified().await;
-        let mut pace = Pace::default();
+        started.notified().await;
+        let mut pacer = SnapshotPacer::default();
         loop {
-            let Some(pieces) = event_loop.borrow().replica.snapshots().output() else { break };
+            let Some(chunks) = event_loop.borrow().replica.snapshots().output() else { break };
             wait_for_receivers(&event_loop).await;
-            let room = pieces.clone().reserve_owned().await;
-            let (pause, kept) = {
+            let permit = chunks.clone().reserve_owned().await;
+            let (pause, frozen_bytes) = {
                 let EventLoop { front, replica, .. } = &mut *event_loop.borrow_mut();
-                let bytes = pace.next_step(front.env.config());
-                let took = replica.step_snapshot(front, &pieces, room.ok(), bytes);
-                replica.begin_freeing(); // the values that were kept for this step
+                let bytes = pacer.next_step(front.env.config());
+                let took = replica.step_snapshot(front, &chunks, permit.ok(), bytes);
+                replica.begin_freeing(); // frees the values that were retained for this step
                 stepped.notify_one();
                 if replica.proposals().has_waiting() {
-                    front.env.request_flush(); // they may have waited for this step
+                    front.env.request_flush(); // the proposals may have been waiting for this step
                 }
                 let Some(took) = took else { break };
-                // During a shutdown no client needs the pause.
-                let strain = if front.lifecycle.is_closing() {
+                // During a shutdown, there is no need to pause for clients.
+                let pressure = if front.lifecycle.is_closing() {
                     1.0
                 } else {
-                    replica.snapshot_strain(front.env.config())
+                    replica.snapshot_pressure(front.env.config())
                 };
-                (pace.pause(took, strain), replica.machine().frozen_bytes())
+                (pacer.pause(took, pressure), replica.machine().frozen_bytes())
             };
             match pause {
                 None => continue,
@@ -131,29 +139,29 @@ async fn save_snapshots(event_loop: SharedEventLoop, stepped: Rc<Notify>) {
                 Some(pause) => sleep(pause).await,
             }
             let event_loop = event_loop.borrow();
-            pace.note_kept(
+            pacer.record_retained(
                 event_loop.config(),
-                event_loop.machine().frozen_bytes().saturating_sub(kept),
+                event_loop.machine().frozen_bytes().saturating_sub(frozen_bytes),
             );
         }
         event_loop.borrow_mut().replica.end_snapshot_copies();
     }
 }
 
-/// Waits until all receivers of a copy of the snapshot can take its next bytes.
+/// Waits until every receiver of a snapshot copy can accept more data.
 async fn wait_for_receivers(event_loop: &SharedEventLoop) {
     loop {
         let Some(full) = event_loop.borrow().replica.snapshots().full_receiver() else { return };
         let began = event_loop.borrow().front.env.now();
         drop(timeout(RECEIVER_CHECK_EVERY, full.reserve()).await);
         let EventLoop { front, replica, .. } = &mut *event_loop.borrow_mut();
-        replica.note_snapshot_delay(front, front.env.now().saturating_sub(began));
+        replica.record_snapshot_delay(front, front.env.now().saturating_sub(began));
     }
 }
 
-/// Frees the deleted values that an iteration has left.
+/// Frees the deleted values that an iteration left in the free queue.
 async fn free_deleted(event_loop: SharedEventLoop) {
-    let has_garbage = event_loop.borrow().replica.has_garbage();
+    let has_garbage = event_loop.borrow().replica.garbage_notify();
     loop {
         has_garbage.notified().await;
         while !event_loop.borrow_mut().replica.free_step() {

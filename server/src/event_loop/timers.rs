@@ -1,4 +1,5 @@
-//! Checks deadlines: often while anything is going on, and rarely otherwise, so that an idle node costs little.
+//! Checks deadlines periodically. The interval is longer while the node is idle, so that an idle
+//! node uses little CPU.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,14 +12,14 @@ use crate::replica::Evictor;
 
 /// How often the deadlines of requests and keys are checked.
 const TICK_EVERY: Duration = Duration::from_millis(20);
-/// How often they are checked while the node is idle.
+/// How often deadlines are checked while the node is idle.
 const IDLE_TICK_EVERY: Duration = Duration::from_millis(100);
 /// How often connections are checked for unused buffers and idle timeouts.
 const CONNECTION_CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// The pace of the timer task.
+/// The state of the timer task.
 pub(super) struct Timers {
-    /// Whether the task ticks rarely, until a command or an entry arrives.
+    /// Set while the task uses the idle interval. Cleared when a command or an entry arrives.
     is_idle: bool,
     woken: Rc<Notify>,
     connections_checked_at: Duration,
@@ -29,7 +30,7 @@ impl Timers {
         Self { is_idle: false, woken: Rc::default(), connections_checked_at: now }
     }
 
-    /// Makes the task tick often again, because a command or an entry has arrived.
+    /// Switches back to the normal tick interval, because a command or an entry has arrived.
     #[inline]
     pub(super) fn wake(&mut self) {
         if std::mem::take(&mut self.is_idle) {
@@ -47,7 +48,7 @@ pub(super) async fn run(event_loop: SharedEventLoop) {
         event_loop.borrow_mut().timers.is_idle = is_idle;
         if is_idle {
             tokio::select! {
-                biased; // either will do
+                biased; // the order does not matter
                 () = woken.notified() => {}
                 () = sleep(IDLE_TICK_EVERY) => continue,
             }
@@ -57,25 +58,26 @@ pub(super) async fn run(event_loop: SharedEventLoop) {
 }
 
 impl EventLoop {
-    /// Answers the requests that have timed out, and gives each background job a step.
+    /// Fails the requests that have timed out, and runs one step of each background job.
     fn tick(&mut self) {
         let Self { front, replica, .. } = self;
         let now = front.env.now();
-        replica.follow_state_health(front);
+        replica.update_health(front);
         let waited = replica.check_progress(now);
         if replica.is_stalled(&front.env) {
             replica.time_out_requests(front, now);
         } else if replica.machine().applied_index() >= replica.status().commit_index()
-            && !replica.is_alone()
+            && !replica.is_sole_voter()
         {
-            // Applying more entries does not help a read whose stamp is far ahead of the leader's clock.
+            // Applying more entries does not help a read whose stamp is far ahead of the leader's
+            // clock.
             replica.time_out_tick_waits(front, now);
         }
         self.backpressure.unpark(replica, front);
         self.update_budget();
         self.expire_memory_waits(waited);
         self.replica.check_session(&self.front, now);
-        self.poll_waits(true);
+        self.poll_deferred_commands(true);
         self.front.clients.expire_pause(self.front.env.now());
         self.run_ready_reads();
         self.replica.request_tick_if_due(&self.front.env);
@@ -85,7 +87,7 @@ impl EventLoop {
         self.sample_stats(now);
         self.scrubber.step(&mut self.replica, &mut self.front, now);
         if self.rdb_saves.advance(&mut self.replica, &mut self.front, now) {
-            self.poll_waits(false);
+            self.poll_deferred_commands(false);
         }
         self.replica.limit_replay_work(&self.front);
         if now >= self.timers.connections_checked_at + CONNECTION_CHECK_EVERY {
@@ -97,14 +99,15 @@ impl EventLoop {
         self.close_log_if_drained();
     }
 
-    /// Ends the waits for memory that have lasted half of `request-timeout` while none was released.
+    /// Times out clients that have waited for memory for half of `request-timeout` without any
+    /// being released.
     fn expire_memory_waits(&self, elapsed: Duration) {
-        let holds_much = self.replica.proposals().memory_bytes() > self.budget().limit() / 4
+        let has_large_backlog = self.replica.proposals().memory_bytes() > self.budget().limit() / 4
             || self.backpressure.has_parked();
         self.budget().expire_waiters(
             elapsed,
             self.config().request_timeout() / 2,
-            holds_much && !self.replica.is_stalled(&self.front.env),
+            has_large_backlog && !self.replica.is_stalled(&self.front.env),
         );
     }
 
@@ -112,22 +115,22 @@ impl EventLoop {
         let (stats, status) = (&mut self.front.stats, self.replica.status());
         stats.sample(&self.front.env, self.replica.machine().used_bytes(), now);
         let is_saving = self.replica.snapshots().is_encoding() || status.is_saving();
-        stats.activity.saves.look(is_saving, status.last_save_ms(), now);
+        stats.activity.saves.update(is_saving, status.last_save_ms(), now);
     }
 
     fn check_connections(&mut self, now: Duration) {
         self.timers.connections_checked_at = now;
-        self.front.stats.activity.set_wall(now, self.front.env.wall_ms());
+        self.front.stats.activity.sync_wall_clock(now, self.front.env.wall_ms());
         let timeout = Some(self.config().timeout).filter(|timeout| !timeout.is_zero());
         self.front.clients.iter().for_each(|client| client.check_idle(now, timeout));
-        self.front.bound_outputs(self.machine());
+        self.front.enforce_output_limits(self.machine());
         debug_assert!(
             self.budget().is_balanced(),
-            "the memory that clients use is the sum of their charges"
+            "the memory used by clients equals the sum of their charges"
         );
     }
 
-    /// Whether nothing will be due for a while, unless a command or an entry arrives.
+    /// Whether the node has no work due soon, assuming that no command or entry arrives.
     fn is_idle(&self) -> bool {
         let Self { front, replica, .. } = self;
         let until = replica.log_time(&front.env).0 + IDLE_TICK_EVERY.as_millis() as u64;
@@ -136,9 +139,9 @@ impl EventLoop {
             && !front.lifecycle.is_closing()
             && replica.status().leader_id() != 0;
         let is_busy = replica.has_pending_requests()
-            || !self.waits.is_empty()
+            || !self.deferred_commands.is_empty()
             || front.clients.pause_mode().is_some()
-            || self.rdb_saves.began().is_some();
+            || self.rdb_saves.started_at().is_some();
         is_in_service && !is_due && !is_busy
     }
 }

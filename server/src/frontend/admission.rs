@@ -1,4 +1,4 @@
-//! How connections are admitted, and what happens when they end.
+//! Admits new connections, and cleans up after closed ones.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
@@ -6,20 +6,21 @@ use std::rc::Rc;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::{By, NODE_ITSELF};
+use steadfast_core::entry::{INTERNAL_CLIENT, Principal};
 
 use super::Frontend;
 use crate::client::login::Credential;
-use crate::client::session::{Ends, Session};
+use crate::client::session::{Endpoints, Session};
 use crate::client::{Client, Clients};
 use crate::config::Config;
 use crate::errors;
 use crate::resp::Protocol;
 use crate::stats::Counter;
 
-/// The memory of a connection without its buffers: its task, its session and the socket's registration.
+/// The memory used by a connection, excluding its buffers. This covers its task, its session and
+/// the socket's registration.
 const CONNECTION_BYTES: usize = 2 << 10;
-/// The memory of a TLS connection, whose library keeps buffers of its own.
+/// The memory used by a TLS connection. It is higher because the TLS library has its own buffers.
 const TLS_CONNECTION_BYTES: usize = 16 << 10;
 
 /// Decides whether a new connection is accepted.
@@ -31,41 +32,41 @@ pub(crate) struct Admission<'a> {
     pub(crate) is_closing: bool,
     /// Whether the default user needs no password.
     pub(crate) is_open: bool,
-    /// The error of a node that does not know its ACL users yet.
+    /// The `LOADING` error, if the node has not loaded its ACL users yet.
     pub(crate) loading: Option<ReplyError>,
     pub(crate) wall_ms: u64,
     pub(crate) log_time: UnixMillis,
 }
 
 impl Admission<'_> {
-    /// Creates the client of a new connection.
+    /// Creates the client for a new connection.
     ///
     /// # Errors
-    /// The reply that the connection gets before it is closed.
-    pub(crate) fn admit(self, ends: Ends) -> Result<Rc<Client>, ReplyError> {
+    /// Returns the error reply to send before closing the connection.
+    pub(crate) fn admit(self, endpoints: Endpoints) -> Result<Rc<Client>, ReplyError> {
         if self.is_closing || self.clients.count() + self.unregistered >= self.config.maxclients {
-            let full = ReplyError::fixed("ERR max number of clients reached");
+            let full = ReplyError::from_static("ERR max number of clients reached");
             return Err(if self.is_closing { errors::shutting_down() } else { full });
         }
-        let bytes = if ends.speaks_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
-        if !self.clients.budget().admits_connection(bytes) {
+        let bytes = if endpoints.is_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
+        if !self.clients.budget().can_accept_connection(bytes) {
             return Err(errors::NO_MEMORY_FOR_CONNECTION);
         }
-        let is_refused = self.config.protected_mode && !ends.client.is_local() && self.is_open;
-        // Before the users are known there may be passwords.
+        let is_refused = self.config.protected_mode && !endpoints.client.is_local() && self.is_open;
+        // Until the ACL users are known, a password may be required.
         let open = self.loading.is_none() && self.is_open;
-        let refusal = is_refused.then(|| self.loading.unwrap_or(errors::PROTECTED));
-        // One that speaks TLS is told so when hands are shaken, and counts as a client until then: else anybody could have us wait for
-        // any number.
-        if let Some(refusal) = refusal.as_ref().filter(|_| !ends.speaks_tls) {
-            return Err(refusal.clone());
+        let rejection = is_refused.then(|| self.loading.unwrap_or(errors::PROTECTED));
+        // A TLS connection gets the error after the handshake, and counts as a client until then.
+        // Otherwise an attacker could open an unlimited number of pending handshakes.
+        if let Some(error) = rejection.as_ref().filter(|_| !endpoints.is_tls) {
+            return Err(error.clone());
         }
         let id = self.clients.allocate_id();
-        let client = self.clients.create(Session::new(id, ends, open, self.wall_ms), bytes);
+        let client = self.clients.create(Session::new(id, endpoints, open, self.wall_ms), bytes);
         client.session.borrow_mut().credential = Credential::anonymous(self.log_time);
-        if let Some(refusal) = refusal {
+        if let Some(error) = rejection {
             let mut replies = client.replies.borrow_mut();
-            replies.answer(Protocol::Resp2, &Reply::Error(refusal));
+            replies.reply(Protocol::Resp2, &Reply::Error(error));
             replies.close_after_replies();
         }
         Ok(client)
@@ -89,12 +90,18 @@ impl Frontend {
         }
     }
 
-    /// Admits the client that imports the files of Redis. It belongs to this process, and needs no password.
+    /// Admits the client that imports Redis data files. It runs in this process and needs no
+    /// password.
     pub(crate) fn admit_importer(&mut self) -> Rc<Client> {
-        let (id, at) = (NODE_ITSELF, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
-        let ends = Ends { client: at.into(), own: None, at_sentinel: false, speaks_tls: false };
-        let mut session = Session::new(id, ends, true, self.env.wall_ms());
-        session.user = Some(By::NODE_ITSELF.user.into());
+        let (id, address) = (INTERNAL_CLIENT, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+        let endpoints = Endpoints {
+            client: address.into(),
+            local: None,
+            is_sentinel_port: false,
+            is_tls: false,
+        };
+        let mut session = Session::new(id, endpoints, true, self.env.wall_ms());
+        session.user = Some(Principal::INTERNAL.user.into());
         let client = self.clients.create(session, CONNECTION_BYTES);
         self.clients.insert(Rc::clone(&client));
         self.lifecycle.begin_import(id);
@@ -102,9 +109,9 @@ impl Frontend {
     }
 
     /// Removes a client whose connection has ended. Its proposed requests are still applied.
-    pub(crate) fn dismiss(&mut self, id: u64) {
+    pub(crate) fn remove_client(&mut self, id: u64) {
         let Some(client) = self.clients.remove(id) else { return };
-        self.stats.activity.monitor(&client, false);
+        self.stats.activity.set_monitor(&client, false);
         self.set_tracking(&mut client.session.borrow_mut(), None);
         self.stats.counters.add(
             Counter::OutputLimitDisconnections,
@@ -113,7 +120,7 @@ impl Frontend {
         if client.replies.borrow().is_evicted() {
             self.stats.counters.add(Counter::EvictedClients, 1);
             let (address, limit) =
-                (&client.session.borrow().ends.client, self.clients.budget().limit());
+                (&client.session.borrow().endpoints.client, self.clients.budget().limit());
             tracing::warn!(
                 "closed the connection of client {id} at {address}: clients may use only {limit} bytes of memory"
             );
@@ -122,8 +129,9 @@ impl Frontend {
         client.session.borrow_mut().multi = None;
         client.account.close();
         if client.is_replicated_subscriber() || client.block_state.blocking_ticket().is_some() {
-            // The next flush proposes the cleanup: a simulated host that is torn down gets here too, and cannot read its clock.
-            self.clients.mark_departed(client);
+            // Leave the cleanup to the next flush. This code also runs while a simulated host is
+            // being torn down, when the clock cannot be read.
+            self.clients.mark_disconnected(client);
             self.env.request_flush();
         }
     }

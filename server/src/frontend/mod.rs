@@ -1,5 +1,6 @@
-//! The client-facing parts of a node, and the operations that involve several of them: admitting, describing and limiting clients.
-//! Nothing here changes the replicated state. The replica gets the [`Frontend`] as an argument when it has to answer clients.
+//! The client-facing parts of a node, and the operations that involve several of them: admitting,
+//! describing and limiting clients. Nothing here changes the replicated state. The replica gets the
+//! [`Frontend`] as an argument when it has to answer clients.
 
 mod admission;
 mod limits;
@@ -11,15 +12,15 @@ pub(crate) use admission::Admission;
 
 use crate::client::Clients;
 use crate::client::budget::Budget;
-use crate::client::session::{Connections, Session, Usage};
-use crate::client::tracking_mode::Mode;
+use crate::client::session::{BufferUsage, ConnectionStats, Session};
+use crate::client::tracking_mode::TrackingMode;
 use crate::env::Env;
 use crate::lifecycle::Lifecycle;
 use crate::stats::Stats;
-use crate::stats::acl_log::Refused;
+use crate::stats::acl_log::AclLogEvent;
 use crate::tracking::{InvalidationContext, Tracking};
 
-/// The parts of a node that lie below its replica. Each part keeps its own state private.
+/// The parts of a node that do not depend on the replica. Each part keeps its own state private.
 pub(crate) struct Frontend {
     pub(crate) env: Env,
     pub(crate) lifecycle: Lifecycle,
@@ -30,12 +31,12 @@ pub(crate) struct Frontend {
 
 impl Frontend {
     pub(crate) fn new(env: Env, node: u64) -> Self {
-        let budget = Budget::new(env.config().client_bytes(), env.config().room_bytes());
+        let budget = Budget::new(env.config().client_bytes(), env.config().data_limit_bytes());
         let (clients, stats) = (Clients::new(node, budget), Stats::new(&env));
         Self { env, lifecycle: Lifecycle::default(), clients, stats, tracking: Tracking::default() }
     }
 
-    /// The tracking table, and what it needs to send invalidation messages.
+    /// Returns the tracking table and the context for sending invalidation messages.
     pub(crate) const fn split_tracking<'a>(
         &'a mut self,
         state: &'a StateMachine,
@@ -43,33 +44,40 @@ impl Frontend {
         (&mut self.tracking, InvalidationContext { env: &self.env, clients: &self.clients, state })
     }
 
-    /// Sets the CLIENT TRACKING mode of a session; `None` switches tracking off. A queued command may run after its connection has
-    /// ended. Tracking then stays off, because nothing would end it.
-    pub(crate) fn set_tracking(&mut self, session: &mut Session, mode: Option<Mode>) {
+    /// Sets the CLIENT TRACKING mode of a session. `None` turns tracking off.
+    ///
+    /// A queued command may run after its connection has closed. Tracking stays off in that case,
+    /// because nothing would ever turn it off again.
+    pub(crate) fn set_tracking(&mut self, session: &mut Session, mode: Option<TrackingMode>) {
         let mode = mode.filter(|_| self.clients.get(session.id).is_some());
         let old = std::mem::replace(&mut session.tracking, mode.map(Box::new));
-        self.tracking.set(session.id, old.as_deref(), session.tracking.as_deref());
+        self.tracking.set_mode(session.id, old.as_deref(), session.tracking.as_deref());
         if old.is_some() {
             self.env.request_flush(); // the table may have to be freed
         }
     }
 
-    /// A client's line of CLIENT LIST.
+    /// Returns a client's CLIENT LIST line.
     pub(crate) fn describe_client(&self, machine: &StateMachine, session: &Session) -> String {
-        let usage = self.clients.get(session.id).map_or_else(Usage::default, |client| {
+        let usage = self.clients.get(session.id).map_or_else(BufferUsage::default, |client| {
             let is_blocked = client.block_state.is_blocked() || self.clients.is_paused(client);
-            Usage { is_blocked, ..client.usage(self.env.now()) }
+            BufferUsage { is_blocked, ..client.usage(self.env.now()) }
         });
-        session.line(self.env.wall_ms(), self.clients.subscriptions(machine, session), usage)
+        session.client_list_line(
+            self.env.wall_ms(),
+            self.clients.subscriptions(machine, session),
+            usage,
+        )
     }
 
-    /// Totals over all connections. `caller` is the session of the running command, which is borrowed.
+    /// Returns totals over all connections. `caller` is the session of the running command. It must
+    /// be passed in because it is already borrowed.
     pub(crate) fn connections(
         &self,
         machine: &StateMachine,
         caller: Option<&Session>,
-    ) -> Connections {
-        let (now, mut all) = (self.env.now(), Connections::default());
+    ) -> ConnectionStats {
+        let (now, mut all) = (self.env.now(), ConnectionStats::default());
         for client in self.clients.iter() {
             let other = client.session.try_borrow();
             if let Some(session) = other.as_deref().ok().or(caller) {
@@ -80,8 +88,8 @@ impl Frontend {
     }
 
     /// Adds an entry to the ACL log.
-    pub(crate) fn log_denial(&mut self, refused: Refused, now: UnixMillis) {
-        self.stats.acl_log.note(refused, now.0, self.env.config().acllog_max_len);
+    pub(crate) fn log_denial(&mut self, denial: AclLogEvent, now: UnixMillis) {
+        self.stats.acl_log.record(denial, now.0, self.env.config().acllog_max_len);
     }
 }
 
@@ -93,15 +101,16 @@ mod tests {
     use crate::config::Config;
     use crate::os::SystemClock;
 
-    /// CLIENT TRACKING in a transaction runs when the transaction is applied, which may be after its connection has ended.
+    /// CLIENT TRACKING in a transaction runs when the transaction is applied, which may be after
+    /// its connection has ended.
     #[test]
-    fn a_closed_connection_cannot_begin_tracking() {
+    fn closed_connection_cannot_enable_tracking() {
         let mut front = Frontend::new(Env::new(Config::default(), SystemClock, Rc::new(())), 1);
         let client = front.admit_importer();
-        front.set_tracking(&mut client.session.borrow_mut(), Some(Mode::default()));
+        front.set_tracking(&mut client.session.borrow_mut(), Some(TrackingMode::default()));
         assert!(front.tracking.is_on());
-        front.dismiss(client.id);
-        front.set_tracking(&mut client.session.borrow_mut(), Some(Mode::default()));
+        front.remove_client(client.id);
+        front.set_tracking(&mut client.session.borrow_mut(), Some(TrackingMode::default()));
         assert!(!front.tracking.is_on());
     }
 }

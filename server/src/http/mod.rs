@@ -1,5 +1,6 @@
-//! The HTTP port: `/metrics`, `/healthz` and `/readyz`. It runs on a thread of its own, so that it answers during a long script. It needs
-//! no password, so it reveals no keys, values or addresses, and no settings except limits.
+//! The HTTP server for `/metrics`, `/healthz` and `/readyz`. It runs on its own thread so that it
+//! stays responsive during a long script. The endpoints are unauthenticated, so they must not
+//! expose keys, values, addresses, or any settings other than limits.
 
 pub(crate) mod metrics;
 
@@ -23,43 +24,45 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
-use metrics::exposition::{Families, Format};
-use metrics::{Question, Report};
+use metrics::exposition::{ExpositionFormat, MetricFamilies};
+use metrics::{NodeReport, ReportRequest};
 
 use crate::config::Config;
 use crate::errors::RunError;
 use crate::event_loop::listeners::bind;
 use crate::os::{SystemClock, TokioNet};
 
-/// Connections at once. For a further one another ends.
+/// Maximum number of open connections. At the limit, each new connection causes one to be evicted.
 const CONNECTIONS_MAX: usize = 512;
-/// Time for one of them, from its first byte to the end of its answer.
-const CONNECTION_TIME: Duration = Duration::from_secs(5);
-/// How long the event loop may take for an answer. Redis's own clients call a server slow long before.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Pause after `accept` failed.
-const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
+/// Maximum lifetime of a connection, including the time to send the response.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for a report from the event loop. Redis clients would consider the server slow
+/// long before this timeout.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay before retrying a failed `accept`.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Why the HTTP port cannot be opened.
+/// An error starting the HTTP server.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The port cannot be bound.
     #[error(transparent)]
     Bind(#[from] RunError),
-    /// Its thread cannot be started.
-    #[error("cannot start the port for figures: {0}")]
+    /// The HTTP thread cannot be started.
+    #[error("cannot start the metrics server: {0}")]
     Thread(#[from] std::io::Error),
 }
 
-/// Listens, if the settings name a port, and answers from now on. What comes back has to be answered by the node's event loop.
+/// Starts the HTTP server if a metrics port is configured. Returns a channel of report requests,
+/// which the node's event loop must serve.
 ///
 /// # Errors
-/// The port cannot be bound, or the thread cannot start.
-pub fn open(config: &Config) -> Result<Option<mpsc::Receiver<Question>>, HttpError> {
+/// Fails if the port cannot be bound or the thread cannot be started.
+pub fn open(config: &Config) -> Result<Option<mpsc::Receiver<ReportRequest>>, HttpError> {
     let port = config.metrics_port;
     if port == 0 {
         return Ok(None);
@@ -73,189 +76,200 @@ pub fn open(config: &Config) -> Result<Option<mpsc::Receiver<Question>>, HttpErr
         async |host: &str| net.bind(host, port).await,
     );
     let listeners = runtime.block_on(listeners)?;
-    let (ask, questions) = mpsc::channel(CONNECTIONS_MAX);
-    let run = move || LocalSet::new().block_on(&runtime, serve(listeners, ask));
+    let (report_requests, receiver) = mpsc::channel(CONNECTIONS_MAX);
+    let run = move || LocalSet::new().block_on(&runtime, serve(listeners, report_requests));
     let thread = std::thread::Builder::new().name("steadfast-http".to_owned());
     thread.spawn(run)?;
-    Ok(Some(questions))
+    Ok(Some(receiver))
 }
 
-async fn serve(listeners: Vec<TcpListener>, ask: mpsc::Sender<Question>) {
-    let port = Rc::new(Port { ask, known: RefCell::default(), visitors: RefCell::default() });
+async fn serve(listeners: Vec<TcpListener>, report_requests: mpsc::Sender<ReportRequest>) {
+    let server = Rc::new(HttpServer {
+        report_requests,
+        node_status: RefCell::default(),
+        connections: RefCell::default(),
+    });
     let accepting = listeners.into_iter().map(|listener| {
-        spawn_local(accept(Rc::clone(&port), listener));
+        spawn_local(accept(Rc::clone(&server), listener));
     });
     accepting.for_each(drop);
-    port.hear_first().await;
+    server.wait_for_event_loop().await;
     std::future::pending::<()>().await;
 }
 
-async fn accept(port: Rc<Port>, listener: TcpListener) {
+async fn accept(server: Rc<HttpServer>, listener: TcpListener) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => port.take_on(stream),
+            Ok((stream, _)) => server.spawn_connection(stream),
             Err(error) => {
-                tracing::warn!("cannot accept a connection for figures: {error}; trying again");
-                sleep(ACCEPT_PAUSE).await;
+                tracing::warn!("failed to accept a metrics connection, retrying: {error}");
+                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// Who is connected, in the order in which they came: `T` ends one.
+/// The open connections, in order of arrival. `T` is a handle that closes a connection.
 #[derive(Debug)]
-struct Visitors<T> {
-    next: u64,
-    all: BTreeMap<u64, Visitor<T>>,
+struct HttpConnections<T> {
+    next_id: u64,
+    all: BTreeMap<u64, HttpConnection<T>>,
 }
 
 #[derive(Debug)]
-struct Visitor<T> {
-    /// An answer is being made for it, which takes `PATIENCE` at the most. Before that it has not asked; behind it, it has to take it.
-    is_answered: bool,
-    end: T,
+struct HttpConnection<T> {
+    /// Set while a response is being prepared, which takes at most `REPORT_TIMEOUT`. At other
+    /// times, the connection is waiting for the client to send its request or read the response.
+    is_handling_request: bool,
+    abort_handle: T,
 }
 
-impl<T> Default for Visitors<T> {
+impl<T> Default for HttpConnections<T> {
     fn default() -> Self {
-        Self { next: 0, all: BTreeMap::new() }
+        Self { next_id: 0, all: BTreeMap::new() }
     }
 }
 
-impl<T> Visitors<T> {
-    /// One more, by its number. If there are too many now, answers how to end the one that has been idle or slow for longest: whoever has
-    /// asked gets an answer, however many only connect.
+impl<T> HttpConnections<T> {
+    /// Adds a connection. If the limit is exceeded, removes the oldest connection that is waiting
+    /// on its client and returns that connection's handle. Idle connections therefore cannot
+    /// displace a request in progress.
     fn add(&mut self, make: impl FnOnce(u64) -> T) -> Option<T> {
-        let number = self.next;
-        self.next += 1;
-        self.all.insert(number, Visitor { is_answered: false, end: make(number) });
+        let id = self.next_id;
+        self.next_id += 1;
+        self.all.insert(id, HttpConnection { is_handling_request: false, abort_handle: make(id) });
         if self.all.len() <= CONNECTIONS_MAX {
             return None;
         }
-        let idle = self.all.iter().find(|(_, visitor)| !visitor.is_answered);
-        let oldest = idle.or_else(|| self.all.first_key_value()).map(|(number, _)| *number);
-        self.all.remove(&oldest?).map(|visitor| visitor.end)
+        let idle = self.all.iter().find(|(_, connection)| !connection.is_handling_request);
+        let oldest = idle.or_else(|| self.all.first_key_value()).map(|(id, _)| *id);
+        self.all.remove(&oldest?).map(|connection| connection.abort_handle)
     }
 
-    fn answer(&mut self, number: u64, is_answered: bool) {
-        if let Some(visitor) = self.all.get_mut(&number) {
-            visitor.is_answered = is_answered;
+    fn set_handling_request(&mut self, id: u64, is_handling_request: bool) {
+        if let Some(connection) = self.all.get_mut(&id) {
+            connection.is_handling_request = is_handling_request;
         }
     }
 }
 
-struct Port {
-    visitors: RefCell<Visitors<AbortHandle>>,
-    ask: mpsc::Sender<Question>,
-    /// This node's id and what replication publishes, once the event loop has said where.
-    known: RefCell<Option<(u64, Arc<Status>)>>,
+struct HttpServer {
+    connections: RefCell<HttpConnections<AbortHandle>>,
+    report_requests: mpsc::Sender<ReportRequest>,
+    /// This node's id and replication status, available after the event loop's first report.
+    node_status: RefCell<Option<(u64, Arc<Status>)>>,
 }
 
-impl Port {
-    /// The event loop begins once the data directory is open. From its first answer on its silence means something.
-    async fn hear_first(&self) {
-        let (asker, told) = oneshot::channel();
-        if self.ask.send(Question(asker)).await.is_ok()
-            && let Ok(report) = told.await
+impl HttpServer {
+    /// Waits for the first report. The event loop does not start until the data directory is open,
+    /// so a missing report is normal until the first one has arrived.
+    async fn wait_for_event_loop(&self) {
+        let (sender, receiver) = oneshot::channel();
+        if self.report_requests.send(ReportRequest(sender)).await.is_ok()
+            && let Ok(report) = receiver.await
         {
-            *self.known.borrow_mut() = Some((report.node, report.status));
+            *self.node_status.borrow_mut() = Some((report.node, report.status));
         }
     }
 
-    /// What the event loop says of itself; none if it does not get to it.
-    async fn hear(&self) -> Option<Report> {
-        let (asker, told) = oneshot::channel();
-        self.ask.try_send(Question(asker)).ok()?;
-        timeout(PATIENCE, told).await.ok()?.ok()
+    /// Requests a report from the event loop. Returns `None` if it does not arrive in time.
+    async fn request_report(&self) -> Option<NodeReport> {
+        let (sender, receiver) = oneshot::channel();
+        self.report_requests.try_send(ReportRequest(sender)).ok()?;
+        timeout(REPORT_TIMEOUT, receiver).await.ok()?.ok()
     }
 
-    fn has_begun(&self) -> bool {
-        self.known.borrow().is_some()
+    fn has_started(&self) -> bool {
+        self.node_status.borrow().is_some()
     }
 
-    /// Serves a connection, beside all others.
-    fn take_on(self: &Rc<Self>, stream: TcpStream) {
-        let serve = |number| {
-            let port = Rc::clone(self);
+    /// Serves a connection in its own task.
+    fn spawn_connection(self: &Rc<Self>, stream: TcpStream) {
+        let serve = |id| {
+            let server = Rc::clone(self);
             let task = spawn_local(async move {
-                let _ = timeout(CONNECTION_TIME, port.serve(number, stream)).await;
-                port.visitors.borrow_mut().all.remove(&number);
+                let _ = timeout(CONNECTION_TIMEOUT, server.serve(id, stream)).await;
+                server.connections.borrow_mut().all.remove(&id);
             });
             task.abort_handle()
         };
-        let too_many = self.visitors.borrow_mut().add(serve);
-        if let Some(other) = too_many {
+        let evicted = self.connections.borrow_mut().add(serve);
+        if let Some(other) = evicted {
             other.abort();
         }
     }
 
-    /// Answers one request; a further one needs a connection of its own.
-    async fn serve(&self, number: u64, stream: TcpStream) {
-        let answer = service_fn(|request| async move {
-            self.visitors.borrow_mut().answer(number, true);
-            let answer = self.answer(&request).await;
-            self.visitors.borrow_mut().answer(number, false);
-            Ok::<_, Infallible>(answer)
+    /// Serves a single request. Keep-alive is disabled.
+    async fn serve(&self, id: u64, stream: TcpStream) {
+        let handle_request = service_fn(|request| async move {
+            self.connections.borrow_mut().set_handling_request(id, true);
+            let response = self.handle_request(&request).await;
+            self.connections.borrow_mut().set_handling_request(id, false);
+            Ok::<_, Infallible>(response)
         });
         let mut http = http1::Builder::new();
-        // An error is the other end's, who has gone or speaks something else.
-        let _ = http.keep_alive(false).serve_connection(TokioIo::new(stream), answer).await;
+        // Ignore errors. They mean that the client disconnected or sent invalid HTTP.
+        let _ = http.keep_alive(false).serve_connection(TokioIo::new(stream), handle_request).await;
     }
 
-    async fn answer(&self, request: &Request<Incoming>) -> Response<String> {
+    async fn handle_request(&self, request: &Request<Incoming>) -> Response<String> {
         if ![Method::GET, Method::HEAD].contains(request.method()) {
-            let mut refused = said(StatusCode::METHOD_NOT_ALLOWED, "there is only GET and HEAD");
-            refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
-            return refused;
+            let mut rejection = text_response(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "method not allowed: use GET or HEAD",
+            );
+            rejection.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+            return rejection;
         }
         let outcome = match request.uri().path() {
             "/metrics" => return self.metrics(format_for(request)).await,
             "/healthz" => self.health().await,
             "/readyz" => self.readiness().await,
             _ => {
-                let text = "there are /metrics, /healthz and /readyz";
-                return said(StatusCode::NOT_FOUND, text);
+                let text = "not found: the endpoints are /metrics, /healthz and /readyz";
+                return text_response(StatusCode::NOT_FOUND, text);
             }
         };
         match outcome {
-            Ok(text) => said(StatusCode::OK, text),
-            Err(why) => said(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()),
+            Ok(text) => text_response(StatusCode::OK, text),
+            Err(reason) => text_response(StatusCode::SERVICE_UNAVAILABLE, &reason.to_string()),
         }
     }
 
-    async fn metrics(&self, format: Format) -> Response<String> {
-        let report = self.hear().await;
-        let mut families = Families::default();
+    async fn metrics(&self, format: ExpositionFormat) -> Response<String> {
+        let report = self.request_report().await;
+        let mut families = MetricFamilies::default();
         let up = f64::from(u8::from(report.is_some()));
-        families.gauge("redis_up", "Whether the server answers", up);
+        families.gauge("redis_up", "Whether the event loop responded to this scrape", up);
         if let Some(report) = &report {
             metrics::redis::add(&mut families, &report.info);
             metrics::raft::add_report(&mut families, report);
         }
-        let known = self.known.borrow().clone();
-        if let Some((node, status)) = known {
+        let node_status = self.node_status.borrow().clone();
+        if let Some((node, status)) = node_status {
             metrics::raft::add_status(&mut families, node, &status, &SystemClock);
         }
-        let form = match format {
-            Format::Prometheus => PROMETHEUS,
-            Format::OpenMetrics => OPEN_METRICS,
+        let content_type = match format {
+            ExpositionFormat::Prometheus => PROMETHEUS,
+            ExpositionFormat::OpenMetrics => OPEN_METRICS,
         };
-        response(StatusCode::OK, form, families.write(format))
+        response(StatusCode::OK, content_type, families.write(format))
     }
 
-    /// Whether the process does its work. One that still reads its data does, however long that takes: to end it would not help.
+    /// The liveness check. A node that is still loading its data counts as live no matter how long
+    /// that takes, because restarting it would not help.
     async fn health(&self) -> Result<&'static str, NotReady> {
-        if !self.has_begun() {
+        if !self.has_started() {
             return Ok("ok: starting");
         }
-        self.hear().await.map(|_| "ok").ok_or(NotReady::Busy)
+        self.request_report().await.map(|_| "ok").ok_or(NotReady::Busy)
     }
 
     async fn readiness(&self) -> Result<&'static str, NotReady> {
-        if !self.has_begun() {
+        if !self.has_started() {
             return Err(NotReady::Starting);
         }
-        self.hear().await.ok_or(NotReady::Busy)?.ready.map(|()| "ok")
+        self.request_report().await.ok_or(NotReady::Busy)?.ready.map(|()| "ok")
     }
 }
 
@@ -264,7 +278,8 @@ impl Port {
 enum NotReady {
     #[error("this node is reading its data directory")]
     Starting,
-    #[error("the event loop has not answered for {} s: a long command or script runs, or the node hangs", PATIENCE.as_secs())]
+    #[error("the event loop has not responded for {} s: a long command or script is running, or the \
+         node is hung", REPORT_TIMEOUT.as_secs())]
     Busy,
     #[error("this node is shutting down")]
     ShuttingDown,
@@ -274,37 +289,35 @@ enum NotReady {
         "the state of this node differs from another voter's, and more voters must report to decide which is right"
     )]
     Disputed,
-    /// The Raft driver says what it waits for.
+    /// The Raft driver is waiting, for the given reason.
     #[error("{0}")]
     Waiting(String),
-    #[error(
-        "nobody leads: no majority of the nodes can be reached, or they are about to elect one"
-    )]
+    #[error("no leader: a majority of the nodes is unreachable, or an election is in progress")]
     NoLeader,
-    #[error("this node is reading its data, or joining its cluster")]
+    #[error("this node is loading its data or joining its cluster")]
     Joining,
-    #[error("this node is far behind, and takes on the state of another one")]
+    #[error("this node is far behind and is installing a snapshot from another node")]
     Restoring,
 }
 
-/// The format that a request asks for.
-fn format_for(request: &Request<Incoming>) -> Format {
-    let asked = request.headers().get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    let is_open = asked
+/// Selects the format from the request's `Accept` header.
+fn format_for(request: &Request<Incoming>) -> ExpositionFormat {
+    let accepted = request.headers().get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let wants_open_metrics = accepted
         .flat_map(|value| value.split(','))
         .any(|kind| kind.trim_start().starts_with("application/openmetrics-text"));
-    if is_open { Format::OpenMetrics } else { Format::Prometheus }
+    if wants_open_metrics { ExpositionFormat::OpenMetrics } else { ExpositionFormat::Prometheus }
 }
 
-/// A response with one line of text.
-fn said(status: StatusCode, text: &str) -> Response<String> {
+/// Builds a response with one line of text.
+fn text_response(status: StatusCode, text: &str) -> Response<String> {
     response(status, TEXT, format!("{text}\n"))
 }
 
-fn response(status: StatusCode, form: &'static str, text: String) -> Response<String> {
+fn response(status: StatusCode, content_type: &'static str, text: String) -> Response<String> {
     let mut response = Response::new(text);
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(form));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
@@ -313,23 +326,26 @@ fn response(status: StatusCode, form: &'static str, text: String) -> Response<St
 mod tests {
     use super::*;
 
-    /// However many connect and say nothing, there is room for one more; and whoever is being answered stays.
     #[test]
-    fn who_says_nothing_makes_room() {
-        let mut visitors = Visitors::default();
+    fn idle_connections_are_evicted_first() {
+        let mut connections = HttpConnections::default();
         for number in 0..CONNECTIONS_MAX as u64 {
-            assert_eq!(visitors.add(|number| number), None, "{number}");
+            assert_eq!(connections.add(|number| number), None, "{number}");
         }
-        visitors.answer(0, true);
-        assert_eq!(visitors.add(|number| number), Some(1));
-        assert_eq!(visitors.add(|number| number), Some(2));
-        visitors.answer(0, false);
-        assert_eq!(visitors.add(|number| number), Some(0), "it does not take its answer");
-        (0..2000).for_each(|number| visitors.answer(number, true));
+        connections.set_handling_request(0, true);
+        assert_eq!(connections.add(|number| number), Some(1));
+        assert_eq!(connections.add(|number| number), Some(2));
+        connections.set_handling_request(0, false);
         assert_eq!(
-            visitors.add(|number| number),
+            connections.add(|number| number),
+            Some(0),
+            "a client that does not read its response is evicted"
+        );
+        (0..2000).for_each(|number| connections.set_handling_request(number, true));
+        assert_eq!(
+            connections.add(|number| number),
             Some(3 + CONNECTIONS_MAX as u64),
-            "it has not asked"
+            "a client that has sent no request is evicted"
         );
     }
 }

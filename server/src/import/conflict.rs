@@ -1,6 +1,8 @@
-//! What a node that already has data does about Redis's files in its directory. A `dump.rdb` that it does not know may be a backup that
-//! somebody has put back, and a changed append-only file shows that a Redis has run there since. Then there are two histories, and only the
-//! operator knows which one counts, so the node does not start until it is told.
+//! Handles Redis files in the directory of a node that already has data.
+//!
+//! An unrecognized `dump.rdb` may be a restored backup, and a modified append-only file means that
+//! Redis has run in the directory since this node last did. In either case there are two
+//! conflicting histories, so the node refuses to start until the operator chooses one.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -8,105 +10,113 @@ use std::path::{Path, PathBuf};
 use steadfast_replication::storage::Origin;
 
 use super::FirstStartError;
-use super::first_start::{is_one_of_several, own_files};
-use crate::config::{Config, Import};
-use crate::os::logging::date;
+use super::first_start::{is_cluster_member, node_files};
+use crate::config::{Config, ImportMode};
+use crate::os::logging::format_date;
 use crate::redis_format::{
-    FileStatus, Files, FilesError, KnownFiles, Names, is_from_save, written_at,
+    FileStatus, FilesError, KnownFiles, RedisFileNames, RedisFiles, is_from_save, written_at,
 };
 
-/// The files that are to replace this node's data, if the operator has asked for that. Otherwise records the present files as known.
+/// If the operator asked to replace this node's data, returns the Redis files to import. Otherwise,
+/// records the existing Redis files as known.
 ///
 /// # Errors
-/// There is a file that may hold other data, and the operator has not said which data count.
-pub(super) fn replacement(
+/// Fails if a Redis file may hold conflicting data and the operator has not chosen which data to
+/// keep.
+pub(super) fn replacement_files(
     config: &Config,
     origin: Origin,
     known: &mut KnownFiles,
-) -> Result<Option<Files>, FirstStartError> {
+) -> Result<Option<RedisFiles>, FirstStartError> {
     let names = config.file_names();
     let rdb = Some(known.dir().join(&names.rdb)).filter(|path| path.is_file());
     let status = known.rdb_status(&names.rdb);
     let is_unknown = matches!(status, None | Some(FileStatus::Replaced));
-    // `tar` reads the file and the list at different times, and saves may come between them.
+    // In a copied directory, the RDB file may not match the list of known files. `tar` reads the
+    // two at different times, and a save may happen in between.
     let may_be_archived = |path: &PathBuf| {
         origin != Origin::Original && (status.is_some() || File::open(path).is_ok_and(is_from_save))
     };
     let foreign = rdb.as_ref().filter(|path| is_unknown && !may_be_archived(path));
     let conflict =
-        foreign.map(|path| foreign_rdb(path)).or_else(|| newer_append_only(config, known));
-    if config.import_redis == Import::Newer && !is_one_of_several(config) && conflict.is_some() {
-        return Ok(not_imported(&names, known)?);
+        foreign.map(|path| describe_foreign_rdb(path)).or_else(|| newer_append_only(config, known));
+    if config.import_redis == ImportMode::Newer && !is_cluster_member(config) && conflict.is_some()
+    {
+        return Ok(unimported_files(&names, known)?);
     }
     match (&conflict, &rdb) {
-        (Some(conflict), _) if config.import_redis == Import::No => {
-            tracing::warn!(
-                "this node goes on with its own data (--import-redis no), although {conflict}"
-            );
+        (Some(conflict), _) if config.import_redis == ImportMode::No => {
+            tracing::warn!("this node keeps its own data (--import-redis no), although {conflict}");
         }
-        (Some(conflict), _) => return Err(refusal(config, conflict)),
+        (Some(conflict), _) => return Err(conflict_error(config, conflict)),
         (None, Some(path))
             if is_unknown
                 || status == Some(FileStatus::Skipped)
-                || config.import_redis == Import::Newer =>
+                || config.import_redis == ImportMode::Newer =>
         {
-            tracing::warn!("{}", not_loaded(path));
+            tracing::warn!("{}", not_loaded_message(path));
         }
-        (None, Some(path)) => tracing::info!("{}", not_loaded(path)),
+        (None, Some(path)) => tracing::info!("{}", not_loaded_message(path)),
         (None, None) => {}
     }
     record_skipped(config, known);
     Ok(None)
 }
 
-fn foreign_rdb(path: &Path) -> String {
+fn describe_foreign_rdb(path: &Path) -> String {
     format!(
-        "{} (of {}) is not the last RDB file that this node wrote or imported. It may be a backup that was put there, or a Redis may have \
-         run in this directory",
+        "{} (written at {}) is not the last RDB file that this node wrote or imported. It may be \
+         a restored backup, or Redis may have run in this directory",
         path.display(),
-        date(Files::rdb(path).written_at())
+        format_date(RedisFiles::rdb(path).written_at())
     )
 }
 
-/// Describes an unknown append-only file that was written after this node's files, if there is one. Other members have the newest data.
+/// Describes an unknown append-only file that is newer than this node's files, if there is one. A
+/// cluster member skips this check, because the other members have the latest data.
 fn newer_append_only(config: &Config, known: &KnownFiles) -> Option<String> {
     let files = known.append_only_files(&config.file_names());
     let unknown =
-        files.into_iter().filter(|(_, status)| status.is_none() && !is_one_of_several(config));
+        files.into_iter().filter(|(_, status)| status.is_none() && !is_cluster_member(config));
     let (at, path) = unknown.map(|(path, _)| (written_at(&path), path)).max()?;
-    let own = own_files(known.dir()).map(|path| written_at(&path)).max().unwrap_or(0);
-    (at > own).then(|| {
+    let node_written_at = node_files(known.dir()).map(|path| written_at(&path)).max().unwrap_or(0);
+    (at > node_written_at).then(|| {
         format!(
-            "a Redis has run in this directory: {} was written at {}, and this node wrote last at {}",
+            "Redis has run in this directory: {} was written at {}, and this node last wrote at {}",
             path.display(),
-            date(at),
-            date(own)
+            format_date(at),
+            format_date(node_written_at)
         )
     })
 }
 
-fn refusal(config: &Config, conflict: &str) -> FirstStartError {
-    let advice = if is_one_of_several(config) {
-        "A member of a cluster can't load the file by itself. Move the file out of the directory and start the node. To bring the file's \
-         data into the cluster, then run `steadfast restore FILE --empty-first --host NODE`. Or start once with --import-redis no to leave \
-         the file where it is"
+fn conflict_error(config: &Config, conflict: &str) -> FirstStartError {
+    let advice = if is_cluster_member(config) {
+        "A cluster member cannot load the file by itself. Move the file out of the directory and \
+         start the node. To load the file's data into the cluster, then run `steadfast restore \
+         FILE --empty-first --host NODE`. Alternatively, start once with --import-redis no to \
+         ignore the file"
     } else {
-        "Say once which data count: with --import-redis newer the file's data replace this node's, which are deleted; with --import-redis \
-         no this node goes on with its own"
+        "Choose which data to keep: start once with --import-redis newer to delete this node's \
+         data and load the file, or with --import-redis no to keep this node's data"
     };
     FirstStartError::Conflict { conflict: conflict.to_owned(), advice }
 }
 
-fn not_loaded(path: &Path) -> String {
+fn not_loaded_message(path: &Path) -> String {
     let path = path.display();
     format!(
-        "{path} is not loaded, because this node's data come from its log. To replace them with that file's, run `steadfast restore {path} \
-         --empty-first`"
+        "{path} is not loaded, because this node loads its data from its log. To replace the data \
+         with that file, run `steadfast restore {path} --empty-first`"
     )
 }
 
-/// The files to import: the RDB file or the append-only file, whichever this node has not imported yet, or else the newer one.
-pub(super) fn not_imported(names: &Names, known: &KnownFiles) -> Result<Option<Files>, FilesError> {
+/// Returns the RDB file or the append-only files, whichever this node has not imported yet. If both
+/// or neither have been imported, returns the newer of the two.
+pub(super) fn unimported_files(
+    names: &RedisFileNames,
+    known: &KnownFiles,
+) -> Result<Option<RedisFiles>, FilesError> {
     let rdb = known.dir().join(&names.rdb);
     let is_imported =
         matches!(known.rdb_status(&names.rdb), Some(FileStatus::Saved | FileStatus::Imported));
@@ -114,13 +124,14 @@ pub(super) fn not_imported(names: &Names, known: &KnownFiles) -> Result<Option<F
         matches!(status, None | Some(FileStatus::Pending))
     };
     match (rdb.is_file() && !is_imported, known.append_only_files(names).iter().any(is_new)) {
-        (true, false) => Ok(Some(Files::rdb(&rdb))),
-        (false, true) => Files::append_only(known.dir(), names),
-        _ => Files::within(known.dir(), names),
+        (true, false) => Ok(Some(RedisFiles::rdb(&rdb))),
+        (false, true) => RedisFiles::append_only(known.dir(), names),
+        _ => RedisFiles::find_in(known.dir(), names),
     }
 }
 
-/// Records that the node goes on without the files that it does not know. If that fails, the next start only asks again.
+/// Records all unknown Redis files as skipped. A failure is harmless, because the check is repeated
+/// at the next startup.
 pub(super) fn record_skipped(config: &Config, known: &mut KnownFiles) {
     let recorded = known.record_present(&config.file_names(), |status| match status {
         Some(FileStatus::Pending) => FileStatus::Imported,
@@ -129,16 +140,17 @@ pub(super) fn record_skipped(config: &Config, known: &mut KnownFiles) {
     });
     if let Err(error) = recorded {
         tracing::warn!(
-            "cannot record which RDB files {} holds: {error}. The next start tries again",
+            "failed to record the RDB files in {}: {error}. This is retried at the next start",
             config.dir
         );
     }
 }
 
-/// The RDB file that a node without persistence loads, as Redis would. Logs which files it does not read.
-pub(super) fn loaded_into_memory(config: &Config, known: &KnownFiles) -> Option<Files> {
+/// Returns the RDB file that a node without persistence loads, as Redis would. Logs the files that
+/// are ignored.
+pub(super) fn rdb_to_load_in_memory(config: &Config, known: &KnownFiles) -> Option<RedisFiles> {
     let names = config.file_names();
-    let has_log = own_files(known.dir()).next().is_some();
+    let has_log = node_files(known.dir()).next().is_some();
     if has_log {
         tracing::warn!(
             "{} holds the log of a durable node. It is neither read nor changed; a start with --appendonly yes uses it again",
@@ -152,7 +164,7 @@ pub(super) fn loaded_into_memory(config: &Config, known: &KnownFiles) -> Option<
         );
     }
     let path = Some(known.dir().join(&names.rdb)).filter(|path| path.is_file())?;
-    if config.import_redis == Import::No {
+    if config.import_redis == ImportMode::No {
         tracing::warn!("{} is not loaded (--import-redis no)", path.display());
         return None;
     }
@@ -162,11 +174,12 @@ pub(super) fn loaded_into_memory(config: &Config, known: &KnownFiles) -> Option<
             path.display()
         );
     }
-    Some(Files::rdb(&path))
+    Some(RedisFiles::rdb(&path))
 }
 
-/// Warns if Redis, whose default `dir` is the working directory, would load an RDB file that this node does not look at.
-pub fn warn_of_dump_in_working_directory(config: &Config) {
+/// Warns if the working directory contains an RDB file that this node ignores. Redis would load the
+/// file, because its `dir` defaults to the working directory.
+pub fn warn_about_dump_in_working_directory(config: &Config) {
     let name = config.persistence.rdb_name();
     let default_dir = std::path::absolute(Config::default().dir);
     if default_dir.is_ok_and(|dir| dir == Path::new(&config.dir)) && Path::new(name).is_file() {

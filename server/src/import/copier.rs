@@ -1,5 +1,6 @@
-//! Writes what was read into a node: values by RESTORE, commands as they are. What there is not here is left out and counted, before it is
-//! sent: inside a transaction it would take the others along.
+//! Writes imported data to a node. Values are sent with RESTORE, and commands are forwarded as they
+//! are. Unsupported items are counted but never sent, because inside a transaction they would abort
+//! the other commands.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,41 +11,41 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
 use super::ImportError;
-use super::expiry::{PAYLOAD_BYTES_MAX, PUT_OFF_MS, put_off, put_off_in};
-use super::feed::Step;
-use super::metadata::Shared;
-use super::report::Tally;
-use super::target::{Target, shortened};
+use super::expiry::{PAYLOAD_BYTES_MAX, POSTPONE_MS, postpone_in_command, postpone_in_payload};
+use super::feed::ImportStep;
+use super::metadata::BackupMetadata;
+use super::report::ImportStats;
+use super::target::{Target, display_key};
 use crate::commands::find;
-use crate::redis_format::{Entry, Item, Kind, Usage, convert_payload};
+use crate::redis_format::{KeyUsage, RdbEntry, RdbItem, RdbValueKind, convert_payload};
 
-const ASK_AGAIN: Duration = Duration::from_millis(20);
-/// What a node says that has no password.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// Part of the error that AUTH returns on a node without a password.
 const NO_PASSWORD: &str = "without any password configured";
-/// What WAITAOF says on a node without persistence.
+/// Part of the error that WAITAOF returns on a node without persistence.
 const NO_PERSISTENCE: &str = "appendonly is disabled";
-/// Keys that are asked for at once when deadlines are put back.
-const KEYS_AT_ONCE: &[u8] = b"1000";
+/// Page size of the scans that restore expiry times.
+const SCAN_COUNT: &[u8] = b"1000";
 
-/// What becomes of what a node holds before anything is written.
+/// What to do with any data that is already on the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Before {
-    /// Nothing may be there.
+pub enum ExistingData {
+    /// Fail if the target has any keys.
     MustBeEmpty,
-    /// It goes.
-    Emptied,
-    /// It stays, but for keys that come again.
-    Kept,
+    /// Delete the existing data.
+    Flush,
+    /// Keep the existing data. Imported keys overwrite keys of the same name.
+    Keep,
 }
 
-/// What becomes of deadlines until the last command has come.
+/// How expiry times are handled until the last command has been replayed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Deadlines {
-    /// No commands come.
-    Stay,
-    PutOff,
-    /// Some are of fields of hashes.
-    PutOffInHashes,
+enum ExpiryMode {
+    /// The source has no commands to replay, so expiry times are left unchanged.
+    Unchanged,
+    Postponed,
+    /// Expiry times are postponed, including some on hash fields.
+    PostponedWithFields,
 }
 
 /// Writes imported keys and commands to a node, and counts the data that it has to omit.
@@ -52,15 +53,15 @@ pub struct Copier<S> {
     /// The connection to the node.
     pub target: Target<S>,
     /// Counts of the imported and the omitted data.
-    pub tally: Tally,
-    /// What a backup holds beside keys, if that is wanted.
-    pub shared: Option<Shared>,
-    deadlines: Deadlines,
-    /// The databases that are flushed as soon as there is something to take the place of their keys.
+    pub stats: ImportStats,
+    /// The settings and users of a backup, or `None` if they are not restored.
+    pub metadata: Option<BackupMetadata>,
+    expiry_mode: ExpiryMode,
+    /// The databases to flush. Flushing is deferred until the first imported data arrives.
     to_flush: Vec<u64>,
-    /// Keys that the node had evicted before.
+    /// The target's count of evicted keys before the import.
     evicted: u64,
-    /// The database that the source has selected, and the one that the target has.
+    /// The database selected in the source. `selected` is the one selected on the target.
     db: u64,
     selected: u64,
     /// The number of databases that the target has.
@@ -69,13 +70,18 @@ pub struct Copier<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite> Copier<S> {
-    /// Writes to the node behind `stream`. With `puts_off`, expiry times are postponed until `finish`.
-    pub fn new(stream: S, puts_off: bool) -> Self {
+    /// Creates a copier that writes to the node at the other end of `stream`. If `postpones_expiry`
+    /// is set, expiry times are postponed until `finish`.
+    pub fn new(stream: S, postpones_expiry: bool) -> Self {
         Self {
             target: Target::new(stream),
-            tally: Tally::default(),
-            shared: None,
-            deadlines: if puts_off { Deadlines::PutOff } else { Deadlines::Stay },
+            stats: ImportStats::default(),
+            metadata: None,
+            expiry_mode: if postpones_expiry {
+                ExpiryMode::Postponed
+            } else {
+                ExpiryMode::Unchanged
+            },
             to_flush: Vec::new(),
             evicted: 0,
             db: 0,
@@ -85,97 +91,101 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         }
     }
 
-    async fn ask(&mut self, words: &[&[u8]]) -> Result<Reply<'static>, ImportError> {
-        let mut replies = self.target.ask(&[words.to_vec()], &mut self.tally).await?;
-        Ok(replies.pop().expect("the target has waited for one reply to each command"))
+    async fn query(&mut self, args: &[&[u8]]) -> Result<Reply<'static>, ImportError> {
+        let mut replies = self.target.query(&[args.to_vec()], &mut self.stats).await?;
+        Ok(replies.pop().expect("the target returns one reply per command"))
     }
 
-    /// The same where only one answer is right.
-    async fn ask_ok(&mut self, words: &[&[u8]]) -> Result<(), ImportError> {
-        match self.ask(words).await? {
+    /// Sends a command and fails if the reply is an error.
+    async fn query_ok(&mut self, args: &[&[u8]]) -> Result<(), ImportError> {
+        match self.query(args).await? {
             Reply::Error(error) => Err(ImportError::Refused {
-                command: words[0].escape_ascii().to_string(),
+                command: args[0].escape_ascii().to_string(),
                 error: String::from_utf8_lossy(error.text()).into_owned(),
             }),
             _ => Ok(()),
         }
     }
 
-    /// Waits until the node serves: it may have just been started.
-    pub async fn wait_for_service(&mut self) -> Result<(), ImportError> {
-        while let Reply::Error(error) = self.ask(&[b"PING"]).await?
+    /// Waits until the node has finished loading, in case it has only just started.
+    pub async fn wait_until_serving(&mut self) -> Result<(), ImportError> {
+        while let Reply::Error(error) = self.query(&[b"PING"]).await?
             && error.text().starts_with(b"LOADING")
         {
-            sleep(ASK_AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
         Ok(())
     }
 
-    /// Says who writes. A node without a password takes any, which may stand in the environment for others.
+    /// Logs in to the target. Succeeds if the node has no password, because the password may come
+    /// from an environment variable that is meant for other nodes.
     pub async fn authenticate(&mut self, user: &str, password: &str) -> Result<(), ImportError> {
         loop {
-            let done = match user {
-                "" => self.ask_ok(&[b"AUTH", password.as_bytes()]).await,
-                user => self.ask_ok(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await,
+            let result = match user {
+                "" => self.query_ok(&[b"AUTH", password.as_bytes()]).await,
+                user => self.query_ok(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await,
             };
-            match done {
+            match result {
                 Err(ImportError::Refused { error, .. }) if error.starts_with("LOADING") => {
-                    sleep(ASK_AGAIN).await;
+                    sleep(RETRY_DELAY).await;
                 }
                 Err(ImportError::Refused { error, .. }) if error.contains(NO_PASSWORD) => {
                     return Ok(());
                 }
-                done => return done,
+                result => return result,
             }
         }
     }
 
-    /// Whether the user `default` has a password on the target. It is assumed to have one if the target does not say.
+    /// Returns whether the `default` user has a password on the target. Returns `true` if the
+    /// target rejects the query.
     pub async fn has_default_password(&mut self) -> Result<bool, ImportError> {
-        let Reply::Array(fields) = self.ask(&[b"ACL", b"GETUSER", b"default"]).await? else {
+        let Reply::Array(fields) = self.query(&[b"ACL", b"GETUSER", b"default"]).await? else {
             return Ok(true);
         };
         let none = [Reply::bulk_owned("passwords"), Reply::Array(Vec::new())];
         Ok(!fields.as_chunks::<2>().0.contains(&none))
     }
 
-    /// Sees to it that what is written meets what was expected.
-    pub async fn begin(&mut self, before: Before) -> Result<(), ImportError> {
+    /// Inspects the target before the import, and checks its existing data against the given
+    /// policy.
+    pub async fn begin(&mut self, existing: ExistingData) -> Result<(), ImportError> {
         self.evicted = self.evicted_keys().await?;
         self.databases = self.count_databases().await?;
-        if before == Before::Kept {
+        if existing == ExistingData::Keep {
             return Ok(());
         }
         let mut keys = 0;
         for db in 0..self.databases {
-            let size = self.size_of(db).await?;
+            let size = self.count_keys(db).await?;
             keys += size;
             if size > 0 {
                 self.to_flush.push(db);
             }
         }
-        if keys > 0 && before == Before::MustBeEmpty {
+        if keys > 0 && existing == ExistingData::MustBeEmpty {
             return Err(ImportError::NotEmpty(keys));
         }
         Ok(())
     }
 
-    async fn empty(&mut self) -> Result<(), ImportError> {
+    async fn flush_existing_data(&mut self) -> Result<(), ImportError> {
         if !self.to_flush.is_empty() {
-            // With `save` rules, FLUSHALL would overwrite the node's dump.rdb, which may be the file that is being restored.
+            // With `save` rules, FLUSHALL would overwrite the node's dump.rdb, which may be the
+            // file that is being restored.
             for db in std::mem::take(&mut self.to_flush) {
-                self.ask_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
+                self.query_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
                 self.selected = db;
-                self.ask_ok(&[b"FLUSHDB"]).await?;
+                self.query_ok(&[b"FLUSHDB"]).await?;
             }
-            self.ask_ok(&[b"FUNCTION", b"FLUSH"]).await?;
-            self.tally.has_emptied = true;
+            self.query_ok(&[b"FUNCTION", b"FLUSH"]).await?;
+            self.stats.has_flushed = true;
         }
         Ok(())
     }
 
     async fn evicted_keys(&mut self) -> Result<u64, ImportError> {
-        let (Reply::Bulk(text) | Reply::Verbatim(text)) = self.ask(&[b"INFO", b"stats"]).await?
+        let (Reply::Bulk(text) | Reply::Verbatim(text)) = self.query(&[b"INFO", b"stats"]).await?
         else {
             return Err(ImportError::NoEvictionCount);
         };
@@ -184,341 +194,360 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         number.and_then(|number| number.parse().ok()).ok_or(ImportError::NoEvictionCount)
     }
 
-    /// Sees what the node has evicted meanwhile. Where commands come, that ends all: the next one makes the key anew, with a part of what
-    /// it held, and nobody could tell.
-    pub async fn look_at_evictions(&mut self) -> Result<(), ImportError> {
+    /// Updates the count of keys that the target has evicted during the import.
+    ///
+    /// An eviction is an error if commands are being replayed: a later command could recreate the
+    /// key with only part of its contents, and the loss would go unnoticed.
+    pub async fn check_evictions(&mut self) -> Result<(), ImportError> {
         if self.in_multi {
-            return Ok(()); // the question would be a part of the transaction
+            return Ok(()); // the query would become part of the transaction
         }
         let evicted = self.evicted_keys().await?.saturating_sub(self.evicted);
-        self.tally.evicted = evicted;
-        if evicted == 0 || !self.puts_off() {
+        self.stats.evicted = evicted;
+        if evicted == 0 || !self.postpones_expiry() {
             return Ok(());
         }
         Err(ImportError::Evicted(evicted))
     }
 
-    /// Finds the target's number of databases by a binary search with SELECT, because the user may not be allowed to run CONFIG GET.
+    /// Finds the target's number of databases by a binary search with SELECT, because the user may
+    /// not be allowed to run CONFIG GET.
     async fn count_databases(&mut self) -> Result<u64, ImportError> {
         let (mut present, mut absent) = (0, DATABASES_MAX as u64);
         while absent - present > 1 {
             let db = u64::midpoint(present, absent);
-            match self.ask_ok(&[b"SELECT", db.to_string().as_bytes()]).await {
+            match self.query_ok(&[b"SELECT", db.to_string().as_bytes()]).await {
                 Ok(()) => present = db,
                 Err(ImportError::Refused { error, .. })
                     if error.contains("DB index is out of range") =>
                 {
                     absent = db;
                 }
-                Err(why) => return Err(why),
+                Err(error) => return Err(error),
             }
         }
-        self.ask_ok(&[b"SELECT", self.selected.to_string().as_bytes()]).await?;
+        self.query_ok(&[b"SELECT", self.selected.to_string().as_bytes()]).await?;
         Ok(absent)
     }
 
-    /// Gives the target at least as many databases as a backup had, before its keys arrive.
+    /// Raises the target's `databases` setting to match the backup. This must happen before any
+    /// keys are sent.
     async fn raise_databases(&mut self, count: &[u8]) -> Result<(), ImportError> {
         if parse_int(count).is_some_and(|count| count > self.databases as i64) {
-            self.ask_ok(&[b"CONFIG", b"SET", b"databases", count]).await?;
+            self.query_ok(&[b"CONFIG", b"SET", b"databases", count]).await?;
             self.databases = self.count_databases().await?;
         }
         Ok(())
     }
 
-    fn beyond_databases(&self, what: &str) -> String {
-        format!("{what} beyond database {} (raise the setting `databases`)", self.databases - 1)
+    fn beyond_databases(&self, description: &str) -> String {
+        format!(
+            "{description} beyond database {} (raise the setting `databases`)",
+            self.databases - 1
+        )
     }
 
-    async fn size_of(&mut self, db: u64) -> Result<i64, ImportError> {
-        self.ask_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
+    async fn count_keys(&mut self, db: u64) -> Result<i64, ImportError> {
+        self.query_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
         self.selected = db;
-        match self.ask(&[b"DBSIZE"]).await? {
+        match self.query(&[b"DBSIZE"]).await? {
             Reply::Int(keys) => Ok(keys),
             other => Err(ImportError::NoKeyCount(format!("{other:?}"))),
         }
     }
 
-    /// Does one thing.
-    pub async fn take(&mut self, step: Step) -> Result<(), ImportError> {
-        self.empty().await?;
+    /// Applies one step to the target.
+    pub async fn apply_step(&mut self, step: ImportStep) -> Result<(), ImportError> {
+        self.flush_existing_data().await?;
         match step {
-            Step::Item(Item::Key(entry)) => self.restore(entry).await,
-            Step::Item(Item::Foreign { db, key, kind }) => {
-                let what = match kind {
-                    Kind::Known => return Ok(()),
-                    Kind::Module(name) => format!("values of the module type {name}"),
-                    Kind::Array => "values of the type array".to_owned(),
+            ImportStep::Item(RdbItem::Key(entry)) => self.restore(entry).await,
+            ImportStep::Item(RdbItem::Unsupported { db, key, kind }) => {
+                let description = match kind {
+                    RdbValueKind::Supported => return Ok(()),
+                    RdbValueKind::Module(name) => format!("values of the module type {name}"),
+                    RdbValueKind::Array => "values of the type array".to_owned(),
                 };
-                self.tally.leave_out(what, &format!("{} in database {db}", shortened(&key)));
+                self.stats.record_omitted(
+                    description,
+                    &format!("{} in database {db}", display_key(&key)),
+                );
                 Ok(())
             }
-            Step::Item(Item::Library(text)) => {
-                self.tally.libraries += 1;
-                let words: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", &text];
-                self.target.send(&words, &mut self.tally).await
+            ImportStep::Item(RdbItem::Library(text)) => {
+                self.stats.libraries += 1;
+                let args: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", &text];
+                self.target.send(&args, &mut self.stats).await
             }
-            Step::Item(Item::Skipped(what)) => {
-                self.tally.skipped.insert(what);
+            ImportStep::Item(RdbItem::Skipped(description)) => {
+                self.stats.skipped.insert(description);
                 Ok(())
             }
-            Step::Item(Item::FencingToken(token)) => {
-                self.target.send(&[b"FENCEFLOOR", &token], &mut self.tally).await
+            ImportStep::Item(RdbItem::FencingToken(token)) => {
+                self.target.send(&[b"FENCEFLOOR", &token], &mut self.stats).await
             }
-            Step::Item(Item::Setting(text)) => {
-                let Some(shared) = &mut self.shared else {
-                    self.tally.left_alone += 1;
+            ImportStep::Item(RdbItem::Setting(text)) => {
+                let Some(metadata) = &mut self.metadata else {
+                    self.stats.ignored_metadata += 1;
                     return Ok(());
                 };
                 let Some(space) = text.iter().position(|byte| *byte == b' ') else {
-                    self.tally.leave_out("settings without a value".to_owned(), &shortened(&text));
+                    self.stats
+                        .record_omitted("settings without a value".to_owned(), &display_key(&text));
                     return Ok(());
                 };
                 let (name, value) = (&text[..space], &text[space + 1..]);
                 if name == b"databases" {
                     return self.raise_databases(value).await;
                 }
-                match shared.take_setting(name, value) {
-                    Some(words) => self.target.send(&words, &mut self.tally).await,
+                match metadata.add_setting(name, value) {
+                    Some(args) => self.target.send(&args, &mut self.stats).await,
                     None => Ok(()),
                 }
             }
-            Step::Item(Item::User(line)) => {
-                match &mut self.shared {
-                    Some(shared) => shared.take_user(&line),
-                    None => self.tally.left_alone += 1,
+            ImportStep::Item(RdbItem::User(line)) => {
+                match &mut self.metadata {
+                    Some(metadata) => metadata.add_user(&line),
+                    None => self.stats.ignored_metadata += 1,
                 }
                 Ok(())
             }
-            Step::Command(words, until) => {
-                self.command(words).await?;
-                self.target.reached(until);
+            ImportStep::Command(args, offset) => {
+                self.command(args).await?;
+                self.target.record_sent_offset(offset);
                 Ok(())
             }
-            Step::Copied(from) => {
-                self.target.reached(from);
+            ImportStep::SnapshotEnd(from) => {
+                self.target.record_sent_offset(from);
                 Ok(())
             }
-            Step::Note(_) => Ok(()),
+            ImportStep::Notice(_) => Ok(()),
         }
     }
 
-    fn puts_off(&self) -> bool {
-        self.deadlines != Deadlines::Stay
+    fn postpones_expiry(&self) -> bool {
+        self.expiry_mode != ExpiryMode::Unchanged
     }
 
-    /// Selects a database; false if there is none of that number.
+    /// Selects a database on the target. Returns `false` if it does not exist.
     async fn select(&mut self, db: u64) -> Result<bool, ImportError> {
         if db >= self.databases {
             return Ok(false);
         }
         if self.selected != db {
-            self.target.send(&[b"SELECT", db.to_string().as_bytes()], &mut self.tally).await?;
+            self.target.send(&[b"SELECT", db.to_string().as_bytes()], &mut self.stats).await?;
             self.selected = db;
         }
         Ok(true)
     }
 
-    async fn restore(&mut self, entry: Entry) -> Result<(), ImportError> {
-        let Entry { db, key, expires_at, usage, mut payload } = entry;
-        let named = format!("{} in database {db}", shortened(&key));
+    async fn restore(&mut self, entry: RdbEntry) -> Result<(), ImportError> {
+        let RdbEntry { db, key, expires_at, usage, mut payload } = entry;
+        let example = format!("{} in database {db}", display_key(&key));
         if payload.len() > PAYLOAD_BYTES_MAX {
-            self.tally.leave_out("values of more than 512 MB".to_owned(), &named);
+            self.stats.record_omitted("values larger than 512 MB".to_owned(), &example);
             return Ok(());
         }
         if !self.select(db).await? {
-            self.tally.leave_out(self.beyond_databases("keys"), &named);
+            self.stats.record_omitted(self.beyond_databases("keys"), &example);
             return Ok(());
         }
-        let later = if self.puts_off() { PUT_OFF_MS } else { 0 };
-        if self.puts_off() && put_off_in(&mut payload) {
-            self.deadlines = Deadlines::PutOffInHashes;
+        let delay_ms = if self.postpones_expiry() { POSTPONE_MS } else { 0 };
+        if self.postpones_expiry() && postpone_in_payload(&mut payload) {
+            self.expiry_mode = ExpiryMode::PostponedWithFields;
         }
-        // 0 would stand for none, and is long past.
-        let ends = expires_at.map_or(0, |at| at.saturating_add(later).max(1)).to_string();
-        let mut words: Vec<&[u8]> =
-            vec![b"RESTORE", &key, ends.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
+        // RESTORE treats 0 as "no expiry", so an expiry time of 0 is sent as 1, which is also in
+        // the past.
+        let expiry = expires_at.map_or(0, |at| at.saturating_add(delay_ms).max(1)).to_string();
+        let mut args: Vec<&[u8]> =
+            vec![b"RESTORE", &key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
         let (name, number): (&[u8], _) = match usage {
-            Some(Usage::Idle(seconds)) => (b"IDLETIME", seconds.to_string()),
-            Some(Usage::Frequency(counter)) => (b"FREQ", counter.to_string()),
+            Some(KeyUsage::Idle(seconds)) => (b"IDLETIME", seconds.to_string()),
+            Some(KeyUsage::Frequency(counter)) => (b"FREQ", counter.to_string()),
             None => (b"", String::new()),
         };
         if usage.is_some() {
-            words.extend([name, number.as_bytes()]);
+            args.extend([name, number.as_bytes()]);
         }
-        self.tally.keys += 1;
+        self.stats.keys += 1;
         let has_passed =
             |at| SystemTime::UNIX_EPOCH.elapsed().is_ok_and(|now| now >= Duration::from_millis(at));
-        self.tally.expired_keys += u64::from(expires_at.is_some_and(has_passed));
-        self.target.send(&words, &mut self.tally).await
+        self.stats.expired_keys += u64::from(expires_at.is_some_and(has_passed));
+        self.target.send(&args, &mut self.stats).await
     }
 
-    async fn command(&mut self, mut words: Vec<Vec<u8>>) -> Result<(), ImportError> {
-        let name = words
-            .first()
-            .expect("the reader rejects a command without a name")
-            .to_ascii_uppercase();
+    async fn command(&mut self, mut args: Vec<Vec<u8>>) -> Result<(), ImportError> {
+        let name =
+            args.first().expect("the reader rejects a command without a name").to_ascii_uppercase();
         match &*name {
-            b"REPLCONF" => return Ok(()), // between a primary and its replicas
-            // Now and then while nothing is written: so this node hears from us as well, and does not end the connection (`timeout`).
-            b"PING" => return self.target.send(&[b"PING"], &mut self.tally).await,
+            b"REPLCONF" => return Ok(()), // meaningful only between a primary and its replicas
+            // An idle primary sends PING periodically. Forward it so that the target's idle
+            // `timeout` does not close the connection.
+            b"PING" => return self.target.send(&[b"PING"], &mut self.stats).await,
             b"SELECT" => {
-                let number = words.get(1).and_then(|number| parse_int(number));
+                let number = args.get(1).and_then(|number| parse_int(number));
                 self.db = number.and_then(|db| u64::try_from(db).ok()).unwrap_or(u64::MAX);
                 return Ok(());
             }
             b"MULTI" => self.in_multi = true,
             b"EXEC" => self.in_multi = false,
-            b"RESTORE" | b"RESTORE-ASKING" => convert_argument(words.get_mut(3)),
-            b"FUNCTION" if words.get(1).is_some_and(|it| it.eq_ignore_ascii_case(b"RESTORE")) => {
-                convert_argument(words.get_mut(2));
+            b"RESTORE" | b"RESTORE-ASKING" => convert_argument(args.get_mut(3)),
+            b"FUNCTION" if args.get(1).is_some_and(|it| it.eq_ignore_ascii_case(b"RESTORE")) => {
+                convert_argument(args.get_mut(2));
             }
             _ => {}
         }
-        let shown = String::from_utf8_lossy(&name).into_owned();
-        let argv: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        let example = argv.iter().take(2).map(|word| shortened(word)).collect::<Vec<_>>().join(" ");
+        let command_name = String::from_utf8_lossy(&name).into_owned();
+        let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+        let example = argv.iter().take(2).map(|arg| display_key(arg)).collect::<Vec<_>>().join(" ");
         if let Err(error) = find(&argv) {
             let text = String::from_utf8_lossy(error.text()).into_owned();
-            let why = if text.contains("unknown") { String::new() } else { format!(": {text}") };
-            self.tally.leave_out(format!("{shown} commands{why}"), &example);
+            let detail = if text.contains("unknown") { String::new() } else { format!(": {text}") };
+            self.stats.record_omitted(format!("{command_name} commands{detail}"), &example);
             return Ok(());
         }
         if !self.select(self.db).await? {
-            self.tally.leave_out(self.beyond_databases("commands"), &example);
+            self.stats.record_omitted(self.beyond_databases("commands"), &example);
             return Ok(());
         }
-        if self.puts_off() && put_off(&mut words) {
-            self.deadlines = Deadlines::PutOffInHashes;
+        if self.postpones_expiry() && postpone_in_command(&mut args) {
+            self.expiry_mode = ExpiryMode::PostponedWithFields;
         }
-        self.tally.commands += 1;
-        self.send_words(&words).await
+        self.stats.commands += 1;
+        self.send_args(&args).await
     }
 
-    /// The last step was taken: puts deadlines back, and answers once all is on the node's disk.
+    /// Completes the import after the last step. Restores the expiry times, and returns when all
+    /// data is on the node's disk.
     pub async fn finish(&mut self) -> Result<(), ImportError> {
-        self.empty().await?;
+        self.flush_existing_data().await?;
         if std::mem::take(&mut self.in_multi) {
-            // Its end never came, so nothing of it ever happened.
-            self.ask_ok(&[b"DISCARD"]).await?;
+            // The stream ended before EXEC, so the transaction never ran on the source.
+            self.query_ok(&[b"DISCARD"]).await?;
         }
-        self.target.finish(&mut self.tally).await?;
-        self.look_at_evictions().await?;
-        if self.puts_off() {
+        self.target.finish(&mut self.stats).await?;
+        self.check_evictions().await?;
+        if self.postpones_expiry() {
             for db in 0..self.databases {
-                if self.size_of(db).await? > 0 {
-                    self.put_back().await?;
-                    self.put_back_fields().await?;
+                if self.count_keys(db).await? > 0 {
+                    self.restore_key_expiry().await?;
+                    self.restore_field_expiry().await?;
                 }
             }
         }
-        let mut rest = self.shared.take().map_or_else(Vec::new, Shared::into_commands);
+        let mut rest = self.metadata.take().map_or_else(Vec::new, BackupMetadata::into_commands);
         let last = rest.pop();
-        for words in rest {
-            self.send_words(&words).await?;
+        for args in rest {
+            self.send_args(&args).await?;
         }
-        self.target.finish(&mut self.tally).await?;
-        match self.ask_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await {
+        self.target.finish(&mut self.stats).await?;
+        match self.query_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await {
             Err(ImportError::Refused { error, .. }) if error.contains(NO_PERSISTENCE) => {
-                self.tally.is_in_memory_only = true;
+                self.stats.is_in_memory_only = true;
             }
             synced => synced?,
         }
-        if let Some(words) = last {
-            self.send_words(&words).await?; // who writes may have no right to ask for more behind it
-            self.target.finish(&mut self.tally).await?;
+        if let Some(args) = last {
+            // this command may revoke the importing user's permissions
+            self.send_args(&args).await?;
+            self.target.finish(&mut self.stats).await?;
         }
         Ok(())
     }
 
-    async fn send_words(&mut self, words: &[Vec<u8>]) -> Result<(), ImportError> {
-        let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        self.target.send(&words, &mut self.tally).await
+    async fn send_args(&mut self, args: &[Vec<u8>]) -> Result<(), ImportError> {
+        let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+        self.target.send(&argv, &mut self.stats).await
     }
 
-    /// Puts back the deadlines of the database that is selected.
-    async fn put_back(&mut self) -> Result<(), ImportError> {
+    /// Restores the original expiry times of the keys in the selected database.
+    async fn restore_key_expiry(&mut self) -> Result<(), ImportError> {
         let mut cursor = b"0".to_vec();
         loop {
-            let found = self.ask(&[b"SCAN", &cursor, b"COUNT", KEYS_AT_ONCE]).await?;
-            let (next, keys) = scanned(found).ok_or(ImportError::NoKeyList)?;
-            let questions: Vec<_> =
+            let found = self.query(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT]).await?;
+            let (next, keys) = parse_scan_reply(found).ok_or(ImportError::NoKeyList)?;
+            let queries: Vec<_> =
                 keys.iter().map(|key| vec![&b"PEXPIRETIME"[..], key.as_slice()]).collect();
-            let deadlines = self.target.ask(&questions, &mut self.tally).await?;
-            for (key, deadline) in keys.iter().zip(deadlines) {
-                if let Some(at) = before(&deadline) {
-                    let words: [&[u8]; 4] = [b"PEXPIREAT", key, at.as_bytes(), b"XX"];
-                    self.target.send(&words, &mut self.tally).await?;
+            let expiry_mode = self.target.query(&queries, &mut self.stats).await?;
+            for (key, deadline) in keys.iter().zip(expiry_mode) {
+                if let Some(at) = original_expiry(&deadline) {
+                    let args: [&[u8]; 4] = [b"PEXPIREAT", key, at.as_bytes(), b"XX"];
+                    self.target.send(&args, &mut self.stats).await?;
                 }
             }
             if next == b"0" {
-                return self.target.finish(&mut self.tally).await;
+                return self.target.finish(&mut self.stats).await;
             }
             cursor = next;
         }
     }
 
-    /// The same for fields of hashes, if there are such deadlines. Whole pages of keys are asked for at once: there may be millions.
-    async fn put_back_fields(&mut self) -> Result<(), ImportError> {
+    /// Restores the original expiry times of hash fields, if any were postponed. Queries are
+    /// pipelined by page, because there may be millions of hashes.
+    async fn restore_field_expiry(&mut self) -> Result<(), ImportError> {
         let mut cursor = b"0".to_vec();
-        while self.deadlines == Deadlines::PutOffInHashes {
-            let question: [&[u8]; 6] = [b"SCAN", &cursor, b"COUNT", KEYS_AT_ONCE, b"TYPE", b"hash"];
-            let (next, keys) = scanned(self.ask(&question).await?).ok_or(ImportError::NoKeyList)?;
-            let mut left: Vec<_> = keys.into_iter().map(|key| (key, b"0".to_vec())).collect();
-            while !left.is_empty() {
-                left = self.put_back_fields_of(&left).await?;
+        while self.expiry_mode == ExpiryMode::PostponedWithFields {
+            let scan: [&[u8]; 6] = [b"SCAN", &cursor, b"COUNT", SCAN_COUNT, b"TYPE", b"hash"];
+            let (next, keys) =
+                parse_scan_reply(self.query(&scan).await?).ok_or(ImportError::NoKeyList)?;
+            let mut remaining: Vec<_> = keys.into_iter().map(|key| (key, b"0".to_vec())).collect();
+            while !remaining.is_empty() {
+                remaining = self.restore_field_expiry_page(&remaining).await?;
             }
             if next == b"0" {
                 break;
             }
             cursor = next;
         }
-        self.target.finish(&mut self.tally).await
+        self.target.finish(&mut self.stats).await
     }
 
-    /// Does so for the next fields of these hashes, from their cursors on; answers those that have more.
-    async fn put_back_fields_of(&mut self, hashes: &[Hash]) -> Result<Vec<Hash>, ImportError> {
-        let questions: Vec<Vec<&[u8]>> = hashes
+    /// For each hash, restores the expiry times in its next page of fields. Returns the hashes that
+    /// have more pages.
+    async fn restore_field_expiry_page(
+        &mut self,
+        hashes: &[HashCursor],
+    ) -> Result<Vec<HashCursor>, ImportError> {
+        let queries: Vec<Vec<&[u8]>> = hashes
             .iter()
             .map(|(key, cursor)| {
-                vec![b"HSCAN", &key[..], cursor, b"COUNT", KEYS_AT_ONCE, b"NOVALUES"]
+                vec![b"HSCAN", &key[..], cursor, b"COUNT", SCAN_COUNT, b"NOVALUES"]
             })
             .collect();
-        let (mut left, mut found) = (Vec::new(), Vec::new());
-        for ((key, _), answer) in
-            hashes.iter().zip(self.target.ask(&questions, &mut self.tally).await?)
+        let (mut remaining, mut found) = (Vec::new(), Vec::new());
+        for ((key, _), reply) in
+            hashes.iter().zip(self.target.query(&queries, &mut self.stats).await?)
         {
-            let (next, fields) = scanned(answer).ok_or(ImportError::NoKeyList)?;
+            let (next, fields) = parse_scan_reply(reply).ok_or(ImportError::NoKeyList)?;
             if next != b"0" {
-                left.push((key.clone(), next));
+                remaining.push((key.clone(), next));
             }
             if !fields.is_empty() {
                 found.push((key, fields.len().to_string(), fields));
             }
         }
-        let questions: Vec<Vec<&[u8]>> = found
+        let queries: Vec<Vec<&[u8]>> = found
             .iter()
             .map(|(key, count, fields)| {
                 let head: [&[u8]; 4] = [b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()];
                 head.into_iter().chain(fields.iter().map(Vec::as_slice)).collect()
             })
             .collect();
-        let answers = self.target.ask(&questions, &mut self.tally).await?;
-        for ((key, _, fields), answer) in found.iter().zip(answers) {
-            let Reply::Array(deadlines) = answer else { return Err(ImportError::NoKeyList) };
-            for (field, deadline) in fields.iter().zip(&deadlines) {
-                if let Some(at) = before(deadline) {
-                    let words: [&[u8]; 6] =
+        let replies = self.target.query(&queries, &mut self.stats).await?;
+        for ((key, _, fields), reply) in found.iter().zip(replies) {
+            let Reply::Array(expiry_mode) = reply else { return Err(ImportError::NoKeyList) };
+            for (field, deadline) in fields.iter().zip(&expiry_mode) {
+                if let Some(at) = original_expiry(deadline) {
+                    let args: [&[u8]; 6] =
                         [b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", field];
-                    self.target.send(&words, &mut self.tally).await?;
+                    self.target.send(&args, &mut self.stats).await?;
                 }
             }
         }
-        Ok(left)
+        Ok(remaining)
     }
 }
 
-/// Converts a payload of Redis 8 or Valkey 9 in a replicated command.
+/// Converts a Redis 8 or Valkey 9 DUMP payload in a replicated command to a supported format.
 fn convert_argument(payload: Option<&mut Vec<u8>>) {
     if let Some(payload) = payload
         && let Some(converted) = convert_payload(payload)
@@ -527,18 +556,19 @@ fn convert_argument(payload: Option<&mut Vec<u8>>) {
     }
 }
 
-/// A hash whose fields are gone through, and the cursor that they are gone on with.
-type Hash = (Vec<u8>, Vec<u8>);
+/// The key of a hash and its HSCAN cursor.
+type HashCursor = (Vec<u8>, Vec<u8>);
 
-/// What a deadline was that was put off, if it is one.
-fn before(put_off: &Reply<'_>) -> Option<String> {
-    let Reply::Int(at) = put_off else { return None };
-    let at = u64::try_from(*at).ok()?.checked_sub(PUT_OFF_MS)?;
+/// Converts a postponed expiry time back to the original. Returns `None` if the reply is not a
+/// postponed time.
+fn original_expiry(postponed: &Reply<'_>) -> Option<String> {
+    let Reply::Int(at) = postponed else { return None };
+    let at = u64::try_from(*at).ok()?.checked_sub(POSTPONE_MS)?;
     Some(at.to_string())
 }
 
-/// The next cursor and the keys of a reply to SCAN, or the fields of one to HSCAN.
-fn scanned(reply: Reply<'static>) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
+/// Parses a SCAN or HSCAN reply into the next cursor and the keys or fields.
+fn parse_scan_reply(reply: Reply<'static>) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
     let Reply::Array(parts) = reply else { return None };
     let [Reply::Bulk(cursor), Reply::Array(keys)] = &parts[..] else { return None };
     let key = |key: &Reply<'_>| match key {
@@ -554,20 +584,22 @@ mod tests {
 
     use super::*;
 
-    /// A target that does not count evictions could lose keys unnoticed, and a setting without a value must not be set to nothing.
+    /// A missing eviction count must be an error, because evicted keys would go unnoticed. A
+    /// setting with no value must be reported instead of being set to an empty string.
     #[test]
     fn missing_values_are_reported() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("it starts");
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().build().expect("the runtime starts");
         runtime.block_on(async {
             let (stream, mut node) = duplex(1024);
-            node.write_all(b"$7\r\n# Stats\r\n").await.expect("the pipe has room");
+            node.write_all(b"$7\r\n# Stats\r\n").await.expect("the pipe has enough capacity");
             let mut copier = Copier::new(stream, false);
             assert!(matches!(copier.evicted_keys().await, Err(ImportError::NoEvictionCount)));
 
-            copier.shared = Some(Shared::new(""));
-            let setting = Item::Setting(b"evict-protect-keys".to_vec());
-            copier.take(Step::Item(setting)).await.expect("nothing is sent");
-            assert!(copier.tally.missing().contains("settings without a value"));
+            copier.metadata = Some(BackupMetadata::new(""));
+            let setting = RdbItem::Setting(b"evict-protect-keys".to_vec());
+            copier.apply_step(ImportStep::Item(setting)).await.expect("nothing is sent");
+            assert!(copier.stats.describe_omitted().contains("settings without a value"));
         });
     }
 }

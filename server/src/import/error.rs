@@ -1,4 +1,4 @@
-//! The errors of an import.
+//! Import errors.
 #![allow(missing_docs)] // the messages document the variants
 
 use std::error::Error;
@@ -8,55 +8,57 @@ use std::path::PathBuf;
 use steadfast_replication::storage::StoreError;
 use thiserror::Error;
 
-use super::UNDER_WAY;
-use crate::os::logging::date;
+use super::MARKER_FILE;
+use crate::os::logging::format_date;
 use crate::redis_format::{FilesError, ReadError};
 
-/// Why data could not be read from their source, or written to the target node.
+/// An error reading from the source or writing to the target node.
 #[derive(Debug, Error)]
 pub enum ImportError {
-    #[error("{} is no file. Nothing was changed", .0.display())]
+    #[error("{} is not a regular file. Nothing was changed", .0.display())]
     NotAFile(PathBuf),
     #[error("{}: {source}", .path.display())]
     Read { path: PathBuf, source: ReadError },
     #[error(
-        "{}: commands follow its end, at byte {at}. If this is an append-only file, import it under a name that does not end in .rdb",
+        "{}: found commands after the end of the RDB data, at byte {at}. If this is an \
+         append-only file, import it under a name that does not end in .rdb",
         .path.display()
     )]
     CommandsAfterRdb { path: PathBuf, at: u64 },
-    /// The trial read before the import has failed.
+    /// The verification pass before the import failed.
     #[error("{0}. Nothing was changed")]
     Verification(#[source] Box<Self>),
-    /// The source is a running server.
+    /// Copying from a running server failed.
     #[error("cannot copy from {address}: {source}")]
     Primary { address: String, source: Box<dyn Error + Send + Sync> },
     #[error("cannot start a thread: {0}. Nothing was changed")]
     Thread(#[source] io::Error),
-    #[error("the connection to the node that is written to was lost: {0}")]
+    #[error("lost the connection to the target node: {0}")]
     ConnectionLost(#[source] io::Error),
-    #[error("the node that is written to answers something that is no reply")]
+    #[error("the target node sent an invalid reply")]
     Protocol,
-    #[error("the node that is written to refused {command}: {error}")]
+    #[error("the target node refused {command}: {error}")]
     Refused { command: String, error: String },
     #[error(
-        "the node that is written to holds {0} keys, and nothing was changed. If they are what an earlier import has left, or are not \
-         needed, say --empty-first: all of them are deleted first"
+        "the target node holds {0} keys, and nothing was changed. If they are left over from an \
+         earlier import or are not needed, use --empty-first to delete them all first"
     )]
     NotEmpty(i64),
     #[error(
-        "the memory of the node that is written to is full, and {0} keys were evicted while commands came in that count on them. Raise \
-         `maxmemory` there until everything has come (CONFIG SET maxmemory), or give more to the node that has least"
+        "the target node ran out of memory, and {0} keys were evicted that later commands may \
+         depend on. Raise `maxmemory` on the target until the import is complete (CONFIG SET \
+         maxmemory), or add memory to the smallest node"
     )]
     Evicted(u64),
-    #[error("the node that is written to does not say what it evicts (INFO)")]
+    #[error("the target node does not report evicted_keys in INFO")]
     NoEvictionCount,
-    #[error("the node that is written to does not say how many keys it has: {0}")]
+    #[error("the target node did not return its number of keys: {0}")]
     NoKeyCount(String),
-    #[error("the node that is written to does not tell its keys")]
+    #[error("failed to list the keys of the target node")]
     NoKeyList,
 }
 
-/// Why the files of Redis in the data directory keep a node from starting.
+/// A problem with the Redis files in the data directory that prevents the node from starting.
 #[derive(Debug, Error)]
 pub enum FirstStartError {
     #[error(transparent)]
@@ -65,42 +67,46 @@ pub enum FirstStartError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Prepare(#[from] ImportError),
-    #[error("cannot read {UNDER_WAY} in {dir}: {source}. Nothing was changed")]
+    #[error("cannot read {MARKER_FILE} in {dir}: {source}. Nothing was changed")]
     ReadMarker { dir: String, source: io::Error },
     #[error("cannot write to {dir}: {source}. Nothing was changed")]
     WriteMarker { dir: String, source: io::Error },
     #[error("cannot write to {dir}: {source}")]
     Finish { dir: String, source: io::Error },
     #[error(
-        "this node was stopped while it imported what Redis had left in {0}, and holds only a part of it. It does not start without the \
-         rest: start it as it was started then, with Redis's files in their place. For a node without data, empty the directory"
+        "this node was stopped while importing the Redis files in {0}, and holds only part of the \
+         data. To complete the import, put the Redis files back and start the node with the same \
+         options. To start without data, empty the directory"
     )]
     CannotResume(String),
     #[error(
-        "a backup was unpacked into {0}, and not to its end: {UNDER_WAY} is of it, the data are not. Nothing was changed. Unpack the \
-         backup again, wait until `tar` has ended, and start this node then"
+        "a backup was only partly unpacked into {0}: {MARKER_FILE} comes from the backup, but the \
+         data does not. Nothing was changed. Unpack the backup again, wait for `tar` to finish, \
+         and then start this node"
     )]
     PartialBackup(String),
     #[error(
-        "this node does not start, because it can't tell which data count that Redis has left: it is told `appendonly no`, and a Redis \
-         with that does not read {aof}, which was last written at {}; but {other}. Nothing was changed. If Redis ran with `appendonly \
-         yes` lately, start this node so, too. If not, move {aof} away",
-        date(*.written_at)
+        "this node cannot start, because it is unclear which Redis file has the current data. \
+         With `appendonly no`, Redis does not read {aof}, which was last written at {}, but \
+         {other}. Nothing was changed. If Redis last ran with `appendonly yes`, start this node \
+         with that setting. Otherwise, move {aof} out of the directory",
+        format_date(*.written_at)
     )]
     AppendOnlyIsOff { aof: String, written_at: u64, other: String },
-    #[error("this node does not start, because {conflict}. Nothing was changed. {advice}")]
+    #[error("this node cannot start, because {conflict}. Nothing was changed. {advice}")]
     Conflict { conflict: String, advice: &'static str },
     #[error(
-        "this node does not start, because what Redis has left in its directory could not be imported: {0}. Redis's files are as they \
-         were. Mend what is wrong and start this node again: it begins anew"
+        "this node cannot start, because the Redis files in its directory could not be imported: \
+         {0}. The Redis files are unchanged. Fix the problem and restart this node to repeat the \
+         import"
     )]
     Copy(#[source] ImportError),
     #[error(
-        "this node does not start, because something would be missing that Redis has left in its directory, and there is no such thing \
-         here: {0}. Redis's files are as they were, and the old image starts with them. To go on without what is missing, start this \
-         one with --import-redis supported"
+        "this node cannot start, because the Redis files in its directory contain unsupported \
+         data: {0}. The Redis files are unchanged, so the previous image can still start with \
+         them. To import everything else, start this node with --import-redis supported"
     )]
     Unsupported(String),
-    #[error("the thread that imports has ended unexpectedly")]
+    #[error("the import thread ended unexpectedly")]
     ThreadEnded,
 }

@@ -1,47 +1,55 @@
-//! Deadlines while commands of a Redis are repeated. There a key ends when its primary says so, by a DEL in its place among the commands;
-//! here it would end by the clock, which is ahead: `SET hits 1 PXAT …` and `INCR hits` would leave a counter that never ends. So all
-//! deadlines stand far in the future until the last command has come, and are put back then.
+//! Postpones expiry times while Redis commands are replayed.
+//!
+//! In the command stream, a key expires at the point where the primary sends a DEL for it. The
+//! target would instead expire the key by its own clock, which is ahead of the stream. For example,
+//! in `SET hits 1 PXAT …` followed by `INCR hits`, the key would expire early and INCR would
+//! recreate it with no expiry. To prevent this, all expiry times are moved far into the future and
+//! restored after the last command.
 
 use steadfast_core::base::number::parse_int;
 use steadfast_core::commands::FIELD_DEADLINE_MAX;
 use steadfast_core::rdb;
 
-/// Milliseconds by which they are put off: some two thousand years. Whole seconds, for commands that count in those.
-pub(super) const PUT_OFF_MS: u64 = 60_000_000_000_000;
+/// How far expiry times are postponed: about 2,000 years. It is a whole number of seconds so that
+/// it also works for commands that take seconds.
+pub(super) const POSTPONE_MS: u64 = 60_000_000_000_000;
 
-/// Bytes of a payload that a server takes as one word (`proto-max-bulk-len`).
+/// The largest payload that a server accepts as one argument (`proto-max-bulk-len`).
 pub(super) const PAYLOAD_BYTES_MAX: usize = 512 << 20;
 
-/// Puts off the deadlines that a command sets, if they are dates. Spans of time (which only Redis before 6.2 sends) count from when
-/// the command runs, and stay. Answers whether they are deadlines of fields.
-pub(super) fn put_off(words: &mut [Vec<u8>]) -> bool {
-    let name = words[0].to_ascii_uppercase();
-    let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+/// Postpones any absolute expiry times in a command. Returns whether the command may set expiry
+/// times on hash fields.
+///
+/// Relative times are left unchanged, because they are measured from when the command runs. Only
+/// Redis versions before 6.2 send them.
+pub(super) fn postpone_in_command(args: &mut [Vec<u8>]) -> bool {
+    let name = args[0].to_ascii_uppercase();
+    let is = |arg: &[u8], name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
     match &*name {
-        b"PEXPIREAT" => add(words.get_mut(2), PUT_OFF_MS, u64::MAX),
-        b"EXPIREAT" => add(words.get_mut(2), PUT_OFF_MS / 1000, u64::MAX),
-        b"HPEXPIREAT" => add(words.get_mut(2), PUT_OFF_MS, FIELD_DEADLINE_MAX),
-        b"HEXPIREAT" => add(words.get_mut(2), PUT_OFF_MS / 1000, FIELD_DEADLINE_MAX / 1000),
+        b"PEXPIREAT" => add_to_arg(args.get_mut(2), POSTPONE_MS, u64::MAX),
+        b"EXPIREAT" => add_to_arg(args.get_mut(2), POSTPONE_MS / 1000, u64::MAX),
+        b"HPEXPIREAT" => add_to_arg(args.get_mut(2), POSTPONE_MS, FIELD_DEADLINE_MAX),
+        b"HEXPIREAT" => add_to_arg(args.get_mut(2), POSTPONE_MS / 1000, FIELD_DEADLINE_MAX / 1000),
         b"RESTORE" => {
-            let is_date = words.iter().skip(4).any(|word| is(word, "ABSTTL"));
-            if is_date && words.get(2).is_some_and(|at| at != b"0") {
-                add(words.get_mut(2), PUT_OFF_MS, u64::MAX);
+            let is_absolute = args.iter().skip(4).any(|arg| is(arg, "ABSTTL"));
+            if is_absolute && args.get(2).is_some_and(|at| at != b"0") {
+                add_to_arg(args.get_mut(2), POSTPONE_MS, u64::MAX);
             }
-            return words.get_mut(3).is_some_and(put_off_in);
+            return args.get_mut(3).is_some_and(postpone_in_payload);
         }
         b"SET" | b"GETEX" | b"HSETEX" | b"HGETEX" => {
-            let latest = if name[0] == b'H' { FIELD_DEADLINE_MAX } else { u64::MAX };
+            let max = if name[0] == b'H' { FIELD_DEADLINE_MAX } else { u64::MAX };
             let mut at = if name == b"SET" { 3 } else { 2 };
-            while let Some(word) = words.get(at) {
-                if is(word, "FIELDS") {
-                    let count = words.get(at + 1).and_then(|count| parse_int(count)).unwrap_or(0);
+            while let Some(arg) = args.get(at) {
+                if is(arg, "FIELDS") {
+                    let count = args.get(at + 1).and_then(|count| parse_int(count)).unwrap_or(0);
                     let width = if name == b"HSETEX" { 2 } else { 1 };
-                    let words = usize::try_from(count).unwrap_or(0).saturating_mul(width);
-                    at = at.saturating_add(words).saturating_add(1);
-                } else if is(word, "PXAT") {
-                    add(words.get_mut(at + 1), PUT_OFF_MS, latest);
-                } else if is(word, "EXAT") {
-                    add(words.get_mut(at + 1), PUT_OFF_MS / 1000, latest / 1000);
+                    let arg_count = usize::try_from(count).unwrap_or(0).saturating_mul(width);
+                    at = at.saturating_add(arg_count).saturating_add(1);
+                } else if is(arg, "PXAT") {
+                    add_to_arg(args.get_mut(at + 1), POSTPONE_MS, max);
+                } else if is(arg, "EXAT") {
+                    add_to_arg(args.get_mut(at + 1), POSTPONE_MS / 1000, max / 1000);
                 }
                 at = at.saturating_add(1);
             }
@@ -51,20 +59,22 @@ pub(super) fn put_off(words: &mut [Vec<u8>]) -> bool {
     matches!(&*name, b"HPEXPIREAT" | b"HEXPIREAT" | b"HSETEX" | b"HGETEX")
 }
 
-/// Puts off the deadlines of fields in a payload; whether there are any. They stay where it would become too long, for it is not compressed
-/// any more.
-pub(super) fn put_off_in(payload: &mut Vec<u8>) -> bool {
-    let later = rdb::with_later_fields(payload, PUT_OFF_MS);
+/// Postpones the field expiry times in a DUMP payload, and returns whether any changed. The
+/// rewritten payload is uncompressed and may exceed the size limit, in which case the original is
+/// kept.
+pub(super) fn postpone_in_payload(payload: &mut Vec<u8>) -> bool {
+    let later = rdb::shift_field_deadlines(payload, POSTPONE_MS);
     let later = later.filter(|later| later.len() <= PAYLOAD_BYTES_MAX);
     later.map(|later| *payload = later).is_some()
 }
 
-/// What is no number is left, for the command to refuse.
-fn add(word: Option<&mut Vec<u8>>, by: u64, latest: u64) {
-    let Some(word) = word else { return };
-    let number = str::from_utf8(word).ok().and_then(|text| text.parse::<i64>().ok());
+/// Adds `by` to a numeric argument, capping the result at `max`. An invalid number is left
+/// unchanged, so that the command rejects it.
+fn add_to_arg(arg: Option<&mut Vec<u8>>, by: u64, max: u64) {
+    let Some(digits) = arg else { return };
+    let number = str::from_utf8(digits).ok().and_then(|text| text.parse::<i64>().ok());
     if let Some(later) = number.and_then(|number| number.checked_add_unsigned(by)) {
-        *word = later.min(i64::try_from(latest).unwrap_or(i64::MAX)).to_string().into_bytes();
+        *digits = later.min(i64::try_from(max).unwrap_or(i64::MAX)).to_string().into_bytes();
     }
 }
 
@@ -72,9 +82,9 @@ fn add(word: Option<&mut Vec<u8>>, by: u64, latest: u64) {
 mod tests {
     use super::*;
 
-    /// Each form of a date is put off by the same; spans, values and keys that look like one stay.
+    /// Relative times are not changed, nor are keys and values that look like options.
     #[test]
-    fn only_dates_are_put_off() {
+    fn only_absolute_times_are_postponed() {
         for (command, expected) in [
             ("HPEXPIREAT k 5 FIELDS 1 f", "HPEXPIREAT k 60000000000005 FIELDS 1 f"),
             ("HPEXPIREAT k 70368744177663 FIELDS 1 f", "HPEXPIREAT k 70368744177663 FIELDS 1 f"),
@@ -94,10 +104,10 @@ mod tests {
             ("RESTORE k 5 x", "RESTORE k 5 x"),
             ("PEXPIREAT k x", "PEXPIREAT k x"),
         ] {
-            let mut words: Vec<Vec<u8>> =
-                command.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-            put_off(&mut words);
-            assert_eq!(words.join(&b' '), expected.as_bytes(), "{command}");
+            let mut args: Vec<Vec<u8>> =
+                command.split(' ').map(|arg| arg.as_bytes().to_vec()).collect();
+            postpone_in_command(&mut args);
+            assert_eq!(args.join(&b' '), expected.as_bytes(), "{command}");
         }
     }
 }

@@ -1,5 +1,6 @@
-//! From the thread that reads a Redis's data to the task that writes them: steps in batches. Few are under way at once, so that memory
-//! holds no more than some values, however fast one side is.
+//! The channel from the thread that reads Redis data to the task that writes it. Steps are sent in
+//! batches. Only a few batches are in flight, so memory use is bounded regardless of the speed of
+//! either side.
 
 use std::fs::File;
 use std::path::Path;
@@ -9,94 +10,95 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
 
 use super::ImportError;
-use crate::redis_format::{Files, Input, Item, RdbReader, ReadError, next_command};
+use crate::redis_format::{InputReader, RdbItem, RdbReader, ReadError, RedisFiles, next_command};
 
-/// Bytes of a batch; the last step may go beyond.
+/// Target size of a batch in bytes. The last step may exceed it.
 const BATCH_BYTES: usize = 256 << 10;
-/// What a step takes besides its bytes.
+/// Estimated memory overhead per step, excluding its data.
 const STEP_OVERHEAD_BYTES: usize = 64;
-/// Batches that wait to be written.
+/// Maximum number of batches waiting to be written.
 const BATCHES_WAITING_MAX: usize = 2;
 
-/// One thing to do.
+/// One unit of work in an import.
 #[derive(Debug)]
-pub enum Step {
-    /// Something of an RDB file.
-    Item(Item),
-    /// A command, and the place in the stream behind it.
+pub enum ImportStep {
+    /// An item from an RDB file.
+    Item(RdbItem),
+    /// A command, and the stream offset just after it.
     Command(Vec<Vec<u8>>, u64),
-    /// The state as it was at the beginning has come whole; the commands that follow begin at this place of the stream.
-    Copied(u64),
-    /// Something that a person should know.
-    Note(String),
+    /// The initial snapshot is complete. The commands that follow start at this stream offset.
+    SnapshotEnd(u64),
+    /// A message for the operator.
+    Notice(String),
 }
 
-impl Step {
+impl ImportStep {
     fn bytes(&self) -> usize {
         STEP_OVERHEAD_BYTES
             + match self {
-                Self::Item(Item::Key(entry)) => entry.key.len() + entry.payload.len(),
-                Self::Command(words, _) => {
-                    words.iter().map(|word| word.len() + STEP_OVERHEAD_BYTES).sum()
+                Self::Item(RdbItem::Key(entry)) => entry.key.len() + entry.payload.len(),
+                Self::Command(args, _) => {
+                    args.iter().map(|arg| arg.len() + STEP_OVERHEAD_BYTES).sum()
                 }
                 _ => 0,
             }
     }
 }
 
-/// Why reading ends before its end.
+/// The reason why reading stopped early.
 #[derive(Debug)]
-pub enum Stop {
-    /// Nobody wants more.
-    Gone,
+pub enum FeedError {
+    /// The receiver was dropped.
+    Closed,
     /// The source cannot be read.
     Failed(ImportError),
 }
 
-/// What comes out: batches of steps, and in the end why there are no more, unless all is well.
-pub type Batches = mpsc::Receiver<Result<Vec<Step>, ImportError>>;
+/// The receiving end of a feed. It yields batches of steps, followed by an error if reading failed.
+pub type Batches = mpsc::Receiver<Result<Vec<ImportStep>, ImportError>>;
 
-/// Where steps go in.
+/// The sending end of a feed.
 pub struct Feed {
-    sender: mpsc::Sender<Result<Vec<Step>, ImportError>>,
-    batch: Vec<Step>,
+    sender: mpsc::Sender<Result<Vec<ImportStep>, ImportError>>,
+    batch: Vec<ImportStep>,
     bytes: usize,
-    /// Bytes of the files that have been read.
-    read: Arc<AtomicU64>,
+    /// Number of file bytes read so far.
+    bytes_read: Arc<AtomicU64>,
 }
 
 impl Feed {
     /// Adds a step to the current batch, and sends the batch when it is full.
-    pub fn push(&mut self, step: Step) -> Result<(), Stop> {
+    pub fn push(&mut self, step: ImportStep) -> Result<(), FeedError> {
         self.bytes += step.bytes();
         self.batch.push(step);
         if self.bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// Hands over what there is.
-    pub fn flush(&mut self) -> Result<(), Stop> {
+    /// Sends the current batch, if it is not empty.
+    pub fn flush(&mut self) -> Result<(), FeedError> {
         self.bytes = 0;
         if self.batch.is_empty() {
             return Ok(());
         }
         let batch = std::mem::take(&mut self.batch);
-        self.sender.blocking_send(Ok(batch)).map_err(|_| Stop::Gone)
+        self.sender.blocking_send(Ok(batch)).map_err(|_| FeedError::Closed)
     }
 }
 
-/// Starts a thread that reads.
+/// Runs `work` on a new reader thread, and returns the batches that it produces.
 pub fn start(
-    read: Arc<AtomicU64>,
-    work: impl FnOnce(&mut Feed) -> Result<(), Stop> + Send + 'static,
+    bytes_read: Arc<AtomicU64>,
+    work: impl FnOnce(&mut Feed) -> Result<(), FeedError> + Send + 'static,
 ) -> Result<Batches, ImportError> {
     let (sender, batches) = mpsc::channel(BATCHES_WAITING_MAX);
     let thread = move || {
-        let mut feed = Feed { sender, batch: Vec::new(), bytes: 0, read };
-        let ended = work(&mut feed).and_then(|()| feed.flush());
-        if let Err(Stop::Failed(why)) = ended {
-            // What came before it is written all the same; if nobody takes this either, nobody asks.
+        let mut feed = Feed { sender, batch: Vec::new(), bytes: 0, bytes_read };
+        let result = work(&mut feed).and_then(|()| feed.flush());
+        if let Err(FeedError::Failed(error)) = result {
+            // Still deliver the steps read before the error. If the receiver is gone, the error can
+            // be dropped.
             let _ = feed.flush();
-            let _ = feed.sender.blocking_send(Err(why));
+            let _ = feed.sender.blocking_send(Err(error));
         }
     };
     let started = std::thread::Builder::new().name("steadfast-read".to_owned()).spawn(thread);
@@ -104,64 +106,69 @@ pub fn start(
     Ok(batches)
 }
 
-/// Reads files to their end.
-pub(super) fn read_files(files: &Files, feed: &mut Feed) -> Result<(), Stop> {
-    let mut before = 0;
+/// Reads all files into the feed.
+pub(super) fn read_files(files: &RedisFiles, feed: &mut Feed) -> Result<(), FeedError> {
+    let mut base_offset = 0;
     for (at, path) in files.paths.iter().enumerate() {
         let is_last = at + 1 == files.paths.len();
-        let failed = |source| Stop::Failed(ImportError::Read { path: path.clone(), source });
+        let failed = |source| FeedError::Failed(ImportError::Read { path: path.clone(), source });
         let file = File::open(path).map_err(|error| failed(ReadError::Io(error)))?;
-        let mut input = Input::new(file, 0);
+        let mut input = InputReader::new(file, 0);
         if !files.has_commands || matches!(input.peek().map_err(failed)?, Some(b'R' | b'V')) {
             let mut rdb = RdbReader::new(&mut input).map_err(failed)?;
             while let Some(item) = rdb.next_item().map_err(failed)? {
-                feed.push(Step::Item(item))?;
-                feed.read.store(before + rdb.at(), Ordering::Relaxed);
+                feed.push(ImportStep::Item(item))?;
+                feed.bytes_read.store(base_offset + rdb.offset(), Ordering::Relaxed);
             }
         }
         if !files.has_commands
             && let Some(next) = input.peek().map_err(failed)?
         {
-            let (shown, at) = (path.display(), input.at());
+            let (shown, at) = (path.display(), input.offset());
             if next != b'*' {
                 let note = format!(
-                    "{shown} has bytes after its end, from byte {at} on. Like Redis, this import ignores them"
+                    "{shown} has trailing bytes, starting at byte {at}. Like Redis, this import \
+                     ignores them"
                 );
-                return feed.push(Step::Note(note));
+                return feed.push(ImportStep::Notice(note));
             }
-            return Err(Stop::Failed(ImportError::CommandsAfterRdb { path: path.clone(), at }));
+            return Err(FeedError::Failed(ImportError::CommandsAfterRdb {
+                path: path.clone(),
+                at,
+            }));
         }
-        read_commands(&mut input, path, is_last, before, feed)?;
-        before += input.at();
+        read_commands(&mut input, path, is_last, base_offset, feed)?;
+        base_offset += input.offset();
     }
     Ok(())
 }
 
-/// Reads the commands of an append-only file. A server that was killed leaves a part of one at the end of the last file: it was never
-/// acknowledged as durable, and is passed over as Redis does it (`aof-load-truncated`).
+/// Reads the commands of an append-only file. If Redis was killed, the last file may end with a
+/// partial command. That command was never acknowledged as durable, so it is skipped, as Redis does
+/// with `aof-load-truncated`.
 fn read_commands(
-    input: &mut Input<File>,
+    input: &mut InputReader<File>,
     path: &Path,
     is_last: bool,
-    before: u64,
+    base_offset: u64,
     feed: &mut Feed,
-) -> Result<(), Stop> {
+) -> Result<(), FeedError> {
     loop {
         match next_command(input) {
-            Ok(Some(words)) => feed.push(Step::Command(words, 0))?,
+            Ok(Some(args)) => feed.push(ImportStep::Command(args, 0))?,
             Ok(None) => return Ok(()),
-            Err(ReadError::Ended { at }) if is_last => {
-                let cut = input.at() - at;
-                return feed.push(Step::Note(format!(
-                    "{} ends in the middle of a command, as it does when Redis was killed: its last {cut} bytes, from byte {at} on, are \
-                     passed over",
+            Err(ReadError::Truncated { offset }) if is_last => {
+                let skipped_bytes = input.offset() - offset;
+                return feed.push(ImportStep::Notice(format!(
+                    "{} ends in the middle of a command, probably because Redis was killed. \
+                     Skipping its last {skipped_bytes} bytes, starting at byte {offset}",
                     path.display()
                 )));
             }
             Err(source) => {
-                return Err(Stop::Failed(ImportError::Read { path: path.into(), source }));
+                return Err(FeedError::Failed(ImportError::Read { path: path.into(), source }));
             }
         }
-        feed.read.store(before + input.at(), Ordering::Relaxed);
+        feed.bytes_read.store(base_offset + input.offset(), Ordering::Relaxed);
     }
 }

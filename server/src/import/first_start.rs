@@ -1,11 +1,16 @@
-//! The first start in a directory that a Redis has left: its data come in before anybody is served. The import changes none of its files.
+//! The initial import. When a node first starts in a directory that contains Redis files, it loads
+//! their data before serving any clients. The files are never modified.
 //!
-//! A thread reads them and speaks to the node as a client does, over a pipe instead of a network; all others are told LOADING meanwhile.
-//! A file stands in the directory from before the node writes anything there until all is on the disk. A node that finds it at its start
-//! was stopped in the middle: it deletes what it has, and begins again. So half of the data are never served.
+//! A thread reads the files and sends commands to the node over an in-memory pipe, as a client
+//! would. Meanwhile, all other clients get LOADING. A marker file is created before the node first
+//! writes to the directory, and is removed once all data is on disk. If the marker exists at
+//! startup, the import was interrupted, so the node deletes its data and starts over. Partial data
+//! is therefore never served.
 //!
-//! People unpack backups over such a directory, and take some while it is filled. So the file says when it was made and over which copy, if
-//! over one (`Mark`): what a backup has brought is deleted only if the backup itself says that it is a part.
+//! An operator may unpack a backup over an interrupted import, or take a backup during an import.
+//! To detect this, the marker records its own creation time and which restored copy, if any, the
+//! directory held (`ImportMarker`). Data from a backup is deleted only if the backup contains a
+//! marker, which shows that the data is incomplete.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -19,370 +24,397 @@ use tokio::io::{DuplexStream, duplex};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
-use super::copier::{Before, Copier};
-use super::metadata::Shared;
-use super::report::Tally;
-use super::{FirstStartError, ImportError, conflict, copy, read_through};
-use crate::config::{Config, Import};
+use super::copier::{Copier, ExistingData};
+use super::metadata::BackupMetadata;
+use super::report::ImportStats;
+use super::{FirstStartError, ImportError, conflict, copy, verify_files};
+use crate::config::{Config, ImportMode};
 use crate::event_loop::SharedEventLoop;
 use crate::event_loop::connection::serve_client;
-use crate::os::logging::date;
+use crate::os::logging::format_date;
 use crate::private_files::private_file;
-use crate::redis_format::{FileStatus, Files, KnownFiles, Names, is_reserved_name};
+use crate::redis_format::{FileStatus, KnownFiles, RedisFileNames, RedisFiles, is_reserved_name};
 use crate::replica::rdb_save::RdbDirectory;
 
-/// Stands in the data directory while it is being filled.
-pub const UNDER_WAY: &str = "import-under-way";
-/// The same before it has its name.
-const PART: &str = "import-under-way.part";
-/// Bytes on their way to the node.
+/// The marker file that exists in the data directory during an import.
+pub const MARKER_FILE: &str = "import-under-way";
+/// The temporary name of the marker file while it is written.
+const MARKER_TEMP_FILE: &str = "import-under-way.part";
+/// Capacity of the pipe to the node.
 const PIPE_BYTES: usize = 256 << 10;
-/// What a directory of ours has from its first start on, or the beginnings of those names. Not each of them may be there: one may have been
-/// lost, or is being unpacked.
-const OWN: [&str; 5] = ["meta", "origin", "end-of-log", "log-", "snapshot-"];
+/// Names or name prefixes of the files that a node creates in its data directory. Some of the files
+/// may be missing, because they were lost or are still being unpacked.
+const NODE_FILE_PREFIXES: [&str; 5] = ["meta", "origin", "end-of-log", "log-", "snapshot-"];
 
-/// A client that is served before all others, and alone.
-pub struct Predecessor {
+/// A running initial import. Until it ends, the node serves only the import's connection.
+pub struct InitialImport {
     stream: DuplexStream,
-    /// Resolves once everything has come, or with what went wrong.
-    done: oneshot::Receiver<Result<Tally, FirstStartError>>,
+    /// Resolves when the import has completed or failed.
+    done: oneshot::Receiver<Result<ImportStats, FirstStartError>>,
 }
 
-/// Looks for what a Redis has left, and begins to bring it in. To be called once the directory is held, and before the node writes to it.
+/// Looks for Redis files in the data directory and starts importing them. Call this after the
+/// directory is locked and before the node writes to it.
 ///
 /// # Errors
-/// The files of Redis cannot be used, or they are gone and the node holds only a part of their data.
-pub fn predecessor(
+/// Fails if the Redis files cannot be used, or if an interrupted import cannot be repeated because
+/// the files are missing.
+pub fn start_initial_import(
     config: &Config,
     disk: &impl Disk,
     directory: &RdbDirectory,
-) -> Result<Option<Predecessor>, FirstStartError> {
+) -> Result<Option<InitialImport>, FirstStartError> {
     let Some(files) = directory.with_known_files(|known| files_to_import(config, disk, known))?
     else {
         return Ok(None);
     };
     tracing::warn!(
-        "importing {} before anybody is served. The import changes no file, and a later start does not repeat it",
-        shown(&files)
+        "importing {} before serving clients. The import changes no file and is not repeated at \
+         later starts",
+        format_paths(&files)
     );
-    if let Some((other, at)) = &files.passed_over {
+    if let Some((other, at)) = &files.ignored {
         tracing::warn!(
-            "{} is there as well and not read, for it is older: of {}. What is read was written until {}",
+            "{} is ignored because it is older: it was written at {}, and the imported data at {}",
             other.display(),
-            date(*at),
-            date(files.written_at())
+            format_date(*at),
+            format_date(files.written_at())
         );
     }
     let dir = config.dir.clone();
-    let mark = mark(dir.as_ref(), disk)
+    let marker = create_marker(dir.as_ref(), disk)
         .map_err(|source| FirstStartError::WriteMarker { dir: dir.clone(), source })?;
     let (directory, names) = (directory.clone(), config.file_names());
     let finish = move || {
-        let recorded = directory.with_known_files(|known| record_import(known, &names, &mark));
+        let recorded = directory.with_known_files(|known| record_import(known, &names, &marker));
         recorded.map_err(|source| FirstStartError::Finish { dir, source })
     };
-    begin(config, files, finish).map(Some)
+    spawn_import(config, files, finish).map(Some)
 }
 
-/// Begins to load the RDB file, if there is one, into a node without persistence. Writes nothing.
+/// Starts loading the RDB file, if there is one, into a node without persistence. Writes no files.
 ///
 /// # Errors
-/// A thread can't be started.
-pub fn predecessor_in_memory(
+/// Fails if the import thread cannot be started.
+pub fn start_in_memory_import(
     config: &Config,
     directory: &RdbDirectory,
-) -> Result<Option<Predecessor>, FirstStartError> {
+) -> Result<Option<InitialImport>, FirstStartError> {
     let Some(files) =
-        directory.with_known_files(|known| conflict::loaded_into_memory(config, known))
+        directory.with_known_files(|known| conflict::rdb_to_load_in_memory(config, known))
     else {
         return Ok(None);
     };
     tracing::warn!(
         "loading {} as Redis does. To start empty, remove the file or use --import-redis no",
-        shown(&files)
+        format_paths(&files)
     );
-    begin(config, files, || Ok(())).map(Some)
+    spawn_import(config, files, || Ok(())).map(Some)
 }
 
-/// The files that this start imports, if any.
+/// Returns the files to import during this startup, if any.
 fn files_to_import(
     config: &Config,
     disk: &impl Disk,
     known: &mut KnownFiles,
-) -> Result<Option<Files>, FirstStartError> {
-    let (folder, names) = (Path::new(&config.dir), config.file_names());
+) -> Result<Option<RedisFiles>, FirstStartError> {
+    let (data_dir, names) = (Path::new(&config.dir), config.file_names());
     let is_interrupted = is_interrupted(config, disk, known)?;
-    let has_rdb = folder.join(&names.rdb).is_file();
+    let has_rdb = data_dir.join(&names.rdb).is_file();
     if !is_interrupted
-        && (own_files(folder).next().is_some() || has_rdb && is_one_of_several(config))
+        && (node_files(data_dir).next().is_some() || has_rdb && is_cluster_member(config))
     {
         let (origin, _) = origin(disk)?;
-        // A new member has no files of its own that could have been archived.
-        let origin = if own_files(folder).next().is_some() { origin } else { Origin::Original };
-        let Some(files) = conflict::replacement(config, origin, known)? else { return Ok(None) };
-        contradiction(config, &files)?;
-        // The node's data are deleted first, so the files must be known to be complete.
-        runtime()?.block_on(read_through(&files))?;
+        // A new member has not written any files yet, so its directory cannot have come from a
+        // backup.
+        let origin = if node_files(data_dir).next().is_some() { origin } else { Origin::Original };
+        let Some(files) = conflict::replacement_files(config, origin, known)? else {
+            return Ok(None);
+        };
+        check_append_only_setting(config, &files)?;
+        // The import begins by deleting the node's data, so first verify that the files are
+        // complete.
+        runtime()?.block_on(verify_files(&files))?;
         return Ok(Some(files));
     }
     let found = if is_interrupted {
-        conflict::not_imported(&names, known)
+        conflict::unimported_files(&names, known)
     } else {
-        Files::within(folder, &names)
+        RedisFiles::find_in(data_dir, &names)
     };
     let found = match found {
-        Err(_) if config.import_redis == Import::No && !is_interrupted => None,
+        Err(_) if config.import_redis == ImportMode::No && !is_interrupted => None,
         found => found?,
     };
-    let Some(files) = found.filter(|files| is_wanted(config, files)) else {
+    let Some(files) = found.filter(|files| should_import(config, files)) else {
         if is_interrupted {
             return Err(FirstStartError::CannotResume(config.dir.clone()));
         }
         conflict::record_skipped(config, known);
         return Ok(None);
     };
-    contradiction(config, &files)?;
+    check_append_only_setting(config, &files)?;
     if is_interrupted {
-        tracing::warn!("an earlier import was stopped in the middle: it begins again");
+        tracing::warn!("an earlier import was interrupted; starting it again");
     }
     Ok(Some(files))
 }
 
-/// Ends a complete import. A start after a crash in here either repeats the import with the same files, or knows them.
-fn record_import(known: &mut KnownFiles, names: &Names, mark: &File) -> io::Result<()> {
+/// Records a completed import. If the node crashes in this function, it either repeats the import
+/// with the same files or recognizes them as imported when it restarts.
+fn record_import(known: &mut KnownFiles, names: &RedisFileNames, marker: &File) -> io::Result<()> {
     known.record_present(names, |status| match status {
         Some(status @ (FileStatus::Saved | FileStatus::Imported)) => status,
         _ => FileStatus::Pending,
     })?;
-    unmark(known.dir(), mark)?;
+    remove_marker(known.dir(), marker)?;
     known.record_present(names, |status| {
         status.filter(|it| *it == FileStatus::Saved).unwrap_or(FileStatus::Imported)
     })
 }
 
-/// What the file says that stands in the directory meanwhile, as two numbers in hexadecimal digits.
+/// The contents of the marker file, stored as two hexadecimal numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Mark {
-    /// When the file was made, as its file system says.
-    birth: u128,
-    /// Which copy the directory was then (`storage::origin`); 0 if none.
-    copy: u64,
+struct ImportMarker {
+    /// The marker file's creation time, according to the file system.
+    creation_id: u128,
+    /// The id of the restored copy that the directory held when the marker was created
+    /// (`storage::origin`), or 0 if the directory was not a copy.
+    copy_id: u64,
 }
 
-impl Mark {
+impl ImportMarker {
     fn text(self) -> String {
-        format!("{:032x} {:016x}\n", self.birth, self.copy)
+        format!("{:032x} {:016x}\n", self.creation_id, self.copy_id)
     }
 
-    fn read(text: &str) -> Option<Self> {
-        let (birth, copy) = text.trim_end().split_once(' ')?;
-        let birth = u128::from_str_radix(birth, 16).ok()?;
-        let mark = Self { birth, copy: u64::from_str_radix(copy, 16).ok()? };
-        (mark.text() == text).then_some(mark)
+    fn parse(text: &str) -> Option<Self> {
+        let (creation_hex, copy_id) = text.trim_end().split_once(' ')?;
+        let creation_id = u128::from_str_radix(creation_hex, 16).ok()?;
+        let marker = Self { creation_id, copy_id: u64::from_str_radix(copy_id, 16).ok()? };
+        (marker.text() == text).then_some(marker)
     }
 }
 
-/// What a mark stands for.
+/// The meaning of a marker file that is found at startup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Meaning {
-    /// The directory holds a part of what is to be imported.
+enum MarkerStatus {
+    /// The directory holds a partial import.
     Interrupted,
-    /// A backup has taken the place of that part.
+    /// A backup has replaced the partial import.
     Outdated,
-    /// It is of a backup of which the rest has not come.
-    Alone,
+    /// The marker comes from a backup whose other files were not unpacked.
+    PartialBackup,
 }
 
-/// What it says, when it was made, and in what it stands: a directory, whether or not a node of ours was there.
-fn meaning(
-    mark: Option<Mark>,
-    birth: Option<u128>,
+/// Classifies a marker from its contents, its actual creation time, the origin of the directory,
+/// and whether the directory has node files.
+fn classify_marker(
+    marker: Option<ImportMarker>,
+    creation_id: Option<u128>,
     origin: (Origin, u64),
-    is_own: bool,
-) -> Meaning {
-    let is_made_here = birth.is_none_or(|birth| mark.is_some_and(|mark| mark.birth == birth));
+    has_node_files: bool,
+) -> MarkerStatus {
+    let was_created_here = creation_id
+        .is_none_or(|creation_id| marker.is_some_and(|mark| mark.creation_id == creation_id));
     match origin {
-        (Origin::Copy, which) if is_made_here && mark.is_some_and(|mark| mark.copy != which) => {
-            Meaning::Outdated
+        (Origin::Copy, copy_id)
+            if was_created_here && marker.is_some_and(|marker| marker.copy_id != copy_id) =>
+        {
+            MarkerStatus::Outdated
         }
-        (Origin::Original, _) if !is_made_here => Meaning::Alone,
-        (Origin::Unmarked, _) if !is_made_here && is_own => Meaning::Alone,
-        _ => Meaning::Interrupted,
+        (Origin::Original, _) if !was_created_here => MarkerStatus::PartialBackup,
+        (Origin::Unmarked, _) if !was_created_here && has_node_files => MarkerStatus::PartialBackup,
+        _ => MarkerStatus::Interrupted,
     }
 }
 
-/// Whether this directory was being filled when its node ended.
+/// Returns whether the node was stopped during an import into this directory.
 fn is_interrupted(
     config: &Config,
     disk: &impl Disk,
     known: &mut KnownFiles,
 ) -> Result<bool, FirstStartError> {
-    let folder = Path::new(&config.dir);
+    let data_dir = Path::new(&config.dir);
     let unreadable = |source| FirstStartError::ReadMarker { dir: config.dir.clone(), source };
-    let text = match fs::read(folder.join(UNDER_WAY)) {
+    let text = match fs::read(data_dir.join(MARKER_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         text => text.map_err(unreadable)?,
     };
-    let mark = Mark::read(&String::from_utf8_lossy(&text));
-    let birth = disk.birth(UNDER_WAY).map_err(unreadable)?;
+    let marker = ImportMarker::parse(&String::from_utf8_lossy(&text));
+    let creation_id = disk.creation_id(MARKER_FILE).map_err(unreadable)?;
     let origin = origin(disk)?;
-    match meaning(mark, birth, origin, own_files(folder).next().is_some()) {
-        Meaning::Interrupted => Ok(true),
-        Meaning::Outdated => {
+    match classify_marker(marker, creation_id, origin, node_files(data_dir).next().is_some()) {
+        MarkerStatus::Interrupted => Ok(true),
+        MarkerStatus::Outdated => {
             tracing::warn!(
-                "an import of what Redis had left in {} was stopped in the middle, and a backup was unpacked there since: the backup counts, and \
-                 nothing is imported",
-                folder.display()
+                "an import of the Redis files in {} was interrupted, and a backup has been \
+                 unpacked there since. Using the backup and importing nothing",
+                data_dir.display()
             );
             conflict::record_skipped(config, known);
-            fs::remove_file(folder.join(UNDER_WAY)).map_err(unreadable)?;
-            File::open(folder).and_then(|folder| folder.sync_all()).map_err(unreadable)?;
+            fs::remove_file(data_dir.join(MARKER_FILE)).map_err(unreadable)?;
+            File::open(data_dir).and_then(|data_dir| data_dir.sync_all()).map_err(unreadable)?;
             Ok(false)
         }
-        Meaning::Alone => Err(FirstStartError::PartialBackup(config.dir.clone())),
+        MarkerStatus::PartialBackup => Err(FirstStartError::PartialBackup(config.dir.clone())),
     }
 }
 
-/// What a node of ours has written here.
-pub(super) fn own_files(folder: &Path) -> impl Iterator<Item = PathBuf> {
-    let files = fs::read_dir(folder).into_iter().flatten().flatten();
-    let is_own = |name: &str| OWN.iter().any(|own| name.starts_with(own)) && is_reserved_name(name);
-    files.filter(move |file| is_own(&file.file_name().to_string_lossy())).map(|file| file.path())
+/// Returns the files that a Steadfast node has written in the directory.
+pub(super) fn node_files(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let files = fs::read_dir(data_dir).into_iter().flatten().flatten();
+    let is_node_file = |name: &str| {
+        NODE_FILE_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) && is_reserved_name(name)
+    };
+    files
+        .filter(move |file| is_node_file(&file.file_name().to_string_lossy()))
+        .map(|file| file.path())
 }
 
-/// A Redis with `appendonly no` reads no append-only file. Where that one is the newest all the same, somebody has to say which is right.
-fn contradiction(config: &Config, files: &Files) -> Result<(), FirstStartError> {
+/// Fails if the append-only file is the newest data file but `appendonly` is `no`. Redis would
+/// ignore the file with that setting, so the operator must decide which data is current.
+fn check_append_only_setting(config: &Config, files: &RedisFiles) -> Result<(), FirstStartError> {
     if !files.has_commands || config.persistence.append_only() {
         return Ok(());
     }
-    let other = files.passed_over.as_ref().map_or_else(
-        || "there is no other file of its data".to_owned(),
-        |(other, at)| format!("{} is older, of {}", other.display(), date(*at)),
+    let other = files.ignored.as_ref().map_or_else(
+        || "there is no other data file".to_owned(),
+        |(other, at)| format!("{} is older (written at {})", other.display(), format_date(*at)),
     );
-    let aof = files.place.display().to_string();
+    let aof = files.location.display().to_string();
     Err(FirstStartError::AppendOnlyIsOff { aof, written_at: files.written_at(), other })
 }
 
-fn shown(files: &Files) -> String {
+fn format_paths(files: &RedisFiles) -> String {
     let paths: Vec<String> = files.paths.iter().map(|path| path.display().to_string()).collect();
     paths.join(", ")
 }
 
-/// Whether this node is, or is to become, one of several members.
-pub(super) fn is_one_of_several(config: &Config) -> bool {
+/// Returns whether this node belongs to a cluster of several nodes, or is joining one.
+pub(super) fn is_cluster_member(config: &Config) -> bool {
     config.join || config.members.len() > 1
 }
 
-/// Whether this node brings in files by itself; says why not.
-fn is_wanted(config: &Config, files: &Files) -> bool {
-    let is_one_of_several = is_one_of_several(config);
-    if config.import_redis == Import::No {
-        tracing::warn!("Redis has left {}: not imported (--import-redis no)", shown(files));
-    } else if is_one_of_several {
+/// Returns whether this node imports the files automatically. If not, logs the reason.
+fn should_import(config: &Config, files: &RedisFiles) -> bool {
+    let in_cluster = is_cluster_member(config);
+    if config.import_redis == ImportMode::No {
         tracing::warn!(
-            "Redis has left {}: not imported, for this is one node of several. Once they serve, bring it in from where these files are: \
-             steadfast import {} --host NODE",
-            shown(files),
+            "found Redis files {}: not imported (--import-redis no)",
+            format_paths(files)
+        );
+    } else if in_cluster {
+        tracing::warn!(
+            "found Redis files {}: not imported, because this node is a cluster member. Once the \
+             cluster is serving, run this on the machine that has the files: steadfast import {} \
+             --host NODE",
+            format_paths(files),
             config.dir
         );
     }
-    config.import_redis != Import::No && !is_one_of_several
+    config.import_redis != ImportMode::No && !in_cluster
 }
 
-/// The mark is durable when this returns.
-fn mark(folder: &Path, disk: &impl Disk) -> io::Result<File> {
-    let (_, copy) = origin(disk).map_err(io::Error::other)?;
-    let mut file = private_file().create(true).truncate(true).open(folder.join(PART))?;
-    let birth = disk.birth(PART)?.unwrap_or(0);
-    file.write_all(Mark { birth, copy }.text().as_bytes())?;
+/// Creates the marker file and syncs it to disk.
+fn create_marker(data_dir: &Path, disk: &impl Disk) -> io::Result<File> {
+    let (_, copy_id) = origin(disk).map_err(io::Error::other)?;
+    let mut file =
+        private_file().create(true).truncate(true).open(data_dir.join(MARKER_TEMP_FILE))?;
+    let creation_id = disk.creation_id(MARKER_TEMP_FILE)?.unwrap_or(0);
+    file.write_all(ImportMarker { creation_id, copy_id }.text().as_bytes())?;
     file.sync_all()?;
-    fs::rename(folder.join(PART), folder.join(UNDER_WAY))?;
-    File::open(folder)?.sync_all()?;
+    fs::rename(data_dir.join(MARKER_TEMP_FILE), data_dir.join(MARKER_FILE))?;
+    File::open(data_dir)?.sync_all()?;
     Ok(file)
 }
 
-/// Removes it, unless a backup has brought another that tells of itself. While the file is open no other has its number.
-fn unmark(folder: &Path, mark: &File) -> io::Result<()> {
-    let path = folder.join(UNDER_WAY);
-    let there = match fs::metadata(&path) {
+/// Removes the marker file, unless it has been replaced by a marker from a backup. Comparing inode
+/// numbers is safe, because an inode cannot be reused while its file is open.
+fn remove_marker(data_dir: &Path, marker: &File) -> io::Result<()> {
+    let path = data_dir.join(MARKER_FILE);
+    let current = match fs::metadata(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        there => there?,
+        metadata => metadata?,
     };
-    if there.ino() != mark.metadata()?.ino() {
+    if current.ino() != marker.metadata()?.ino() {
         return Ok(());
     }
     fs::remove_file(&path)?;
-    File::open(folder)?.sync_all()
+    File::open(data_dir)?.sync_all()
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, ImportError> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ImportError::Thread)
 }
 
-/// Starts the thread that imports `files`, and calls `finish` there when all has been imported.
-fn begin(
+/// Starts the thread that imports `files`. The thread calls `finish` after a successful import.
+fn spawn_import(
     config: &Config,
-    files: Files,
+    files: RedisFiles,
     finish: impl FnOnce() -> Result<(), FirstStartError> + Send + 'static,
-) -> Result<Predecessor, FirstStartError> {
-    let (stream, own) = duplex(PIPE_BYTES);
-    let (tell, done) = oneshot::channel();
-    // A node without persistence loads the file at every start, and its users and settings are those of its command line.
-    let (import, takes_shared) = (config.import_redis, !config.persistence.is_off());
+) -> Result<InitialImport, FirstStartError> {
+    let (stream, client_stream) = duplex(PIPE_BYTES);
+    let (sender, done) = oneshot::channel();
+    // A node without persistence loads the file on every startup, and takes its users and settings
+    // from the command line instead of the file.
+    let (import, restores_metadata) = (config.import_redis, !config.persistence.is_off());
     let work = move || {
-        let imported = runtime()
-            .map_err(FirstStartError::from)
-            .and_then(|runtime| runtime.block_on(bring_in(own, files, import, takes_shared)));
-        let _ = tell.send(imported.and_then(|tally| finish().map(|()| tally))); // the node may have been stopped
+        let imported = runtime().map_err(FirstStartError::from).and_then(|runtime| {
+            runtime.block_on(run_import(client_stream, files, import, restores_metadata))
+        });
+        // the node may have been stopped
+        let _ = sender.send(imported.and_then(|stats| finish().map(|()| stats)));
     };
     let started = std::thread::Builder::new().name("steadfast-import".to_owned()).spawn(work);
     started.map_err(ImportError::Thread)?;
-    Ok(Predecessor { stream, done })
+    Ok(InitialImport { stream, done })
 }
 
-async fn bring_in(
+async fn run_import(
     stream: DuplexStream,
-    files: Files,
-    import: Import,
-    takes_shared: bool,
-) -> Result<Tally, FirstStartError> {
+    files: RedisFiles,
+    import: ImportMode,
+    restores_metadata: bool,
+) -> Result<ImportStats, FirstStartError> {
     let mut copier = Copier::new(stream, files.has_commands);
-    copier.shared = takes_shared.then(|| Shared::new("")); // a backup of ours holds all that a node had
-    copier.wait_for_service().await?;
-    let tell = |text| tracing::info!("import: {text}");
-    copier.begin(Before::Emptied).await?;
-    let copied = copy(&mut copier, files, tell).await;
+    // a Steadfast backup also contains the users and settings
+    copier.metadata = restores_metadata.then(|| BackupMetadata::new(""));
+    copier.wait_until_serving().await?;
+    let log = |text| tracing::info!("import: {text}");
+    copier.begin(ExistingData::Flush).await?;
+    let copied = copy(&mut copier, files, log).await;
     copied.map_err(FirstStartError::Copy)?;
-    let tally = copier.tally;
-    tally.skipped.iter().for_each(|what| tracing::warn!("the import has skipped {what}"));
-    if tally.is_whole() {
-        tracing::info!("imported {tally} from the Redis files in the data directory");
-        return Ok(tally);
+    let stats = copier.stats;
+    stats.skipped.iter().for_each(|description| tracing::warn!("the import skipped {description}"));
+    if stats.is_complete() {
+        tracing::info!("imported {stats} from the Redis files in the data directory");
+        return Ok(stats);
     }
-    let missing = tally.missing();
-    if import == Import::Supported {
-        tracing::warn!("imported {tally}, but not this, which there is not here: {missing}");
-        return Ok(tally);
+    let missing = stats.describe_omitted();
+    if import == ImportMode::Supported {
+        tracing::warn!("imported {stats}, and omitted unsupported data: {missing}");
+        return Ok(stats);
     }
     Err(FirstStartError::Unsupported(missing))
 }
 
-/// Serves that client, and then everybody else: from this call on, nobody but it.
-pub(crate) fn serve_first(
+/// Serves the import's connection. From this call until the import ends, no other client is served.
+pub(crate) fn serve_initial_import(
     event_loop: SharedEventLoop,
-    predecessor: Predecessor,
+    import: InitialImport,
 ) -> impl Future<Output = ()> {
-    let Predecessor { stream, done } = predecessor;
+    let InitialImport { stream, done } = import;
     let client = event_loop.borrow_mut().begin_import();
     async move {
         drop(spawn_local(serve_client(Rc::clone(&event_loop), stream, client)));
-        let ended = done.await.unwrap_or(Err(FirstStartError::ThreadEnded));
+        let result = done.await.unwrap_or(Err(FirstStartError::ThreadEnded));
         let mut event_loop = event_loop.borrow_mut();
-        match ended {
-            Ok(Tally { keys, expired_keys, .. }) => {
+        match result {
+            Ok(ImportStats { keys, expired_keys, .. }) => {
                 event_loop.end_import(keys - expired_keys, expired_keys);
             }
-            Err(why) => event_loop.fail_import(why.into()),
+            Err(error) => event_loop.fail_import(error.into()),
         }
     }
 }
@@ -391,48 +423,55 @@ pub(crate) fn serve_first(
 mod tests {
     use super::*;
 
-    /// A mark is read as it was written, and no part of it is.
     #[test]
-    fn a_mark_is_read_whole() {
-        let mark = Mark { birth: 77, copy: 5 };
-        let text = mark.text();
-        assert_eq!(Mark::read(&text), Some(mark));
-        (0..text.len()).for_each(|end| assert_eq!(Mark::read(&text[..end]), None));
+    fn truncated_marker_is_rejected() {
+        let marker = ImportMarker { creation_id: 77, copy_id: 5 };
+        let text = marker.text();
+        assert_eq!(ImportMarker::parse(&text), Some(marker));
+        (0..text.len()).for_each(|end| assert_eq!(ImportMarker::parse(&text[..end]), None));
     }
 
-    /// What a backup has brought is deleted only where the backup was taken while a directory was filled; what was here before it, never
-    /// because of a backup's mark.
+    /// Restored data is deleted only if the backup was taken during an import. A marker from a
+    /// backup never causes pre-existing data to be deleted.
     #[test]
-    fn a_mark_tells_of_one_directory() {
-        use Meaning::{Alone, Interrupted, Outdated};
-        let (here, over_copy) = (Mark { birth: 7, copy: 0 }, Mark { birth: 7, copy: 5 });
-        let (new, own, copy) = ((Origin::Unmarked, 0), (Origin::Original, 0), (Origin::Copy, 5));
+    fn marker_applies_only_to_its_own_directory() {
+        use MarkerStatus::{Interrupted, Outdated, PartialBackup};
+        let (here, over_copy) = (
+            ImportMarker { creation_id: 7, copy_id: 0 },
+            ImportMarker { creation_id: 7, copy_id: 5 },
+        );
+        let (new, original, copy) =
+            ((Origin::Unmarked, 0), (Origin::Original, 0), (Origin::Copy, 5));
         let other = (Origin::Copy, 6);
-        for (mark, birth, origin, is_own, expected) in [
-            // Its node was stopped before it wrote anything, before it had marked the directory, and later.
+        for (marker, creation_id, origin, has_node_files, expected) in [
+            // The node was stopped before it wrote anything, before it recorded the directory's
+            // origin, or after it recorded the origin.
             (Some(here), Some(7), new, false, Interrupted),
             (Some(here), Some(7), new, true, Interrupted),
-            (Some(here), Some(7), own, true, Interrupted),
-            // A backup was unpacked since.
+            (Some(here), Some(7), original, true, Interrupted),
+            // A backup was unpacked afterwards.
             (Some(here), Some(7), copy, true, Outdated),
-            // A backup of a directory that was being filled: as it came, begun anew, marked as an original, and with another one over it.
+            // A backup taken during an import, in four states: just unpacked, after the import has
+            // restarted, after the directory is marked as an original, and after another backup has
+            // overwritten it.
             (Some(here), Some(9), copy, true, Interrupted),
             (Some(over_copy), Some(7), copy, true, Interrupted),
-            (Some(over_copy), Some(7), own, true, Interrupted),
+            (Some(over_copy), Some(7), original, true, Interrupted),
             (Some(over_copy), Some(7), other, true, Outdated),
-            // The same of a node that had written nothing yet.
+            // A backup taken during an import, before the node had written anything.
             (Some(here), Some(9), new, false, Interrupted),
-            // Of such a backup only the mark has come, whole or not, to data that have nothing to do with it.
-            (Some(here), Some(9), own, true, Alone),
-            (Some(here), Some(9), new, true, Alone),
-            (None, Some(9), own, true, Alone),
+            // Only the backup's marker file (complete or truncated) was unpacked over unrelated
+            // data.
+            (Some(here), Some(9), original, true, PartialBackup),
+            (Some(here), Some(9), new, true, PartialBackup),
+            (None, Some(9), original, true, PartialBackup),
             (None, Some(9), copy, true, Interrupted),
-            // The system does not tell.
-            (Some(here), None, own, true, Interrupted),
+            // The file system does not report creation times.
+            (Some(here), None, original, true, Interrupted),
             (Some(here), None, new, false, Interrupted),
         ] {
-            let found = meaning(mark, birth, origin, is_own);
-            assert_eq!(found, expected, "{mark:?} {birth:?} {origin:?} {is_own}");
+            let found = classify_marker(marker, creation_id, origin, has_node_files);
+            assert_eq!(found, expected, "{marker:?} {creation_id:?} {origin:?} {has_node_files}");
         }
     }
 }

@@ -1,66 +1,68 @@
-//! What a backup holds beside keys: the settings that all nodes share, and the users. They come in behind all keys: a limit of memory would
-//! have keys evicted, or refused, on their way; and whoever writes them may lose the right to write.
+//! The replicated settings and users in a backup. They are applied after all keys have been
+//! restored. If they were applied earlier, a memory limit could evict or reject keys, and the
+//! restoring user could lose write permission.
 
 use steadfast_core::acl::DEFAULT;
 
-/// The words of a command.
-type Words = Vec<Vec<u8>>;
+/// A command name and its arguments.
+type Argv = Vec<Vec<u8>>;
 
-/// The limit of memory. There is none until everything has come.
-const LIMIT: &[u8] = b"maxmemory";
+/// The setting for the memory limit, which is disabled until all keys are restored.
+const MAXMEMORY: &[u8] = b"maxmemory";
 
 /// The replicated settings and the ACL users of a backup.
 #[derive(Debug, Default)]
-pub struct Shared {
-    /// Who writes; empty for `default`.
-    own_user: Vec<u8>,
-    /// Whether `default` keeps the passwords that it has on the target.
+pub struct BackupMetadata {
+    /// The ACL user that runs the restore.
+    restoring_user: Vec<u8>,
+    /// Whether the `default` user keeps its current passwords on the target.
     keeps_passwords: bool,
     settings: Vec<(Vec<u8>, Vec<u8>)>,
-    users: Vec<Words>,
+    users: Vec<Argv>,
 }
 
-impl Shared {
-    /// Starts empty. `own_user` is the ACL user that runs the restore.
-    pub fn new(own_user: &str) -> Self {
-        let own_user = if own_user.is_empty() { DEFAULT } else { own_user.as_bytes() };
-        Self { own_user: own_user.to_owned(), ..Self::default() }
+impl BackupMetadata {
+    /// Creates empty metadata. `restoring_user` is the ACL user that runs the restore, or empty for
+    /// `default`.
+    pub fn new(restoring_user: &str) -> Self {
+        let user = if restoring_user.is_empty() { DEFAULT } else { restoring_user.as_bytes() };
+        Self { restoring_user: user.to_owned(), ..Self::default() }
     }
 
-    /// Leaves the passwords of `default` on the target as they are. Those of a backup may have been revoked since, or it may have none.
+    /// Sets whether the `default` user keeps its current passwords on the target. This is useful
+    /// because the backup may contain revoked passwords, or none at all.
     #[must_use]
     pub fn keeping_passwords(self, keeps_passwords: bool) -> Self {
         Self { keeps_passwords, ..self }
     }
 
-    /// Keeps a setting for the end. Returns a command that must run before the keys arrive, if there is one.
-    pub(super) fn take_setting(&mut self, name: &[u8], value: &[u8]) -> Option<[&'static [u8]; 4]> {
+    /// Stores a setting to apply at the end. Returns a command that must run before the keys
+    /// arrive, if there is one.
+    pub(super) fn add_setting(&mut self, name: &[u8], value: &[u8]) -> Option<[&'static [u8]; 4]> {
         self.settings.push((name.to_vec(), value.to_vec()));
-        (name == LIMIT).then_some([b"CONFIG", b"SET", LIMIT, b"0"])
+        (name == MAXMEMORY).then_some([b"CONFIG", b"SET", MAXMEMORY, b"0"])
     }
 
-    /// Takes `user NAME rules`.
-    pub(super) fn take_user(&mut self, line: &[u8]) {
+    /// Stores a user from a line of the form `user NAME rules`.
+    pub(super) fn add_user(&mut self, line: &[u8]) {
         self.users.push(line.split(|byte| *byte == b' ').skip(1).map(<[u8]>::to_vec).collect());
     }
 
-    /// The commands that bring all of it about, in this order: the limit behind what says how it is kept, and whoever writes last of all.
-    pub(super) fn into_commands(mut self) -> Vec<Words> {
-        self.settings.sort_by_key(|(name, _)| name == LIMIT);
-        self.users.sort_by_key(|words| words.first() == Some(&self.own_user));
+    /// Returns the commands that apply the settings and users. The memory limit comes after the
+    /// eviction settings, and the restoring user comes last.
+    pub(super) fn into_commands(mut self) -> Vec<Argv> {
+        self.settings.sort_by_key(|(name, _)| name == MAXMEMORY);
+        self.users.sort_by_key(|args| args.first() == Some(&self.restoring_user));
         let set = |(name, value)| vec![b"CONFIG".to_vec(), b"SET".to_vec(), name, value];
-        let define = |mut words: Words| {
-            let name = if words.is_empty() { Vec::new() } else { words.remove(0) };
+        let define = |mut args: Argv| {
+            let name = if args.is_empty() { Vec::new() } else { args.remove(0) };
             let mut resets: &[&str] = &["reset"];
             if name == DEFAULT && self.keeps_passwords {
                 resets = &["resetkeys", "resetchannels", "-@all", "clearselectors"];
-                words.retain(|rule| rule != b"nopass" && !rule.starts_with(b"#"));
+                args.retain(|rule| rule != b"nopass" && !rule.starts_with(b"#"));
             }
             let head = [b"ACL".to_vec(), b"SETUSER".to_vec(), name];
-            head.into_iter()
-                .chain(resets.iter().map(|rule| Vec::from(*rule)))
-                .chain(words)
-                .collect()
+            head.into_iter().chain(resets.iter().map(|rule| Vec::from(*rule))).chain(args).collect()
         };
         self.settings.into_iter().map(set).chain(self.users.into_iter().map(define)).collect()
     }
@@ -70,21 +72,22 @@ impl Shared {
 mod tests {
     use super::*;
 
-    /// What could keep the rest from coming in comes last: the limit of memory, and the user that writes, whoever that is.
+    /// The memory limit or the restoring user's new rules could cause later commands to be
+    /// rejected.
     #[test]
-    fn the_order_locks_nobody_out() {
-        for (own, last) in [("", "default on nopass"), ("bob", "bob on (+get ~b)")] {
-            let mut shared = Shared::new(own);
+    fn maxmemory_and_restoring_user_are_applied_last() {
+        for (restoring_user, last) in [("", "default on nopass"), ("bob", "bob on (+get ~b)")] {
+            let mut metadata = BackupMetadata::new(restoring_user);
             for text in ["maxmemory 5", "maxmemory-policy allkeys-lru", "notify-keyspace-events "] {
-                let (name, value) = text.split_once(' ').expect("it has a value");
-                let said = shared.take_setting(name.as_bytes(), value.as_bytes());
-                assert_eq!(said.is_some(), text == "maxmemory 5");
+                let (name, value) = text.split_once(' ').expect("the setting has a value");
+                let command = metadata.add_setting(name.as_bytes(), value.as_bytes());
+                assert_eq!(command.is_some(), text == "maxmemory 5");
             }
             let mut users = vec!["default on nopass", "ann off", "bob on (+get ~b)"];
-            users.iter().for_each(|user| shared.take_user(format!("user {user}").as_bytes()));
+            users.iter().for_each(|user| metadata.add_user(format!("user {user}").as_bytes()));
             users.retain(|user| *user != last);
             users.push(last);
-            let lines = shared.into_commands().into_iter().map(|words| words.join(&b' '));
+            let lines = metadata.into_commands().into_iter().map(|args| args.join(&b' '));
             let lines: Vec<_> =
                 lines.map(|line| String::from_utf8_lossy(&line).into_owned()).collect();
             let mut expected = vec![

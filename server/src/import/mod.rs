@@ -1,8 +1,10 @@
-//! Loads Redis data into a node: at the first start in a directory of Redis, and for `steadfast import` and `restore`.
-//! Data is written through a client connection, and the files of Redis are never changed.
+//! Loads Redis data into a node. This happens when a node first starts in a directory with Redis
+//! files, and for `steadfast import` and `steadfast restore`. Data is written through a client
+//! connection, and the Redis files are never modified.
 //!
-//! A thread reads the source and sends steps through a `feed`. The `copier` turns them into commands for the `target`, and counts them in a
-//! `report`. `first_start` runs an import before a node serves clients, and `conflict` decides about files that a later start finds.
+//! A thread reads the source and sends steps through a `feed`. The `copier` turns them into
+//! commands for the `target`, and counts them in a `report`. `first_start` runs an import before a
+//! node serves clients, and `conflict` handles Redis files that are found on a later startup.
 
 mod conflict;
 pub mod copier;
@@ -21,25 +23,26 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use conflict::warn_of_dump_in_working_directory;
+pub use conflict::warn_about_dump_in_working_directory;
 pub use error::{FirstStartError, ImportError};
-pub(crate) use first_start::serve_first;
-pub use first_start::{Predecessor, UNDER_WAY, predecessor, predecessor_in_memory};
+pub(crate) use first_start::serve_initial_import;
+pub use first_start::{InitialImport, MARKER_FILE, start_in_memory_import, start_initial_import};
 
 use copier::Copier;
-use feed::{Feed, Step};
+use feed::{Feed, ImportStep};
 
-use crate::redis_format::Files;
+use crate::redis_format::RedisFiles;
 
-/// How often it says how far it is.
-pub const REPORTED_EACH: Duration = Duration::from_secs(5);
+/// The interval between progress messages.
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reads files to their end before anything is deleted for their sake.
-pub async fn read_through(files: &Files) -> Result<(), ImportError> {
+/// Reads the files completely to check that they are valid. Call this before deleting the data that
+/// they replace.
+pub async fn verify_files(files: &RedisFiles) -> Result<(), ImportError> {
     let files = files.clone();
     for path in &files.paths {
-        // What comes from a pipe comes once.
-        if fs::metadata(path).is_ok_and(|facts| !facts.is_file()) {
+        // A pipe cannot be read twice.
+        if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
             return Err(ImportError::NotAFile(path.clone()));
         }
     }
@@ -50,30 +53,29 @@ pub async fn read_through(files: &Files) -> Result<(), ImportError> {
     Ok(())
 }
 
-/// Copies files to their end.
+/// Copies the contents of the files to the target and finishes the import.
 pub async fn copy<S: AsyncRead + AsyncWrite>(
     copier: &mut Copier<S>,
-    files: Files,
-    tell: impl Fn(String),
+    files: RedisFiles,
+    report_progress: impl Fn(String),
 ) -> Result<(), ImportError> {
     let (read, bytes) = (Arc::new(AtomicU64::new(0)), files.bytes());
     let work = move |feed: &mut Feed| feed::read_files(&files, feed);
     let mut batches = feed::start(Arc::clone(&read), work)?;
-    let mut reported = Instant::now();
+    let mut last_report = Instant::now();
     while let Some(batch) = batches.recv().await {
         for step in batch? {
-            if let Step::Note(text) = &step {
-                tell(text.clone());
+            if let ImportStep::Notice(text) = &step {
+                report_progress(text.clone());
             }
-            copier.take(step).await?;
+            copier.apply_step(step).await?;
         }
-        if reported.elapsed() >= REPORTED_EACH {
-            copier.look_at_evictions().await?;
-            reported = Instant::now();
+        if last_report.elapsed() >= PROGRESS_INTERVAL {
+            copier.check_evictions().await?;
+            last_report = Instant::now();
             let percent = (read.load(Ordering::Relaxed) * 100).checked_div(bytes);
-            let percent =
-                percent.map_or_else(String::new, |it| format!(", {it} % of what is to be read"));
-            tell(format!("{} so far{percent}", copier.tally));
+            let percent = percent.map_or_else(String::new, |it| format!(", {it} % of the input"));
+            report_progress(format!("{} so far{percent}", copier.stats));
         }
     }
     copier.finish().await

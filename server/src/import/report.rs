@@ -1,60 +1,61 @@
-//! What an import has done, and what it had to leave out: counted, with a name for each kind.
+//! Statistics of an import: the data that was written, and the data that was omitted, by kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// Counts of the data that an import has written and omitted.
 #[derive(Debug, Default)]
-pub struct Tally {
-    /// Keys of RDB files.
+pub struct ImportStats {
+    /// Number of keys imported from RDB files.
     pub keys: u64,
-    /// Those of them whose deadline had passed.
+    /// Number of imported keys that had already expired.
     pub(super) expired_keys: u64,
-    /// Libraries of functions, of the same files.
+    /// Number of function libraries imported from RDB files.
     pub libraries: u64,
-    /// Commands.
+    /// Number of replayed commands.
     pub commands: u64,
-    /// Whether keys were deleted first.
-    pub has_emptied: bool,
-    /// Keys that the node has evicted meanwhile.
+    /// Whether existing keys were deleted first.
+    pub has_flushed: bool,
+    /// Number of keys that the target evicted during the import.
     pub evicted: u64,
-    /// Users and settings of a backup that nobody has asked for.
-    pub left_alone: u64,
-    /// Descriptions of metadata that no key or value depends on, and that was not imported.
+    /// Number of users and settings in a backup that were ignored because the operator did not ask
+    /// to restore them.
+    pub ignored_metadata: u64,
+    /// Descriptions of skipped metadata. No key or value depends on this metadata.
     pub skipped: BTreeSet<String>,
     /// Whether the node runs without persistence.
     pub is_in_memory_only: bool,
-    /// By what it is: how many, and one of them.
-    left_out: BTreeMap<String, (u64, String)>,
+    /// The count and one example for each kind of omitted data.
+    omitted: BTreeMap<String, (u64, String)>,
 }
 
-impl Tally {
-    pub(super) fn leave_out(&mut self, what: String, example: &str) {
-        self.left_out.entry(what).or_insert_with(|| (0, example.to_owned())).0 += 1;
+impl ImportStats {
+    pub(super) fn record_omitted(&mut self, description: String, example: &str) {
+        self.omitted.entry(description).or_insert_with(|| (0, example.to_owned())).0 += 1;
     }
 
-    /// Whether the import has omitted nothing.
-    pub fn is_whole(&self) -> bool {
-        self.left_out.is_empty()
+    /// Returns whether the import omitted nothing.
+    pub fn is_complete(&self) -> bool {
+        self.omitted.is_empty()
     }
 
-    /// What is missing, as a part of a sentence.
-    pub fn missing(&self) -> String {
-        let one = |(what, (count, example)): (&String, &(u64, String))| {
-            format!("{count} of {what} (such as `{example}`)")
+    /// Describes the omitted data, for use inside a message.
+    pub fn describe_omitted(&self) -> String {
+        let describe = |(description, (count, example)): (&String, &(u64, String))| {
+            format!("{description}: {count} (such as `{example}`)")
         };
-        self.left_out.iter().map(one).collect::<Vec<_>>().join("; ")
+        self.omitted.iter().map(describe).collect::<Vec<_>>().join("; ")
     }
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for ImportStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} keys", self.keys)?;
-        let others = [(self.libraries, "libraries of functions"), (self.commands, "commands")];
+        let others = [(self.libraries, "function libraries"), (self.commands, "commands")];
         let mut others = others.iter().filter(|(count, _)| *count > 0).peekable();
-        while let Some((count, what)) = others.next() {
-            let before = if others.peek().is_some() { ", " } else { " and " };
-            write!(f, "{before}{count} {what}")?;
+        while let Some((count, description)) = others.next() {
+            let separator = if others.peek().is_some() { ", " } else { " and " };
+            write!(f, "{separator}{count} {description}")?;
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! The node that is written to, as any client does it: commands one behind the other, a bounded number of bytes ahead of their replies. It
-//! reads while it writes, so that neither side waits for the other.
+//! The client connection to the target node. Commands are pipelined, with a limit on the bytes in
+//! flight. Reads and writes are interleaved so that neither side blocks the other.
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,16 +8,17 @@ use steadfast_core::base::reply::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
 
 use super::ImportError;
-use super::report::Tally;
+use super::report::ImportStats;
 use crate::resp::{encode_command, read_reply};
 
-/// Bytes of commands that wait for their replies; a single one may be larger.
-const UNDERWAY_BYTES_MAX: usize = 4 << 20;
-/// Bytes that are gathered before they are written.
+/// Maximum total size of the commands in flight. A single command may exceed it.
+const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
+/// Number of bytes to buffer before writing.
 const OUTPUT_BYTES: usize = 64 << 10;
 const INPUT_BYTES: usize = 16 << 10;
-/// Refusals after which nothing that follows would be right: what was refused is missing, and whether it was is not always known.
-const FINAL: [&str; 11] = [
+/// Errors that abort the import. The command was not applied or its outcome is unknown, so later
+/// commands could produce wrong data.
+const FATAL_ERRORS: [&str; 11] = [
     "CLUSTERDOWN",
     "LOADING",
     "MASTERDOWN",
@@ -31,24 +32,24 @@ const FINAL: [&str; 11] = [
     "WRONGPASS",
 ];
 
-/// Commands whose second word belongs to their name.
+/// Commands whose first argument is a subcommand.
 const CONTAINERS: [&[u8]; 2] = [b"ACL", b"CONFIG"];
 
-/// What becomes of a reply.
+/// How a reply is handled.
 #[derive(Debug)]
-enum Wanted {
-    /// Only whether it is an error; the command's name and key, for that case.
-    Outcome(String),
-    /// All of it.
-    Reply,
+enum ReplyHandling {
+    /// Only check for an error. Holds the command's name and key for the error message.
+    CheckError(String),
+    /// Return the reply to the caller.
+    Collect,
 }
 
 #[derive(Debug)]
-struct Owed {
+struct PendingReply {
     bytes: usize,
-    wanted: Wanted,
-    /// Once this is answered, everything up to this place of the source's stream is.
-    until: u64,
+    handling: ReplyHandling,
+    /// The source stream offset that becomes confirmed when this reply arrives.
+    source_offset: u64,
 }
 
 /// A pipelined client connection to the node that receives the data.
@@ -59,11 +60,11 @@ pub struct Target<S> {
     sent: usize,
     unflushed: bool,
     input: Vec<u8>,
-    owed: VecDeque<Owed>,
-    underway: usize,
-    answers: Vec<Reply<'static>>,
-    /// The place of the source's stream up to which everything is answered.
-    pub confirmed: u64,
+    pending: VecDeque<PendingReply>,
+    in_flight_bytes: usize,
+    replies: Vec<Reply<'static>>,
+    /// The offset in the source stream up to which all commands have received replies.
+    pub confirmed_offset: u64,
 }
 
 impl<S: AsyncRead + AsyncWrite> Target<S> {
@@ -76,88 +77,93 @@ impl<S: AsyncRead + AsyncWrite> Target<S> {
             sent: 0,
             unflushed: false,
             input: Vec::new(),
-            owed: VecDeque::new(),
-            underway: 0,
-            answers: Vec::new(),
-            confirmed: 0,
+            pending: VecDeque::new(),
+            in_flight_bytes: 0,
+            replies: Vec::new(),
+            confirmed_offset: 0,
         }
     }
 
-    /// Whether replies are still to come.
-    pub fn is_owed(&self) -> bool {
-        !self.owed.is_empty()
+    /// Returns whether any replies are outstanding.
+    pub fn has_pending_replies(&self) -> bool {
+        !self.pending.is_empty()
     }
 
-    /// Everything up to this place of the source's stream has been sent.
-    pub(super) fn reached(&mut self, until: u64) {
-        match self.owed.back_mut() {
-            Some(last) => last.until = until,
-            None => self.confirmed = until,
+    /// Records that the source stream has been sent up to this offset.
+    pub(super) fn record_sent_offset(&mut self, source_offset: u64) {
+        match self.pending.back_mut() {
+            Some(last) => last.source_offset = source_offset,
+            None => self.confirmed_offset = source_offset,
         }
     }
 
-    fn push(&mut self, words: &[&[u8]], wanted: Wanted) {
+    fn push(&mut self, args: &[&[u8]], handling: ReplyHandling) {
         let before = self.output.len();
-        encode_command(words, &mut self.output);
+        encode_command(args, &mut self.output);
         let bytes = self.output.len() - before;
-        self.underway += bytes;
-        let until = self.owed.back().map_or(self.confirmed, |last| last.until);
-        self.owed.push_back(Owed { bytes, wanted, until });
+        self.in_flight_bytes += bytes;
+        let source_offset =
+            self.pending.back().map_or(self.confirmed_offset, |last| last.source_offset);
+        self.pending.push_back(PendingReply { bytes, handling, source_offset });
     }
 
-    /// Sends a command whose reply says only whether it was done.
+    /// Sends a command whose reply is checked only for an error.
     pub(super) async fn send(
         &mut self,
-        words: &[&[u8]],
-        tally: &mut Tally,
+        args: &[&[u8]],
+        stats: &mut ImportStats,
     ) -> Result<(), ImportError> {
-        let named = if CONTAINERS.contains(&words[0]) { 3 } else { 2 };
-        let named: Vec<String> = words.iter().take(named).map(|word| shortened(word)).collect();
-        self.push(words, Wanted::Outcome(named.join(" ")));
-        while self.output.len() - self.sent >= OUTPUT_BYTES || self.underway > UNDERWAY_BYTES_MAX {
-            self.advance(tally).await?;
+        let named = if CONTAINERS.contains(&args[0]) { 3 } else { 2 };
+        let named: Vec<String> = args.iter().take(named).map(|arg| display_key(arg)).collect();
+        self.push(args, ReplyHandling::CheckError(named.join(" ")));
+        while self.output.len() - self.sent >= OUTPUT_BYTES
+            || self.in_flight_bytes > IN_FLIGHT_BYTES_MAX
+        {
+            self.advance(stats).await?;
         }
         Ok(())
     }
 
-    /// Asks, once everything before it is answered.
-    pub(super) async fn ask(
+    /// Sends commands, waits for all outstanding replies, and returns the replies to these
+    /// commands.
+    pub(super) async fn query(
         &mut self,
-        questions: &[Vec<&[u8]>],
-        tally: &mut Tally,
+        commands: &[Vec<&[u8]>],
+        stats: &mut ImportStats,
     ) -> Result<Vec<Reply<'static>>, ImportError> {
-        questions.iter().for_each(|words| self.push(words, Wanted::Reply));
-        self.finish(tally).await?;
-        Ok(std::mem::take(&mut self.answers))
+        commands.iter().for_each(|args| self.push(args, ReplyHandling::Collect));
+        self.finish(stats).await?;
+        Ok(std::mem::take(&mut self.replies))
     }
 
     /// Waits for all replies.
-    pub(super) async fn finish(&mut self, tally: &mut Tally) -> Result<(), ImportError> {
-        while self.is_owed() {
-            self.advance(tally).await?;
+    pub(super) async fn finish(&mut self, stats: &mut ImportStats) -> Result<(), ImportError> {
+        while self.has_pending_replies() {
+            self.advance(stats).await?;
         }
         Ok(())
     }
 
-    /// Writes or reads once, whichever can be done first. What is given up in the middle has done nothing.
-    pub async fn advance(&mut self, tally: &mut Tally) -> Result<(), ImportError> {
+    /// Performs one read or write, whichever is ready first. This method is cancel safe.
+    pub async fn advance(&mut self, stats: &mut ImportStats) -> Result<(), ImportError> {
         let has_output = self.sent < self.output.len();
         let rest = &self.output[self.sent..];
         self.input.reserve(INPUT_BYTES);
         tokio::select! {
-            biased; // replies make room
+            biased; // read first, because replies free up capacity
             read = self.reader.read_buf(&mut self.input) => {
                 if read.map_err(ImportError::ConnectionLost)? == 0 {
-                    return Err(ImportError::ConnectionLost(io::Error::other("it closed the connection")));
+                    return Err(ImportError::ConnectionLost(io::Error::other("closed by the server")));
                 }
-                self.take_replies(tally)?;
+                self.process_replies(stats)?;
             }
             written = write_or_flush(&mut self.writer, rest), if has_output || self.unflushed => {
                 self.sent += written.map_err(ImportError::ConnectionLost)?;
                 self.unflushed = has_output;
                 if self.sent * 2 >= self.output.len() {
                     self.output.drain(..self.sent);
-                    self.output.shrink_to(UNDERWAY_BYTES_MAX); // a huge value leaves no huge buffer behind
+                    // release the memory used by a very large value
+                    self.output.shrink_to(IN_FLIGHT_BYTES_MAX);
                     self.sent = 0;
                 }
             }
@@ -165,59 +171,59 @@ impl<S: AsyncRead + AsyncWrite> Target<S> {
         Ok(())
     }
 
-    fn take_replies(&mut self, tally: &mut Tally) -> Result<(), ImportError> {
-        let mut taken = 0;
+    fn process_replies(&mut self, stats: &mut ImportStats) -> Result<(), ImportError> {
+        let mut consumed = 0;
         while let Some((reply, length)) =
-            read_reply(&self.input[taken..]).map_err(|_| ImportError::Protocol)?
+            read_reply(&self.input[consumed..]).map_err(|_| ImportError::Protocol)?
         {
-            taken += length;
-            let Owed { bytes, wanted, until } =
-                self.owed.pop_front().ok_or(ImportError::Protocol)?;
-            self.underway -= bytes;
-            self.confirmed = until;
-            match wanted {
-                Wanted::Reply => self.answers.push(reply),
-                Wanted::Outcome(name) => {
-                    if let Some(error) = error_in(&reply) {
-                        judge(&name, error, tally)?;
+            consumed += length;
+            let PendingReply { bytes, handling, source_offset } =
+                self.pending.pop_front().ok_or(ImportError::Protocol)?;
+            self.in_flight_bytes -= bytes;
+            self.confirmed_offset = source_offset;
+            match handling {
+                ReplyHandling::Collect => self.replies.push(reply),
+                ReplyHandling::CheckError(name) => {
+                    if let Some(error) = first_error(&reply) {
+                        handle_error(&name, error, stats)?;
                     }
                 }
             }
         }
-        self.input.drain(..taken);
+        self.input.drain(..consumed);
         Ok(())
     }
 }
 
-/// Writes some of it; if there is nothing to write, sees to it that what was written leaves.
+/// Writes part of `rest`, or flushes the writer if `rest` is empty.
 async fn write_or_flush(writer: &mut (impl AsyncWrite + Unpin), rest: &[u8]) -> io::Result<usize> {
     if rest.is_empty() { writer.flush().await.map(|()| 0) } else { writer.write(rest).await }
 }
 
-/// The first error of a reply, or of the commands of a transaction.
-fn error_in<'r>(reply: &'r Reply<'_>) -> Option<&'r [u8]> {
+/// Returns the error in a reply, or the first error in the replies of a transaction.
+fn first_error<'r>(reply: &'r Reply<'_>) -> Option<&'r [u8]> {
     match reply {
         Reply::Error(error) => Some(error.text()),
-        Reply::Array(replies) => replies.iter().find_map(error_in),
+        Reply::Array(replies) => replies.iter().find_map(first_error),
         _ => None,
     }
 }
 
-fn judge(name: &str, error: &[u8], tally: &mut Tally) -> Result<(), ImportError> {
+fn handle_error(name: &str, error: &[u8], stats: &mut ImportStats) -> Result<(), ImportError> {
     let text = String::from_utf8_lossy(error);
-    if FINAL.iter().any(|word| text.split(' ').next() == Some(word)) {
+    if FATAL_ERRORS.iter().any(|code| text.split(' ').next() == Some(code)) {
         return Err(ImportError::Refused {
             command: format!("`{name}`"),
             error: text.into_owned(),
         });
     }
     let command = name.split_once(' ').map_or(name, |(command, _)| command);
-    tally.leave_out(format!("{command}, refused with `{text}`"), name);
+    stats.record_omitted(format!("{command}, refused with `{text}`"), name);
     Ok(())
 }
 
-/// A key as people are shown it.
-pub(super) fn shortened(key: &[u8]) -> String {
+/// Escapes and truncates a key for use in a message.
+pub(super) fn display_key(key: &[u8]) -> String {
     const BYTES_MAX: usize = 60;
     let shown = key.get(..BYTES_MAX).unwrap_or(key).escape_ascii().to_string();
     if key.len() > BYTES_MAX { format!("{shown}...") } else { shown }

@@ -1,33 +1,48 @@
-//! The sections on single commands, and on errors.
+//! The INFO sections `commandstats`, `errorstats` and `latencystats`.
 
-use super::{Asked, Fields};
+use super::{SectionContext, SectionFields};
 
-pub(super) fn commandstats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
-    for own in node.front.stats.activity.commands.all() {
-        let micros = own.nanos / 1000;
-        let per_call = own.nanos as f64 / 1000.0 / own.calls.max(1) as f64;
-        let about = format!(
+pub(super) fn commandstats(
+    SectionContext { node, .. }: SectionContext<'_>,
+    out: &mut SectionFields,
+) {
+    for stats in node.front.stats.activity.commands.all() {
+        let micros = stats.nanos / 1000;
+        let per_call = stats.nanos as f64 / 1000.0 / stats.calls.max(1) as f64;
+        let value = format!(
             "calls={},usec={micros},usec_per_call={per_call:.2},rejected_calls={},failed_calls={}",
-            own.calls, own.rejected, own.failed
+            stats.calls, stats.rejected, stats.failed
         );
-        out.put(format!("cmdstat_{}", own.name.to_ascii_lowercase()), about);
+        out.put(format!("cmdstat_{}", stats.name.to_ascii_lowercase()), value);
     }
 }
 
-pub(super) fn errorstats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
+pub(super) fn errorstats(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {
     for (code, count) in node.front.stats.activity.commands.errors() {
         out.put(format!("errorstat_{code}"), format!("count={count}"));
     }
 }
 
-pub(super) fn latencystats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
-    let percentiles = &node.config().watching.percentiles;
-    for own in
-        node.front.stats.activity.commands.all().into_iter().filter(|own| own.times.is_some())
+pub(super) fn latencystats(
+    SectionContext { node, .. }: SectionContext<'_>,
+    out: &mut SectionFields,
+) {
+    let percentiles = &node.config().stats.percentiles;
+    for stats in node
+        .front
+        .stats
+        .activity
+        .commands
+        .all()
+        .into_iter()
+        .filter(|command| command.times.is_some())
     {
-        let values = own.percentiles(percentiles);
-        let told = percentiles.iter().zip(values).map(|(one, value)| format!("p{one}={value:.3}"));
-        let name = format!("latency_percentiles_usec_{}", own.name.to_ascii_lowercase());
-        out.put(name, told.collect::<Vec<_>>().join(","));
+        let values = stats.percentiles(percentiles);
+        let formatted = percentiles
+            .iter()
+            .zip(values)
+            .map(|(percentile, value)| format!("p{percentile}={value:.3}"));
+        let name = format!("latency_percentiles_usec_{}", stats.name.to_ascii_lowercase());
+        out.put(name, formatted.collect::<Vec<_>>().join(","));
     }
 }

@@ -1,52 +1,54 @@
-//! The section on memory. `used_memory` is what the state counts for keys and values: the same on every node, and what a limit of memory
-//! goes by. What the process takes in all is `used_memory_rss`.
+//! The INFO section `memory`. `used_memory` is the memory that the state machine accounts to keys
+//! and values. It is the same on every node, and the memory limit applies to it. `used_memory_rss`
+//! is the memory of the whole process.
 
 use super::NodeView;
-use super::eviction::Eviction;
-use super::{Asked, Fields, Value, human};
+use super::eviction::EvictionInfo;
+use super::{InfoValue, SectionContext, SectionFields, human_bytes};
 use crate::client::session::Session;
-use crate::ports::Usage;
+use crate::ports::ProcessUsage;
 
-/// Figures of memory, in bytes where nothing else is said.
+/// Memory statistics, in bytes unless noted otherwise.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Memory {
-    /// What the state counts.
+pub(crate) struct MemoryInfo {
+    /// The memory that the state accounts for.
     pub(crate) used: u64,
-    /// The most that it has counted since this node began.
+    /// The peak of `used` since this node started.
     pub(crate) peak: u64,
-    /// What of it is neither names of keys nor values.
+    /// The part of `used` that is neither key names nor values.
     pub(crate) overhead: u64,
     /// Number of keys.
     pub(crate) keys: u64,
     /// Cached scripts.
     pub(crate) scripts: u64,
-    /// Libraries of functions.
+    /// Function libraries.
     pub(crate) libraries: u64,
     /// The Lua engine, between scripts.
     lua: u64,
-    /// Clients' connections.
+    /// Client connections.
     pub(crate) clients: u64,
-    /// What the process has; 0 if nobody knows.
+    /// The resident memory of the process; 0 if unknown.
     pub(crate) resident: u64,
-    /// What it had when it began.
+    /// The resident memory at startup.
     startup: u64,
-    /// What the machine has.
+    /// The total memory of the machine.
     total: u64,
 }
 
-impl Memory {
-    pub(crate) fn of(node: NodeView<'_>, session: Option<&Session>, usage: &Usage) -> Self {
+impl MemoryInfo {
+    pub(crate) fn of(node: NodeView<'_>, session: Option<&Session>, usage: &ProcessUsage) -> Self {
         let machine = node.machine();
-        let (counted, holdings) = (machine.used_bytes(), machine.holdings());
-        // Tools compare with `used_memory` and divide by it, so it is at least the size of an empty state.
+        let (counted, stats) = (machine.used_bytes(), machine.memory_stats());
+        // Monitoring tools divide by `used_memory` and compare other values with it, so report at
+        // least the size of an empty state.
         let used = counted.max(size_of_val(machine) as u64);
         Self {
             used,
             peak: node.front.stats.samples().peak_bytes.max(used),
-            overhead: holdings.overhead_bytes + (used - counted),
-            keys: holdings.keys,
-            scripts: holdings.script_bytes,
-            libraries: holdings.library_bytes,
+            overhead: stats.overhead_bytes + (used - counted),
+            keys: stats.keys,
+            scripts: stats.script_bytes,
+            libraries: stats.library_bytes,
             lua: node.sandbox.memory_bytes() as u64,
             clients: node.connections(session).bytes as u64,
             resident: usage.resident_bytes,
@@ -55,12 +57,12 @@ impl Memory {
         }
     }
 
-    /// Keys and values without what comes with each.
+    /// Returns the size of keys and values without their overhead.
     pub(crate) const fn dataset(&self) -> u64 {
         self.used.saturating_sub(self.overhead)
     }
 
-    /// What comes with so many keys.
+    /// Returns the estimated overhead of `keys` keys.
     pub(crate) const fn overhead_of(&self, keys: u64) -> u64 {
         match self.keys {
             0 => 0,
@@ -68,29 +70,35 @@ impl Memory {
         }
     }
 
-    /// What the process needs by this count: there is the program itself as well, which is most of a small one.
-    const fn needed(&self) -> u64 {
+    /// Returns the memory that the process is expected to need. This includes the program itself,
+    /// which dominates on a small node.
+    const fn expected_bytes(&self) -> u64 {
         self.startup + self.used + self.scripts + self.libraries + self.clients
     }
 
-    /// By what factor it has more.
+    /// Returns the ratio of resident memory to expected memory.
     pub(crate) fn fragmentation(&self) -> f64 {
-        if self.resident == 0 { 1.0 } else { self.resident as f64 / self.needed().max(1) as f64 }
+        if self.resident == 0 {
+            1.0
+        } else {
+            self.resident as f64 / self.expected_bytes().max(1) as f64
+        }
     }
 
-    /// How much more that is; below 0 where it has less.
+    /// Returns resident memory minus expected memory, which can be negative.
     pub(crate) const fn fragmented_bytes(&self) -> i64 {
-        if self.resident == 0 { 0 } else { self.resident as i64 - self.needed() as i64 }
+        if self.resident == 0 { 0 } else { self.resident as i64 - self.expected_bytes() as i64 }
     }
 }
 
-fn percent(part: u64, whole: u64) -> Value {
-    Value::Text(format!("{:.2}%", part as f64 * 100.0 / whole.max(1) as f64))
+fn percent(part: u64, whole: u64) -> InfoValue {
+    InfoValue::Text(format!("{:.2}%", part as f64 * 100.0 / whole.max(1) as f64))
 }
 
-pub(super) fn memory(asked: Asked<'_>, out: &mut Fields) {
-    let Asked { node, session, .. } = asked;
-    let (memory, eviction) = (Memory::of(node, session, asked.usage()), Eviction::of(node));
+pub(super) fn memory(context: SectionContext<'_>, out: &mut SectionFields) {
+    let SectionContext { node, session, .. } = context;
+    let (memory, eviction) =
+        (MemoryInfo::of(node, session, context.usage()), EvictionInfo::of(node));
     out.put_bytes("used_memory", memory.used);
     out.put_bytes("used_memory_rss", memory.resident);
     out.put_bytes("used_memory_peak", memory.peak);
@@ -99,21 +107,22 @@ pub(super) fn memory(asked: Asked<'_>, out: &mut Fields) {
     out.put("used_memory_startup", 0);
     out.put("used_memory_dataset", memory.dataset());
     out.put("used_memory_dataset_perc", percent(memory.dataset(), memory.used));
-    // The C library's allocator says nothing of itself: as in Redis with it.
+    // The libc allocator has no statistics. Redis reports the same values when it is built with
+    // libc.
     out.put("allocator_allocated", memory.used);
     out.put("allocator_active", memory.resident);
     out.put("allocator_resident", memory.resident);
     out.put("allocator_muzzy", 0);
     out.put_bytes("total_system_memory", memory.total);
-    // Scripts and functions share one engine, which is reported as that of scripts.
+    // Scripts and functions share one engine, which is reported as the script engine.
     out.put("used_memory_lua", memory.lua);
     out.put("used_memory_vm_eval", memory.lua);
-    out.put("used_memory_lua_human", human(memory.lua));
+    out.put("used_memory_lua_human", human_bytes(memory.lua));
     out.put("used_memory_scripts_eval", memory.scripts);
-    let holdings = node.machine().holdings();
-    out.put("number_of_cached_scripts", holdings.scripts);
-    out.put("number_of_functions", holdings.functions);
-    out.put("number_of_libraries", holdings.libraries);
+    let stats = node.machine().memory_stats();
+    out.put("number_of_cached_scripts", stats.scripts);
+    out.put("number_of_functions", stats.functions);
+    out.put("number_of_libraries", stats.libraries);
     out.put("used_memory_vm_functions", 0);
     out.put_bytes("used_memory_vm_total", memory.lua);
     out.put("used_memory_functions", memory.libraries);
@@ -125,12 +134,12 @@ pub(super) fn memory(asked: Asked<'_>, out: &mut Fields) {
     out.put("evict_protection_lifted", eviction.is_lock_protection_lifted);
     out.put("evict_protection_refusing", eviction.is_full_of_protected_keys);
     out.put("used_memory_lock_like", eviction.lock_like_bytes);
-    let ratio = Value::Float(memory.fragmentation(), 2);
+    let ratio = InfoValue::Float(memory.fragmentation(), 2);
     out.put("allocator_frag_ratio", ratio.clone());
     out.put("allocator_frag_bytes", memory.fragmented_bytes());
-    out.put("allocator_rss_ratio", Value::Float(1.0, 2));
+    out.put("allocator_rss_ratio", InfoValue::Float(1.0, 2));
     out.put("allocator_rss_bytes", 0);
-    out.put("rss_overhead_ratio", Value::Float(1.0, 2));
+    out.put("rss_overhead_ratio", InfoValue::Float(1.0, 2));
     out.put("rss_overhead_bytes", 0);
     out.put("mem_fragmentation_ratio", ratio);
     out.put("mem_fragmentation_bytes", memory.fragmented_bytes());

@@ -1,6 +1,9 @@
-//! INFO: this node in sections of `name:value` lines, in Redis's words and order. A section is a list of values before it is text, so that
-//! whoever measures reads the same ones (`fields`). Where a word of Redis has no meaning here, its value is the one that monitoring takes
-//! for healthy; those of its words that are left out stand in `tests/node/info.rs`, with the reason.
+//! The INFO command: sections of `name:value` lines, with Redis's names and order.
+//!
+//! A section is built as a list of values before it is formatted, so that the metrics can read the
+//! same values (`fields`). A Redis field that has no meaning here gets the value that monitoring
+//! tools treat as healthy. Omitted Redis fields are listed with their reasons in
+//! `tests/node/info.rs`.
 
 mod commands;
 mod eviction;
@@ -15,51 +18,51 @@ use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::fmt::{self, Write};
 
-pub(crate) use memory::Memory;
+pub(crate) use memory::MemoryInfo;
 pub(crate) use view::NodeView;
 
 use crate::client::session::Session;
-use crate::ports::Usage;
+use crate::ports::ProcessUsage;
 
-/// What a field says.
+/// The value of an INFO field.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Value {
-    /// A whole number.
+pub(crate) enum InfoValue {
+    /// An integer.
     Int(i64),
-    /// Another one, with so many digits behind the point.
+    /// A float and its number of decimal places.
     Float(f64, usize),
-    /// Anything else.
+    /// A string.
     Text(String),
 }
 
-/// One line.
+/// One `name:value` line of INFO.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Field {
-    /// Its name, as clients look for it.
+pub(crate) struct InfoField {
+    /// The field name.
     pub name: Cow<'static, str>,
-    /// Its value.
-    pub value: Value,
+    /// The field value.
+    pub value: InfoValue,
 }
 
 /// The fields of a section, in order.
 #[derive(Debug, Default)]
-pub(crate) struct Fields(Vec<Field>);
+pub(crate) struct SectionFields(Vec<InfoField>);
 
-impl Fields {
-    fn put(&mut self, name: impl Into<Cow<'static, str>>, value: impl Into<Value>) {
-        self.0.push(Field { name: name.into(), value: value.into() });
+impl SectionFields {
+    fn put(&mut self, name: impl Into<Cow<'static, str>>, value: impl Into<InfoValue>) {
+        self.0.push(InfoField { name: name.into(), value: value.into() });
     }
 
-    /// A number of bytes, and the same for people, as Redis puts it behind many.
+    /// Adds a byte count and its `_human` variant, as Redis does.
     fn put_bytes(&mut self, name: &'static str, bytes: u64) {
         self.put(name, bytes);
-        self.put(format!("{name}_human"), human(bytes));
+        self.put(format!("{name}_human"), human_bytes(bytes));
     }
 }
 
 macro_rules! ints {
     ($($int:ty)*) => {$(
-        impl From<$int> for Value {
+        impl From<$int> for InfoValue {
             fn from(number: $int) -> Self {
                 Self::Int(number.into())
             }
@@ -69,31 +72,31 @@ macro_rules! ints {
 
 ints! { bool u32 u16 i64 i32 }
 
-impl From<u64> for Value {
+impl From<u64> for InfoValue {
     fn from(number: u64) -> Self {
         Self::Int(i64::try_from(number).unwrap_or(i64::MAX))
     }
 }
 
-impl From<usize> for Value {
+impl From<usize> for InfoValue {
     fn from(number: usize) -> Self {
         Self::from(number as u64)
     }
 }
 
-impl From<String> for Value {
+impl From<String> for InfoValue {
     fn from(text: String) -> Self {
         Self::Text(text)
     }
 }
 
-impl From<&str> for Value {
+impl From<&str> for InfoValue {
     fn from(text: &str) -> Self {
         Self::Text(text.to_owned())
     }
 }
 
-impl fmt::Display for Value {
+impl fmt::Display for InfoValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Int(number) => number.fmt(f),
@@ -103,8 +106,8 @@ impl fmt::Display for Value {
     }
 }
 
-/// Bytes as Redis writes them for people.
-fn human(bytes: u64) -> String {
+/// Formats a byte count in Redis's human-readable form.
+fn human_bytes(bytes: u64) -> String {
     let mut unit = 1_u64 << 10;
     if bytes < unit {
         return format!("{bytes}B");
@@ -118,71 +121,73 @@ fn human(bytes: u64) -> String {
     format!("{:.2}{name}", bytes as f64 / unit as f64)
 }
 
-/// What a section is made of: the node, and who asks, if a client does.
+/// The inputs of a section: the node, and the calling client's session if there is one.
 #[derive(Clone, Copy)]
-struct Asked<'a> {
+struct SectionContext<'a> {
     node: NodeView<'a>,
     session: Option<&'a Session>,
-    usage: &'a OnceCell<Usage>,
+    usage: &'a OnceCell<ProcessUsage>,
 }
 
-impl<'a> Asked<'a> {
-    /// What the system says of the process, asked once for all sections.
-    fn usage(&self) -> &'a Usage {
+impl<'a> SectionContext<'a> {
+    /// Returns the process's resource usage, which is queried once for all sections.
+    fn usage(&self) -> &'a ProcessUsage {
         self.usage.get_or_init(|| self.node.front.env.process().usage())
     }
 }
 
-/// When a section is told that is not asked for by its name.
+/// When a section is included without being requested by name.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum Inclusion {
     Always,
-    /// With `all` and `everything`.
+    /// Only with `all` or `everything`.
     WithAll,
 }
 
-type Section = (&'static str, Told, fn(Asked<'_>, &mut Fields));
+type Section = (&'static str, Inclusion, fn(SectionContext<'_>, &mut SectionFields));
 
 const SECTIONS: [Section; 14] = [
-    ("Server", Told::Always, node::server),
-    ("Clients", Told::Always, node::clients),
-    ("Memory", Told::Always, memory::memory),
-    ("Persistence", Told::Always, persistence::persistence),
-    ("Stats", Told::Always, stats::stats),
-    ("Replication", Told::Always, node::replication),
-    ("CPU", Told::Always, node::cpu),
-    ("Modules", Told::Always, |_, _| {}),
-    ("Commandstats", Told::WithAll, commands::commandstats),
-    ("Errorstats", Told::Always, commands::errorstats),
-    ("Latencystats", Told::WithAll, commands::latencystats),
-    ("Raft", Told::Always, node::raft),
-    ("Cluster", Told::Always, node::cluster),
-    ("Keyspace", Told::Always, stats::keyspace),
+    ("Server", Inclusion::Always, node::server),
+    ("Clients", Inclusion::Always, node::clients),
+    ("Memory", Inclusion::Always, memory::memory),
+    ("Persistence", Inclusion::Always, persistence::persistence),
+    ("Stats", Inclusion::Always, stats::stats),
+    ("Replication", Inclusion::Always, node::replication),
+    ("CPU", Inclusion::Always, node::cpu),
+    ("Modules", Inclusion::Always, |_, _| {}),
+    ("Commandstats", Inclusion::WithAll, commands::commandstats),
+    ("Errorstats", Inclusion::Always, commands::errorstats),
+    ("Latencystats", Inclusion::WithAll, commands::latencystats),
+    ("Raft", Inclusion::Always, node::raft),
+    ("Cluster", Inclusion::Always, node::cluster),
+    ("Keyspace", Inclusion::Always, stats::keyspace),
 ];
 
-/// The sections asked for, or what is told without asking; each with its name and its fields.
+/// Returns the name and fields of each requested section, or of the default sections if `names` is
+/// empty.
 pub(crate) fn fields(
     node: NodeView<'_>,
     session: Option<&Session>,
     names: &[&[u8]],
-) -> Vec<(&'static str, Vec<Field>)> {
-    let is_asked = |name: &str| names.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
-    let all = is_asked("all") || is_asked("everything");
-    let usual = names.is_empty() || is_asked("default");
+) -> Vec<(&'static str, Vec<InfoField>)> {
+    let is_requested =
+        |name: &str| names.iter().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
+    let all = is_requested("all") || is_requested("everything");
+    let is_default = names.is_empty() || is_requested("default");
     let usage = OnceCell::new();
-    let wanted = SECTIONS
-        .iter()
-        .filter(|(name, told, _)| all || usual && *told == Told::Always || is_asked(name));
-    wanted
-        .map(|(name, _, make)| {
-            let mut fields = Fields::default();
-            make(Asked { node, session, usage: &usage }, &mut fields);
+    let selected = SECTIONS.iter().filter(|(name, inclusion, _)| {
+        all || is_default && *inclusion == Inclusion::Always || is_requested(name)
+    });
+    selected
+        .map(|(name, _, render)| {
+            let mut fields = SectionFields::default();
+            render(SectionContext { node, session, usage: &usage }, &mut fields);
             (*name, fields.0)
         })
         .collect()
 }
 
-/// The same as text, as clients get it.
+/// Returns the text of the INFO reply for the requested sections.
 pub(crate) fn sections(node: NodeView<'_>, session: Option<&Session>, names: &[&[u8]]) -> String {
     let mut out = String::new();
     for (name, fields) in fields(node, session, names) {
@@ -200,9 +205,8 @@ pub(crate) fn sections(node: NodeView<'_>, session: Option<&Session>, names: &[&
 mod tests {
     use super::*;
 
-    /// Amounts for people are those of Redis.
     #[test]
-    fn bytes_for_people() {
+    fn human_bytes_matches_redis() {
         for (bytes, text) in [
             (0, "0B"),
             (1023, "1023B"),
@@ -212,7 +216,7 @@ mod tests {
             (25_324_937_216, "23.59G"),
             (u64::MAX, "16.00E"),
         ] {
-            assert_eq!(human(bytes), text);
+            assert_eq!(human_bytes(bytes), text);
         }
     }
 }

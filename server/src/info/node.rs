@@ -1,20 +1,21 @@
-//! The sections on the node itself: what it is, who talks to it, its place among the others, and its time on a processor.
+//! The INFO sections that describe the node: `server`, `clients`, `replication`, `cpu`, `raft` and
+//! `cluster`.
 
 use std::time::Duration;
 
 use steadfast_core::commands::REDIS_VERSION;
-use steadfast_replication::api::KnownMember;
+use steadfast_replication::api::MemberInfo;
 use steadfast_replication::types::{Role, StateHealth};
 
 use super::topology::{self, ReportedRole};
-use super::{Asked, Fields, Value};
+use super::{InfoValue, SectionContext, SectionFields};
 use crate::config::address;
 use crate::config::secret::Secret;
 
 const NO_COMMIT: &str = "00000000";
 
-pub(super) fn server(asked: Asked<'_>, out: &mut Fields) {
-    let (node, usage) = (asked.node, asked.usage());
+pub(super) fn server(context: SectionContext<'_>, out: &mut SectionFields) {
+    let (node, usage) = (context.node, context.usage());
     let config = node.config();
     let (uptime, now_us) = (node.uptime().as_secs(), node.wall_us());
     out.put("redis_version", REDIS_VERSION);
@@ -22,16 +23,16 @@ pub(super) fn server(asked: Asked<'_>, out: &mut Fields) {
     out.put("redis_git_dirty", 0);
     out.put("redis_build_id", format!("steadfast-{}", env!("CARGO_PKG_VERSION")));
     out.put("steadfast_version", env!("CARGO_PKG_VERSION"));
-    let at_sentinel = asked.session.is_some_and(|session| session.ends.at_sentinel);
+    let at_sentinel = context.session.is_some_and(|session| session.endpoints.is_sentinel_port);
     out.put("redis_mode", config.mode.name(at_sentinel));
-    let known = Some(&usage.system).filter(|system| !system.is_empty());
-    out.put("os", known.map_or(std::env::consts::OS, |system| system));
+    let system_name = Some(&usage.system).filter(|system| !system.is_empty());
+    out.put("os", system_name.map_or(std::env::consts::OS, |system| system));
     out.put("arch_bits", usize::BITS);
     out.put("monotonic_clock", "POSIX clock_gettime");
     out.put("multiplexing_api", "epoll");
     out.put("process_id", std::process::id());
     out.put("process_supervised", "no");
-    // 40 digits that no other start has.
+    // 40 hex digits, different after each restart.
     out.put(
         "run_id",
         format!("{:024x}{:016x}", node.replica.node_id(), node.replica.incarnation()),
@@ -40,7 +41,7 @@ pub(super) fn server(asked: Asked<'_>, out: &mut Fields) {
     out.put("server_time_usec", now_us);
     out.put("uptime_in_seconds", uptime);
     out.put("uptime_in_days", uptime / 86_400);
-    let hz = config.idle.get("hz").map_or("10", Secret::reveal); // nothing goes by it
+    let hz = config.ignored_values.get("hz").map_or("10", Secret::reveal); // the setting has no effect
     out.put("hz", hz);
     out.put("configured_hz", hz);
     out.put("lru_clock", (now_us / 1_000_000) & 0xFF_FFFF);
@@ -49,13 +50,16 @@ pub(super) fn server(asked: Asked<'_>, out: &mut Fields) {
     let path = file.map(|file| std::path::absolute(file).unwrap_or_else(|_| file.into()));
     out.put("config_file", path.map(|path| path.display().to_string()).unwrap_or_default());
     out.put("io_threads_active", 0);
-    for (name, what) in config.listener_fields() {
-        out.put(name, what);
+    for (name, value) in config.listener_fields() {
+        out.put(name, value);
     }
 }
 
-pub(super) fn clients(Asked { node, session, .. }: Asked<'_>, out: &mut Fields) {
-    let (all, holdings) = (node.connections(session), node.machine().holdings());
+pub(super) fn clients(
+    SectionContext { node, session, .. }: SectionContext<'_>,
+    out: &mut SectionFields,
+) {
+    let (all, stats) = (node.connections(session), node.machine().memory_stats());
     out.put("connected_clients", node.front.clients.count());
     out.put("cluster_connections", 0);
     out.put("maxclients", node.config().maxclients);
@@ -65,13 +69,16 @@ pub(super) fn clients(Asked { node, session, .. }: Asked<'_>, out: &mut Fields) 
     out.put("tracking_clients", node.front.tracking.client_count());
     out.put("pubsub_clients", all.subscribers);
     out.put("watching_clients", all.watching);
-    out.put("clients_in_timeout_table", holdings.timed_requests);
+    out.put("clients_in_timeout_table", stats.timed_requests);
     out.put("total_watched_keys", all.watched_keys);
-    out.put("total_blocking_keys", holdings.awaited_keys);
-    out.put("total_blocking_keys_on_nokey", holdings.ending_keys);
+    out.put("total_blocking_keys", stats.blocking_keys);
+    out.put("total_blocking_keys_on_nokey", stats.wake_on_delete_keys);
 }
 
-pub(super) fn replication(Asked { node, session, .. }: Asked<'_>, out: &mut Fields) {
+pub(super) fn replication(
+    SectionContext { node, session, .. }: SectionContext<'_>,
+    out: &mut SectionFields,
+) {
     let offset = node.machine().applied_index();
     match topology::role(node, session) {
         ReportedRole::Master(replicas) => {
@@ -108,19 +115,19 @@ pub(super) fn replication(Asked { node, session, .. }: Asked<'_>, out: &mut Fiel
     out.put("repl_backlog_histlen", 0);
 }
 
-pub(super) fn cpu(asked: Asked<'_>, out: &mut Fields) {
-    let usage = asked.usage();
-    let seconds = |time: Duration| Value::Float(time.as_secs_f64(), 6);
+pub(super) fn cpu(context: SectionContext<'_>, out: &mut SectionFields) {
+    let usage = context.usage();
+    let seconds = |time: Duration| InfoValue::Float(time.as_secs_f64(), 6);
     let ((user, system), (main_user, main_system)) = (usage.cpu, usage.main_cpu);
     out.put("used_cpu_sys", seconds(system));
     out.put("used_cpu_user", seconds(user));
-    out.put("used_cpu_sys_children", seconds(Duration::ZERO)); // there are none
+    out.put("used_cpu_sys_children", seconds(Duration::ZERO)); // there are no child processes
     out.put("used_cpu_user_children", seconds(Duration::ZERO));
     out.put("used_cpu_sys_main_thread", seconds(main_system));
     out.put("used_cpu_user_main_thread", seconds(main_user));
 }
 
-pub(super) fn raft(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
+pub(super) fn raft(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {
     let (status, machine) = (node.status(), node.machine());
     let role = match status.role() {
         Role::Leader => "leader",
@@ -148,18 +155,18 @@ pub(super) fn raft(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("raft_disputed", status.state_health() == StateHealth::Disputed);
     out.put("raft_divergences", status.divergences());
     out.put("raft_repairs", status.repairs());
-    for KnownMember { id, host, port, votes } in status.members() {
-        let votes = if votes { "yes" } else { "no" };
+    for MemberInfo { id, host, port, is_voter } in status.members() {
+        let votes = if is_voter { "yes" } else { "no" };
         let link =
             if id == node.replica.node_id() || status.is_connected(id) { "up" } else { "down" };
-        let about = format!("peer={},link={link},votes={votes}", address(&host, port));
-        out.put(format!("raft_member_{id}"), about);
+        let description = format!("peer={},link={link},votes={votes}", address(&host, port));
+        out.put(format!("raft_member_{id}"), description);
     }
-    for (ticket, why) in status.change_refusals() {
-        out.put(format!("raft_change_refused_{ticket}"), why);
+    for (ticket, reason) in status.rejected_changes() {
+        out.put(format!("raft_change_refused_{ticket}"), reason);
     }
 }
 
-pub(super) fn cluster(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
+pub(super) fn cluster(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {
     out.put("cluster_enabled", node.config().mode.cluster_enabled);
 }

@@ -1,18 +1,22 @@
-//! The section on what lies on the disk: the log takes the place of the append-only file, and snapshots that of its rewrites.
+//! The INFO section `persistence`. The log is reported as the append-only file, and snapshots as
+//! its rewrites.
 
 use std::time::Duration;
 
 use steadfast_replication::types::StateHealth;
 
-use super::{Asked, Fields, Value};
+use super::{InfoValue, SectionContext, SectionFields};
 use crate::stats::Counter;
 
-/// Seconds as Redis has them; -1 for what was not.
-fn seconds(time: Option<Duration>) -> Value {
-    time.map_or(Value::Int(-1), |time| time.as_secs().into())
+/// Returns whole seconds, or -1 for `None` as in Redis.
+fn seconds(time: Option<Duration>) -> InfoValue {
+    time.map_or(InfoValue::Int(-1), |time| time.as_secs().into())
 }
 
-pub(super) fn persistence(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
+pub(super) fn persistence(
+    SectionContext { node, .. }: SectionContext<'_>,
+    out: &mut SectionFields,
+) {
     let (status, saves) = (node.status(), &node.front.stats.activity.saves);
     let is_loading =
         !node.front.lifecycle.is_serving() || status.state_health() != StateHealth::Healthy;
@@ -24,24 +28,24 @@ pub(super) fn persistence(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("loading", is_loading);
     out.put("async_loading", 0);
     if is_loading {
-        // Clients wait this long before they ask again.
+        // Clients use these fields to decide when to retry.
         out.put("loading_start_time", node.wall_us() / 1_000_000 - node.uptime().as_secs());
         out.put("loading_eta_seconds", 1);
     }
-    let (peak, last_peak) = saves.kept();
-    // Nothing is forked, so nothing is copied for a snapshot but what changes meanwhile.
+    let (peak, last_peak) = saves.peak_frozen_bytes();
+    // There is no fork. A snapshot copies only the data that changes while it is written.
     out.put("current_cow_peak", peak);
     out.put("current_cow_size", node.machine().frozen_bytes());
     out.put("current_cow_size_age", 0);
-    out.put("current_fork_perc", Value::Float(0.0, 2));
+    out.put("current_fork_perc", InfoValue::Float(0.0, 2));
     out.put("current_save_keys_processed", 0);
     out.put("current_save_keys_total", 0);
     out.put("rdb_changes_since_last_save", rdb.unsaved_changes(node.machine()));
-    out.put("rdb_bgsave_in_progress", rdb.began().is_some());
+    out.put("rdb_bgsave_in_progress", rdb.started_at().is_some());
     out.put("rdb_last_save_time", rdb.last_save_seconds());
     out.put("rdb_last_bgsave_status", if rdb.last_error().is_some() { "err" } else { "ok" });
     out.put("rdb_last_bgsave_time_sec", seconds(rdb.last_duration()));
-    out.put("rdb_current_bgsave_time_sec", since(rdb.began()));
+    out.put("rdb_current_bgsave_time_sec", since(rdb.started_at()));
     out.put("rdb_saves", rdb.count());
     out.put("rdb_last_cow_size", last_peak);
     let (loaded, expired) = rdb.loaded_keys();
@@ -50,7 +54,7 @@ pub(super) fn persistence(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("aof_enabled", is_durable);
     out.put("aof_rewrite_in_progress", is_durable && node.replica.is_saving());
     out.put("aof_rewrite_scheduled", 0);
-    out.put("aof_last_rewrite_time_sec", seconds(saves.last_took));
+    out.put("aof_last_rewrite_time_sec", seconds(saves.last_duration));
     out.put("aof_current_rewrite_time_sec", since(saves.began.filter(|_| is_durable)));
     out.put("aof_last_bgrewrite_status", outcome);
     out.put("aof_rewrites", saves.count);

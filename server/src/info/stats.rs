@@ -1,18 +1,18 @@
-//! The sections on what was done since the node began, or CONFIG RESETSTAT, and on the databases.
+//! The INFO sections `stats` (totals since startup or CONFIG RESETSTAT) and `keyspace`.
 
-use steadfast_core::state::pubsub::Kind;
+use steadfast_core::state::pubsub::SubscriptionKind;
 
-use super::eviction::Eviction;
-use super::{Asked, Fields, Value};
+use super::eviction::EvictionInfo;
+use super::{InfoValue, SectionContext, SectionFields};
 use crate::stats::Counter;
 
-pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
+pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {
     let counters = &node.front.stats.counters;
     let (activity, machine) = (&node.front.stats.activity, node.machine().statistics());
     let (traffic, lookups) = (&activity.traffic, node.machine().lookups());
     let [ops, input, output] =
         node.front.stats.samples().rates.each_ref().map(crate::stats::Rate::per_second);
-    let zeros = |out: &mut Fields, names: &[&'static str]| {
+    let zeros = |out: &mut SectionFields, names: &[&'static str]| {
         names.iter().for_each(|name| out.put(*name, 0));
     };
     out.put("total_connections_received", counters.get(Counter::ConnectionsReceived));
@@ -21,17 +21,17 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("total_net_input_bytes", traffic.received.get());
     out.put("total_net_output_bytes", traffic.sent.get());
     zeros(out, &["total_net_repl_input_bytes", "total_net_repl_output_bytes"]);
-    out.put("instantaneous_input_kbps", Value::Float(input / 1024.0, 2));
-    out.put("instantaneous_output_kbps", Value::Float(output / 1024.0, 2));
-    out.put("instantaneous_input_repl_kbps", Value::Float(0.0, 2));
-    out.put("instantaneous_output_repl_kbps", Value::Float(0.0, 2));
+    out.put("instantaneous_input_kbps", InfoValue::Float(input / 1024.0, 2));
+    out.put("instantaneous_output_kbps", InfoValue::Float(output / 1024.0, 2));
+    out.put("instantaneous_input_repl_kbps", InfoValue::Float(0.0, 2));
+    out.put("instantaneous_output_repl_kbps", InfoValue::Float(0.0, 2));
     out.put("rejected_connections", counters.get(Counter::ConnectionsRejected));
     zeros(out, &["sync_full", "sync_partial_ok", "sync_partial_err"]);
     out.put("expired_subkeys", machine.expired_fields);
     out.put("expired_keys", machine.expired_keys);
-    out.put("expired_stale_perc", Value::Float(0.0, 2)); // each goes at its deadline
+    out.put("expired_stale_perc", InfoValue::Float(0.0, 2)); // keys are deleted when they expire
     zeros(out, &["expired_time_cap_reached_count", "expire_cycle_cpu_milliseconds"]);
-    let eviction = Eviction::of(node);
+    let eviction = EvictionInfo::of(node);
     out.put("evicted_keys", eviction.evicted_keys);
     out.put("refused_out_of_memory", eviction.refused);
     out.put("evicted_lock_like_keys", eviction.evicted_lock_like_keys);
@@ -40,10 +40,10 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     zeros(out, &["total_eviction_exceeded_time", "current_eviction_exceeded_time"]);
     out.put("keyspace_hits", lookups.hits);
     out.put("keyspace_misses", lookups.misses);
-    let names = |kind| node.machine().subscribed_names(kind);
-    out.put("pubsub_channels", names(Kind::Channel));
-    out.put("pubsub_patterns", names(Kind::Pattern));
-    out.put("pubsubshard_channels", names(Kind::Shard));
+    let names = |kind| node.machine().subscribed_name_count(kind);
+    out.put("pubsub_channels", names(SubscriptionKind::Channel));
+    out.put("pubsub_patterns", names(SubscriptionKind::Pattern));
+    out.put("pubsubshard_channels", names(SubscriptionKind::Shard));
     zeros(out, &["latest_fork_usec", "total_forks", "migrate_cached_sockets"]);
     zeros(out, &["slave_expires_tracked_keys", "active_defrag_hits", "active_defrag_misses"]);
     zeros(out, &["active_defrag_key_hits", "active_defrag_key_misses"]);
@@ -53,7 +53,7 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
     out.put("tracking_total_items", items);
     out.put("tracking_total_prefixes", prefixes);
     zeros(out, &["unexpected_error_replies"]);
-    out.put("total_error_replies", activity.commands.errors_in_all());
+    out.put("total_error_replies", activity.commands.total_errors());
     zeros(out, &["dump_payload_sanitizations"]);
     out.put("total_reads_processed", traffic.reads.get());
     out.put("total_writes_processed", traffic.writes.get());
@@ -67,22 +67,22 @@ pub(super) fn stats(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
         counters.get(Counter::OutputLimitDisconnections),
     );
     zeros(out, &["reply_buffer_shrinks", "reply_buffer_expands"]);
-    let refused = node.front.stats.acl_log.counts();
-    out.put("acl_access_denied_auth", refused.auth);
-    out.put("acl_access_denied_cmd", refused.commands);
-    out.put("acl_access_denied_key", refused.keys);
-    out.put("acl_access_denied_channel", refused.channels);
+    let denials = node.front.stats.acl_log.counts();
+    out.put("acl_access_denied_auth", denials.auth);
+    out.put("acl_access_denied_cmd", denials.commands);
+    out.put("acl_access_denied_key", denials.keys);
+    out.put("acl_access_denied_channel", denials.channels);
     out.put("total_requests_applied", machine.requests);
     out.put("requests_too_late", machine.too_late);
     out.put("contained_panics", machine.contained_panics);
     out.put("scrub_rounds", counters.get(Counter::ScrubRounds));
 }
 
-pub(super) fn keyspace(Asked { node, .. }: Asked<'_>, out: &mut Fields) {
+pub(super) fn keyspace(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {
     for db in node.machine().databases_in_use() {
         let stats = node.machine().database_stats(db);
         let keys = format!("keys={},expires={},", stats.keys, stats.expires);
-        let ends = format!("avg_ttl={},subexpiry={}", stats.avg_ttl_ms, stats.subexpiry);
-        out.put(format!("db{db}"), keys + &ends);
+        let ttl_fields = format!("avg_ttl={},subexpiry={}", stats.avg_ttl_ms, stats.subexpiry);
+        out.put(format!("db{db}"), keys + &ttl_fields);
     }
 }

@@ -1,39 +1,42 @@
-//! Which nodes there are, where clients find them, and who leads: what CLUSTER, SENTINEL and ROLE answer from. To a client that asks
-//! for a cluster, they are one shard that owns all slots; to one that asks for sentinels, one master with replicas. Every node takes
-//! reads and writes all the same: whoever follows these answers saves a hop, and whoever does not misses nothing.
+//! The nodes, their client addresses and the leader, as reported by CLUSTER, SENTINEL and ROLE.
+//!
+//! Cluster clients see one shard that owns all slots. Sentinel clients see one master with
+//! replicas. Every node still accepts reads and writes, so connecting to the leader only saves a
+//! network hop.
 
-use steadfast_core::base::canary::{Canary, is_planted};
-use steadfast_replication::api::{KnownMember, Status};
+use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_replication::api::{MemberInfo, Status};
 use steadfast_replication::types::Role;
 
 use super::NodeView;
-use crate::client::session::{Address, Ends, Session};
-use crate::config::{Announced, Config, address};
+use crate::client::session::{Address, Endpoints, Session};
+use crate::config::{AnnouncedAddress, Config, address};
 
 /// A node as clients see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct KnownNode {
-    /// Its id.
+pub(crate) struct TopologyNode {
+    /// The node ID.
     pub(crate) id: u64,
-    /// Where clients find it: the host.
+    /// The host that clients connect to.
     pub(crate) host: String,
-    /// The port for the client that asks: that for TLS if it speaks it.
+    /// The port for the calling client: the TLS port if that client uses TLS.
     pub(crate) port: u16,
-    /// Its port for TLS; 0 if none is known.
+    /// The TLS port; 0 if unknown.
     pub(crate) tls_port: u16,
-    /// Its port without; 0 if it has none.
+    /// The plain-text port; 0 if there is none.
     pub(crate) plain_port: u16,
-    /// Whether it leads. If nobody is known to, it is who led last, or the node that was asked if that one is down: it takes what is
-    /// asked and waits for a leader, where a client that is sent to a dead node could only give up.
-    pub(crate) leads: bool,
-    /// Whether it is the one that was asked.
-    pub(crate) is_own: bool,
-    /// Whether the node that was asked has a link to it.
+    /// Whether the node is reported as the leader. If no leader is known, the last leader is
+    /// reported. If the last leader is unreachable, the local node is reported instead: it accepts
+    /// commands and waits for a new leader, whereas a client sent to a dead node would fail.
+    pub(crate) is_leader: bool,
+    /// Whether this is the local node.
+    pub(crate) is_self: bool,
+    /// Whether the local node is connected to the node.
     pub(crate) is_up: bool,
 }
 
-impl KnownNode {
-    /// `host:port`.
+impl TopologyNode {
+    /// Returns `host:port`.
     pub(crate) fn address(&self) -> String {
         address(&self.host, self.port)
     }
@@ -42,19 +45,20 @@ impl KnownNode {
 /// A node's role, as ROLE and INFO report it.
 pub(crate) enum ReportedRole {
     /// A master with these connected replicas.
-    Master(Vec<KnownNode>),
+    Master(Vec<TopologyNode>),
     /// A replica of this master.
-    Replica { master: KnownNode, is_connected: bool },
+    Replica { master: TopologyNode, is_connected: bool },
 }
 
-/// Returns the role that ROLE and INFO report. Every node is a master without replicas, unless [`Config::reports_replicas`].
+/// Returns the role that ROLE and INFO report. Every node reports itself as a master without
+/// replicas, unless [`Config::reports_replicas`] is true.
 pub(crate) fn role(node: NodeView<'_>, session: Option<&Session>) -> ReportedRole {
     if !node.config().reports_replicas() {
         return ReportedRole::Master(Vec::new());
     }
-    let mut nodes = nodes_for(node, session.map(|session| &session.ends)).into_iter();
+    let mut nodes = nodes_for(node, session.map(|session| &session.endpoints)).into_iter();
     match nodes.next() {
-        Some(master) if !master.is_own => {
+        Some(master) if !master.is_self => {
             let status = node.status();
             let follows = matches!(status.role(), Role::Follower | Role::Learner);
             ReportedRole::Replica { master, is_connected: follows && status.leader_id() != 0 }
@@ -63,71 +67,78 @@ pub(crate) fn role(node: NodeView<'_>, session: Option<&Session>) -> ReportedRol
     }
 }
 
-/// Whether [`role`] is that of a replica, for callers that have no access to the state.
-pub(crate) fn is_replica(config: &Config, status: &Status, own: u64) -> bool {
-    let leader = named_leader(status, own);
-    config.reports_replicas() && leader != own && status.members().iter().any(|it| it.id == leader)
+/// Whether [`role`] would report a replica. This is for callers that have no access to the state.
+pub(crate) fn is_replica(config: &Config, status: &Status, self_id: u64) -> bool {
+    let leader = advertised_leader(status, self_id);
+    config.reports_replicas()
+        && leader != self_id
+        && status.members().iter().any(|it| it.id == leader)
 }
 
-/// The node that clients are sent to: see [`KnownNode::leads`].
-fn named_leader(status: &Status, own: u64) -> u64 {
-    let lives = |id| status.is_connected(id) || is_planted(Canary::DeadLeaderNamed);
+/// Returns the node that clients are directed to. See [`TopologyNode::is_leader`].
+fn advertised_leader(status: &Status, self_id: u64) -> u64 {
+    let is_reachable = |id| status.is_connected(id) || is_injected(Canary::DeadLeaderAdvertised);
     match (status.leader_id(), status.last_leader_id()) {
-        (0, last) if last == 0 || !lives(last) => own,
+        (0, last) if last == 0 || !is_reachable(last) => self_id,
         (0, last) => last,
         (leader, _) => leader,
     }
 }
 
-/// All nodes, the leader first, then by id. There is one that leads.
-pub(crate) fn nodes(node: NodeView<'_>, session: &Session) -> Vec<KnownNode> {
-    nodes_for(node, Some(&session.ends))
+/// Returns all nodes: the leader first, then the others by ID. Exactly one is reported as the
+/// leader.
+pub(crate) fn nodes(node: NodeView<'_>, session: &Session) -> Vec<TopologyNode> {
+    nodes_for(node, Some(&session.endpoints))
 }
 
-fn nodes_for(node: NodeView<'_>, ends: Option<&Ends>) -> Vec<KnownNode> {
-    let (own, status) = (node.replica.node_id(), node.status());
-    let leader = named_leader(status, own);
+fn nodes_for(node: NodeView<'_>, endpoints: Option<&Endpoints>) -> Vec<TopologyNode> {
+    let (self_id, status) = (node.replica.node_id(), node.status());
+    let leader = advertised_leader(status, self_id);
     let members = status.members();
-    let others = members.iter().filter(|member| member.id != own);
-    let known_at = |id, at: Announced| KnownNode {
+    let others = members.iter().filter(|member| member.id != self_id);
+    let node_at = |id, announced: AnnouncedAddress| TopologyNode {
         id,
-        port: at.port_for(ends.is_some_and(|ends| ends.speaks_tls)),
-        tls_port: at.tls_port,
-        plain_port: at.port,
-        host: at.host,
-        leads: id == leader,
-        is_own: id == own,
-        is_up: id == own || status.is_connected(id),
+        port: announced.port_for(endpoints.is_some_and(|caller| caller.is_tls)),
+        tls_port: announced.tls_port,
+        plain_port: announced.port,
+        host: announced.host,
+        is_leader: id == leader,
+        is_self: id == self_id,
+        is_up: id == self_id || status.is_connected(id),
     };
-    let known = |member: &KnownMember| known_at(member.id, place(node, member));
-    let mut nodes: Vec<KnownNode> = others.map(known).collect();
-    // Whoever leads may be known by hearsay, and an own removal may not have come yet.
-    let leads = !nodes.iter().any(|node| node.leads);
-    nodes.push(KnownNode { leads, ..known_at(own, own_place(node, ends)) });
-    nodes.sort_by_key(|node| (!node.leads, node.id));
+    let to_node = |member: &MemberInfo| node_at(member.id, member_address(node, member));
+    let mut nodes: Vec<TopologyNode> = others.map(to_node).collect();
+    // The leader may be missing from the member list, and this node may not have seen its own
+    // removal yet.
+    let is_leader = !nodes.iter().any(|node| node.is_leader);
+    nodes.push(TopologyNode { is_leader, ..node_at(self_id, self_address(node, endpoints)) });
+    nodes.sort_by_key(|node| (!node.is_leader, node.id));
     nodes
 }
 
-/// Where another node is: as it said, or else on its host, at the ports that this one has.
-fn place(node: NodeView<'_>, member: &KnownMember) -> Announced {
-    let announced = node.machine().announced(member.id).and_then(Announced::parse);
+/// Returns another node's announced address. Falls back to its peer host combined with this node's
+/// ports.
+fn member_address(node: NodeView<'_>, member: &MemberInfo) -> AnnouncedAddress {
+    let announced = node.machine().announced(member.id).and_then(AnnouncedAddress::parse);
     let config = node.config();
     let (port, tls_port) = (config.port, config.tls.port);
-    announced.unwrap_or_else(|| Announced { host: member.host.clone(), port, tls_port })
+    announced.unwrap_or_else(|| AnnouncedAddress { host: member.host.clone(), port, tls_port })
 }
 
-/// Where the own node is: as it announces itself, or else where this very client has reached it.
-fn own_place(node: NodeView<'_>, ends: Option<&Ends>) -> Announced {
+/// Returns this node's announced address. Falls back to the address that the calling client
+/// connected to.
+fn self_address(node: NodeView<'_>, endpoints: Option<&Endpoints>) -> AnnouncedAddress {
     let config = node.config();
-    Announced::parse(&config.announced()).unwrap_or_else(|| {
-        let reached = ends.and_then(|ends| ends.own.as_ref()).and_then(Address::ip);
+    AnnouncedAddress::parse(&config.announced()).unwrap_or_else(|| {
+        let local_ip =
+            endpoints.and_then(|endpoints| endpoints.local.as_ref()).and_then(Address::ip);
         let first = || config.hosts().next().unwrap_or_default().0.to_owned();
-        config.announced_at(reached.map_or_else(first, |ip| ip.to_string()))
+        config.announced_at(local_ip.map_or_else(first, |ip| ip.to_string()))
     })
 }
 
-/// The name of a node in cluster answers: 40 hexadecimal digits that are the same on every node.
+/// Returns a node's name in CLUSTER replies: 40 hex digits that are the same on every node.
 pub(crate) fn cluster_name(node: NodeView<'_>, id: u64) -> String {
-    // Ids fit into 8 digits: see `parse_cluster`.
+    // Node IDs fit in 8 hex digits (see `parse_cluster`).
     format!("{:032x}{id:08x}", node.machine().cluster_id())
 }

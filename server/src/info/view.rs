@@ -8,21 +8,21 @@ use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
 
 use super::topology;
-use crate::client::session::{Connections, Session};
+use crate::client::session::{ConnectionStats, Session};
 use crate::config::Config;
 use crate::errors;
 use crate::frontend::Frontend;
-use crate::replica::sandbox::LuaSurroundings;
-use crate::replica::{RdbSaves, Replica, Waits};
+use crate::replica::sandbox::LuaSandbox;
+use crate::replica::{DeferredCommands, RdbSaves, Replica};
 
 /// Shared references to the parts of a node.
 #[derive(Clone, Copy)]
 pub(crate) struct NodeView<'a> {
     pub(crate) front: &'a Frontend,
     pub(crate) replica: &'a Replica,
-    pub(crate) waits: &'a Waits,
+    pub(crate) deferred_commands: &'a DeferredCommands,
     pub(crate) rdb_saves: &'a RdbSaves,
-    pub(crate) sandbox: &'a LuaSurroundings,
+    pub(crate) sandbox: &'a LuaSandbox,
 }
 
 impl<'a> NodeView<'a> {
@@ -34,7 +34,7 @@ impl<'a> NodeView<'a> {
         self.replica.machine()
     }
 
-    /// What the Raft driver publishes.
+    /// Returns the status published by the Raft driver.
     pub(crate) fn status(self) -> &'a Status {
         self.replica.status()
     }
@@ -43,7 +43,7 @@ impl<'a> NodeView<'a> {
         self.replica.log_time(&self.front.env)
     }
 
-    /// Unix time in microseconds.
+    /// Returns the Unix time in microseconds.
     pub(crate) fn wall_us(self) -> u64 {
         self.front.stats.activity.wall_us(self.front.env.now())
     }
@@ -57,7 +57,7 @@ impl<'a> NodeView<'a> {
         if self.front.lifecycle.is_serving() {
             Ok(())
         } else {
-            Err(errors::loading(&self.status().waiting()))
+            Err(errors::loading(&self.status().wait_reason()))
         }
     }
 
@@ -66,15 +66,17 @@ impl<'a> NodeView<'a> {
         topology::is_replica(self.config(), self.status(), self.replica.node_id())
     }
 
-    /// The number of clients that wait for a key, for disks, or for the end of a pause.
+    /// Returns the number of clients that are blocked on a key, in WAIT or WAITAOF, or by CLIENT
+    /// PAUSE.
     pub(super) fn blocked_count(self) -> usize {
         self.replica.blocked_count()
-            + self.waits.blocked_count()
+            + self.deferred_commands.blocked_count()
             + self.front.clients.paused_count()
     }
 
-    /// Totals over all connections. `caller` is the session of the running command, if there is one.
-    pub(super) fn connections(self, caller: Option<&Session>) -> Connections {
+    /// Returns totals over all connections. `caller` is the session of the running command, if
+    /// there is one.
+    pub(super) fn connections(self, caller: Option<&Session>) -> ConnectionStats {
         self.front.connections(self.machine(), caller)
     }
 }

@@ -1,8 +1,11 @@
-//! Records which request the event loop is applying, so that it can be named when the event loop is stuck or the process has died.
+//! Records which request the event loop is applying, so that the request can be identified if the
+//! event loop gets stuck or the process dies.
 //!
-//! The record is a few atomic words, which the watchdog thread reads. While the log is replayed, the words are in a memory-mapped file in
-//! the data directory. The kernel keeps that file's page when the process is killed, so the next start finds the last request.
-#![allow(unsafe_code)] // maps a file: docs/decisions/2026-12-26-naming-a-stuck-entry.md
+//! The record consists of a few atomic words, which the watchdog thread reads. During log replay,
+//! the words are stored in a memory-mapped file in the data directory. The kernel preserves the
+//! file's contents when the process is killed, so the last request can be identified after a
+//! restart.
+#![allow(unsafe_code)] // maps a file into memory
 
 use std::cell::Cell;
 use std::fs;
@@ -14,21 +17,24 @@ use std::{fmt, ptr};
 
 use rustix::mm::{MapFlags, ProtFlags, mmap};
 use steadfast_core::acl::DEFAULT;
-use steadfast_core::entry::{By, Request, name};
+use steadfast_core::entry::{Principal, Request, name};
 use steadfast_core::machine::StateMachine;
 
 use crate::ports::Observer;
 use crate::private_files::private_file;
 
-/// The name of the mapped file. It exists only during a replay, and after the process has died in one.
+/// The name of the mapped file. The file exists only during replay, or after the process has died
+/// during replay.
 pub(super) const FILE_NAME: &str = "replay-position";
-/// The file is mapped only on a disk with this much free space: on a full copy-on-write file system, a store to it would raise SIGBUS.
+/// The minimum free disk space required to map the file. On a full copy-on-write file system,
+/// writing to the mapping would raise SIGBUS.
 const FREE_BYTES_MIN: u64 = 4 << 20;
 /// Longer user names are truncated.
 const USER_BYTES_MAX: usize = 64;
 
-/// Positions of the words in a record. An index of 0 means that no entry is being applied. A request number or user length of 0 means
-/// none. The file has the same layout, with each word in little-endian order.
+/// Positions of the words in a record. An index of 0 means that no entry is being applied. A
+/// request number or user length of 0 means none. The file has the same layout, with each word in
+/// little-endian order.
 const INDEX: usize = 0;
 const REQUEST: usize = 1;
 const USER_LENGTH: usize = 2;
@@ -37,13 +43,14 @@ const USER: usize = COMMAND + name::ENCODED_BYTES / 8;
 const WORDS: usize = USER + USER_BYTES_MAX / 8;
 
 #[repr(transparent)]
-struct Record([AtomicU64; WORDS]);
+struct ApplyRecord([AtomicU64; WORDS]);
 
-/// The record during the replay, and afterwards. A process runs only one node.
-static IN_FILE: OnceLock<&Record> = OnceLock::new();
-static IN_MEMORY: Record = Record([const { AtomicU64::new(0) }; WORDS]);
+/// `IN_FILE` is the record used during replay, and `IN_MEMORY` is used afterwards. They can be
+/// global because a process runs only one node.
+static IN_FILE: OnceLock<&ApplyRecord> = OnceLock::new();
+static IN_MEMORY: ApplyRecord = ApplyRecord([const { AtomicU64::new(0) }; WORDS]);
 
-impl Record {
+impl ApplyRecord {
     /// Creates an empty record in a new file. The mapping lasts until the process ends.
     fn create(dir: &Path) -> io::Result<&'static Self> {
         let disk = rustix::fs::statvfs(dir)?;
@@ -53,8 +60,9 @@ impl Record {
         let mut file = private_file().read(true).create_new(true).open(dir.join(FILE_NAME))?;
         file.write_all(&[0; 8 * WORDS])?;
         let access = ProtFlags::READ | ProtFlags::WRITE;
-        // SAFETY: the kernel chooses an unused, page-aligned address, and the mapping is never removed. The file is new and long enough,
-        // and the directory's lock keeps other nodes from changing it. Any bytes are valid as atomic integers.
+        // SAFETY: the kernel chooses an unused, page-aligned address, and the mapping is never
+        // removed. The file is new and long enough, and the directory's lock keeps other nodes from
+        // changing it. Any bytes are valid as atomic integers.
         let record = unsafe {
             let address = mmap(ptr::null_mut(), 8 * WORDS, access, MapFlags::SHARED, &file, 0)?;
             &*address.cast::<Self>()
@@ -82,15 +90,15 @@ impl Record {
         self.set(USER_LENGTH, length as u64);
     }
 
-    fn position(&self) -> Option<Position> {
+    fn position(&self) -> Option<ApplyPosition> {
         let words = self.0.iter().map(|word| u64::from_le(word.load(Ordering::Acquire)));
-        Position::decode(&words.flat_map(u64::to_le_bytes).collect::<Vec<_>>())
+        ApplyPosition::decode(&words.flat_map(u64::to_le_bytes).collect::<Vec<_>>())
     }
 }
 
 /// An entry that is being applied, and the request in it.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Position {
+pub(super) struct ApplyPosition {
     pub(super) index: u64,
     /// `None` between the requests of an entry.
     request: Option<RunningRequest>,
@@ -98,13 +106,14 @@ pub(super) struct Position {
 
 #[derive(Debug, PartialEq, Eq)]
 struct RunningRequest {
-    /// Counted from 1 over all batches of the entry, as `steadfast recover --skip` expects it.
+    /// The 1-based position of the request across all batches of the entry, as expected by
+    /// `steadfast recover --skip`.
     number: u64,
     command: Vec<u8>,
     user: Vec<u8>,
 }
 
-impl Position {
+impl ApplyPosition {
     /// The current position of this process's event loop, or `None` if it is not applying an entry.
     pub(super) fn current() -> Option<Self> {
         IN_FILE.get().and_then(|record| record.position()).or_else(|| IN_MEMORY.position())
@@ -123,7 +132,8 @@ impl Position {
         Some(Self { index, request: Some(request).filter(|request| request.number > 0) })
     }
 
-    /// Tells an operator how to drop this request from the data directory `dir`, and what that loses.
+    /// Returns instructions for dropping this request from the data directory `dir`, including what
+    /// is lost.
     pub(super) fn how_to_skip(&self, dir: &Path) -> String {
         let (target, lost) = match &self.request {
             Some(request) => (
@@ -144,12 +154,12 @@ impl Position {
     }
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for ApplyPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "log entry {}", self.index)?;
         let Some(RunningRequest { number, command, user }) = &self.request else { return Ok(()) };
         write!(f, " (request {number}, command {}, ", command.escape_ascii())?;
-        if user == By::NODE_ITSELF.user {
+        if user == Principal::INTERNAL.user {
             f.write_str("sent by the node itself)")
         } else {
             write!(f, "user {})", user.escape_ascii())
@@ -157,19 +167,21 @@ impl fmt::Display for Position {
     }
 }
 
-/// The product's [`Observer`]. It keeps the record up to date, and reports the record that a previous process has left.
+/// The production [`Observer`]. It keeps the record up to date, and reports a record left by a
+/// previous process.
 pub struct ApplyTracker {
     /// `None` on a node without persistence, which has no log to replay.
     dir: Option<PathBuf>,
-    record: Cell<&'static Record>,
-    /// The number of requests of the current entry that have begun.
+    record: Cell<&'static ApplyRecord>,
+    /// The number of requests in the current entry that have started.
     requests: Cell<u64>,
-    /// The entry at which the previous process died, until this process has applied it.
+    /// The entry at which the previous process died. Cleared once this process has applied that
+    /// entry.
     died_at: Cell<Option<u64>>,
 }
 
 impl ApplyTracker {
-    /// A tracker for the node in the data directory `dir`, or for a node without persistence.
+    /// Creates a tracker for the data directory `dir`, or for a node without persistence.
     pub fn new(dir: Option<&str>) -> Self {
         Self {
             dir: dir.map(PathBuf::from),
@@ -189,7 +201,8 @@ impl ApplyTracker {
 
     fn remove_file(&self) {
         let Some(dir) = &self.dir else { return };
-        let _ = fs::remove_file(dir.join(FILE_NAME)); // a file that stays makes `Record::create` fail, which is logged
+        // if removal fails, `ApplyRecord::create` fails too, and that error is logged
+        let _ = fs::remove_file(dir.join(FILE_NAME));
     }
 }
 
@@ -197,7 +210,7 @@ impl Observer for ApplyTracker {
     fn opened(&self, _incarnation: u64) {
         let Some(dir) = &self.dir else { return };
         if let Some(position) =
-            fs::read(dir.join(FILE_NAME)).ok().and_then(|bytes| Position::decode(&bytes))
+            fs::read(dir.join(FILE_NAME)).ok().and_then(|bytes| ApplyPosition::decode(&bytes))
         {
             tracing::warn!(
                 "the previous start ended while replaying {position}. If the node was just stopped or killed at that moment, nothing is \
@@ -208,7 +221,7 @@ impl Observer for ApplyTracker {
             self.died_at.set(Some(position.index));
         }
         self.remove_file();
-        match Record::create(dir) {
+        match ApplyRecord::create(dir) {
             Ok(record) => self.record.set(IN_FILE.get_or_init(|| record)),
             Err(error) => {
                 self.remove_file();
@@ -232,9 +245,9 @@ impl Observer for ApplyTracker {
         self.requests.set(self.requests.get() + 1);
         record.set(REQUEST, self.requests.get());
         record.set_bytes(COMMAND, &name::encode(request));
-        match &request.by {
+        match &request.principal {
             None => record.set(USER_LENGTH, 0),
-            Some(by) => record.set_user(by.user),
+            Some(principal) => record.set_user(principal.user),
         }
     }
 

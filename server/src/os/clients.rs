@@ -1,5 +1,5 @@
-//! What clients come by: TCP, TLS, a Unix socket. All their streams are of one type, which knows at each call what it is: that costs a
-//! branch beside a system call.
+//! Client connections over TCP, TLS and Unix sockets. One enum covers all three, at the cost of one
+//! branch per system call.
 
 use std::future::poll_fn;
 use std::io::{self, Read, Write};
@@ -17,18 +17,18 @@ use tokio::sync::oneshot;
 use tokio::task::unconstrained;
 use tokio_rustls::server::TlsStream;
 
-use super::direct::{self, Direct};
+use super::direct::{self, RawSocket};
 use super::net::{self, TokioNet};
-use super::tls::acceptor::{HANDSHAKE_MAX, Handshake};
+use super::tls::acceptor::{HANDSHAKE_TIMEOUT, HandshakeJob};
 use super::tls::certificates::Credentials;
 use super::unix_socket::SocketFile;
 use crate::config::{TlsError, TlsSettings};
-use crate::ports::{Acceptor, Listeners, Renewal};
+use crate::ports::{Acceptor, Listeners, TlsActivation};
 
-/// The address of a client of the Unix socket.
+/// The placeholder address of a Unix socket client.
 const NO_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-/// See the file's head.
+/// The network implementation for client connections.
 #[derive(Clone)]
 pub struct ClientNet {
     credentials: Credentials,
@@ -36,24 +36,24 @@ pub struct ClientNet {
 }
 
 impl ClientNet {
-    /// `backlog` connections may wait to be accepted at each listener.
+    /// `backlog` is the length of each listener's accept queue.
     pub const fn new(credentials: Credentials, backlog: u32) -> Self {
         Self { credentials, backlog }
     }
 
-    fn secure(&self, stream: TcpStream, address: SocketAddr) -> ClientStream {
-        let state = State::New(Box::new((stream, address, self.credentials.clone())));
-        ClientStream::Tls(SecureStream { state, taken: 0 })
+    fn wrap_tls(&self, stream: TcpStream, address: SocketAddr) -> ClientStream {
+        let state = TlsState::New(Box::new((stream, address, self.credentials.clone())));
+        ClientStream::Tls(ClientTlsStream { state, buffered: 0 })
     }
 }
 
-/// A place at which clients are waited for.
+/// A listener for clients.
 pub enum ClientListener {
-    /// For plain TCP.
+    /// Plain TCP.
     Tcp(Rc<TcpListener>),
-    /// For TLS.
+    /// TLS over TCP.
     Tls(Rc<TcpListener>),
-    /// For clients of this machine.
+    /// A Unix socket.
     Unix(Rc<SocketFile>),
 }
 
@@ -76,7 +76,7 @@ impl Net for ClientNet {
             }
             ClientListener::Tls(listener) => {
                 let (stream, address) = net::accept(listener).await?;
-                Ok((self.secure(stream, address), address))
+                Ok((self.wrap_tls(stream, address), address))
             }
             ClientListener::Unix(socket) => {
                 let (stream, _) = socket.listener.accept().await?;
@@ -85,12 +85,12 @@ impl Net for ClientNet {
         }
     }
 
-    fn own_address(&self, stream: &ClientStream) -> Option<SocketAddr> {
+    fn local_address(&self, stream: &ClientStream) -> Option<SocketAddr> {
         stream.tcp()?.local_addr().ok()
     }
 
-    fn keep_alive(&self, stream: &ClientStream, silence: Duration) -> io::Result<()> {
-        stream.tcp().map_or(Ok(()), |stream| TokioNet.keep_alive(stream, silence))
+    fn keep_alive(&self, stream: &ClientStream, idle: Duration) -> io::Result<()> {
+        stream.tcp().map_or(Ok(()), |stream| TokioNet.keep_alive(stream, idle))
     }
 
     async fn connect(&self, host: &str, port: u16) -> io::Result<ClientStream> {
@@ -103,16 +103,16 @@ impl Listeners for ClientNet {
         Ok(ClientListener::Tls(net::bind(host, port, self.backlog).await?.into()))
     }
 
-    fn bind_now(&self, host: &str, port: u16, speaks_tls: bool) -> io::Result<ClientListener> {
+    fn bind_now(&self, host: &str, port: u16, is_tls: bool) -> io::Result<ClientListener> {
         let listener = net::bind_now(host, port, self.backlog)?.into();
-        Ok(if speaks_tls { ClientListener::Tls(listener) } else { ClientListener::Tcp(listener) })
+        Ok(if is_tls { ClientListener::Tls(listener) } else { ClientListener::Tcp(listener) })
     }
 
     async fn bind_unix(&self, path: &str, permissions: u32) -> io::Result<ClientListener> {
         Ok(ClientListener::Unix(SocketFile::bind(path, permissions, self.backlog).await?.into()))
     }
 
-    fn read_tls(&self, settings: &TlsSettings) -> Result<Renewal, TlsError> {
+    fn read_tls(&self, settings: &TlsSettings) -> Result<TlsActivation, TlsError> {
         self.credentials.read(settings)
     }
 
@@ -126,7 +126,7 @@ impl Listeners for ClientNet {
                 let net = self.clone();
                 acceptor(listener, move |listener| {
                     let (stream, address) = direct::accept_tcp(listener)?;
-                    Ok((net.secure(stream, address), address))
+                    Ok((net.wrap_tls(stream, address), address))
                 })
             }
             ClientListener::Unix(socket) => acceptor(socket, |socket| {
@@ -137,22 +137,23 @@ impl Listeners for ClientNet {
 
     fn read_now(&self, stream: &mut ClientStream, buffer: &mut [u8]) -> io::Result<usize> {
         match stream {
-            ClientStream::Tcp(stream) => Direct(stream.as_fd()).read(buffer),
-            ClientStream::Unix(stream) => Direct(stream.as_fd()).read(buffer),
+            ClientStream::Tcp(stream) => RawSocket(stream.as_fd()).read(buffer),
+            ClientStream::Unix(stream) => RawSocket(stream.as_fd()).read(buffer),
             ClientStream::Tls(stream) => direct::read_tls(stream.ready_now()?, buffer),
         }
     }
 
     fn write_now(&self, stream: &mut ClientStream, bytes: &[u8]) -> io::Result<usize> {
         match stream {
-            ClientStream::Tcp(stream) => Direct(stream.as_fd()).write(bytes),
-            ClientStream::Unix(stream) => Direct(stream.as_fd()).write(bytes),
+            ClientStream::Tcp(stream) => RawSocket(stream.as_fd()).write(bytes),
+            ClientStream::Unix(stream) => RawSocket(stream.as_fd()).write(bytes),
             ClientStream::Tls(stream) => stream.write_now(bytes),
         }
     }
 }
 
-/// An acceptor that does not keep `listener` open after its task has ended.
+/// Returns an acceptor that holds only a weak reference, so that `listener` closes when its task
+/// ends.
 fn acceptor<L: 'static>(
     listener: &Rc<L>,
     accept: impl Fn(&L) -> io::Result<(ClientStream, SocketAddr)> + 'static,
@@ -168,19 +169,20 @@ pub enum ClientStream {
     /// Over a Unix socket.
     Unix(UnixStream),
     /// Over TLS.
-    Tls(SecureStream),
+    Tls(ClientTlsStream),
 }
 
 impl ClientStream {
-    /// What it runs on, until hands are shaken elsewhere.
+    /// Returns the underlying TCP stream. There is none for a Unix socket, or while the handshake
+    /// thread owns it.
     fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Tcp(stream) => Some(stream),
             Self::Unix(_) => None,
             Self::Tls(stream) => match &stream.state {
-                State::New(new) => Some(&new.0),
-                State::Shaking(_) | State::Failed => None,
-                State::Open(stream) => Some(stream.get_ref().0),
+                TlsState::New(new) => Some(&new.0),
+                TlsState::Handshaking(_) | TlsState::Failed => None,
+                TlsState::Open(stream) => Some(stream.get_ref().0),
             },
         }
     }
@@ -215,7 +217,7 @@ impl AsyncWrite for ClientStream {
         }
     }
 
-    /// What was written has left for the system, in each of them.
+    /// A no-op, because a completed write has already reached the kernel.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -225,77 +227,86 @@ impl AsyncWrite for ClientStream {
             Self::Tcp(stream) => Pin::new(stream).poll_shutdown(context),
             Self::Unix(stream) => Pin::new(stream).poll_shutdown(context),
             Self::Tls(stream) => match &mut stream.state {
-                State::Open(stream) => Pin::new(&mut **stream).poll_shutdown(context),
-                State::New(_) | State::Shaking(_) | State::Failed => Poll::Ready(Ok(())),
+                TlsState::Open(stream) => Pin::new(&mut **stream).poll_shutdown(context),
+                TlsState::New(_) | TlsState::Handshaking(_) | TlsState::Failed => {
+                    Poll::Ready(Ok(()))
+                }
             },
         }
     }
 }
 
-/// One that shakes hands when it is first used.
-pub struct SecureStream {
-    state: State,
-    /// Bytes that the session has taken and the system has not, of what is being written.
-    taken: usize,
+/// A TLS stream that performs its handshake on first use.
+pub struct ClientTlsStream {
+    state: TlsState,
+    /// Bytes of the current write that the TLS session has accepted but not yet passed to the
+    /// kernel.
+    buffered: usize,
 }
 
-enum State {
+enum TlsState {
     New(Box<(TcpStream, SocketAddr, Credentials)>),
-    Shaking(oneshot::Receiver<io::Result<TlsStream<TcpStream>>>),
+    Handshaking(oneshot::Receiver<io::Result<TlsStream<TcpStream>>>),
     Open(Box<TlsStream<TcpStream>>),
     Failed,
 }
 
-impl SecureStream {
-    /// The stream, once hands have been shaken.
+impl ClientTlsStream {
+    /// Drives the handshake, and returns the stream once it is complete.
     fn ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut TlsStream<TcpStream>>> {
-        if let State::New(_) = &self.state
-            && let State::New(new) = std::mem::replace(&mut self.state, State::Failed)
+        if let TlsState::New(_) = &self.state
+            && let TlsState::New(new) = std::mem::replace(&mut self.state, TlsState::Failed)
         {
             let (stream, address, credentials) = *new;
-            let (shaken, waits) = oneshot::channel();
-            if let Some(acceptor) = credentials.now().clients {
-                let patience = HANDSHAKE_MAX;
-                let handshake = Handshake { acceptor, stream, address, patience, shaken };
-                // If the thread is gone, so is the other end of `waits`.
+            let (result, receiver) = oneshot::channel();
+            if let Some(acceptor) = credentials.current().clients {
+                let time_limit = HANDSHAKE_TIMEOUT;
+                let handshake =
+                    HandshakeJob { acceptor, stream, address, time_limit, result_sender: result };
+                // If the thread has stopped, the sender is dropped and `receiver` fails.
                 let _ = credentials.handshakes.send(handshake);
             }
-            self.state = State::Shaking(waits);
+            self.state = TlsState::Handshaking(receiver);
         }
-        if let State::Shaking(waits) = &mut self.state {
-            let shaken = ready!(Pin::new(waits).poll(context));
-            self.state = State::Failed;
-            let mut stream = shaken.map_err(|_| io::ErrorKind::NotConnected)??;
-            // The socket is registered with the handshake thread. A TLS stream cannot give it up, so a duplicate replaces it.
+        if let TlsState::Handshaking(receiver) = &mut self.state {
+            let result = ready!(Pin::new(receiver).poll(context));
+            self.state = TlsState::Failed;
+            let mut stream = result.map_err(|_| io::ErrorKind::NotConnected)??;
+            // The socket is registered with the handshake thread's runtime. It cannot be moved out
+            // of the TLS stream, so replace it with a duplicate that is registered with this
+            // runtime.
             let socket = stream.get_mut().0;
             *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
-            self.state = State::Open(Box::new(stream));
+            self.state = TlsState::Open(Box::new(stream));
         }
         Poll::Ready(match &mut self.state {
-            State::Open(stream) => Ok(&mut **stream),
+            TlsState::Open(stream) => Ok(&mut **stream),
             _ => Err(io::ErrorKind::NotConnected.into()),
         })
     }
 
-    /// The stream, or `WouldBlock` during the handshake. The stream's task is no longer woken at the end of the handshake.
+    /// Returns the stream, or `WouldBlock` during the handshake. This polls with a no-op waker, so
+    /// the stream's task will not be woken when the handshake completes.
     fn ready_now(&mut self) -> io::Result<&mut TlsStream<TcpStream>> {
         let context = &mut Context::from_waker(Waker::noop());
-        // The task that runs the script may have used up tokio's budget, and does not yield to get a new one.
+        // The task that runs the script may have exhausted tokio's cooperative budget, and it never
+        // yields to reset the budget.
         let handshake = unconstrained(poll_fn(|context| self.ready(context).map_ok(drop)));
         let polled = pin!(handshake).poll(context)?;
         match &mut self.state {
-            State::Open(stream) if polled.is_ready() => Ok(stream),
+            TlsState::Open(stream) if polled.is_ready() => Ok(stream),
             _ => Err(io::ErrorKind::WouldBlock.into()),
         }
     }
 
-    /// Encrypts and sends `bytes` with a non-blocking system call, while a script occupies the event loop.
+    /// Encrypts and sends `bytes` with a non-blocking system call, while a script occupies the
+    /// event loop.
     fn write_now(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.taken == 0 {
-            self.taken = self.ready_now()?.get_mut().1.writer().write(bytes)?;
+        if self.buffered == 0 {
+            self.buffered = self.ready_now()?.get_mut().1.writer().write(bytes)?;
         }
         direct::flush_tls(self.ready_now()?)?;
-        Ok(std::mem::take(&mut self.taken).min(bytes.len()))
+        Ok(std::mem::take(&mut self.buffered).min(bytes.len()))
     }
 
     fn read(
@@ -305,40 +316,41 @@ impl SecureStream {
     ) -> Poll<io::Result<()>> {
         let stream = ready!(self.ready(context))?;
         match ready!(Pin::new(stream).poll_read(context, buffer)) {
-            // Who only closes its socket has ended as well: requests say themselves where they end.
+            // Treat a close without `close_notify` as a normal end. RESP requests are
+            // self-delimiting, so truncation is detected anyway.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => Poll::Ready(read),
         }
     }
 
-    /// Answers only what the system has taken, as a socket does: what is left in the session would count as sent. Whoever gets `Pending`
-    /// comes back with the same bytes, and more behind them, or not at all.
+    /// Completes only when the kernel has accepted the bytes, like a plain socket, so data in the
+    /// TLS buffer never counts as sent. After `Pending`, a retry must start with the same bytes.
     fn write(&mut self, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let taken = self.taken;
+        let buffered = self.buffered;
         let stream = ready!(self.ready(context))?;
-        let taken = match taken {
+        let taken = match buffered {
             0 => ready!(Pin::new(&mut *stream).poll_write(context, bytes))?,
-            taken => taken,
+            buffered => buffered,
         };
         let flushed = Pin::new(stream).poll_flush(context);
-        self.taken = if flushed.is_pending() { taken } else { 0 };
+        self.buffered = if flushed.is_pending() { taken } else { 0 };
         ready!(flushed)?;
         Poll::Ready(Ok(taken.min(bytes.len())))
     }
 }
 
-impl Drop for SecureStream {
-    /// Says that nothing more comes: some clients take it for an error otherwise.
+impl Drop for ClientTlsStream {
+    /// Sends `close_notify`. Some clients report an error without it.
     fn drop(&mut self) {
-        let State::Open(stream) = &mut self.state else { return };
+        let TlsState::Open(stream) = &mut self.state else { return };
         let (socket, session) = stream.get_mut();
         session.send_close_notify();
-        let mut last = Vec::new();
+        let mut records = Vec::new();
         while session.wants_write() {
-            if session.write_tls(&mut last).is_err() {
+            if session.write_tls(&mut records).is_err() {
                 return;
             }
         }
-        let _ = socket.try_write(&last); // it may be gone
+        let _ = socket.try_write(&records); // the client may have disconnected
     }
 }

@@ -1,11 +1,11 @@
-//! The system's clocks. The only place that reads them.
+//! The system clocks. No other module reads them.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 use steadfast_replication::ports::Clock;
 
-/// `CLOCK_BOOTTIME` (goes on while the machine is suspended) and the wall clock.
+/// `CLOCK_BOOTTIME`, which keeps counting during suspend, and the wall clock.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;
 
@@ -18,7 +18,7 @@ impl Clock for SystemClock {
         )
     }
 
-    #[allow(clippy::disallowed_methods)] // the one place
+    #[allow(clippy::disallowed_methods)] // the only allowed use
     fn wall_us(&self) -> u64 {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since.as_micros()).unwrap_or(u64::MAX)

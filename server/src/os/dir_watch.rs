@@ -1,9 +1,10 @@
-//! Who reads the data directory besides this process. A backup takes one file after another, for minutes; what it found in the list
-//! must stay until it is through. The system tells when a directory is opened and closed, whoever does it, also from another container that
-//! has the volume. This process itself opens it once, before it begins to listen.
+//! Detects other processes that read the data directory. A backup can spend minutes copying files
+//! one by one, so the files that it has listed must not be deleted until it finishes. inotify
+//! reports every open and close of the directory, even from another container. This process opens
+//! the directory once, before the watch starts.
 //!
-//! The system puts equal news that follow on each other together. So with several readers at a time it is a guess who of them has ended,
-//! and nobody counts for ever.
+//! inotify coalesces consecutive identical events. With several concurrent readers, the watcher
+//! therefore cannot tell which one has finished, so every reader eventually times out.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -17,89 +18,97 @@ use steadfast_replication::ports::Clock;
 
 use super::SystemClock;
 
-/// How long files stay after a reader has closed the directory, and nobody has read a file: `cp` closes it when it has the names.
+/// How long a reader is still considered active after it has closed the directory. Each file read
+/// restarts the period. `cp` closes the directory as soon as it has listed the files.
 pub(super) const GRACE: Duration = Duration::from_secs(60);
-/// How long one counts who may have ended, unheard among others.
-const UNSURE: Duration = Duration::from_secs(3600);
+/// How long a reader is considered active if its close event may have been coalesced with another.
+const UNCERTAIN_READER_TIMEOUT: Duration = Duration::from_secs(3600);
 const BUFFER_BYTES: usize = 4096;
 
-/// See the file's head.
+/// Tracks the external readers of a directory.
 #[derive(Debug)]
-pub(super) struct Readers {
-    news: OwnedFd,
+pub(super) struct DirWatcher {
+    inotify_fd: OwnedFd,
     grace: Duration,
-    known: Mutex<Known>,
+    state: Mutex<WatchState>,
 }
 
 #[derive(Debug)]
-struct Known {
-    reading: Vec<Reading>,
-    /// When the system was asked last: what it tells next came after that.
-    asked: Duration,
+struct WatchState {
+    readers: Vec<DirReader>,
+    /// When events were last polled. All unread events are newer.
+    polled_at: Duration,
 }
 
-/// Somebody who has opened the directory.
+/// A process that has opened the directory.
 #[derive(Clone, Copy, Debug)]
-struct Reading {
-    /// Not later than that.
-    began: Duration,
-    /// When it counts no more; none while it is open.
+struct DirReader {
+    /// An estimate of when the reader started: the time of the preceding poll.
+    started: Duration,
+    /// When the reader expires; `None` while it has the directory open.
     until: Option<Duration>,
 }
 
-impl Readers {
-    /// Listens from now on. Somebody may have begun while a process before this one held the directory.
-    pub(super) fn of(directory: &Path, grace: Duration) -> io::Result<Self> {
-        let news = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
-        let wanted =
+impl DirWatcher {
+    /// Starts watching. Assumes one initial reader, because a backup may have started before this
+    /// process.
+    pub(super) fn new(directory: &Path, grace: Duration) -> io::Result<Self> {
+        let inotify_fd = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
+        let mask =
             WatchFlags::OPEN | WatchFlags::ACCESS | WatchFlags::CLOSE_NOWRITE | WatchFlags::ONLYDIR;
-        // Files without a name are this process's temporary ones.
-        inotify::add_watch(&news, directory, wanted | WatchFlags::EXCL_UNLINK)?;
-        let asked = SystemClock.monotonic();
-        let before = Reading { began: asked, until: Some(asked + grace) };
-        Ok(Self { news, grace, known: Mutex::new(Known { reading: vec![before], asked }) })
+        // Ignore unlinked files, which are this process's temporary files.
+        inotify::add_watch(&inotify_fd, directory, mask | WatchFlags::EXCL_UNLINK)?;
+        let polled_at = SystemClock.monotonic();
+        let initial = DirReader { started: polled_at, until: Some(polled_at + grace) };
+        Ok(Self {
+            inotify_fd,
+            grace,
+            state: Mutex::new(WatchState { readers: vec![initial], polled_at }),
+        })
     }
 
-    /// Since when the first of them has been reading.
-    pub(super) fn read_for(&self) -> Option<Duration> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let (now, began) = (SystemClock.monotonic(), known.asked);
+    /// Returns how long the oldest active reader has been reading.
+    pub(super) fn read_duration(&self) -> Option<Duration> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let (now, started) = (SystemClock.monotonic(), state.polled_at);
         let mut buffer = [MaybeUninit::uninit(); BUFFER_BYTES];
-        let mut news = inotify::Reader::new(self.news.as_fd(), &mut buffer);
-        // An error says that there is nothing more.
-        while let Ok(told) = news.next() {
-            let what = told.events();
-            if what.contains(ReadFlags::QUEUE_OVERFLOW) {
-                known.reading.push(Reading { began, until: Some(now + self.grace) });
-            } else if what.contains(ReadFlags::ISDIR) && told.file_name().is_none() {
-                if what.contains(ReadFlags::OPEN) {
-                    known.reading.push(Reading { began, until: None });
+        let mut events = inotify::Reader::new(self.inotify_fd.as_fd(), &mut buffer);
+        // An error means that there are no more events.
+        while let Ok(event) = events.next() {
+            let flags = event.events();
+            if flags.contains(ReadFlags::QUEUE_OVERFLOW) {
+                state.readers.push(DirReader { started, until: Some(now + self.grace) });
+            } else if flags.contains(ReadFlags::ISDIR) && event.file_name().is_none() {
+                if flags.contains(ReadFlags::OPEN) {
+                    state.readers.push(DirReader { started, until: None });
                 } else {
-                    one_ended(&mut known.reading, now, self.grace);
+                    handle_close(&mut state.readers, now, self.grace);
                 }
-            } else if told.file_name().is_some() && !what.contains(ReadFlags::OPEN) {
-                // A file is being read, and whoever does it may have closed the directory. It may be this process: files stay longer then.
-                // Opening a file does not count: a busy node creates files all the time, and would never delete any.
-                let ends = now + self.grace;
-                let closed = known.reading.iter_mut().filter_map(|reading| reading.until.as_mut());
-                closed.for_each(|until| *until = (*until).max(ends));
+            } else if event.file_name().is_some() && !flags.contains(ReadFlags::OPEN) {
+                // A file is being read, possibly by a reader that has already closed the directory.
+                // Reads by this process also extend the grace period, which merely keeps files
+                // longer. Opens do not extend it, because a busy node creates files constantly and
+                // would then never delete any.
+                let deadline = now + self.grace;
+                let closed = state.readers.iter_mut().filter_map(|reader| reader.until.as_mut());
+                closed.for_each(|until| *until = (*until).max(deadline));
             }
         }
-        known.asked = now;
-        known.reading.retain(|reading| reading.until.is_none_or(|until| until > now));
-        known.reading.iter().map(|reading| now.saturating_sub(reading.began)).max()
+        state.polled_at = now;
+        state.readers.retain(|reader| reader.until.is_none_or(|until| until > now));
+        state.readers.iter().map(|reader| now.saturating_sub(reader.started)).max()
     }
 }
 
-/// The directory was closed by one of those who have it open: the one who came last, as far as anybody can tell.
-fn one_ended(reading: &mut [Reading], now: Duration, grace: Duration) {
-    let (ends, unsure) = (now + grace, now + UNSURE.max(grace));
-    let may_be_open = |one: &&mut Reading| one.until.is_none_or(|until| until > ends);
-    let mut open = reading.iter_mut().filter(may_be_open).rev();
+/// Handles a close of the directory, assuming that the most recent reader has closed it.
+fn handle_close(readers: &mut [DirReader], now: Duration, grace: Duration) {
+    let (deadline, uncertain_deadline) = (now + grace, now + UNCERTAIN_READER_TIMEOUT.max(grace));
+    let may_be_open = |reader: &&mut DirReader| reader.until.is_none_or(|until| until > deadline);
+    let mut open = readers.iter_mut().filter(may_be_open).rev();
     if let Some(last) = open.next() {
-        last.until = Some(ends);
+        last.until = Some(deadline);
     }
-    open.for_each(|other| other.until = other.until.or(Some(unsure)));
+    open.for_each(|other| other.until = other.until.or(Some(uncertain_deadline)));
 }
 
 #[cfg(test)]
@@ -108,14 +117,15 @@ mod tests {
 
     use super::*;
 
-    /// Files that the node creates do not postpone the deletion of old ones. Files that a backup reads do.
+    /// Creating files does not postpone the deletion of old files, but reading files, as a backup
+    /// does, postpones it.
     #[test]
     fn only_reading_a_file_extends_the_grace_period() {
         let directory = tempfile::tempdir().unwrap();
-        let readers = Readers::of(directory.path(), GRACE).unwrap();
+        let watcher = DirWatcher::new(directory.path(), GRACE).unwrap();
         let deadline = || {
-            readers.read_for();
-            readers.known.lock().unwrap().reading[0].until
+            watcher.read_duration();
+            watcher.state.lock().unwrap().readers[0].until
         };
         let first = deadline();
         fs::write(directory.path().join("segment"), b"content").unwrap();
@@ -125,22 +135,22 @@ mod tests {
         assert!(deadline() > first);
     }
 
-    /// Who has the directory open is seen, and that it was closed; who reads a file of it is not meant.
+    /// Reading a single file does not count.
     #[test]
-    fn readers_are_seen() {
+    fn open_directory_counts_as_a_reader() {
         let directory =
             std::env::temp_dir().join(format!("steadfast-readers-{}", std::process::id()));
-        fs::create_dir_all(&directory).expect("there is room");
-        let readers = Readers::of(&directory, Duration::ZERO).expect("this system tells");
-        fs::write(directory.join("file"), b"content").expect("there is room");
-        assert_eq!(readers.read_for(), None);
-        let listing = fs::read_dir(&directory).expect("it is there");
-        assert!(readers.read_for().is_some());
-        let second = fs::read_dir(&directory).expect("it is there");
-        drop((fs::read(directory.join("file")).expect("it is there"), second));
-        assert!(readers.read_for().is_some(), "the first has not ended");
+        fs::create_dir_all(&directory).expect("the directory can be created");
+        let watcher = DirWatcher::new(&directory, Duration::ZERO).expect("inotify is available");
+        fs::write(directory.join("file"), b"content").expect("the file can be written");
+        assert_eq!(watcher.read_duration(), None);
+        let listing = fs::read_dir(&directory).expect("the directory exists");
+        assert!(watcher.read_duration().is_some());
+        let second = fs::read_dir(&directory).expect("the directory exists");
+        drop((fs::read(directory.join("file")).expect("the file exists"), second));
+        assert!(watcher.read_duration().is_some(), "the first reader is still active");
         drop(listing);
-        assert_eq!(readers.read_for(), None);
-        fs::remove_dir_all(&directory).expect("it is there");
+        assert_eq!(watcher.read_duration(), None);
+        fs::remove_dir_all(&directory).expect("the directory exists");
     }
 }

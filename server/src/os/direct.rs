@@ -1,5 +1,6 @@
-//! Socket calls that bypass tokio. While a script blocks the event loop, tokio does not learn that a socket has become ready, and its own
-//! calls would not ask the kernel. All sockets are non-blocking, so these calls fail with `WouldBlock` rather than wait.
+//! Socket calls that bypass tokio. While a script blocks the event loop, tokio receives no
+//! readiness events, so its own I/O methods would not attempt a system call. All sockets are
+//! non-blocking, so these calls fail with `WouldBlock` instead of waiting.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -10,15 +11,15 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_rustls::server::TlsStream;
 
 /// A socket that is read and written with plain system calls.
-pub(super) struct Direct<'a>(pub(super) BorrowedFd<'a>);
+pub(super) struct RawSocket<'a>(pub(super) BorrowedFd<'a>);
 
-impl Read for Direct<'_> {
+impl Read for RawSocket<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         Ok(rustix::io::read(self.0, buffer)?)
     }
 }
 
-impl Write for Direct<'_> {
+impl Write for RawSocket<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         Ok(rustix::io::write(self.0, bytes)?)
     }
@@ -47,7 +48,7 @@ pub(super) fn accept_unix(listener: &UnixListener) -> io::Result<UnixStream> {
 pub(super) fn read_tls(stream: &mut TlsStream<TcpStream>, buffer: &mut [u8]) -> io::Result<usize> {
     let (socket, session) = stream.get_mut();
     if session.wants_read() {
-        session.read_tls(&mut Direct(socket.as_fd()))?;
+        session.read_tls(&mut RawSocket(socket.as_fd()))?;
         session.process_new_packets().map_err(io::Error::other)?;
     }
     match session.reader().read(buffer) {
@@ -60,7 +61,7 @@ pub(super) fn read_tls(stream: &mut TlsStream<TcpStream>, buffer: &mut [u8]) -> 
 pub(super) fn flush_tls(stream: &mut TlsStream<TcpStream>) -> io::Result<()> {
     let (socket, session) = stream.get_mut();
     while session.wants_write() {
-        session.write_tls(&mut Direct(socket.as_fd()))?;
+        session.write_tls(&mut RawSocket(socket.as_fd()))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The data directory as files, held by one process at a time.
+//! The data directory on a real file system, locked by one process at a time.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
@@ -13,166 +13,170 @@ use steadfast_replication::ports::{self, Clock};
 
 use super::DirectoryError;
 #[cfg(target_os = "linux")]
-use super::dir_watch::{GRACE, Readers};
+use super::dir_watch::{DirWatcher, GRACE};
 use super::{SystemClock, fill_entropy};
 use crate::private_files::{DIRECTORY_MODE, private_file};
 
-/// A directory of files.
+/// A data directory on the file system.
 #[derive(Debug)]
 pub struct FileDisk {
     directory: PathBuf,
-    /// The directory itself, opened once: whoever opens it later is somebody else. Reading moves its cursor.
-    opened: Mutex<File>,
-    /// The same, to be synced meanwhile.
-    synced: File,
-    /// None if the system can't tell.
+    /// The directory, opened only once so that the watcher can attribute later opens to other
+    /// processes. Listing moves its cursor.
+    list_handle: Mutex<File>,
+    /// A second handle, for syncing concurrently with a listing.
+    sync_handle: File,
+    /// `None` if inotify is unavailable.
     #[cfg(target_os = "linux")]
-    readers: Option<Readers>,
-    /// Whether files are opened to be written, too.
-    is_written: bool,
-    /// Held, not read: the lock goes when the process does. There may be none where nothing is written.
+    watcher: Option<DirWatcher>,
+    /// Whether files are opened for writing.
+    is_writable: bool,
+    /// Holds the directory's lock until the process exits. May be absent for read-only access.
     _lock: Option<File>,
 }
 
-/// A file of it.
+/// An open file of a [`FileDisk`].
 #[derive(Debug)]
-pub struct OpenedFile {
+pub struct DiskFile {
     file: File,
-    /// Whether clients may wait until it is synced: not for a snapshot, which is written beside the log.
-    is_awaited: bool,
+    /// Whether clients may wait for this file's syncs. False for snapshots, which are written in
+    /// the background.
+    tracks_latency: bool,
 }
 
-/// The longest that the log took to be synced since it was asked for, in microseconds. One for the process, as the directory is.
+/// The longest log sync since the last query, in microseconds. It is global because a process has
+/// only one data directory.
 static LONGEST_SYNC_US: AtomicU64 = AtomicU64::new(0);
 
-/// Answers it, and begins anew.
+/// Returns the longest log sync since the last call.
 pub(super) fn take_longest_sync() -> Duration {
     Duration::from_micros(LONGEST_SYNC_US.swap(0, Ordering::Relaxed))
 }
 
-const LOCK: &str = "lock";
-/// What names of snapshots begin with.
-const SNAPSHOT: &str = "snapshot";
+const LOCK_FILE: &str = "lock";
+const SNAPSHOT_PREFIX: &str = "snapshot";
 
 impl FileDisk {
-    /// Opens a data directory, making it if it is missing.
+    /// Opens and locks a data directory, creating it if necessary.
     ///
     /// # Errors
     /// The directory cannot be created or written, or another process holds it.
     pub fn open(directory: &str) -> Result<Self, DirectoryError> {
         let path = Path::new(directory);
-        let unusable = |source| DirectoryError::Unwritable { dir: directory.to_owned(), source };
-        make(path, DIRECTORY_MODE).map_err(unusable)?;
-        let lock = private_file().create(true).truncate(false).open(path.join(LOCK));
-        let lock = lock.map_err(unusable)?;
-        Self::locked(path, Some(lock), true, unusable)
+        let to_error = |source| DirectoryError::Unwritable { dir: directory.to_owned(), source };
+        create_dir_durably(path, DIRECTORY_MODE).map_err(to_error)?;
+        let lock = private_file().create(true).truncate(false).open(path.join(LOCK_FILE));
+        let lock = lock.map_err(to_error)?;
+        Self::locked(path, Some(lock), true, to_error)
     }
 
-    /// Opens one to look at: nothing is made.
+    /// Opens an existing data directory read-only. Creates nothing.
     ///
     /// # Errors
     /// The directory is missing or unreadable, or a node is running on it.
     pub fn existing(directory: &str) -> Result<Self, DirectoryError> {
         let path = Path::new(directory);
-        let unusable = |source| DirectoryError::Unreadable { dir: directory.to_owned(), source };
-        let lock = match File::open(path.join(LOCK)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(unusable(error)),
+        let to_error = |source| DirectoryError::Unreadable { dir: directory.to_owned(), source };
+        let lock = match File::open(path.join(LOCK_FILE)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(to_error(error)),
             lock => lock.ok(),
         };
-        Self::locked(path, lock, false, unusable)
+        Self::locked(path, lock, false, to_error)
     }
 
-    /// Opens a data directory for reading, even if a node is running on it. Only files that are replaced atomically can be trusted.
+    /// Opens a data directory for reading, even if a node is running on it. Only files that are
+    /// replaced atomically can be trusted.
     ///
     /// # Errors
-    /// It is not there, or cannot be read.
+    /// The directory is missing or unreadable.
     pub fn unlocked(directory: &str) -> Result<Self, DirectoryError> {
-        Self::of(Path::new(directory), None, false)
+        Self::new(Path::new(directory), None, false)
             .map_err(|source| DirectoryError::Unreadable { dir: directory.to_owned(), source })
     }
 
     fn locked(
         path: &Path,
         lock: Option<File>,
-        is_written: bool,
-        unusable: impl Fn(io::Error) -> DirectoryError,
+        is_writable: bool,
+        to_error: impl Fn(io::Error) -> DirectoryError,
     ) -> Result<Self, DirectoryError> {
         match lock.as_ref().map_or(Ok(()), File::try_lock) {
-            Ok(()) => Self::of(path, lock, is_written).map_err(unusable),
+            Ok(()) => Self::new(path, lock, is_writable).map_err(to_error),
             Err(TryLockError::WouldBlock) => {
                 Err(DirectoryError::Locked(path.display().to_string()))
             }
-            Err(TryLockError::Error(error)) => Err(unusable(error)),
+            Err(TryLockError::Error(error)) => Err(to_error(error)),
         }
     }
 
-    fn of(path: &Path, lock: Option<File>, is_written: bool) -> io::Result<Self> {
-        let (opened, synced) = (Mutex::new(File::open(path)?), File::open(path)?);
+    fn new(path: &Path, lock: Option<File>, is_writable: bool) -> io::Result<Self> {
+        let (list_handle, sync_handle) = (Mutex::new(File::open(path)?), File::open(path)?);
         Ok(Self {
             directory: path.to_owned(),
-            opened,
-            synced,
+            list_handle,
+            sync_handle,
             #[cfg(target_os = "linux")]
-            readers: Readers::of(path, GRACE).ok(),
-            is_written,
+            watcher: DirWatcher::new(path, GRACE).ok(),
+            is_writable,
             _lock: lock,
         })
     }
 
-    /// Another handle of the open directory, for syncing it.
+    /// Returns another handle to the open directory, for syncing it.
     ///
     /// # Errors
     /// The process has too many open files.
     pub fn handle(&self) -> io::Result<File> {
-        self.synced.try_clone()
+        self.sync_handle.try_clone()
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
 
-    fn opened_as(&self, name: &str, options: &OpenOptions) -> io::Result<OpenedFile> {
+    fn open_with(&self, name: &str, options: &OpenOptions) -> io::Result<DiskFile> {
         let file = options.open(self.path(name))?;
-        Ok(OpenedFile { file, is_awaited: !name.starts_with(SNAPSHOT) })
+        Ok(DiskFile { file, tracks_latency: !name.starts_with(SNAPSHOT_PREFIX) })
     }
 }
 
-/// Makes a directory and those above it that are missing. Each name is durable when this returns: a directory that a power cut
-/// took away would be taken for a new one.
-fn make(path: &Path, mode: u32) -> io::Result<()> {
+/// Creates a directory and its missing parents, and syncs each parent. Otherwise a power failure
+/// could lose the directory, and the node would restart as if it were new.
+fn create_dir_durably(path: &Path, mode: u32) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    let above = path.parent().filter(|above| !above.as_os_str().is_empty());
-    let above = above.unwrap_or_else(|| Path::new("."));
-    make(above, 0o777)?;
+    let parent = path.parent().filter(|parent_dir| !parent_dir.as_os_str().is_empty());
+    let parent_dir = parent.unwrap_or_else(|| Path::new("."));
+    create_dir_durably(parent_dir, 0o777)?;
     match DirBuilder::new().mode(mode).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir() => Err(error),
-        _ => File::open(above)?.sync_all(),
+        _ => File::open(parent_dir)?.sync_all(),
     }
 }
 
-/// In nanoseconds. Asked of the system directly: the standard library knows it for some builds only.
+/// Returns a file's creation time in nanoseconds. Calls `statx` directly, because the standard
+/// library supports it only on some targets.
 #[cfg(target_os = "linux")]
-fn birth(path: &Path) -> io::Result<Option<u128>> {
+fn creation_time_ns(path: &Path) -> io::Result<Option<u128>> {
     use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
-    let told = match statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME) {
+    let stat = match statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME) {
         Err(rustix::io::Errno::NOSYS) => return Ok(None),
-        told => told?,
+        metadata => metadata?,
     };
-    let is_known = told.stx_mask & StatxFlags::BTIME.bits() != 0;
-    let (seconds, nanos) = (told.stx_btime.tv_sec, told.stx_btime.tv_nsec);
+    let is_known = stat.stx_mask & StatxFlags::BTIME.bits() != 0;
+    let (seconds, nanos) = (stat.stx_btime.tv_sec, stat.stx_btime.tv_nsec);
     let nanos = u128::try_from(seconds).ok().map(|s| s * 1_000_000_000 + u128::from(nanos));
     Ok(nanos.filter(|_| is_known))
 }
 
 #[cfg(not(target_os = "linux"))]
-fn birth(path: &Path) -> io::Result<Option<u128>> {
+fn creation_time(path: &Path) -> io::Result<Option<u128>> {
     let created = fs::metadata(path)?.created().ok();
     Ok(created.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok()).map(|at| at.as_nanos()))
 }
 
-/// At once, where the file system can.
+/// Renames without replacing, atomically if the file system supports it.
 fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
@@ -190,31 +194,31 @@ fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-pub(super) fn draw_id() -> u128 {
+pub(super) fn random_id() -> u128 {
     let mut bytes = [0; 16];
-    fill_entropy(&mut bytes).expect("the system has entropy, or the start would have failed");
+    fill_entropy(&mut bytes).expect("system entropy was available at startup");
     u128::from_le_bytes(bytes)
 }
 
 impl ports::Disk for FileDisk {
-    type File = OpenedFile;
+    type File = DiskFile;
 
-    fn open(&self, name: &str) -> io::Result<OpenedFile> {
-        self.opened_as(name, OpenOptions::new().read(true).write(self.is_written))
+    fn open(&self, name: &str) -> io::Result<DiskFile> {
+        self.open_with(name, OpenOptions::new().read(true).write(self.is_writable))
     }
 
-    fn create(&self, name: &str) -> io::Result<OpenedFile> {
-        self.opened_as(name, private_file().read(true).create_new(true))
+    fn create(&self, name: &str) -> io::Result<DiskFile> {
+        self.open_with(name, private_file().read(true).create_new(true))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut directory = Dir::new(opened.try_clone()?)?;
+        let list_handle = self.list_handle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut directory = Dir::new(list_handle.try_clone()?)?;
         directory.rewind();
         let mut names = Vec::new();
         for entry in directory {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            if ![".", "..", LOCK, super::apply_tracker::FILE_NAME].contains(&&*name) {
+            if ![".", "..", LOCK_FILE, super::apply_tracker::FILE_NAME].contains(&&*name) {
                 names.push(name);
             }
         }
@@ -234,7 +238,7 @@ impl ports::Disk for FileDisk {
     }
 
     async fn sync_directory(&self) -> io::Result<()> {
-        self.synced.sync_all()
+        self.sync_handle.sync_all()
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -242,19 +246,19 @@ impl ports::Disk for FileDisk {
         Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 
-    /// When the inode was made, which no copy can take over. Not its number: file systems of virtual machines may number anew at
-    /// each mount.
-    fn birth(&self, name: &str) -> io::Result<Option<u128>> {
-        birth(&self.path(name))
+    /// Uses the inode's creation time, which a copy cannot preserve. Inode numbers are unsuitable,
+    /// because some virtual file systems reassign them on each mount.
+    fn creation_id(&self, name: &str) -> io::Result<Option<u128>> {
+        creation_time_ns(&self.path(name))
     }
 
     #[cfg(target_os = "linux")]
-    fn read_for(&self) -> Option<Duration> {
-        self.readers.as_ref()?.read_for()
+    fn external_read_duration(&self) -> Option<Duration> {
+        self.watcher.as_ref()?.read_duration()
     }
 
-    fn draw_id(&self) -> Option<u128> {
-        Some(draw_id())
+    fn random_id(&self) -> Option<u128> {
+        Some(random_id())
     }
 
     fn describe(&self, name: &str) -> String {
@@ -262,18 +266,18 @@ impl ports::Disk for FileDisk {
     }
 }
 
-impl ports::File for OpenedFile {
-    fn again(&self) -> io::Result<Self> {
-        Ok(Self { file: self.file.try_clone()?, is_awaited: false })
+impl ports::File for DiskFile {
+    fn try_clone(&self) -> io::Result<Self> {
+        Ok(Self { file: self.file.try_clone()?, tracks_latency: false })
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.file.metadata().map(|facts| facts.len())
+        self.file.metadata().map(|metadata| metadata.len())
     }
 
     #[cfg(target_os = "linux")]
-    fn forget_cached(&self) {
-        // Advice: where it is not taken, what is read may come from memory.
+    fn drop_cache(&self) {
+        // This is only advice. If it is ignored, reads may come from the cache.
         let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
     }
 
@@ -296,13 +300,14 @@ impl ports::File for OpenedFile {
     }
 
     async fn sync(&mut self) -> io::Result<()> {
-        let began = SystemClock.monotonic();
-        let synced = self.file.sync_data();
-        if self.is_awaited {
-            let took = SystemClock.monotonic().saturating_sub(began).as_micros();
-            LONGEST_SYNC_US.fetch_max(u64::try_from(took).unwrap_or(u64::MAX), Ordering::Relaxed);
+        let start = SystemClock.monotonic();
+        let result = self.file.sync_data();
+        if self.tracks_latency {
+            let elapsed = SystemClock.monotonic().saturating_sub(start).as_micros();
+            LONGEST_SYNC_US
+                .fetch_max(u64::try_from(elapsed).unwrap_or(u64::MAX), Ordering::Relaxed);
         }
-        synced
+        result
     }
 }
 
@@ -310,11 +315,10 @@ impl ports::File for OpenedFile {
 mod tests {
     use super::*;
 
-    /// No two are alike, and neither are the halves of one.
     #[test]
-    fn ids_are_drawn_anew() {
+    fn random_ids_are_distinct() {
         let mut halves: Vec<u64> =
-            (0..100).map(|_| draw_id()).flat_map(|id| [(id >> 64) as u64, id as u64]).collect();
+            (0..100).map(|_| random_id()).flat_map(|id| [(id >> 64) as u64, id as u64]).collect();
         halves.sort_unstable();
         halves.dedup();
         assert_eq!(halves.len(), 200);

@@ -1,4 +1,4 @@
-//! The errors of a process that opens its data directory and its log, or moves to the background.
+//! Errors from opening the data directory, starting logging and daemonizing.
 #![allow(missing_docs)] // the messages document the variants
 
 use std::io;
@@ -6,7 +6,7 @@ use std::io;
 use thiserror::Error;
 use tracing_subscriber::util::TryInitError;
 
-/// Why a data directory cannot be opened.
+/// An error while opening a data directory.
 #[derive(Debug, Error)]
 pub enum DirectoryError {
     #[error(
@@ -21,23 +21,24 @@ pub enum DirectoryError {
     Locked(String),
 }
 
-/// Why logging cannot start.
+/// An error while starting logging.
 #[derive(Debug, Error)]
 pub enum LoggingError {
     #[error(
-        "cannot write the log into {path}: {source}. Nothing was changed. Check its folder's permissions, or choose another --logfile"
+        "cannot write the log file {path}: {source}. Nothing was changed. Check the permissions \
+         of its directory, or choose another --logfile"
     )]
     File { path: String, source: io::Error },
-    #[error("cannot begin to log: {0}")]
+    #[error("cannot start logging: {0}")]
     AlreadyStarted(#[from] TryInitError),
 }
 
-/// Why the server does not run in the background.
+/// An error while starting the server in the background.
 #[derive(Debug, Error)]
 pub enum DaemonError {
     #[error("cannot start in the background: {0}")]
     Spawn(#[from] io::Error),
-    #[error("the background process ended during its start: see `logfile`")]
+    #[error("the background process exited during startup: see `logfile`")]
     Exited,
     /// The error message that the background process has sent.
     #[error("{0}")]

@@ -1,7 +1,8 @@
-//! The server's log: lines as Redis writes them, or JSON; on standard output or into a file that may be moved away at any time.
-//! `loglevel` holds at once when CONFIG SET changes it. A panic is logged whole, wherever it happens.
+//! The server log: Redis-style lines or JSON, on standard output or in a file that may be rotated
+//! at any time. `CONFIG SET loglevel` takes effect immediately. Panics on any thread are logged.
 //!
-//! There is one log in a process. The simulator starts none: nothing here does anything there.
+//! Logging is global to the process. The simulator does not start it, so this module has no effect
+//! there.
 
 use std::backtrace::Backtrace;
 use std::fmt;
@@ -26,63 +27,66 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 use super::LoggingError;
 use crate::config::{LogFormat, LogLevel, LogSettings};
 
-/// Redis's own.
-const TIME: &str = "%d %b %Y %H:%M:%S%.3f";
+/// The timestamp format of Redis's log.
+const TIME_FORMAT: &str = "%d %b %Y %H:%M:%S%.3f";
 
-/// A moment of Unix time, as the log's lines have it.
-pub fn date(seconds: u64) -> String {
+/// Formats Unix time in seconds as a local date, in the style of the log.
+pub fn format_date(seconds: u64) -> String {
     let time = i64::try_from(seconds).ok().and_then(|at| DateTime::from_timestamp(at, 0));
-    let Some(time) = time else { return format!("Unix time {seconds}") }; // an RDB file may state any time
+    // an RDB file may contain an arbitrary timestamp
+    let Some(time) = time else { return format!("Unix time {seconds}") };
     time.with_timezone(&Local).format("%d %b %Y %H:%M:%S").to_string()
 }
 
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
-static CRASHES: AtomicBool = AtomicBool::new(true);
+static CRASH_LOG_ENABLED: AtomicBool = AtomicBool::new(true);
 
-/// Begins to log. Once in a process.
+/// Starts logging. Call this once per process.
 ///
 /// # Errors
 /// The log file cannot be written, or logging has already started.
 pub fn start(settings: &LogSettings) -> Result<(), LoggingError> {
     let out = if settings.file.is_empty() {
-        Out::Standard
+        LogOutput::Stdout
     } else {
         let path = PathBuf::from(&settings.file);
         append_to(&path)
             .map_err(|source| LoggingError::File { path: settings.file.clone(), source })?;
-        Out::File(path)
+        LogOutput::File(path)
     };
-    let asked = EnvFilter::try_from_default_env(); // RUST_LOG
-    let (filter, handle) = reload::Layer::new(asked.unwrap_or_else(|_| filter(settings.level)));
-    let lines = tracing_subscriber::fmt::layer().with_writer(out).log_internal_errors(false);
+    let env_filter = EnvFilter::try_from_default_env(); // RUST_LOG
+    let (filter, handle) =
+        reload::Layer::new(env_filter.unwrap_or_else(|_| filter(settings.level)));
+    let layer = tracing_subscriber::fmt::layer().with_writer(out).log_internal_errors(false);
     let lines = match settings.format {
-        LogFormat::Text => lines.with_ansi(false).event_format(Lines::new()).boxed(),
-        LogFormat::Json => lines.json().flatten_event(true).with_target(false).boxed(),
+        LogFormat::Text => layer.with_ansi(false).event_format(RedisFormatter::new()).boxed(),
+        LogFormat::Json => layer.json().flatten_event(true).with_target(false).boxed(),
     };
     tracing_subscriber::registry().with(filter).with(lines).try_init()?;
     let _ = FILTER.set(handle);
-    CRASHES.store(settings.crashes, Ordering::Relaxed);
-    let usual = panic::take_hook();
-    panic::set_hook(Box::new(move |what| {
-        // Within the log itself there is none.
+    CRASH_LOG_ENABLED.store(settings.crash_log_enabled, Ordering::Relaxed);
+    let default_hook = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        // No subscriber is available if the panic occurred inside the logger.
         if dispatcher::get_default(Dispatch::is::<NoSubscriber>) {
-            usual(what);
+            default_hook(info);
         } else {
-            log_panic(what);
+            log_panic(info);
         }
     }));
     Ok(())
 }
 
-/// CONFIG SET has changed something.
-pub(crate) fn follow(settings: &LogSettings) {
-    CRASHES.store(settings.crashes, Ordering::Relaxed);
+/// Applies log settings after `CONFIG SET`.
+pub(crate) fn reload_settings(settings: &LogSettings) {
+    CRASH_LOG_ENABLED.store(settings.crash_log_enabled, Ordering::Relaxed);
     if let Some(handle) = FILTER.get() {
-        let _ = handle.reload(filter(settings.level)); // it fails if there is no log any more
+        let _ = handle.reload(filter(settings.level)); // fails only if the subscriber is gone
     }
 }
 
-/// This server's own lines at a level; of the crates that it is made of, warnings at the most.
+/// Returns a filter that applies `level` to Steadfast and Raft. Other crates log only warnings and
+/// errors.
 fn filter(level: LogLevel) -> EnvFilter {
     EnvFilter::new(match level {
         LogLevel::Debug => "warn,steadfast=trace,raft=trace",
@@ -93,26 +97,25 @@ fn filter(level: LogLevel) -> EnvFilter {
     })
 }
 
-fn log_panic(what: &PanicHookInfo<'_>) {
-    let payload = what.payload();
-    let fixed = payload.downcast_ref::<&str>().copied();
-    let text = fixed.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    let text = text.unwrap_or("it has no text");
-    let place = what.location().map(ToString::to_string).unwrap_or_default();
+fn log_panic(info: &PanicHookInfo<'_>) {
+    let payload = info.payload();
+    let literal = payload.downcast_ref::<&str>().copied();
+    let text = literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+    let text = text.unwrap_or("no panic message");
+    let location = info.location().map(ToString::to_string).unwrap_or_default();
     let thread = std::thread::current();
     let thread = thread.name().unwrap_or("unnamed");
-    if CRASHES.load(Ordering::Relaxed) {
+    if CRASH_LOG_ENABLED.load(Ordering::Relaxed) {
         let backtrace = Backtrace::force_capture();
-        tracing::error!(thread, place, %backtrace, "internal error, a fault in this server: {text}");
+        tracing::error!(thread, location, %backtrace, "internal error, a bug in this server: {text}");
     } else {
-        tracing::error!("internal error, a fault in this server: {text}");
+        tracing::error!("internal error, a bug in this server: {text}");
     }
 }
 
-/// Where lines go.
-enum Out {
-    Standard,
-    /// Opened anew for each line, as in Redis: whoever moves the file away (logrotate) has to tell nobody.
+enum LogOutput {
+    Stdout,
+    /// Reopened for each line, as in Redis, so that log rotation needs no signal.
     File(PathBuf),
 }
 
@@ -120,34 +123,35 @@ fn append_to(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
 
-impl<'a> MakeWriter<'a> for Out {
+impl<'a> MakeWriter<'a> for LogOutput {
     type Writer = Box<dyn Write>;
 
     fn make_writer(&'a self) -> Self::Writer {
         match self {
             Self::File(path) => match append_to(path) {
                 Ok(file) => Box::new(file),
-                Err(_) => Box::new(io::stdout()), // better there than nowhere
+                Err(_) => Box::new(io::stdout()), // fall back rather than lose the line
             },
-            Self::Standard => Box::new(io::stdout()),
+            Self::Stdout => Box::new(io::stdout()),
         }
     }
 }
 
-/// `7:M 21 Dec 2026 19:57:25.123 * Ready to accept connections tcp`: process, role, local time, level. What reads Redis's logs reads these.
-struct Lines {
+/// Formats lines like Redis, so that existing log parsers work: process id, role, local time, level
+/// and message. Example: `7:M 21 Dec 2026 19:57:25.123 * Ready to accept connections tcp`.
+struct RedisFormatter {
     time: ChronoLocal,
     process: u32,
 }
 
-impl Lines {
+impl RedisFormatter {
     fn new() -> Self {
-        Self { time: ChronoLocal::new(TIME.to_owned()), process: std::process::id() }
+        Self { time: ChronoLocal::new(TIME_FORMAT.to_owned()), process: std::process::id() }
     }
 }
 
-/// Redis's sign for a level.
-const fn sign(level: Level) -> char {
+/// Returns the character that Redis uses for a level.
+const fn level_char(level: Level) -> char {
     match level {
         Level::ERROR | Level::WARN => '#',
         Level::INFO => '*',
@@ -156,7 +160,7 @@ const fn sign(level: Level) -> char {
     }
 }
 
-impl<S, N> FormatEvent<S, N> for Lines
+impl<S, N> FormatEvent<S, N> for RedisFormatter
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -169,7 +173,7 @@ where
     ) -> fmt::Result {
         write!(writer, "{}:M ", self.process)?;
         self.time.format_time(&mut writer)?;
-        write!(writer, " {} ", sign(*event.metadata().level()))?;
+        write!(writer, " {} ", level_char(*event.metadata().level()))?;
         context.format_fields(writer.by_ref(), event)?;
         writeln!(writer)
     }

@@ -1,9 +1,10 @@
-//! The operating system: the real implementations of the ports for disk, network and clock, and the rest of the process. The simulator
-//! uses none of this.
+//! Operating system integration: the real implementations of the disk, network and clock ports,
+//! plus process management. The simulator uses none of this.
 //!
-//! `disk` is the data directory, and `null_disk` replaces it on a node without persistence. `clients` and `net` are the sockets, `direct`
-//! serves them during a long script, and `tls` has the certificates. `apply_tracker` records which request is being applied, and
-//! `watchdog` logs a slow entry and lets SIGTERM end a stuck process.
+//! `disk` implements the data directory, and `null_disk` replaces it on a node without persistence.
+//! `clients` and `net` implement the sockets, `direct` serves them during a long script, and `tls`
+//! manages the certificates. `apply_tracker` records which request is being applied. `watchdog`
+//! logs slow entries and lets SIGTERM terminate a stuck process.
 
 mod allocator;
 mod apply_tracker;
@@ -33,15 +34,15 @@ pub use allocator::set_up_allocator;
 pub use apply_tracker::ApplyTracker;
 pub use clients::ClientNet;
 pub use clock::SystemClock;
-pub use disk::{FileDisk, OpenedFile};
-pub use entropy::{draw_entropy, fill_entropy};
+pub use disk::{DiskFile, FileDisk};
+pub use entropy::{fill_entropy, random_seed};
 pub use error::{DaemonError, DirectoryError, LoggingError};
-pub use limits::{fit_open_files, learn_memory_limit};
+pub use limits::{adjust_open_files_limit, detect_memory_limit};
 pub(crate) use net::TokioNet;
 pub use null_disk::{NullDisk, NullFile};
 pub use pid_file::PidFile;
 pub use process::SystemProcess;
-pub use service::{answer_parent, daemonize};
+pub use service::{daemonize, notify_parent};
 pub use spill::SpillingAllocator;
 pub(crate) use thread::spawn_thread;
 pub use title::set_process_title;

@@ -1,4 +1,4 @@
-//! TCP by tokio.
+//! TCP networking with tokio.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -10,12 +10,13 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
 use crate::config::TCP_KEEPALIVE;
 
-/// Connections of other nodes that wait to be accepted, at the most.
+/// Length of the accept queue for peers.
 const BACKLOG: u32 = 1024;
-/// Unanswered probes after which a connection is over, a third of `TCP_KEEPALIVE` apart, as in Redis.
-const PROBES: u32 = 3;
+/// The number of unanswered probes after which a connection is closed. As in Redis, the probe
+/// interval is one third of the keepalive idle time.
+const KEEPALIVE_PROBES: u32 = 3;
 
-/// TCP without Nagle's delay, that notices when the other end has vanished; names are resolved at each connect.
+/// TCP with `TCP_NODELAY` and keepalive. Host names are resolved on every connect.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct TokioNet;
 
@@ -31,17 +32,20 @@ impl Net for TokioNet {
         accept(listener).await
     }
 
-    fn keep_alive(&self, stream: &TcpStream, silence: Duration) -> io::Result<()> {
-        sockopt::set_socket_keepalive(stream, !silence.is_zero())?;
-        if !silence.is_zero() {
-            sockopt::set_tcp_keepidle(stream, silence)?;
-            sockopt::set_tcp_keepintvl(stream, (silence / PROBES).max(Duration::from_secs(1)))?;
-            sockopt::set_tcp_keepcnt(stream, PROBES)?;
+    fn keep_alive(&self, stream: &TcpStream, idle: Duration) -> io::Result<()> {
+        sockopt::set_socket_keepalive(stream, !idle.is_zero())?;
+        if !idle.is_zero() {
+            sockopt::set_tcp_keepidle(stream, idle)?;
+            sockopt::set_tcp_keepintvl(
+                stream,
+                (idle / KEEPALIVE_PROBES).max(Duration::from_secs(1)),
+            )?;
+            sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
         }
         Ok(())
     }
 
-    fn own_address(&self, stream: &TcpStream) -> Option<SocketAddr> {
+    fn local_address(&self, stream: &TcpStream) -> Option<SocketAddr> {
         stream.local_addr().ok()
     }
 
@@ -58,7 +62,7 @@ pub(super) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, Soc
     Ok((stream, address))
 }
 
-/// Connects from this address, or from whichever the system takes.
+/// Connects from the address `source`. If it is `None`, the OS chooses the source address.
 pub(super) async fn connect(
     host: &str,
     port: u16,
@@ -69,9 +73,10 @@ pub(super) async fn connect(
         stream.set_nodelay(true)?;
         return Ok(stream);
     };
-    let mut failed = io::Error::other("the name has no address of the kind of --bind-source-addr");
-    let all = lookup_host((host, port)).await?;
-    for address in all.filter(|address| address.is_ipv4() == source.is_ipv4()) {
+    let mut last_error =
+        io::Error::other("the host has no address in the family of --bind-source-addr");
+    let addresses = lookup_host((host, port)).await?;
+    for address in addresses.filter(|address| address.is_ipv4() == source.is_ipv4()) {
         let socket = if source.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         socket.bind((source, 0).into())?;
         match socket.connect(address).await {
@@ -79,14 +84,14 @@ pub(super) async fn connect(
                 stream.set_nodelay(true)?;
                 return Ok(stream);
             }
-            Err(error) => failed = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(failed)
+    Err(last_error)
 }
 
-/// Listens at the first address of a name that can be had. One of IPv6 is that alone, so that there can be one of IPv4 with the same port.
-/// So many connections may wait to be accepted.
+/// Listens on the first address of `host` that can be bound. IPv6 sockets are IPv6-only, so an IPv4
+/// socket can use the same port.
 pub(super) async fn bind(host: &str, port: u16, backlog: u32) -> io::Result<TcpListener> {
     listen_at_first(lookup_host((host, port)).await?, backlog)
 }
@@ -100,14 +105,14 @@ fn listen_at_first(
     addresses: impl Iterator<Item = SocketAddr>,
     backlog: u32,
 ) -> io::Result<TcpListener> {
-    let mut failed = io::Error::other("the name has no address");
+    let mut last_error = io::Error::other("the host name resolves to no address");
     for address in addresses {
         match listen(address, backlog) {
             Ok(listener) => return Ok(listener),
-            Err(error) => failed = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(failed)
+    Err(last_error)
 }
 
 fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
@@ -124,23 +129,26 @@ fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
 mod tests {
     use super::*;
 
-    /// A client that vanishes without a word (a host that lost power) does not hold its connection for ever.
+    /// Keepalive closes the connection of a client that disappears silently, for example after a
+    /// power failure.
     #[test]
     fn accepted_connections_are_kept_alive() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.expect("the system has room").block_on(async {
-            let mut listener = TokioNet.bind("127.0.0.1", 0).await.expect("loopback has a port");
-            let port = listener.local_addr().expect("it is bound").port();
-            let client = TokioNet.connect("127.0.0.1", port).await.expect("it listens");
-            let (accepted, _) = TokioNet.accept(&mut listener).await.expect("one has connected");
+        runtime.expect("the runtime starts").block_on(async {
+            let mut listener =
+                TokioNet.bind("127.0.0.1", 0).await.expect("loopback has a free port");
+            let port = listener.local_addr().expect("the listener is bound").port();
+            let client = TokioNet.connect("127.0.0.1", port).await.expect("the listener is open");
+            let (accepted, _) =
+                TokioNet.accept(&mut listener).await.expect("a client has connected");
             assert_eq!(sockopt::socket_keepalive(&accepted), Ok(true));
             assert_eq!(sockopt::tcp_keepidle(&accepted), Ok(TCP_KEEPALIVE));
             assert_eq!(sockopt::tcp_keepintvl(&accepted), Ok(TCP_KEEPALIVE / 3));
             assert_eq!(sockopt::tcp_keepcnt(&accepted), Ok(3));
-            TokioNet.keep_alive(&accepted, Duration::from_secs(2)).expect("it is possible");
+            TokioNet.keep_alive(&accepted, Duration::from_secs(2)).expect("keepalive can be set");
             assert_eq!(sockopt::tcp_keepidle(&accepted), Ok(Duration::from_secs(2)));
             assert_eq!(sockopt::tcp_keepintvl(&accepted), Ok(Duration::from_secs(1)));
-            TokioNet.keep_alive(&accepted, Duration::ZERO).expect("it is possible");
+            TokioNet.keep_alive(&accepted, Duration::ZERO).expect("keepalive can be disabled");
             assert_eq!(sockopt::socket_keepalive(&accepted), Ok(false));
             drop(client);
         });

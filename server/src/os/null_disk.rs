@@ -1,5 +1,7 @@
-//! The data directory of a node without persistence. The log and the snapshots are written as on any node, and their bytes are dropped, so
-//! memory holds no second copy of the data. A single node never reads them while it runs, provided that it does not scrub them.
+//! The data directory of a node without persistence. The node writes the log and snapshots as
+//! usual, but the bytes are discarded, so memory does not hold a second copy of the data. This
+//! works because a single node never reads those files while it runs, as long as scrubbing is
+//! disabled.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,12 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use steadfast_replication::ports::{Disk, File};
 
-use super::disk::draw_id;
+use super::disk::random_id;
 
-/// A file keeps its content up to this length, so that small records can be read back.
+/// Files up to this length keep their content, so that small records can be read back.
 const KEPT_BYTES_MAX: u64 = 64 << 10;
 
-/// A directory in memory that is empty at each start, and keeps only the length of a large file.
+/// An in-memory directory that is empty at startup. For large files, it stores only the length.
 #[derive(Debug, Default)]
 pub struct NullDisk {
     files: Mutex<BTreeMap<String, NullFile>>,
@@ -20,16 +22,16 @@ pub struct NullDisk {
 
 /// A file of a [`NullDisk`].
 #[derive(Debug, Clone, Default)]
-pub struct NullFile(Arc<Mutex<Content>>);
+pub struct NullFile(Arc<Mutex<NullFileContent>>);
 
 #[derive(Debug, Default)]
-struct Content {
+struct NullFileContent {
     length: u64,
     /// Shorter than `length` once the content has been dropped.
     bytes: Vec<u8>,
 }
 
-impl Content {
+impl NullFileContent {
     const fn is_kept(&self) -> bool {
         self.bytes.len() as u64 == self.length
     }
@@ -87,8 +89,8 @@ impl Disk for NullDisk {
         Ok(u64::MAX)
     }
 
-    fn draw_id(&self) -> Option<u128> {
-        Some(draw_id())
+    fn random_id(&self) -> Option<u128> {
+        Some(random_id())
     }
 
     fn describe(&self, name: &str) -> String {
@@ -97,7 +99,7 @@ impl Disk for NullDisk {
 }
 
 impl File for NullFile {
-    fn again(&self) -> io::Result<Self> {
+    fn try_clone(&self) -> io::Result<Self> {
         Ok(self.clone())
     }
 

@@ -1,14 +1,15 @@
-//! A file that holds the process's id for as long as the node runs.
+//! The PID file, which exists while the node runs.
 
 use std::fs;
 use std::path::PathBuf;
 
-/// The file; it goes when this does.
+/// A guard that removes the PID file when it is dropped.
 #[derive(Debug)]
 pub struct PidFile(PathBuf);
 
 impl PidFile {
-    /// Writes it; nothing is written where no name is given. A node runs without it as well, as Redis does: then the log says why.
+    /// Writes the PID file, unless `path` is empty. As in Redis, a failure is logged and the node
+    /// runs without the file.
     pub fn write(path: &str) -> Option<Self> {
         if path.is_empty() {
             return None;
@@ -16,7 +17,7 @@ impl PidFile {
         match fs::write(path, format!("{}\n", std::process::id())) {
             Ok(()) => Some(Self(path.into())),
             Err(error) => {
-                tracing::warn!("cannot write the process's id into {path}: {error}");
+                tracing::warn!("cannot write the PID file {path}: {error}");
                 None
             }
         }
@@ -25,6 +26,6 @@ impl PidFile {
 
 impl Drop for PidFile {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0); // somebody else may have
+        let _ = fs::remove_file(&self.0); // it may already have been removed
     }
 }

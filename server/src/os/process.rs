@@ -1,4 +1,4 @@
-//! What Linux tells of this process. Elsewhere nothing is known.
+//! Process statistics and control. The statistics come from `/proc` and are zero on other systems.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -8,13 +8,13 @@ use rustix::process::{Signal, getpid, kill_process};
 use rustix::system::uname;
 
 use super::{allocator, disk, service, watchdog};
-use crate::ports::{Process, StopCause, Usage};
+use crate::ports::{Process, ProcessUsage, StopCause};
 
-/// The process that this is.
+/// The current OS process.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemProcess;
 
-/// Places in a `stat` file (proc(5)), counted behind the name.
+/// Field positions in a `stat` file (proc(5)), counted after the process name.
 const USER_TIME: usize = 11;
 const SYSTEM_TIME: usize = 12;
 const RESIDENT_PAGES: usize = 21;
@@ -23,18 +23,18 @@ const RESIDENT_PAGES: usize = 21;
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Process for SystemProcess {
-    fn usage(&self) -> Usage {
-        let all = Stat::read("/proc/self/stat");
-        let main = Stat::read("/proc/thread-self/stat"); // it is asked on the event loop
+    fn usage(&self) -> ProcessUsage {
+        let process = ProcStat::read("/proc/self/stat");
+        let main = ProcStat::read("/proc/thread-self/stat"); // the caller is the event loop thread
         let path = std::env::current_exe().unwrap_or_default();
         let system = uname();
-        let words = [system.sysname(), system.release(), system.machine()];
-        Usage {
-            resident_bytes: all.number(RESIDENT_PAGES) * page_size() as u64,
+        let parts = [system.sysname(), system.release(), system.machine()];
+        ProcessUsage {
+            resident_bytes: process.number(RESIDENT_PAGES) * page_size() as u64,
             total_bytes: total_memory(),
-            cpu: all.times(),
+            cpu: process.times(),
             main_cpu: main.times(),
-            system: words.map(|word| word.to_string_lossy().into_owned()).join(" "),
+            system: parts.map(|part| part.to_string_lossy().into_owned()).join(" "),
             executable: path.display().to_string(),
         }
     }
@@ -52,8 +52,8 @@ impl Process for SystemProcess {
     }
 
     fn sleep(&self, duration: Duration) {
-        let began = Instant::now();
-        while let Some(left) = duration.checked_sub(began.elapsed())
+        let start = Instant::now();
+        while let Some(left) = duration.checked_sub(start.elapsed())
             && !self.is_stop_requested()
         {
             std::thread::sleep(left.min(STOP_CHECK_INTERVAL));
@@ -78,23 +78,24 @@ impl Process for SystemProcess {
     }
 }
 
-/// The fields after a process's name, which may hold anything. All are 0 on a system without /proc.
-struct Stat(Vec<u64>);
+/// The fields of a `stat` file after the process name, which may contain any character. All are 0
+/// without `/proc`.
+struct ProcStat(Vec<u64>);
 
-impl Stat {
+impl ProcStat {
     fn read(path: &str) -> Self {
         let text = fs::read_to_string(path).unwrap_or_default();
         let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields);
         Self(fields.split_ascii_whitespace().map(|field| field.parse().unwrap_or(0)).collect())
     }
 
-    fn number(&self, at: usize) -> u64 {
-        self.0.get(at).copied().unwrap_or(0)
+    fn number(&self, index: usize) -> u64 {
+        self.0.get(index).copied().unwrap_or(0)
     }
 
     fn times(&self) -> (Duration, Duration) {
         let ticks = clock_ticks_per_second().max(1);
-        let time = |at| Duration::from_millis(self.number(at) * 1000 / ticks);
+        let time = |index| Duration::from_millis(self.number(index) * 1000 / ticks);
         (time(USER_TIME), time(SYSTEM_TIME))
     }
 }
@@ -110,13 +111,13 @@ fn total_memory() -> u64 {
 mod tests {
     use super::*;
 
-    /// The system tells it, and it is of the right size.
     #[test]
-    fn the_system_is_asked() {
+    fn usage_is_plausible() {
         let usage = SystemProcess.usage();
         assert!(usage.resident_bytes > 1 << 20 && usage.resident_bytes < usage.total_bytes);
         assert!(usage.system.starts_with("Linux ") && !usage.executable.is_empty());
-        let has_spent = |usage: &Usage| !usage.cpu.0.is_zero() && !usage.main_cpu.0.is_zero();
-        while !has_spent(&SystemProcess.usage()) {} // it goes on being counted
+        let has_spent =
+            |usage: &ProcessUsage| !usage.cpu.0.is_zero() && !usage.main_cpu.0.is_zero();
+        while !has_spent(&SystemProcess.usage()) {} // spin until some CPU time has been counted
     }
 }

@@ -1,7 +1,8 @@
 //! Running as a service: `daemonize`, and the readiness notification for systemd.
 //!
-//! A daemon is a second start of this program. Its standard input is one end of a socket pair. The parent sends the settings that it has
-//! read from its own standard input, and the daemon answers with `READY` or with the error that ended its start.
+//! The daemon is a second instance of this program. Its standard input is one end of a socket pair.
+//! The parent sends the settings that it has read from its own standard input, and the daemon
+//! responds with `READY` or with its startup error.
 
 use std::env;
 use std::io::{self, Read, Write};
@@ -18,23 +19,24 @@ use crate::config::Config;
 
 /// Set in the environment of the background process.
 const IS_DAEMON: &str = "STEADFAST_DAEMON";
-/// The address at which systemd waits for the notification (`man sd_notify`).
+/// The environment variable with the address of systemd's notification socket (`man sd_notify`).
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 const READY: &str = "READY=1\n";
 /// The daemon's `pidfile` if none is set, as in Redis.
 const DEFAULT_PID_FILE: &str = "/var/run/redis.pid";
 
-/// Carries out `daemonize`, and returns whether another process now runs the server. `arguments` and `stdin` are the sources of `config`.
+/// Implements `daemonize`. Returns `true` if a background process now runs the server. `arguments`
+/// and `stdin` are the inputs from which `config` was loaded.
 ///
 /// # Errors
-/// The reason why the background process did not start.
+/// The background process failed to start.
 pub fn daemonize(
     config: &mut Config,
     arguments: &[String],
     stdin: &str,
 ) -> Result<bool, DaemonError> {
     let is_supervised = config.mode.supervisor.is_some() && env::var_os(NOTIFY_SOCKET).is_some();
-    // A container ends with its first process.
+    // A container stops when PID 1 exits, so PID 1 must stay in the foreground.
     if !config.mode.daemonize || is_supervised || std::process::id() == 1 {
         return Ok(false);
     }
@@ -45,48 +47,50 @@ pub fn daemonize(
         }
         return Ok(false);
     }
-    // This process waits for the whole start, and its arguments may hold passwords. The daemon logs it if they cannot be hidden.
+    // This process lives until startup completes, and its arguments may contain passwords. If the
+    // title cannot be changed, the daemon hits the same error and logs it.
     let _ = set_process_title("(waiting for the daemon)");
     match spawn_daemon(arguments, stdin)? {
-        answer if answer == READY => Ok(true),
-        answer if answer.is_empty() => Err(DaemonError::Exited),
-        answer => Err(DaemonError::Reported(answer)),
+        response if response == READY => Ok(true),
+        reply if reply.is_empty() => Err(DaemonError::Exited),
+        message => Err(DaemonError::Reported(message)),
     }
 }
 
 fn spawn_daemon(arguments: &[String], stdin: &str) -> io::Result<String> {
-    let (mut own_end, daemons_end) = UnixStream::pair()?;
-    // Under the name `redis-server`, the word `server` would be taken for a config file.
+    let (mut parent_end, daemon_end) = UnixStream::pair()?;
+    // Under the name `redis-server`, the argument `server` would be treated as a config file.
     Command::new(env::current_exe()?)
         .arg0("steadfast")
         .arg("server")
         .args(arguments)
         .env(IS_DAEMON, "1")
-        .stdin(OwnedFd::from(daemons_end))
+        .stdin(OwnedFd::from(daemon_end))
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()?;
-    own_end.write_all(stdin.as_bytes())?;
-    own_end.shutdown(Shutdown::Write)?;
-    let mut answer = String::new();
-    own_end.read_to_string(&mut answer)?;
-    Ok(answer)
+    parent_end.write_all(stdin.as_bytes())?;
+    parent_end.shutdown(Shutdown::Write)?;
+    let mut response = String::new();
+    parent_end.read_to_string(&mut response)?;
+    Ok(response)
 }
 
-/// Sends the result of the start to the waiting parent, if this process is a daemon. Only the first call has an effect.
-pub fn answer_parent(text: &str) {
+/// Sends the startup result to the waiting parent, if this process is a daemon. Only the first call
+/// has an effect.
+pub fn notify_parent(text: &str) {
     if env::var_os(IS_DAEMON).is_some()
         && let Ok(descriptor) = io::stdin().as_fd().try_clone_to_owned()
     {
         let mut parent = UnixStream::from(descriptor);
-        // The parent may be gone, and then no process waits for the answer.
+        // This fails only if the parent has exited.
         let _ = parent.write_all(text.as_bytes()).and_then(|()| parent.shutdown(Shutdown::Write));
     }
 }
 
-/// Reports to the daemon's parent and to systemd that the start has succeeded.
+/// Notifies the daemon's parent and systemd that startup has succeeded.
 pub(super) fn report_ready() {
-    answer_parent(READY);
+    notify_parent(READY);
     if let Some(address) = env::var_os(NOTIFY_SOCKET)
         && let Err(error) = notify(address.as_bytes())
     {

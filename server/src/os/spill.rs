@@ -1,10 +1,11 @@
-//! The global allocator of the server: the system's, and a heap in a file for the time when memory is nearly full.
+//! The server's global allocator. It uses the system allocator, and spills to a file-backed heap
+//! when memory is nearly full.
 //!
-//! The memory budgets count the bytes that are in use. The kernel counts pages, and a page stays resident while it holds one live value.
-//! After half of a cache of small values is evicted, the budgets admit larger values that fit into none of the gaps. In ordinary memory
-//! they would get the node killed, and again when the log is replayed. The kernel can write the pages of a file to disk instead.
-//!
-//! See `docs/decisions/2026-12-26-requests-have-a-memory-budget.md`.
+//! The memory budgets count bytes in use, but the kernel counts pages, and a page stays resident as
+//! long as it holds one live value. For example, after half of a cache of small values has been
+//! evicted, the budgets admit larger values that do not fit into any of the gaps. In anonymous
+//! memory, those values would get the node OOM-killed, and the same would happen again during log
+//! replay. File-backed pages avoid this, because the kernel can write them to disk.
 #![allow(unsafe_code)] // an allocator
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -22,37 +23,40 @@ use rustix::mm::{MapFlags, ProtFlags, mmap};
 
 use super::allocator::release_memory;
 
-/// The least that a thread allocates between two measurements of resident memory.
-const MEASURED_EVERY_BYTES: usize = 128 << 10;
-/// Bytes that are allocated in the file between two attempts to return free pages to the system, which take milliseconds each.
-const RELEASED_EVERY_BYTES: usize = 16 << 20;
+/// The minimum number of bytes that a thread allocates between two measurements of resident memory.
+const MEASURE_INTERVAL_BYTES: usize = 128 << 10;
+/// The number of bytes spilled to the file between two attempts to return free pages to the OS.
+/// Each attempt takes milliseconds.
+const RELEASE_INTERVAL_BYTES: usize = 16 << 20;
 /// The file grows and shrinks in steps of this size.
 const FILE_STEP_BYTES: usize = 1 << 20;
 
 thread_local! {
     /// Bytes that this thread may allocate in ordinary memory before it measures again.
     static MEMORY_CREDIT: Cell<usize> = const { Cell::new(0) };
-    /// Bytes that this thread allocates in the file before it measures again.
+    /// Bytes that this thread may allocate in the file before it measures again.
     static FILE_CREDIT: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Passes allocations on to the system allocator. After [`Self::set_limit`], allocations that would bring the process close to the limit
-/// are placed in an unnamed file. If the file cannot grow, they come from the system allocator all the same.
+/// Forwards allocations to the system allocator. After [`Self::set_limit`], allocations that would
+/// bring the process close to the limit are placed in an unnamed file. If the file cannot grow,
+/// they fall back to the system allocator.
 #[derive(Default)]
 pub struct SpillingAllocator {
-    spill: OnceLock<Spill>,
-    /// The address range of the file's mapping. The length is 0 until there is one.
+    spill: OnceLock<SpillHeap>,
+    /// The address range of the file's mapping. The length is 0 until the file is mapped.
     start: AtomicUsize,
     length: AtomicUsize,
 }
 
-/// The file's heap and the rule for using it. Nothing in it allocates, since it runs inside the allocator.
-struct Spill {
+/// The file-backed heap and the state that decides when to use it. It runs inside the allocator, so
+/// it must never allocate.
+struct SpillHeap {
     heap: Mutex<Dlmalloc<MappedFile>>,
-    /// The most anonymous memory that the process should have resident.
+    /// The target upper bound on the process's resident anonymous memory, in bytes.
     resident_max: usize,
     statm: File,
-    /// Bytes that did not fit into memory since free pages were last returned.
+    /// Bytes spilled since free pages were last returned to the OS.
     since_release: AtomicUsize,
 }
 
@@ -62,11 +66,12 @@ impl SpillingAllocator {
         Self { spill: OnceLock::new(), start: AtomicUsize::new(0), length: AtomicUsize::new(0) }
     }
 
-    /// Sets the memory limit of the process in bytes, and creates the file in `dir`. Call it before other threads start. A limit of 0 and
-    /// every later call are ignored.
+    /// Sets the memory limit of the process in bytes, and creates the file in `dir`. Call this
+    /// before other threads start. Does nothing if `bytes` is 0 or a limit is already set.
     ///
     /// # Errors
-    /// The file cannot be created or mapped, or the system has no `/proc`. The allocator then stays without a limit.
+    /// The file cannot be created or mapped, or the system has no `/proc`. The allocator then has
+    /// no limit.
     pub fn set_limit(&self, bytes: u64, dir: &Path) -> io::Result<()> {
         let bytes = usize::try_from(bytes).map_err(io::Error::other)?;
         if bytes == 0 || self.spill.get().is_some() {
@@ -81,7 +86,7 @@ impl SpillingAllocator {
         // The remainder is for the executable, the page cache and the kernel's buffers.
         let resident_max = bytes - bytes / 6;
         let since_release = AtomicUsize::new(0);
-        self.spill.get_or_init(|| Spill {
+        self.spill.get_or_init(|| SpillHeap {
             heap: Mutex::new(heap),
             resident_max,
             statm,
@@ -91,28 +96,29 @@ impl SpillingAllocator {
         Ok(())
     }
 
-    /// Returns the file's heap if `bytes` more do not fit into memory.
+    /// Returns the file-backed heap if an allocation of `bytes` does not fit in memory.
     #[inline]
-    fn spill_for(&self, bytes: usize) -> Option<&Spill> {
-        if take(&MEMORY_CREDIT, bytes) {
+    fn spill_for(&self, bytes: usize) -> Option<&SpillHeap> {
+        if use_credit(&MEMORY_CREDIT, bytes) {
             None
         } else {
             self.spill.get().filter(|spill| spill.is_needed(bytes))
         }
     }
 
-    /// Returns the file's heap if it holds `block`.
+    /// Returns the file-backed heap if it holds `block`.
     #[inline]
-    fn spill_of(&self, block: *mut u8) -> Option<&Spill> {
+    fn spill_of(&self, block: *mut u8) -> Option<&SpillHeap> {
         let is_inside =
             block.addr().wrapping_sub(self.start.load(Relaxed)) < self.length.load(Relaxed);
         if is_inside { self.spill.get() } else { None }
     }
 
-    /// Copies `block` into `new`, unless that is null, and frees it.
+    /// Copies `block` into `new` and frees `block`. Does nothing if `new` is null.
     ///
     /// # Safety
-    /// As for [`GlobalAlloc::realloc`]. `new` is null or another block of `size` bytes.
+    /// The requirements of [`GlobalAlloc::realloc`] apply. `new` must be null or a different block
+    /// of `size` bytes.
     #[cold]
     unsafe fn relocate(
         &self,
@@ -132,18 +138,19 @@ impl SpillingAllocator {
 }
 
 #[inline]
-fn take(credit: &'static std::thread::LocalKey<Cell<usize>>, bytes: usize) -> bool {
+fn use_credit(credit: &'static std::thread::LocalKey<Cell<usize>>, bytes: usize) -> bool {
     credit.get().checked_sub(bytes).map(|left| credit.set(left)).is_some()
 }
 
-impl Spill {
+impl SpillHeap {
     #[cold]
     fn is_needed(&self, bytes: usize) -> bool {
-        let is_decided = take(&FILE_CREDIT, bytes);
+        let is_decided = use_credit(&FILE_CREDIT, bytes);
         if !is_decided && self.fits(bytes) {
             return false;
         }
-        if self.since_release.fetch_add(bytes, Relaxed).saturating_add(bytes) < RELEASED_EVERY_BYTES
+        if self.since_release.fetch_add(bytes, Relaxed).saturating_add(bytes)
+            < RELEASE_INTERVAL_BYTES
         {
             return true;
         }
@@ -152,22 +159,24 @@ impl Spill {
         !self.fits(bytes)
     }
 
-    /// Measures whether `bytes` more fit into memory, and sets this thread's credits.
+    /// Measures resident memory and resets this thread's credits. Returns whether an allocation of
+    /// `bytes` fits in memory.
     fn fits(&self, bytes: usize) -> bool {
         let left = self.resident_max.saturating_sub(self.anonymous_bytes());
         let after = left.checked_sub(bytes);
-        // Other threads take their share of what is left.
-        MEMORY_CREDIT.set(after.map_or(0, |after| (after / 8).max(MEASURED_EVERY_BYTES)));
-        FILE_CREDIT.set(if left == 0 { MEASURED_EVERY_BYTES } else { 0 });
+        // Claim only a fraction of the remaining memory, because other threads allocate too.
+        MEMORY_CREDIT.set(after.map_or(0, |after| (after / 8).max(MEASURE_INTERVAL_BYTES)));
+        FILE_CREDIT.set(if left == 0 { MEASURE_INTERVAL_BYTES } else { 0 });
         after.is_some()
     }
 
-    /// Resident bytes of this process that no file backs; 0 if they cannot be read.
+    /// Returns the resident anonymous memory of this process in bytes, or 0 if it cannot be read.
     fn anonymous_bytes(&self) -> usize {
         let mut buffer = [0; 128];
         let length = self.statm.read_at(&mut buffer, 0).unwrap_or(0);
         let text = str::from_utf8(&buffer[..length]).unwrap_or_default();
-        let pages = |field| text.split(' ').nth(field).and_then(|word| word.parse::<usize>().ok());
+        let pages =
+            |field| text.split(' ').nth(field).and_then(|value| value.parse::<usize>().ok());
         let (resident, file_backed) = (pages(1).unwrap_or(0), pages(2).unwrap_or(0));
         resident.saturating_sub(file_backed) * page_size()
     }
@@ -191,8 +200,9 @@ impl Spill {
     }
 }
 
-// SAFETY: every block comes from the system allocator or from the file's heap, and its address tells which. A block goes back to the heap
-// that it came from, with the caller's layout.
+// SAFETY: every block comes from either the system allocator or the file-backed heap, and its
+// address identifies which. A block is always returned to the heap that it came from, with the
+// caller's layout.
 unsafe impl GlobalAlloc for SpillingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -212,17 +222,17 @@ unsafe impl GlobalAlloc for SpillingAllocator {
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        let wanted = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
+        let new_layout = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
         if let Some(spill) = self.spill_of(block) {
             let new = unsafe { spill.heap().realloc(block, layout.size(), layout.align(), size) };
             if new.is_null() {
-                return unsafe { self.relocate(block, layout, System.alloc(wanted), size) };
+                return unsafe { self.relocate(block, layout, System.alloc(new_layout), size) };
             }
             return new;
         }
-        // The system allocator may have to copy the block, so all of it counts.
+        // The system allocator may have to copy the block, so count the whole new size.
         let spill = if size > layout.size() { self.spill_for(size) } else { None };
-        match spill.and_then(|spill| spill.alloc(wanted)) {
+        match spill.and_then(|spill| spill.alloc(new_layout)) {
             Some(new) => unsafe { self.relocate(block, layout, new, size) },
             None => unsafe { System.realloc(block, layout, size) },
         }
@@ -237,7 +247,8 @@ unsafe impl GlobalAlloc for SpillingAllocator {
     }
 }
 
-/// An unnamed file that is mapped for the life of the process. It grows and shrinks at its end, like the heap of `sbrk`.
+/// An unnamed file that is mapped for the life of the process. It grows and shrinks at its end,
+/// like the heap of `sbrk`.
 struct MappedFile {
     file: File,
     /// Address and length of the mapping. Only the first `used` bytes exist in the file.
@@ -250,24 +261,27 @@ impl MappedFile {
     fn create(dir: &Path, capacity: usize) -> io::Result<Self> {
         let file = tempfile::tempfile_in(dir)?;
         let protection = ProtFlags::READ | ProtFlags::WRITE;
-        // SAFETY: the kernel chooses an unused address, and the file has no name that another process could open.
+        // SAFETY: the kernel chooses an unused address, and the file has no name that another
+        // process could open.
         let start =
             unsafe { mmap(ptr::null_mut(), capacity, protection, MapFlags::SHARED, &file, 0) }?;
         Ok(Self { file, start: start.expose_provenance(), capacity, used: Cell::new(0) })
     }
 }
 
-// SAFETY: `alloc` returns ranges of the mapping that exist in the file and do not overlap. Only the end of the last one is ever released.
+// SAFETY: `alloc` returns non-overlapping ranges of the mapping that exist in the file. Only the
+// tail of the last range is ever released.
 unsafe impl dlmalloc::Allocator for MappedFile {
     fn alloc(&self, size: usize) -> (*mut u8, usize, u32) {
         let used = self.used.get();
-        // Without reserved disk space, a full disk would end the process at a later write to the memory.
+        // Reserve the disk space now. Otherwise a later write to this memory would kill the process
+        // if the disk were full.
         let reserve = || fallocate(&self.file, FallocateFlags::empty(), used as u64, size as u64);
         if size > self.capacity - used {
             return (ptr::null_mut(), 0, 0);
         }
         if rustix::io::retry_on_intr(reserve).is_err() {
-            // The log needs the space that a failed call may have taken.
+            // A failed call may have reserved some space. Release it, because the log needs it.
             let _ = self.file.set_len(used as u64);
             return (ptr::null_mut(), 0, 0);
         }
@@ -306,7 +320,8 @@ unsafe impl dlmalloc::Allocator for MappedFile {
     }
 }
 
-/// `rustix` finds the page size in a way that crashes under Valgrind, which counts the instructions of this allocator.
+/// Returns the page size. The `rustix` implementation crashes under Valgrind, which is used to
+/// count this allocator's instructions.
 fn page_size() -> usize {
     // SAFETY: `sysconf` has no preconditions.
     unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
@@ -320,7 +335,8 @@ mod tests {
         Layout::from_size_align(bytes, 8).expect("the size is small")
     }
 
-    /// A block keeps its contents when it moves to the file, grows there, and moves back because the file is full.
+    /// A block keeps its contents when it moves to the file, grows there, and moves back because
+    /// the file is full.
     #[test]
     fn blocks_move_to_the_file_when_memory_is_full() {
         let (allocator, dir) = (SpillingAllocator::new(), tempfile::tempdir().unwrap());

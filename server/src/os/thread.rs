@@ -1,10 +1,11 @@
-//! Threads that run an async runtime of their own.
+//! Threads that run their own async runtime.
 
 use tokio::runtime::{Builder, LocalOptions};
 
 use crate::errors::RunError;
 
-/// Starts a thread that runs one future to completion. Returns when the thread's runtime has been built.
+/// Starts a thread that runs one future to completion. Returns when the thread's runtime has been
+/// built.
 pub(crate) fn spawn_thread<F: Future<Output = ()>>(
     name: &'static str,
     work: impl FnOnce() -> F + Send + 'static,

@@ -1,18 +1,20 @@
-//! Overwrites the command line that `ps` shows to every user of the machine, because it may hold passwords. This works on Linux only.
+//! Overwrites the process's command line, because it may contain passwords and `ps` shows it to
+//! every user of the machine. This works only on Linux.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// The position of `arg_start` among the fields of /proc/self/stat that follow the program's name. `arg_end` is the next field.
+/// The position of `arg_start` among the fields of /proc/self/stat that follow the program's name.
+/// `arg_end` is the next field.
 const ARG_START_FIELD: usize = 45;
 
-/// Replaces the arguments of this process with `title`, which is cut to fit. The program's name stays.
+/// Replaces the arguments of this process with `title`, truncated to fit. The program name is kept.
 ///
-/// `std::env::args` returns the title afterwards.
+/// Afterwards, `std::env::args` returns the title.
 ///
 /// # Errors
-/// The system has no /proc, or does not let the process write there.
+/// The system has no /proc, or does not let the process write to it.
 pub fn set_process_title(title: &str) -> io::Result<()> {
     let stat = fs::read("/proc/self/stat")?;
     let stat = String::from_utf8_lossy(&stat);
@@ -28,7 +30,8 @@ pub fn set_process_title(title: &str) -> io::Result<()> {
         bytes.iter().position(|byte| *byte == 0).ok_or(io::ErrorKind::InvalidData)?;
     let arguments = &mut bytes[program_bytes + 1..];
     arguments.fill(0);
-    // The last byte stays zero. Otherwise the kernel would show the environment as a part of the title.
+    // Keep the last byte zero. Otherwise the kernel would show the environment as part of the
+    // title.
     let length = title.len().min(arguments.len().saturating_sub(1));
     arguments[..length].copy_from_slice(&title.as_bytes()[..length]);
     memory.write_all_at(&bytes, start)

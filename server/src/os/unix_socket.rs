@@ -1,5 +1,5 @@
-//! A Unix socket to listen at: the file has its permissions from its beginning, takes the place of a dead server's, and goes with the
-//! listener.
+//! A listening Unix socket. Its file is created with the configured permissions, replaces a stale
+//! socket, and is removed with the listener.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -9,22 +9,23 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, fchmod};
 use tokio::net::{UnixListener, UnixSocket, UnixStream};
 
-/// See the file's head.
+/// A Unix socket listener that removes its file when it is dropped.
 pub struct SocketFile {
     pub(super) listener: UnixListener,
     path: PathBuf,
-    /// Device and inode: another server may have put its own there meanwhile.
-    file: (u64, u64),
+    /// Device and inode, to detect that another server has replaced the file.
+    file_id: (u64, u64),
 }
 
 impl SocketFile {
-    /// `permissions` of 0 leave them to the umask. So many connections may wait to be accepted.
+    /// Listens at `path`. If `permissions` is 0, the umask applies.
     pub(super) async fn bind(path: &str, permissions: u32, backlog: u32) -> io::Result<Self> {
         let path = PathBuf::from(path);
-        make_room(&path).await?;
+        remove_stale_socket(&path).await?;
         let socket = UnixSocket::new_stream()?;
         if permissions > 0 {
-            // The file gets those of the socket, but for what the umask takes, which is given back below.
+            // The file inherits the socket's mode minus the umask. The masked bits are restored
+            // below.
             fchmod(&socket, Mode::from_raw_mode(permissions))?;
         }
         socket.bind(&path)?;
@@ -32,27 +33,27 @@ impl SocketFile {
             fs::set_permissions(&path, Permissions::from_mode(permissions))?;
         }
         let listener = socket.listen(backlog)?;
-        let of = fs::symlink_metadata(&path)?;
-        Ok(Self { listener, path, file: (of.dev(), of.ino()) })
+        let metadata = fs::symlink_metadata(&path)?;
+        Ok(Self { listener, path, file_id: (metadata.dev(), metadata.ino()) })
     }
 }
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        let of = fs::symlink_metadata(&self.path);
-        if of.is_ok_and(|of| (of.dev(), of.ino()) == self.file) {
-            let _ = fs::remove_file(&self.path); // whoever starts next replaces it
+        let metadata = fs::symlink_metadata(&self.path);
+        if metadata.is_ok_and(|metadata| (metadata.dev(), metadata.ino()) == self.file_id) {
+            let _ = fs::remove_file(&self.path); // the next server replaces a leftover file
         }
     }
 }
 
-/// Removes what a dead server has left.
-async fn make_room(path: &Path) -> io::Result<()> {
+/// Removes a socket file left by a dead server.
+async fn remove_stale_socket(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
-        Ok(found) if !found.file_type().is_socket() => {
-            let text = "there is a file that is no socket; it is left alone";
+        Ok(metadata) if !metadata.file_type().is_socket() => {
+            let text = "the file exists and is not a socket; it was not changed";
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
         }
         Ok(_) => {}
@@ -60,7 +61,7 @@ async fn make_room(path: &Path) -> io::Result<()> {
     match UnixStream::connect(path).await {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(error),
-        // Also one that has no room for another connection is there.
-        _ => Err(io::Error::new(io::ErrorKind::AddrInUse, "a server answers there")),
+        // A server with a full accept queue is alive too.
+        _ => Err(io::Error::new(io::ErrorKind::AddrInUse, "another server is listening there")),
     }
 }

@@ -1,5 +1,6 @@
-//! A thread that watches the event loop. It logs an entry that takes long to apply, and ends the process after SIGTERM or SIGINT if the
-//! event loop is too busy applying entries to shut down. Ending the process loses nothing: every acknowledged write is in the log.
+//! A thread that monitors the event loop. It logs entries that take a long time to apply. After
+//! SIGTERM or SIGINT, it terminates the process if the event loop is too busy applying entries to
+//! shut down. This loses no data, because every acknowledged write is in the log.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,16 +11,18 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::apply_tracker::Position;
+use super::apply_tracker::ApplyPosition;
 use crate::ports::StopCause;
 
-/// The watchdog counts its own ticks rather than reading a clock, so that time in which the whole process was paused does not count.
+/// The watchdog counts its own ticks instead of reading a clock, so that it ignores time during
+/// which the whole process was paused.
 const TICK: Duration = Duration::from_secs(1);
-/// An entry is logged when it has run for this many ticks, and again at the second interval.
+/// An entry is logged once it has run for `SLOW_TICKS`, and then every `REPEAT_TICKS`.
 const SLOW_TICKS: u64 = 3;
 const REPEAT_TICKS: u64 = 60;
-/// Ticks after a signal until the process is ended: if the current entry is slow, and if any entry is being applied. `docker stop` kills
-/// the process after ten seconds.
+/// The number of ticks from a signal until the watchdog terminates the process.
+/// `EXIT_TICKS_IF_SLOW` applies if the current entry is slow, and `EXIT_TICKS` if any other entry
+/// is being applied. Both are below the ten seconds after which `docker stop` kills the process.
 const EXIT_TICKS_IF_SLOW: u64 = 2;
 const EXIT_TICKS: u64 = 8;
 
@@ -50,9 +53,11 @@ impl StopSignals {
     }
 }
 
-/// Starts the watchdog for the node in the data directory `dir`, and resolves at SIGTERM or SIGINT.
+/// Starts the watchdog for the node whose data directory is `dir`. Resolves when SIGTERM or SIGINT
+/// arrives.
 pub async fn stop_signal(dir: PathBuf) {
-    // Both listeners are created together. A signal that only the watchdog received would not stop the node.
+    // Create both listeners together, because a signal that only the watchdog received would not
+    // stop the node.
     let (Ok(mut signals), Ok(watched)) = (StopSignals::listen(), StopSignals::listen()) else {
         return std::future::pending().await;
     };
@@ -60,7 +65,7 @@ pub async fn stop_signal(dir: PathBuf) {
         tracing::warn!("{error} The node runs without reporting slow log entries.");
     }
     signals.receive().await;
-    tracing::info!("asked to stop: finishing what is under way");
+    tracing::info!("shutdown requested: finishing requests in progress");
 }
 
 async fn watch(mut signals: StopSignals, dir: PathBuf) {
@@ -69,7 +74,7 @@ async fn watch(mut signals: StopSignals, dir: PathBuf) {
     let (mut entry, mut ticks_since_signal) = (EntryTimer::default(), None);
     loop {
         tokio::select! {
-            biased; // a tick that is due still comes next
+            biased; // a due tick is still handled in the next iteration
             () = signals.receive(), if ticks_since_signal.is_none() => {
                 HAS_RECEIVED_SIGNAL.store(true, Ordering::Relaxed);
                 ticks_since_signal = Some(0);
@@ -77,7 +82,7 @@ async fn watch(mut signals: StopSignals, dir: PathBuf) {
             }
             _ = ticks.tick() => {}
         }
-        let position = Position::current();
+        let position = ApplyPosition::current();
         entry.tick(position.as_ref(), &dir);
         ticks_since_signal = ticks_since_signal.map(|ticks| ticks + 1);
         let exit_ticks = if entry.is_slow() { EXIT_TICKS_IF_SLOW } else { EXIT_TICKS };
@@ -103,7 +108,7 @@ impl EntryTimer {
         self.ticks >= SLOW_TICKS
     }
 
-    fn tick(&mut self, position: Option<&Position>, dir: &Path) {
+    fn tick(&mut self, position: Option<&ApplyPosition>, dir: &Path) {
         let Some(position) = position.filter(|position| Some(position.index) == self.index) else {
             if let Some(index) = self.index.filter(|_| self.is_slow()) {
                 tracing::warn!(

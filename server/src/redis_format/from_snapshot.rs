@@ -1,53 +1,59 @@
-//! Converts the bytes of a snapshot into an RDB file as they arrive. Memory holds one section of the snapshot at a time. The elements of a
-//! larger stream or hash with field deadlines wait in a temporary file (`steadfast_core::rdb::DeferredValue`).
+//! Converts a snapshot into an RDB file incrementally. Only one section of the snapshot is in
+//! memory at a time. For a large stream, or a large hash with field TTLs, the elements are buffered
+//! in a temporary file (`steadfast_core::rdb::DeferredValue`).
 
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
 
 use steadfast_core::rdb::DeferredValue;
-use steadfast_core::snapshot::{Dumped, DumpedPart, Restoring};
+use steadfast_core::snapshot::{DumpedKey, DumpedPart, SnapshotDecoder};
 use tempfile::SpooledTempFile;
 
-use super::write::{FileKind, RdbWriter, Reads};
+use super::write::{RdbCompatibility, RdbFileKind, RdbWriter};
 
-/// Blocks move from memory to the temporary file above this size.
+/// Buffered blocks spill to the temporary file once they exceed this size.
 const BLOCK_BYTES_IN_MEMORY_MAX: usize = 1 << 20;
-/// The output of a deferred value is written when it has grown to this size.
+/// The output of a deferred value is flushed whenever it reaches this size.
 const OUTPUT_BYTES: usize = 64 << 10;
 
-/// A conversion in progress.
+/// Converts a snapshot into an RDB file as its bytes arrive.
 #[derive(Debug)]
-pub(crate) struct Converter {
-    snapshot: Restoring,
-    kind: FileKind,
-    reads: Reads,
-    /// `None` until the head is written.
+pub(crate) struct SnapshotConverter {
+    snapshot: SnapshotDecoder,
+    kind: RdbFileKind,
+    compatibility: RdbCompatibility,
+    /// `None` until the header is written.
     file: Option<RdbWriter>,
-    /// The blocks of the next deferred value, each after its length, and their number.
+    /// The length-prefixed blocks of the next deferred value, and their count.
     blocks: (BufWriter<SpooledTempFile>, u64),
 }
 
-impl Converter {
-    /// A converter for a snapshot of a state that the Redis releases `reads` can load. The temporary file is created in `dir` when it is
-    /// needed. Without a `dir`, its content stays in memory.
-    pub(crate) fn new(kind: FileKind, reads: Reads, dir: Option<&Path>) -> Self {
+impl SnapshotConverter {
+    /// Creates a converter whose output can be loaded by the Redis releases in `compatibility`. The
+    /// temporary file is created in `dir` on demand. If `dir` is `None`, everything is buffered in
+    /// memory.
+    pub(crate) fn new(
+        kind: RdbFileKind,
+        compatibility: RdbCompatibility,
+        dir: Option<&Path>,
+    ) -> Self {
         let blocks = dir.map_or_else(
             || SpooledTempFile::new(usize::MAX),
             |dir| SpooledTempFile::new_in(BLOCK_BYTES_IN_MEMORY_MAX, dir),
         );
         Self {
-            snapshot: Restoring::dumping(),
+            snapshot: SnapshotDecoder::for_dump(),
             kind,
-            reads,
+            compatibility,
             file: None,
             blocks: (BufWriter::new(blocks), 0),
         }
     }
 
-    /// Reads the next bytes of the snapshot, and writes the next bytes of the file, if any, to `out`.
+    /// Consumes the next bytes of the snapshot, and writes any resulting RDB bytes to `out`.
     ///
     /// # Errors
-    /// Writing fails, or the snapshot is damaged or has a value that `reads` can't load.
+    /// Writing fails, or the snapshot is damaged or has a value that needs a newer Redis release.
     pub(crate) fn feed(&mut self, bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
         self.snapshot.feed(bytes).map_err(io::Error::other)?;
         let mut buffer = Vec::new();
@@ -63,7 +69,7 @@ impl Converter {
                 DumpedPart::Deferred(mut value) => {
                     self.blocks.0.rewind()?;
                     dumped.part = DumpedPart::First;
-                    if value.put_head(&mut dumped.payload) {
+                    if value.put_header(&mut dumped.payload) {
                         self.write_key(&dumped, &mut buffer)?;
                         self.write_blocks(&mut value, &mut buffer, out)?;
                     }
@@ -76,20 +82,21 @@ impl Converter {
         out.write_all(&buffer)
     }
 
-    /// Appends the end of the file to `out`. False, with nothing appended, if the snapshot has not been read to its end.
+    /// Appends the end of the file to `out`. Returns false and appends nothing if the snapshot is
+    /// incomplete.
     pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> bool {
-        let is_whole = self.snapshot.is_whole();
-        if is_whole {
+        let is_complete = self.snapshot.is_complete();
+        if is_complete {
             self.file(out).end(out);
         }
-        is_whole
+        is_complete
     }
 
-    fn write_key(&mut self, key: &Dumped, buffer: &mut Vec<u8>) -> io::Result<()> {
+    fn write_key(&mut self, key: &DumpedKey, buffer: &mut Vec<u8>) -> io::Result<()> {
         let is_written = self.file(buffer).key(key, buffer);
         is_written
             .then_some(())
-            .ok_or_else(|| io::Error::other("a value that needs a later version of RDB"))
+            .ok_or_else(|| io::Error::other("a value needs a newer RDB version"))
     }
 
     fn write_blocks(
@@ -108,7 +115,7 @@ impl Converter {
             (&mut blocks).take(u64::from_le_bytes(length)).read_to_end(&mut block)?;
             if !value.put_block(&block, &mut bytes) {
                 return Err(io::Error::other(
-                    "the elements of a large value were not read back as they were written",
+                    "the elements of a large value were corrupted in the temporary file",
                 ));
             }
             if bytes.len() >= OUTPUT_BYTES {
@@ -116,13 +123,15 @@ impl Converter {
                 out.write_all(&std::mem::take(buffer))?;
             }
         }
-        value.put_tail(&mut bytes);
+        value.put_trailer(&mut bytes);
         file.put(&bytes, buffer);
         Ok(())
     }
 
     fn file(&mut self, out: &mut Vec<u8>) -> &mut RdbWriter {
-        let Self { snapshot, kind, reads, file, .. } = self;
-        file.get_or_insert_with(|| RdbWriter::for_state(snapshot.state(), *kind, *reads, out))
+        let Self { snapshot, kind, compatibility, file, .. } = self;
+        file.get_or_insert_with(|| {
+            RdbWriter::for_state(snapshot.state(), *kind, *compatibility, out)
+        })
     }
 }

@@ -1,99 +1,101 @@
-//! Bytes of a file or a connection, as they come, with their place: every error says where it is. No memory is taken for what is only
-//! announced.
+//! A buffered reader for files and connections that tracks the byte offset for error messages. It
+//! allocates memory as data arrives, and never preallocates based on a declared length.
 
 use std::borrow::Cow;
 use std::io::{self, Read};
 
 use steadfast_core::rdb::crc64;
 
-/// Bytes asked for at once.
+/// The size of the read buffer.
 const BUFFER_BYTES: usize = 64 << 10;
-/// Longest line that is read.
+/// The maximum length of a line.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// Why reading ended.
+/// An error while reading an RDB or append-only file.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// There are no more bytes, and should be.
-    #[error("it ends too early, after {at} bytes")]
-    Ended {
-        /// How many there were.
-        at: u64,
+    /// The input ended unexpectedly.
+    #[error("it is truncated after {offset} bytes")]
+    Truncated {
+        /// The offset at which the input ended.
+        offset: u64,
     },
-    /// These bytes are not what they should be.
-    #[error("it is damaged at byte {at}: {why}")]
+    /// The input is malformed.
+    #[error("it is damaged at byte {offset}: {reason}")]
     Damaged {
-        /// Where.
-        at: u64,
-        /// What is wrong there.
-        why: Cow<'static, str>,
+        /// The offset of the invalid byte.
+        offset: u64,
+        /// A description of the problem.
+        reason: Cow<'static, str>,
     },
-    /// The file may be intact, but has something that this release can't read or skip. The text names it.
+    /// The file may be intact, but contains something that this release can neither read nor skip.
+    /// The string describes the unsupported content.
     #[error("this release does not support {0}")]
     Unsupported(String),
-    /// The system's reason.
-    #[error("it can't be read: {0}")]
+    /// An I/O error.
+    #[error("it cannot be read: {0}")]
     Io(#[source] io::Error),
 }
 
-/// See the file's head.
+/// A buffered reader that tracks the byte offset and a running CRC-64.
 #[derive(Debug)]
-pub struct Input<R> {
-    from: R,
+pub struct InputReader<R> {
+    reader: R,
     buffer: Vec<u8>,
-    /// What was read and not taken yet stands from `start` to `end`.
+    /// The unconsumed bytes are `buffer[start..end]`.
     start: usize,
     end: usize,
-    /// Place of the next byte.
-    at: u64,
-    /// Checksum of all that was taken since it was last begun.
-    sum: u64,
+    /// The offset of the next byte.
+    offset: u64,
+    /// The CRC-64 of the bytes consumed since the last reset.
+    checksum: u64,
 }
 
-impl<R: Read> Input<R> {
-    /// Reads from here on; `at` is the place of the first byte.
-    pub fn new(from: R, at: u64) -> Self {
-        Self { from, buffer: vec![0; BUFFER_BYTES], start: 0, end: 0, at, sum: 0 }
+impl<R: Read> InputReader<R> {
+    /// Creates a reader whose first byte has the given offset.
+    pub fn new(reader: R, offset: u64) -> Self {
+        Self { reader, buffer: vec![0; BUFFER_BYTES], start: 0, end: 0, offset, checksum: 0 }
     }
 
-    /// The place of the next byte.
-    pub const fn at(&self) -> u64 {
-        self.at
+    /// Returns the offset of the next byte.
+    pub const fn offset(&self) -> u64 {
+        self.offset
     }
 
-    /// The next byte has this place from now on.
-    pub const fn renumber(&mut self, at: u64) {
-        self.at = at;
+    /// Sets the offset of the next byte, without seeking.
+    pub const fn set_offset(&mut self, offset: u64) {
+        self.offset = offset;
     }
 
-    /// Whether the next byte has to be waited for.
+    /// Returns whether the buffer is empty, in which case the next read may block.
     pub const fn is_drained(&self) -> bool {
         self.start == self.end
     }
 
-    /// Where the bytes come from.
+    /// Returns the underlying reader.
     pub const fn source(&mut self) -> &mut R {
-        &mut self.from
+        &mut self.reader
     }
 
-    /// The checksum begins anew with the next byte.
-    pub(super) const fn begin_sum(&mut self) {
-        self.sum = 0;
+    /// Restarts the checksum at the next byte.
+    pub(super) const fn reset_checksum(&mut self) {
+        self.checksum = 0;
     }
 
-    pub(super) const fn sum(&self) -> u64 {
-        self.sum
+    pub(super) const fn checksum(&self) -> u64 {
+        self.checksum
     }
 
-    /// What is wrong with the byte that was taken last.
-    pub(super) fn damaged(&self, why: impl Into<Cow<'static, str>>) -> ReadError {
-        ReadError::Damaged { at: self.at.saturating_sub(1), why: why.into() }
+    /// Returns a corruption error for the last consumed byte.
+    pub(super) fn damaged(&self, reason: impl Into<Cow<'static, str>>) -> ReadError {
+        ReadError::Damaged { offset: self.offset.saturating_sub(1), reason: reason.into() }
     }
 
-    /// What is there, at least a byte; nothing at the end.
-    fn filled(&mut self) -> Result<&[u8], ReadError> {
+    /// Returns the buffered bytes, reading more if there are none. The result is empty only at the
+    /// end of the input.
+    fn fill_buffer(&mut self) -> Result<&[u8], ReadError> {
         while self.start == self.end {
-            match self.from.read(&mut self.buffer) {
+            match self.reader.read(&mut self.buffer) {
                 Ok(0) => return Ok(&[]),
                 Ok(read) => (self.start, self.end) = (0, read),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -103,79 +105,88 @@ impl<R: Read> Input<R> {
         Ok(&self.buffer[self.start..self.end])
     }
 
-    /// The next byte, which is not taken; none at the end.
+    /// Returns the next byte without consuming it, or `None` at the end of the input.
     ///
     /// # Errors
-    /// The system's.
+    /// Reading fails.
     pub fn peek(&mut self) -> Result<Option<u8>, ReadError> {
-        Ok(self.filled()?.first().copied())
+        Ok(self.fill_buffer()?.first().copied())
     }
 
-    /// Takes up to `length` bytes, as many as are there, and hands them to `visit`; answers how many.
-    fn take_some(&mut self, length: u64, visit: &mut dyn FnMut(&[u8])) -> Result<u64, ReadError> {
-        let at = self.at;
-        let there = self.filled()?;
-        if there.is_empty() {
-            return Err(ReadError::Ended { at });
+    /// Consumes up to `length` buffered bytes and passes them to `visit`. Returns the number of
+    /// bytes consumed.
+    fn consume_some(
+        &mut self,
+        length: u64,
+        visit: &mut dyn FnMut(&[u8]),
+    ) -> Result<u64, ReadError> {
+        let offset = self.offset;
+        let available = self.fill_buffer()?;
+        if available.is_empty() {
+            return Err(ReadError::Truncated { offset });
         }
-        let length = usize::try_from(length).unwrap_or(usize::MAX).min(there.len());
-        let piece = &self.buffer[self.start..self.start + length];
-        visit(piece);
-        self.sum = crc64(self.sum, piece);
+        let length = usize::try_from(length).unwrap_or(usize::MAX).min(available.len());
+        let chunk = &self.buffer[self.start..self.start + length];
+        visit(chunk);
+        self.checksum = crc64(self.checksum, chunk);
         self.start += length;
-        self.at += length as u64;
+        self.offset += length as u64;
         Ok(length as u64)
     }
 
-    /// Takes so many bytes, and hands them on as they come.
+    /// Consumes exactly `length` bytes and passes them to `visit` in chunks.
     ///
     /// # Errors
-    /// There are fewer.
-    pub fn take(&mut self, mut length: u64, visit: &mut dyn FnMut(&[u8])) -> Result<(), ReadError> {
+    /// The input ends early, or reading fails.
+    pub fn consume(
+        &mut self,
+        mut length: u64,
+        visit: &mut dyn FnMut(&[u8]),
+    ) -> Result<(), ReadError> {
         while length > 0 {
-            length -= self.take_some(length, visit)?;
+            length -= self.consume_some(length, visit)?;
         }
         Ok(())
     }
 
-    /// Takes so many bytes into a new piece of memory, which grows as they come.
+    /// Reads exactly `length` bytes into a vector, which grows as they arrive.
     ///
     /// # Errors
-    /// There are fewer.
+    /// The input ends early, or reading fails.
     pub fn bytes(&mut self, length: u64) -> Result<Vec<u8>, ReadError> {
         let mut bytes = Vec::new();
-        self.take(length, &mut |piece| bytes.extend_from_slice(piece))?;
+        self.consume(length, &mut |chunk| bytes.extend_from_slice(chunk))?;
         Ok(bytes)
     }
 
-    /// A byte.
+    /// Reads one byte.
     ///
     /// # Errors
-    /// There is none.
+    /// The input has ended, or reading fails.
     pub fn byte(&mut self) -> Result<u8, ReadError> {
         self.array().map(|[byte]| byte)
     }
 
-    /// So many bytes.
+    /// Reads exactly `N` bytes.
     ///
     /// # Errors
-    /// There are fewer.
+    /// The input ends early, or reading fails.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], ReadError> {
         let (mut array, mut filled) = ([0; N], 0);
-        self.take(N as u64, &mut |piece| {
-            let end = filled + piece.len();
-            if let Some(place) = array.get_mut(filled..end) {
-                place.copy_from_slice(piece);
+        self.consume(N as u64, &mut |chunk| {
+            let end = filled + chunk.len();
+            if let Some(target) = array.get_mut(filled..end) {
+                target.copy_from_slice(chunk);
             }
             filled = end;
         })?;
         Ok(array)
     }
 
-    /// What stands before the next line feed, without a carriage return.
+    /// Reads a line and returns it without its LF or CRLF.
     ///
     /// # Errors
-    /// There is none, or the line is too long to be one.
+    /// The input ends before a line feed, the line is too long, or reading fails.
     pub fn line(&mut self) -> Result<Vec<u8>, ReadError> {
         let mut line = Vec::new();
         loop {
@@ -184,7 +195,7 @@ impl<R: Read> Input<R> {
                 byte => line.push(byte),
             }
             if line.len() > LINE_BYTES_MAX {
-                return Err(self.damaged("a line without an end"));
+                return Err(self.damaged("the line is too long"));
             }
         }
         line.pop_if(|last| *last == b'\r');

@@ -1,5 +1,6 @@
-//! Which RDB and append-only files in the data directory this node knows, by their content. A start tells from this whether somebody has
-//! put another `dump.rdb` there (`import/conflict.rs`). See `docs/decisions/2026-12-26-dump-rdb-is-written-and-recognized.md`.
+//! Tracks, by content, which RDB and append-only files in the data directory this node has written
+//! or imported. At startup, this reveals whether an operator has placed another `dump.rdb` there
+//! (`import/conflict.rs`).
 //!
 //! The list is the text file `redis-files`, with one line per file: `status length checksum name`.
 
@@ -10,14 +11,15 @@ use std::path::{Path, PathBuf};
 
 use steadfast_core::rdb::crc64;
 
-use super::folder::Names;
-use super::version::Version;
+use super::discovery::RedisFileNames;
+use super::version::RdbVersion;
 use crate::private_files::private_file;
 
-const LIST: &str = "redis-files";
-/// Bytes that are read at each end of an append-only file. Such a file only grows.
+const LIST_FILE: &str = "redis-files";
+/// The number of bytes fingerprinted at each end of an append-only file. This is enough because the
+/// file is only ever appended to.
 const END_BYTES: usize = 4096;
-/// The names of a node's own files begin with one of these. Those names never contain `.rdb`.
+/// The prefixes of the node's own file names. The node's own file names never contain `.rdb`.
 const RESERVED_PREFIXES: [&str; 11] = [
     "end-of-log",
     "import-under-way",
@@ -25,16 +27,17 @@ const RESERVED_PREFIXES: [&str; 11] = [
     "log-",
     "meta",
     "origin",
-    LIST,
+    LIST_FILE,
     "replay-position",
     "reserve",
     "snapshot-",
     "spare",
 ];
-/// The storage takes every file whose name begins with one of these for its own, whatever follows.
+/// The storage layer treats every file with one of these prefixes as its own.
 const ALWAYS_RESERVED_PREFIXES: [&str; 3] = ["adopted-", "damaged-", "replaced-"];
 
-/// Whether a node could take a file of this name for one of its own, and overwrite or delete it.
+/// Returns whether a node could mistake a file of this name for one of its own, and overwrite or
+/// delete it.
 pub(crate) fn is_reserved_name(name: &str) -> bool {
     let extension = Path::new(name).extension().unwrap_or_default();
     let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(*prefix));
@@ -43,7 +46,7 @@ pub(crate) fn is_reserved_name(name: &str) -> bool {
         || has_prefix(&RESERVED_PREFIXES) && !name.contains(".rdb")
 }
 
-/// Identifies the content of a file, whatever its date.
+/// Identifies the content of a file, regardless of its modification time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Fingerprint {
     length: u64,
@@ -65,7 +68,7 @@ impl Fingerprint {
         let (length, mut head, mut tail) = (file.metadata()?.len(), [0; 9], [0; 8]);
         file.read_at(&mut head, 0)?;
         file.read_at(&mut tail, length.saturating_sub(8))?;
-        if Version::of_file(&head).is_some_and(Version::has_checksum) && tail != [0; 8] {
+        if RdbVersion::from_header(&head).is_some_and(RdbVersion::has_checksum) && tail != [0; 8] {
             return Ok(Self::new(length, u64::from_le_bytes(tail)));
         }
         let (mut checksum, mut buffer) = (0, vec![0; 64 << 10]);
@@ -86,18 +89,20 @@ impl Fingerprint {
     }
 }
 
-/// How a node knows a file.
+/// The reason why a file is known to the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FileStatus {
-    /// It is the last one that the node wrote under this name.
+    /// The file is the last one that the node wrote under this name.
     Saved,
     /// The node has imported it.
     Imported,
-    /// The operator has chosen the node's own data instead.
+    /// The operator chose to keep the node's own data instead of importing the file.
     Skipped,
-    /// It was about to become `Saved` or `Imported`. This covers a crash between two steps that can't be atomic.
+    /// The file is about to become `Saved` or `Imported`. This status covers a crash between
+    /// changing the file and updating the list, which cannot be done atomically.
     Pending,
-    /// The node did not write it, and has replaced it. An archive of the running node may still hold it.
+    /// The node replaced this file, which it had not written itself. An archive taken while the
+    /// node was running may still contain the file.
     Replaced,
 }
 
@@ -110,14 +115,14 @@ const STATUS_NAMES: [(&str, FileStatus); 5] = [
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Line {
+struct FileRecord {
     status: FileStatus,
     fingerprint: Fingerprint,
     /// Relative to the data directory.
     name: String,
 }
 
-impl Line {
+impl FileRecord {
     fn parse(text: &str) -> Option<Self> {
         let mut fields = text.splitn(4, ' ');
         let status = fields.next()?;
@@ -141,16 +146,17 @@ impl Line {
 #[derive(Debug)]
 pub(crate) struct KnownFiles {
     dir: PathBuf,
-    /// The open directory, for syncing it. Opening it again would look like a backup that begins (`os/dir_watch.rs`). `None` on a node
-    /// without persistence, which never writes the list.
+    /// The open directory, for syncing it. Reopening it would look like the start of a backup
+    /// (`os/dir_watch.rs`). `None` on a node without persistence, which never writes the list.
     handle: Option<File>,
-    lines: Vec<Line>,
+    lines: Vec<FileRecord>,
 }
 
 impl KnownFiles {
-    /// Reads the list. One that is missing or unreadable is empty, so that at worst the operator is asked about a file again.
+    /// Reads the list. A missing or unreadable list counts as empty, so at worst the operator is
+    /// asked about a file again.
     pub(crate) fn read(dir: &Path, handle: Option<File>) -> Self {
-        let path = dir.join(LIST);
+        let path = dir.join(LIST_FILE);
         let text = fs::read_to_string(&path).unwrap_or_else(|error| {
             if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
                 tracing::warn!(
@@ -160,7 +166,11 @@ impl KnownFiles {
             }
             String::new()
         });
-        Self { dir: dir.to_owned(), handle, lines: text.lines().filter_map(Line::parse).collect() }
+        Self {
+            dir: dir.to_owned(),
+            handle,
+            lines: text.lines().filter_map(FileRecord::parse).collect(),
+        }
     }
 
     /// The data directory.
@@ -168,33 +178,38 @@ impl KnownFiles {
         &self.dir
     }
 
-    /// Whether this process writes the list. If not, it has no persistence, and the list is that of a durable node in the same directory.
-    pub(crate) const fn is_own(&self) -> bool {
+    /// Returns whether this process may write the list. A node without persistence may not, because
+    /// the list belongs to a durable node that uses the same directory.
+    pub(crate) const fn is_writable(&self) -> bool {
         self.handle.is_some()
     }
 
-    /// The status of the RDB file `name` as it is now. `None` if it is unknown, or can't be read.
+    /// Returns the status of the current contents of the RDB file `name`, or `None` if the file is
+    /// unknown or unreadable.
     pub(crate) fn rdb_status(&self, name: &str) -> Option<FileStatus> {
         self.status(name, Fingerprint::of_rdb(&self.dir.join(name)).ok()?)
     }
 
     fn status(&self, name: &str, fingerprint: Fingerprint) -> Option<FileStatus> {
-        let is_same = |line: &&Line| line.name == name && line.fingerprint == fingerprint;
+        let is_same = |line: &&FileRecord| line.name == name && line.fingerprint == fingerprint;
         self.lines.iter().rfind(is_same).map(|line| line.status)
     }
 
     /// The append-only files and manifests in the directory, each with its status.
-    pub(crate) fn append_only_files(&self, names: &Names) -> Vec<(PathBuf, Option<FileStatus>)> {
+    pub(crate) fn append_only_files(
+        &self,
+        names: &RedisFileNames,
+    ) -> Vec<(PathBuf, Option<FileStatus>)> {
         let with_status = |(name, fingerprint): (String, Fingerprint)| {
             (self.dir.join(&name), self.status(&name, fingerprint))
         };
         self.present_append_only(names).into_iter().map(with_status).collect()
     }
 
-    fn present_append_only(&self, names: &Names) -> Vec<(String, Fingerprint)> {
-        let entries = fs::read_dir(self.dir.join(&names.folder)).into_iter().flatten().flatten();
+    fn present_append_only(&self, names: &RedisFileNames) -> Vec<(String, Fingerprint)> {
+        let entries = fs::read_dir(self.dir.join(&names.aof_dir)).into_iter().flatten().flatten();
         let inner =
-            |entry: fs::DirEntry| format!("{}/{}", names.folder, entry.file_name().display());
+            |entry: fs::DirEntry| format!("{}/{}", names.aof_dir, entry.file_name().display());
         let mut all: Vec<String> = entries.map(inner).chain([names.aof.clone()]).collect();
         all.sort();
         let read =
@@ -202,46 +217,52 @@ impl KnownFiles {
         all.into_iter().filter_map(read).map(|(fingerprint, name)| (name, fingerprint)).collect()
     }
 
-    /// Records the RDB file and the append-only files that are in the directory now. `status` gets a file's present status, if it has one,
-    /// and returns its new one. Files that are gone are forgotten. The list is durable when this returns.
+    /// Records the RDB file and the append-only files that are in the directory now, and forgets
+    /// files that no longer exist. `status` maps a file's current status, if any, to its new one.
+    /// The list is durable when this returns.
     ///
     /// # Errors
     /// The list can't be written.
     pub(crate) fn record_present(
         &mut self,
-        names: &Names,
+        names: &RedisFileNames,
         status: impl Fn(Option<FileStatus>) -> FileStatus,
     ) -> io::Result<()> {
         let mut present = self.present_append_only(names);
         let rdb = Fingerprint::of_rdb(&self.dir.join(&names.rdb)).ok();
         present.extend(rdb.map(|fingerprint| (names.rdb.clone(), fingerprint)));
-        let is_other = |line: &&Line| {
+        let is_other = |line: &&FileRecord| {
             present.iter().all(|(name, _)| *name != line.name)
                 && self.dir.join(&line.name).is_file()
         };
-        let mut lines: Vec<Line> = self.lines.iter().filter(is_other).cloned().collect();
+        let mut lines: Vec<FileRecord> = self.lines.iter().filter(is_other).cloned().collect();
         for (name, fingerprint) in present {
-            lines.push(Line { status: status(self.status(&name, fingerprint)), fingerprint, name });
+            lines.push(FileRecord {
+                status: status(self.status(&name, fingerprint)),
+                fingerprint,
+                name,
+            });
         }
         self.store(lines)
     }
 
-    /// Renames `written`, a synced RDB file, to `name`. Whenever the process ends, the list names the file that then has that name. A node
-    /// without persistence only renames the file.
+    /// Renames `written`, a synced RDB file, to `name`. Even after a crash, whichever file is at
+    /// `name` has an entry in the list. A node without persistence only renames the file.
     ///
     /// # Errors
-    /// The list can't be written or the file can't be renamed, and the old file is still in place. Or the directory can't be synced.
+    /// Writing the list or renaming the file failed, in which case the old file is still in place,
+    /// or syncing the directory failed.
     pub(crate) fn install(
         &mut self,
         written: &Path,
         name: &str,
         fingerprint: Fingerprint,
     ) -> io::Result<()> {
-        if !self.is_own() {
+        if !self.is_writable() {
             fs::rename(written, self.dir.join(name))?;
             return self.sync_directory();
         }
-        let line = |status| Line { status, fingerprint, name: name.to_owned() };
+        let line = |status| FileRecord { status, fingerprint, name: name.to_owned() };
         let mut lines = self.lines.clone();
         lines.retain(|old| *old != line(FileStatus::Pending));
         lines.push(line(FileStatus::Pending));
@@ -249,27 +270,28 @@ impl KnownFiles {
         fs::rename(written, self.dir.join(name))?;
         self.sync_directory()?;
 
-        let is_own = |old: &Line| matches!(old.status, FileStatus::Saved | FileStatus::Pending);
-        let foreign = lines.iter().rfind(|old| old.name == name && !is_own(old));
-        let foreign = foreign.map(|old| Line { status: FileStatus::Replaced, ..old.clone() });
+        let is_own_file =
+            |old: &FileRecord| matches!(old.status, FileStatus::Saved | FileStatus::Pending);
+        let foreign = lines.iter().rfind(|old| old.name == name && !is_own_file(old));
+        let foreign = foreign.map(|old| FileRecord { status: FileStatus::Replaced, ..old.clone() });
         lines.retain(|old| old.name != name);
         lines.extend(foreign.into_iter().chain([line(FileStatus::Saved)]));
         if let Err(error) = self.store(lines) {
             tracing::warn!(
                 "cannot update {}: {error}. {name} has been saved",
-                self.dir.join(LIST).display()
+                self.dir.join(LIST_FILE).display()
             );
         }
         Ok(())
     }
 
-    fn store(&mut self, lines: Vec<Line>) -> io::Result<()> {
+    fn store(&mut self, lines: Vec<FileRecord>) -> io::Result<()> {
         if self.handle.is_some() && lines != self.lines {
-            let new = self.dir.join(format!("{LIST}.new"));
+            let new = self.dir.join(format!("{LIST_FILE}.new"));
             let mut file = private_file().create(true).truncate(true).open(&new)?;
-            file.write_all(lines.iter().map(Line::text).collect::<String>().as_bytes())?;
+            file.write_all(lines.iter().map(FileRecord::text).collect::<String>().as_bytes())?;
             file.sync_all()?;
-            fs::rename(&new, self.dir.join(LIST))?;
+            fs::rename(&new, self.dir.join(LIST_FILE))?;
             self.sync_directory()?;
         }
         self.lines = lines;

@@ -1,11 +1,13 @@
-//! The file formats of Redis: RDB files, append-only files and their manifest. Readers stream their input and trust none of it.
+//! Redis's file formats: RDB files, append-only files and their manifest. The readers stream their
+//! input and treat it as untrusted.
 //!
-//! `rdb`, `value` and `aof` read, and `convert` translates the value types of Redis 8 and Valkey 9. `write` and `from_snapshot` write an
-//! RDB file. `folder` finds the files of Redis in a directory, and `known` records which of them this node has written or imported.
+//! `rdb`, `value` and `aof` read files, and `convert` translates the value types of Redis 8 and
+//! Valkey 9. `write` and `from_snapshot` write an RDB file. `discovery` finds Redis's files in a
+//! directory, and `known` records which of them this node has written or imported.
 
 mod aof;
 mod convert;
-mod folder;
+mod discovery;
 mod from_snapshot;
 mod input;
 mod known;
@@ -16,14 +18,14 @@ mod write;
 
 pub use aof::next_command;
 pub(crate) use convert::convert_payload;
-pub(crate) use folder::written_at;
-pub use folder::{Files, FilesError, Names};
-pub(crate) use from_snapshot::Converter;
-pub use input::{Input, ReadError};
+pub(crate) use discovery::written_at;
+pub use discovery::{FilesError, RedisFileNames, RedisFiles};
+pub(crate) use from_snapshot::SnapshotConverter;
+pub use input::{InputReader, ReadError};
 pub(crate) use known::{FileStatus, Fingerprint, KnownFiles, is_reserved_name};
 pub(crate) use rdb::is_from_save;
-pub use rdb::{Entry, Item, RdbReader, Usage};
-pub use value::Kind;
+pub use rdb::{KeyUsage, RdbEntry, RdbItem, RdbReader};
+pub use value::RdbValueKind;
 
-pub(crate) use write::{FileKind, acl_line};
-pub use write::{RdbWriter, Reads, write_state};
+pub use write::{RdbCompatibility, RdbWriter, write_state};
+pub(crate) use write::{RdbFileKind, acl_line};

@@ -1,5 +1,6 @@
-//! RDB files key by key, as Redis up to 8.8 and Valkey up to 9.1 write them. Holds one value at a time. What is behind the file is left:
-//! an append-only file may go on there, or a connection.
+//! Reads RDB files key by key, as written by Redis up to 8.8 and Valkey up to 9.1. Only one value
+//! is in memory at a time. Input after the end of the RDB data is not consumed, because an
+//! append-only file or a replication stream may continue there.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -7,23 +8,23 @@ use std::io::Read;
 use steadfast_core::rdb::FOOTER_BYTES;
 
 use super::convert::read_value;
-use super::input::{Input, ReadError};
-use super::value::{Kind, Walk, module_name};
-use super::version::Version;
+use super::input::{InputReader, ReadError};
+use super::value::{RdbValueKind, ValueWalker, module_name};
+use super::version::RdbVersion;
 
 /// The auxiliary field with the highest fencing token that the writing node had issued.
 pub(super) const FENCING_TOKEN: &str = "steadfast-fencing-token";
-/// The auxiliary field that marks a file which a node has written under `dbfilename`.
+/// The auxiliary field that marks a file as saved by a node under `dbfilename`.
 pub(super) const SAVE_MARKER: &str = "steadfast-save";
 
-/// Bytes of a key that an error quotes.
+/// The maximum number of key bytes quoted in an error.
 const KEY_BYTES_SHOWN: usize = 60;
 
-/// What stands between values.
+/// The opcodes of the records between values.
 pub(super) mod opcode {
     /// Opcodes count down from 255. No value type is this high.
     pub(in crate::redis_format) const FIRST: u8 = 200;
-    /// Of Redis only.
+    /// Not used by Valkey.
     pub(in crate::redis_format) const KEY_METADATA: u8 = 243;
     pub(in crate::redis_format) const SLOT_INFO: u8 = 244;
     pub(in crate::redis_format) const FUNCTION: u8 = 245;
@@ -38,121 +39,121 @@ pub(super) mod opcode {
     pub(in crate::redis_format) const END: u8 = 255;
 }
 
-/// How much a key was used, as the policy of its server counted it.
+/// The access statistics of a key, which depend on the server's eviction policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Usage {
-    /// Seconds since it was last used.
+pub enum KeyUsage {
+    /// Seconds since the last access (LRU).
     Idle(u64),
-    /// Redis's logarithmic counter.
+    /// Redis's logarithmic access counter (LFU).
     Frequency(u8),
 }
 
 /// A key and its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
-    /// Its database.
+pub struct RdbEntry {
+    /// The database number.
     pub db: u64,
-    /// Its name.
+    /// The key.
     pub key: Vec<u8>,
-    /// When it ends, in milliseconds of Unix time.
+    /// The expiry time, in Unix milliseconds.
     pub expires_at: Option<u64>,
-    /// How much it was used, if that was written down.
-    pub usage: Option<Usage>,
-    /// The value, as RESTORE takes it.
+    /// The access statistics, if the file has them.
+    pub usage: Option<KeyUsage>,
+    /// The value, as a RESTORE payload.
     pub payload: Vec<u8>,
 }
 
-/// What a file holds.
+/// An item of an RDB file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Item {
-    /// A key.
-    Key(Entry),
-    /// One whose type there is not here.
-    Foreign {
-        /// Its database.
+pub enum RdbItem {
+    /// A key with a supported value type.
+    Key(RdbEntry),
+    /// A key with an unsupported value type.
+    Unsupported {
+        /// The database number.
         db: u64,
-        /// Its name.
+        /// The key.
         key: Vec<u8>,
-        /// What it is.
-        kind: Kind,
+        /// The value type.
+        kind: RdbValueKind,
     },
-    /// A library of functions: its text.
+    /// The source code of a function library.
     Library(Vec<u8>),
     /// A description of metadata that was skipped. All keys and values can be loaded without it.
     Skipped(String),
-    /// The highest fencing token that the node which wrote the file had issued, in decimal digits.
+    /// The highest fencing token issued by the writing node, in decimal digits.
     FencingToken(Vec<u8>),
-    /// A setting that the nodes share whose backup this is: its name, a space, its value.
+    /// A replicated setting from a backup: its name, a space and its value.
     Setting(Vec<u8>),
-    /// A user of theirs, as ACL LIST shows it.
+    /// An ACL user from a backup, in the format of ACL LIST.
     User(Vec<u8>),
 }
 
-/// What a file says of itself at its beginning, by name.
-pub(super) fn head<R: Read>(input: &mut Input<R>) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    let mut facts = BTreeMap::new();
-    let Ok(mut reader) = RdbReader::new(input) else { return facts };
+/// Returns the auxiliary fields at the start of an RDB file, by name.
+pub(super) fn read_aux_fields<R: Read>(input: &mut InputReader<R>) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let mut fields = BTreeMap::new();
+    let Ok(mut reader) = RdbReader::new(input) else { return fields };
     while let Ok(opcode::AUX) = reader.input.byte() {
         let (Ok(name), Ok(value)) = (reader.text(), reader.text()) else { break };
-        facts.insert(name, value);
+        fields.insert(name, value);
     }
-    facts
+    fields
 }
 
 /// Whether a node has written this file with SAVE, BGSAVE or a `save` rule.
 pub(crate) fn is_from_save(file: impl Read) -> bool {
-    head(&mut Input::new(file, 0)).contains_key(SAVE_MARKER.as_bytes())
+    read_aux_fields(&mut InputReader::new(file, 0)).contains_key(SAVE_MARKER.as_bytes())
 }
 
-/// A file that is being read.
+/// A streaming reader for an RDB file.
 pub struct RdbReader<'a, R> {
-    input: &'a mut Input<R>,
-    version: Version,
+    input: &'a mut InputReader<R>,
+    version: RdbVersion,
     db: u64,
-    /// Metadata of the last key that was skipped and has not been reported.
+    /// Describes skipped metadata of the last key, until it has been reported.
     skipped: Option<&'static str>,
 }
 
 impl<'a, R: Read> RdbReader<'a, R> {
-    /// Reads the head.
+    /// Reads the header.
     ///
     /// # Errors
-    /// It is no RDB file.
-    pub fn new(input: &'a mut Input<R>) -> Result<Self, ReadError> {
-        input.begin_sum();
-        let version = Version::of_file(&input.array()?);
-        let version = version.ok_or_else(|| input.damaged("this is no RDB file"))?;
+    /// The input is not an RDB file.
+    pub fn new(input: &'a mut InputReader<R>) -> Result<Self, ReadError> {
+        input.reset_checksum();
+        let version = RdbVersion::from_header(&input.array()?);
+        let version = version.ok_or_else(|| input.damaged("not an RDB file"))?;
         Ok(Self { input, version, db: 0, skipped: None })
     }
 
-    /// The place of the next byte.
-    pub const fn at(&self) -> u64 {
-        self.input.at()
+    /// Returns the offset of the next byte.
+    pub const fn offset(&self) -> u64 {
+        self.input.offset()
     }
 
-    /// The next item; none at the end, once the checksum was found right.
+    /// Returns the next item, or `None` at the end of the file after verifying the checksum.
     ///
     /// # Errors
     /// See `ReadError`.
-    pub fn next_item(&mut self) -> Result<Option<Item>, ReadError> {
-        if let Some(what) = self.skipped.take() {
-            return Ok(Some(Item::Skipped(what.to_owned())));
+    pub fn next_item(&mut self) -> Result<Option<RdbItem>, ReadError> {
+        if let Some(description) = self.skipped.take() {
+            return Ok(Some(RdbItem::Skipped(description.to_owned())));
         }
         let (mut expires_at, mut usage) = (None, None);
         let is_redis_8 = self.version.is_newer_than_restore() && !self.version.is_valkey();
         loop {
             match self.input.byte()? {
                 opcode::EXPIRES_MS => {
-                    // As in Redis, -1 stands for no deadline, and any other negative one has passed.
-                    let at = i64::from_le_bytes(self.input.array()?);
-                    expires_at = (at != -1).then(|| at.max(0).unsigned_abs());
+                    // As in Redis, -1 means no expiry, and any other negative value is in the past.
+                    let at_ms = i64::from_le_bytes(self.input.array()?);
+                    expires_at = (at_ms != -1).then(|| at_ms.max(0).unsigned_abs());
                 }
                 opcode::EXPIRES => {
                     let seconds = u32::from_le_bytes(self.input.array()?);
                     expires_at = Some(u64::from(seconds) * 1000);
                 }
-                opcode::FREQ => usage = Some(Usage::Frequency(self.input.byte()?)),
-                opcode::IDLE => usage = Some(Usage::Idle(self.skipping().count()?)),
+                opcode::FREQ => usage = Some(KeyUsage::Frequency(self.input.byte()?)),
+                opcode::IDLE => usage = Some(KeyUsage::Idle(self.skipping().count()?)),
                 opcode::SELECT_DB => self.db = self.skipping().count()?,
                 opcode::RESIZE_DB => {
                     self.skipping().count()?;
@@ -162,10 +163,10 @@ impl<'a, R: Read> RdbReader<'a, R> {
                     (0..3).try_for_each(|_| self.skipping().count().map(drop))?;
                 }
                 opcode::AUX => match &*self.text()? {
-                    b"steadfast-setting" => return self.text().map(Item::Setting).map(Some),
-                    b"steadfast-user" => return self.text().map(Item::User).map(Some),
+                    b"steadfast-setting" => return self.text().map(RdbItem::Setting).map(Some),
+                    b"steadfast-user" => return self.text().map(RdbItem::User).map(Some),
                     name if name == FENCING_TOKEN.as_bytes() => {
-                        return self.text().map(Item::FencingToken).map(Some);
+                        return self.text().map(RdbItem::FencingToken).map(Some);
                     }
                     _ => self.skipping().string()?,
                 },
@@ -174,17 +175,18 @@ impl<'a, R: Read> RdbReader<'a, R> {
                     self.skipping().count()?;
                     self.skipping().count()?;
                     self.skipping().module_parts()?;
-                    return Ok(Some(Item::Skipped(format!("data of the module {name}"))));
+                    return Ok(Some(RdbItem::Skipped(format!("data of the module {name}"))));
                 }
                 opcode::KEY_METADATA if is_redis_8 => {
-                    self.skipping().each(|walk| walk.skip(4).and_then(|()| walk.module_parts()))?;
+                    self.skipping()
+                        .each(|walker| walker.skip(4).and_then(|()| walker.module_parts()))?;
                     self.skipped = Some("metadata that modules have attached to keys");
                 }
-                opcode::FUNCTION => return self.text().map(Item::Library).map(Some),
+                opcode::FUNCTION => return self.text().map(RdbItem::Library).map(Some),
                 opcode::END => return self.end().map(|()| None),
                 kind @ opcode::FIRST.. => return Err(self.unknown(kind, None)),
                 kind => match self.key(kind, expires_at.take(), usage.take())? {
-                    Item::Key(entry) if is_empty_collection(&entry.payload) => {}
+                    RdbItem::Key(entry) if is_empty_collection(&entry.payload) => {}
                     item => return Ok(Some(item)),
                 },
             }
@@ -195,8 +197,8 @@ impl<'a, R: Read> RdbReader<'a, R> {
         &mut self,
         kind: u8,
         expires_at: Option<u64>,
-        usage: Option<Usage>,
-    ) -> Result<Item, ReadError> {
+        usage: Option<KeyUsage>,
+    ) -> Result<RdbItem, ReadError> {
         let (db, key) = (self.db, self.text()?);
         let value = read_value(&mut *self.input, (kind, self.version))?;
         let value = value.ok_or_else(|| self.unknown(kind, Some(&key)))?;
@@ -204,12 +206,15 @@ impl<'a, R: Read> RdbReader<'a, R> {
             self.skipped = Some("the IDs that streams remember for XADD IDMP");
         }
         Ok(match value.kind {
-            Kind::Known => Item::Key(Entry { db, key, expires_at, usage, payload: value.payload }),
-            kind => Item::Foreign { db, key, kind },
+            RdbValueKind::Supported => {
+                RdbItem::Key(RdbEntry { db, key, expires_at, usage, payload: value.payload })
+            }
+            kind => RdbItem::Unsupported { db, key, kind },
         })
     }
 
-    /// The error for a value type or an opcode whose end can't be found. Only in a version whose types are all known does it prove damage.
+    /// Returns the error for an unknown value type or opcode. The error reports corruption only if
+    /// this release knows every type in the file's RDB version.
     fn unknown(&self, kind: u8, key: Option<&[u8]>) -> ReadError {
         let name = match (kind, self.version.is_valkey()) {
             (6, _) => "a value of a module from before Redis 4.0",
@@ -217,43 +222,44 @@ impl<'a, R: Read> RdbReader<'a, R> {
             (23, true) => "a path hash",
             (243, true) => "an unfinished slot migration",
             _ if !self.version.is_newer_than_restore() => {
-                return self.input.damaged(format!("there is no type {kind} of values"));
+                return self.input.damaged(format!("unknown value type {kind}"));
             }
             (29..=32 | 242, false) => "hash templates",
             _ if key.is_some() => "a value",
             _ => "a record",
         };
-        let place = key.map_or_else(String::new, |key| {
+        let location = key.map_or_else(String::new, |key| {
             let shown = key.get(..KEY_BYTES_SHOWN).unwrap_or(key).escape_ascii();
             format!(", which is at key `{shown}` in database {}", self.db)
         });
-        ReadError::Unsupported(format!("{name} (type {kind} of {}){place}", self.version))
+        ReadError::Unsupported(format!("{name} (type {kind} of {}){location}", self.version))
     }
 
     fn end(&mut self) -> Result<(), ReadError> {
         if !self.version.has_checksum() {
             return Ok(());
         }
-        let found = self.input.sum();
-        let written = u64::from_le_bytes(self.input.array()?);
-        // 0 is written where checksums are switched off.
-        if written == 0 || written == found {
+        let computed = self.input.checksum();
+        let stored = u64::from_le_bytes(self.input.array()?);
+        // Redis writes 0 if checksums are disabled.
+        if stored == 0 || stored == computed {
             return Ok(());
         }
-        Err(self.input.damaged("its checksum does not match: some of it is not what was written"))
+        Err(self.input.damaged("its checksum does not match"))
     }
 
-    fn skipping(&mut self) -> Walk<'_, R> {
-        Walk { input: &mut *self.input, kept: None }
+    fn skipping(&mut self) -> ValueWalker<'_, R> {
+        ValueWalker { input: &mut *self.input, kept: None }
     }
 
-    /// A string as such. It may be packed.
+    /// Reads a string, decoding it if it is compressed or stored as an integer.
     fn text(&mut self) -> Result<Vec<u8>, ReadError> {
         self.skipping().text()
     }
 }
 
-/// Whether a payload is a collection without elements. Bugs of old Redis releases have written some, and Redis skips them when it loads.
+/// Returns whether a payload is an empty collection. Old Redis releases wrote such values because
+/// of bugs, and Redis skips them on load.
 fn is_empty_collection(payload: &[u8]) -> bool {
     let value = &payload[..payload.len().saturating_sub(FOOTER_BYTES)];
     matches!(
@@ -271,12 +277,13 @@ fn is_empty_collection(payload: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// What Redis 7.0.15 has written: a key of each type and form, functions, a stream with a group.
+    /// Written by Redis 7.0.15. It has a key of each type and encoding, functions, and a stream
+    /// with a group.
     const FILE: &[u8] = include_bytes!("../../tests/redis-7.0/all.rdb");
 
-    /// What a file holds, and what is wrong with it.
-    fn read(file: &[u8]) -> (Vec<Item>, Option<ReadError>) {
-        let mut input = Input::new(file, 0);
+    /// Returns all items, and the error that stopped reading, if any.
+    fn read(file: &[u8]) -> (Vec<RdbItem>, Option<ReadError>) {
+        let mut input = InputReader::new(file, 0);
         let mut items = Vec::new();
         let mut reader = match RdbReader::new(&mut input) {
             Ok(reader) => reader,
@@ -291,21 +298,21 @@ mod tests {
         }
     }
 
-    /// Each key comes with its database, its deadline and a value as DUMP has it; what there is not here comes with its name.
+    /// Each key has its database, its expiry and a DUMP payload.
     #[test]
-    fn every_key_is_found() {
+    fn reads_every_key() {
         let (items, error) = read(FILE);
         assert!(error.is_none(), "{error:?}");
         assert!(
-            matches!(&items[0], Item::Library(text) if text.starts_with(b"#!lua name=mylib\n"))
+            matches!(&items[0], RdbItem::Library(text) if text.starts_with(b"#!lua name=mylib\n"))
         );
         let mut keys = Vec::new();
         for item in &items[1..] {
-            let Item::Key(entry) = item else { panic!("{item:?}") };
-            let key = str::from_utf8(&entry.key).expect("it is");
+            let RdbItem::Key(entry) = item else { panic!("{item:?}") };
+            let key = str::from_utf8(&entry.key).expect("the key is UTF-8");
             keys.push((entry.db, key, entry.payload[0]));
-            let ends = (entry.key == b"ends").then_some(4_102_444_800_000);
-            assert_eq!(entry.expires_at, ends);
+            let expires_at = (entry.key == b"ends").then_some(4_102_444_800_000);
+            assert_eq!(entry.expires_at, expires_at);
         }
         keys.sort_unstable();
         let expected = [
@@ -326,24 +333,24 @@ mod tests {
         assert_eq!(keys, expected);
     }
 
-    /// A file that was cut, or changed anywhere, is never taken for whole.
     #[test]
-    fn damage_is_found() {
+    fn detects_truncation_and_corruption() {
         for cut in 0..FILE.len() {
-            assert!(matches!(read(&FILE[..cut]).1, Some(ReadError::Ended { .. })), "{cut}");
+            assert!(matches!(read(&FILE[..cut]).1, Some(ReadError::Truncated { .. })), "{cut}");
             let mut changed = FILE.to_vec();
             changed[cut] ^= 1;
             assert!(read(&changed).1.is_some(), "{cut}");
         }
     }
 
-    /// What Redis 7.4 and modules write beside that: sizes of slots, how much a key was used, values in parts that name themselves.
+    /// Covers slot info, LRU and LFU data, and module values.
     #[test]
-    fn parts_of_other_versions_are_followed() {
+    fn reads_redis_7_4_and_module_records() {
         let id = (1_u64 << 10 | 3).to_be_bytes();
         let mut file = b"REDIS0012\xf4\x01\x02\x00\xf7\x81".to_vec();
         file.extend(id);
-        file.extend(b"\x02\x01\x05\x01x\x03abcd\x00"); // a module's own data: a string and a float
+        // module auxiliary data: a string and a float
+        file.extend(b"\x02\x01\x05\x01x\x03abcd\x00");
         file.extend(
             b"\xf8\x09\x00\x01i\x01v\xf9\x07\x00\x01f\x01v\xfd\x05\x00\x00\x00\x07\x01m\x81",
         );
@@ -354,11 +361,11 @@ mod tests {
         assert!(error.is_none(), "{error:?}");
         let usages: Vec<_> = items
             .iter()
-            .filter_map(|item| if let Item::Key(entry) = item { entry.usage } else { None })
+            .filter_map(|item| if let RdbItem::Key(entry) = item { entry.usage } else { None })
             .collect();
-        assert_eq!(usages, [Usage::Idle(9), Usage::Frequency(7)]);
-        assert_eq!(items[0], Item::Skipped("data of the module AAAAAAAAB".to_owned()));
-        let kind = Kind::Module("AAAAAAAAB".to_owned());
-        assert_eq!(items[3], Item::Foreign { db: 0, key: b"m".to_vec(), kind });
+        assert_eq!(usages, [KeyUsage::Idle(9), KeyUsage::Frequency(7)]);
+        assert_eq!(items[0], RdbItem::Skipped("data of the module AAAAAAAAB".to_owned()));
+        let kind = RdbValueKind::Module("AAAAAAAAB".to_owned());
+        assert_eq!(items[3], RdbItem::Unsupported { db: 0, key: b"m".to_vec(), kind });
     }
 }

@@ -1,89 +1,92 @@
-//! Where a value of an RDB file ends. Files do not say how long one is, so each type is followed through its parts; what they hold is not
-//! looked at, for that is what RESTORE does. Values of modules are followed as well: there are none here, but something stands behind them.
-//! Encodings that RESTORE does not know are converted on the way (`convert.rs`).
+//! Finds the end of a value in an RDB file. The format does not store the length of a value, so
+//! each type is walked part by part. The content is not validated, because RESTORE does that.
+//! Module values are unsupported, but are walked too in order to reach the data after them.
+//! Encodings that RESTORE does not support are converted along the way (`convert.rs`).
 
 use std::io::Read;
 
-use super::input::{Input, ReadError};
+use super::input::{InputReader, ReadError};
 
-/// What a value is, for those that are not taken.
+/// Classifies an RDB value by whether it can be imported.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Kind {
-    /// One that RESTORE takes.
-    Known,
-    /// A value of a module, by the name of its type.
+pub enum RdbValueKind {
+    /// A type that RESTORE accepts.
+    Supported,
+    /// A module value, with the name of its type.
     Module(String),
-    /// An array of Redis 8.8.
+    /// A Redis 8.8 array.
     Array,
 }
 
-/// A length, or what stands in its place.
+/// An RDB length field.
 enum Length {
     Plain(u64),
-    /// A string in another form.
+    /// A special string encoding: an integer, or LZF compression.
     Special(u8),
 }
 
-/// Follows a value, and keeps its bytes if they are wanted.
-pub(super) struct Walk<'a, R> {
-    pub(super) input: &'a mut Input<R>,
+/// Walks over a value, and optionally keeps its bytes.
+pub(super) struct ValueWalker<'a, R> {
+    pub(super) input: &'a mut InputReader<R>,
     pub(super) kept: Option<Vec<u8>>,
 }
 
-impl<R: Read> Walk<'_, R> {
-    /// Goes to the end of a value of this type, whose number has been taken. `None` if Redis 7.4 writes no such type.
-    pub(super) fn value(&mut self, kind: u8) -> Result<Option<Kind>, ReadError> {
+impl<R: Read> ValueWalker<'_, R> {
+    /// Reads to the end of a value whose type byte was already consumed. Returns `None` if Redis
+    /// 7.4 does not write this type.
+    pub(super) fn value(&mut self, kind: u8) -> Result<Option<RdbValueKind>, ReadError> {
         match kind {
-            // A string; or a collection in one: zipmap, ziplist, intset, listpack.
+            // A string, or a collection stored as one: zipmap, ziplist, intset or listpack.
             0 | 9..=13 | 16 | 17 | 20 => self.string()?,
             // Lists, sets, lists of ziplists.
             1 | 2 | 14 => self.strings(1)?,
             4 => self.strings(2)?,
-            3 => self.each(|walk| {
-                walk.string()?;
-                walk.score()
+            3 => self.each(|walker| {
+                walker.string()?;
+                walker.score()
             })?,
-            5 => self.each(|walk| {
-                walk.string()?;
-                walk.skip(8)
+            5 => self.each(|walker| {
+                walker.string()?;
+                walker.skip(8)
             })?,
-            18 => self.each(|walk| {
-                walk.count()?;
-                walk.string()
+            18 => self.each(|walker| {
+                walker.count()?;
+                walker.string()
             })?,
             24 => {
                 self.skip(8)?;
-                self.each(|walk| {
-                    walk.count()?;
-                    walk.string()?;
-                    walk.string()
+                self.each(|walker| {
+                    walker.count()?;
+                    walker.string()?;
+                    walker.string()
                 })?;
             }
             25 => {
                 self.skip(8)?;
                 self.string()?;
             }
-            7 => return self.module().map(Kind::Module).map(Some),
+            7 => return self.module().map(RdbValueKind::Module).map(Some),
             15 | 19 | 21 => self.stream(kind)?,
             _ => return Ok(None),
         }
-        Ok(Some(Kind::Known))
+        Ok(Some(RdbValueKind::Supported))
     }
 
     pub(super) fn each(
         &mut self,
-        mut one: impl FnMut(&mut Self) -> Result<(), ReadError>,
+        mut read_element: impl FnMut(&mut Self) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
         let count = self.count()?;
-        (0..count).try_for_each(|_| one(self))
+        (0..count).try_for_each(|_| read_element(self))
     }
 
-    /// A count, and so many times as many strings.
-    fn strings(&mut self, times: u8) -> Result<(), ReadError> {
-        self.each(|walk| (0..times).try_for_each(|_| walk.string()))
+    /// Reads an element count, followed by `per_element` strings per element.
+    fn strings(&mut self, per_element: u8) -> Result<(), ReadError> {
+        self.each(|walker| (0..per_element).try_for_each(|_| walker.string()))
     }
 
-    /// What a module has written says of each part what it is.
+    /// Skips a module value, whose parts are tagged with their types, and returns the name of its
+    /// type.
     fn module(&mut self) -> Result<String, ReadError> {
         self.kept = None;
         let name = module_name(self.count()?);
@@ -99,32 +102,34 @@ impl<R: Read> Walk<'_, R> {
                 3 => self.skip(4)?,
                 4 => self.skip(8)?,
                 5 => self.string()?,
-                _ => return Err(self.input.damaged("a part of a module's value that is none")),
+                _ => return Err(self.input.damaged("unknown opcode in a module value")),
             }
         }
     }
 
-    /// Entries by the listpack, numbers that are later than them, groups with what they have not confirmed, and their consumers.
+    /// Reads a stream: its listpacks, its metadata, and its groups with their pending entries and
+    /// consumers.
     pub(super) fn stream(&mut self, kind: u8) -> Result<(), ReadError> {
         self.strings(2)?;
-        // Length and last id; then the first id, the last one that was deleted, and how many there ever were.
+        // The length and last ID. Newer types add the first ID, the highest deleted ID and the
+        // number of entries ever added.
         self.counts(if kind == 15 { 3 } else { 8 })?;
-        self.each(|walk| {
-            walk.string()?;
-            walk.counts(if kind == 15 { 2 } else { 3 })?;
-            walk.each(|walk| {
-                walk.skip(16 + 8)?;
-                walk.count().map(drop)
+        self.each(|walker| {
+            walker.string()?;
+            walker.counts(if kind == 15 { 2 } else { 3 })?;
+            walker.each(|inner| {
+                inner.skip(16 + 8)?;
+                inner.count().map(drop)
             })?;
-            let consumers_at = walk.kept_bytes();
-            let consumers = walk.count()?;
-            let count_range = consumers_at..walk.kept_bytes();
+            let consumers_at = walker.kept_bytes();
+            let consumers = walker.count()?;
+            let count_range = consumers_at..walker.kept_bytes();
             for _ in 0..consumers {
-                walk.string()?;
-                walk.skip(if kind >= 21 { 16 } else { 8 })?;
-                walk.each(|walk| walk.skip(16))?;
+                walker.string()?;
+                walker.skip(if kind >= 21 { 16 } else { 8 })?;
+                walker.each(|inner| inner.skip(16))?;
             }
-            if kind == 27 { walk.released_entries(consumers, count_range) } else { Ok(()) }
+            if kind == 27 { walker.released_entries(consumers, count_range) } else { Ok(()) }
         })
     }
 
@@ -132,29 +137,29 @@ impl<R: Read> Walk<'_, R> {
         self.kept.as_ref().map_or(0, Vec::len)
     }
 
-    /// A walk over the same input that keeps nothing.
-    pub(super) fn skipping(&mut self) -> Walk<'_, R> {
-        Walk { input: &mut *self.input, kept: None }
+    /// Returns a walker over the same input that keeps no bytes.
+    pub(super) fn skipping(&mut self) -> ValueWalker<'_, R> {
+        ValueWalker { input: &mut *self.input, kept: None }
     }
 
     /// Reads a string and returns its content, without keeping its bytes.
     pub(super) fn text(&mut self) -> Result<Vec<u8>, ReadError> {
-        let mut walk = Walk { input: &mut *self.input, kept: Some(Vec::new()) };
-        walk.string()?;
-        let packed = walk.kept.expect("only a module value stops keeping bytes");
-        let unpacked = steadfast_core::rdb::unpack(&packed);
-        unpacked.ok_or_else(|| self.input.damaged("a string that can't be unpacked"))
+        let mut walker = ValueWalker { input: &mut *self.input, kept: Some(Vec::new()) };
+        walker.string()?;
+        let packed = walker.kept.expect("only a module value stops keeping bytes");
+        let unpacked = steadfast_core::rdb::decode_string(&packed);
+        unpacked.ok_or_else(|| self.input.damaged("a string cannot be decompressed"))
     }
 
-    pub(super) fn counts(&mut self, how_many: u8) -> Result<(), ReadError> {
-        (0..how_many).try_for_each(|_| self.count().map(drop))
+    pub(super) fn counts(&mut self, count: u8) -> Result<(), ReadError> {
+        (0..count).try_for_each(|_| self.count().map(drop))
     }
 
     pub(super) fn skip(&mut self, length: u64) -> Result<(), ReadError> {
         let Self { input, kept } = self;
-        input.take(length, &mut |piece| {
+        input.consume(length, &mut |chunk| {
             if let Some(kept) = kept {
-                kept.extend_from_slice(piece);
+                kept.extend_from_slice(chunk);
             }
         })
     }
@@ -177,7 +182,7 @@ impl<R: Read> Walk<'_, R> {
             }
             0x80 => Length::Plain(u32::from_be_bytes(self.array()?).into()),
             0x81 => Length::Plain(u64::from_be_bytes(self.array()?)),
-            0x82..0xC0 => return Err(self.input.damaged("a length that is none")),
+            0x82..0xC0 => return Err(self.input.damaged("invalid length")),
             0xC0.. => Length::Special(first & 0x3F),
         })
     }
@@ -185,7 +190,7 @@ impl<R: Read> Walk<'_, R> {
     pub(super) fn count(&mut self) -> Result<u64, ReadError> {
         match self.length()? {
             Length::Plain(count) => Ok(count),
-            Length::Special(_) => Err(self.input.damaged("a string where a number is expected")),
+            Length::Special(_) => Err(self.input.damaged("expected a number, found a string")),
         }
     }
 
@@ -200,19 +205,20 @@ impl<R: Read> Walk<'_, R> {
                 self.count()?;
                 packed
             }
-            Length::Special(_) => return Err(self.input.damaged("a string of unknown form")),
+            Length::Special(_) => return Err(self.input.damaged("unknown string encoding")),
         };
         self.skip(length)
     }
 
-    /// A score as text, with its length in front; three lengths stand for what is no number.
+    /// Reads a score stored as length-prefixed text. The lengths 253 to 255 stand for NaN and the
+    /// infinities.
     fn score(&mut self) -> Result<(), ReadError> {
         let [length] = self.array()?;
         if length < 253 { self.skip(length.into()) } else { Ok(()) }
     }
 }
 
-/// The name of a module's type: nine letters of six bits each, above ten bits of a version.
+/// Decodes the name of a module type from its id: nine 6-bit characters above a 10-bit version.
 pub(super) fn module_name(id: u64) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let letter = |at: u32| char::from(LETTERS[(id >> (10 + 6 * at)) as usize & 63]);

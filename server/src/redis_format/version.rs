@@ -1,21 +1,23 @@
-//! The version of an RDB file or a DUMP payload. Redis and Valkey have numbered their versions and value types separately since Redis 7.4.
+//! The version of an RDB file or a DUMP payload. Since Redis 7.4, Redis and Valkey have assigned
+//! version numbers and value types independently.
 
 use std::fmt;
 
 use steadfast_core::rdb::VERSION_READ_MAX;
 
-/// Valkey's own versions begin here.
+/// The first Valkey-specific RDB version.
 const VALKEY_FIRST: u16 = 80;
 
-/// An RDB version. A later one than this release knows is read, too: a value type never changes its encoding, so the reader fails only at a
-/// type that it does not know.
+/// An RDB version. The reader also accepts versions newer than this release. The encoding of a
+/// value type never changes, so reading fails only when it reaches an unknown type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Version(pub(super) u16);
+pub(super) struct RdbVersion(pub(super) u16);
 
-impl Version {
-    /// The version in the first nine bytes of a file, `REDIS0012` or `VALKEY080`. `None` if they are not those of an RDB file.
-    pub(super) fn of_file(head: &[u8; 9]) -> Option<Self> {
-        let digits = head.strip_prefix(b"REDIS").or_else(|| head.strip_prefix(b"VALKEY"))?;
+impl RdbVersion {
+    /// Parses the first nine bytes of a file, such as `REDIS0012` or `VALKEY080`. Returns `None` if
+    /// they are not an RDB header.
+    pub(super) fn from_header(header: &[u8; 9]) -> Option<Self> {
+        let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"))?;
         str::from_utf8(digits).ok()?.parse().ok().filter(|number| *number > 0).map(Self)
     }
 
@@ -34,7 +36,7 @@ impl Version {
     }
 }
 
-impl fmt::Display for Version {
+impl fmt::Display for RdbVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let product = if self.is_valkey() { "Valkey" } else { "Redis" };
         write!(f, "{product}'s RDB version {}", self.0)

@@ -1,91 +1,97 @@
-//! An RDB file that Redis loads, as it is written: keys go in, bytes come out. Each value has the form that DUMP gives it, so there is one
-//! way in which values are written.
+//! Writes RDB files that Redis can load. Values use their DUMP encoding, so there is only one
+//! serializer for them.
 
 use std::io::{self, Write};
 
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::rdb::{FOOTER_BYTES, crc64};
-use steadfast_core::snapshot::{Dumped, DumpedPart};
+use steadfast_core::snapshot::{DumpedKey, DumpedPart};
 use steadfast_core::state::Replicated;
 
 use super::rdb::{FENCING_TOKEN, SAVE_MARKER, opcode};
 
-/// What Redis 7.0 reads; and, for hashes whose fields have deadlines, what 7.4 does.
+/// The RDB version of Redis 7.0. Hashes with field TTLs need the version of Redis 7.4.
 const VERSION: u16 = 10;
-const VERSION_TIMED: u16 = 12;
-/// The type of those hashes.
-const HASH_TIMED: u8 = 24;
-const KEYS_AT_ONCE: &[u8] = b"1000";
+const VERSION_FIELD_TTL: u16 = 12;
+/// The RDB type of a hash with field TTLs.
+const HASH_WITH_FIELD_TTL: u8 = 24;
+const SCAN_COUNT: &[u8] = b"1000";
 
 /// The definition of a user, as it appears in an ACL file, in ACL LIST and in a backup.
 pub(crate) fn acl_line(name: &[u8], rules: &[Vec<u8>]) -> Vec<u8> {
     [&b"user "[..], name, b" ", &rules.join(&b' ')].concat()
 }
 
-/// Whether a state has hashes that Redis reads from 7.4 on, and a file must say so at its beginning.
+/// The oldest Redis release that can load a file. Hashes with field TTLs need Redis 7.4, and the
+/// header must declare the version up front.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reads {
+pub enum RdbCompatibility {
     /// Redis 7.0 and later.
     Redis70,
     /// Redis 7.4 and later.
     Redis74,
 }
 
-impl Reads {
-    /// The oldest Redis that can load this state.
+impl RdbCompatibility {
+    /// Returns the oldest Redis release that can load this state.
     pub fn of(state: &StateMachine) -> Self {
         let is_plain = state.databases_in_use().all(|db| state.database_stats(db).subexpiry == 0);
         if is_plain { Self::Redis70 } else { Self::Redis74 }
     }
 }
 
-/// What an RDB file is written for, which decides what it holds beside keys, functions and the highest fencing token.
+/// The purpose of an RDB file, which determines what it holds besides keys, functions and the
+/// highest fencing token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FileKind {
-    /// The file `dbfilename`. Like Redis's it has no users and no settings, so loading it never brings back a revoked password.
+pub(crate) enum RdbFileKind {
+    /// The file `dbfilename`. As in Redis, it has no users or settings, so loading it never
+    /// restores a revoked password.
     Save,
-    /// A backup or an export, with the ACL users and shared settings. Redis ignores them, and `steadfast restore` reads them.
+    /// A backup or an export, with the ACL users and replicated settings. Redis ignores them, and
+    /// `steadfast restore` reads them.
     Backup,
 }
 
-/// See the file's head.
+/// A streaming writer for an RDB file.
 #[derive(Debug)]
 pub struct RdbWriter {
-    reads: Reads,
-    /// The checksum of what was written.
-    sum: u64,
-    /// The database that the next key is in.
+    compatibility: RdbCompatibility,
+    /// The CRC-64 of the bytes written so far.
+    checksum: u64,
+    /// The currently selected database.
     db: Option<usize>,
-    /// How many keys were written.
+    /// The number of keys written.
     pub keys: u64,
 }
 
 impl RdbWriter {
-    /// Writes the head into `out`, as of a time in milliseconds.
-    pub fn new(reads: Reads, now_ms: u64, out: &mut Vec<u8>) -> Self {
-        let mut writer = Self { reads, sum: 0, db: None, keys: 0 };
-        let version = if reads == Reads::Redis70 { VERSION } else { VERSION_TIMED };
+    /// Creates a writer and appends the header to `out`. `now_ms` is the creation time, in Unix
+    /// milliseconds.
+    pub fn new(compatibility: RdbCompatibility, now_ms: u64, out: &mut Vec<u8>) -> Self {
+        let mut writer = Self { compatibility, checksum: 0, db: None, keys: 0 };
+        let version =
+            if compatibility == RdbCompatibility::Redis70 { VERSION } else { VERSION_FIELD_TTL };
         writer.put(format!("REDIS{version:04}").as_bytes(), out);
         let seconds = (now_ms / 1000).to_string();
         for (name, value) in [("redis-ver", "7.4.0"), ("redis-bits", "64"), ("ctime", &seconds)] {
-            writer.fact(name, value.as_bytes(), out);
+            writer.aux_field(name, value.as_bytes(), out);
         }
         writer
     }
 
-    /// Writes the head and everything in a state apart from its keys.
+    /// Writes the header and all of the state except its keys.
     pub(super) fn for_state(
         state: &Replicated,
-        kind: FileKind,
-        reads: Reads,
+        kind: RdbFileKind,
+        compatibility: RdbCompatibility,
         out: &mut Vec<u8>,
     ) -> Self {
-        let mut file = Self::new(reads, state.last_stamp().wall_ms(), out);
-        file.fact(FENCING_TOKEN, state.revision().to_string().as_bytes(), out);
+        let mut file = Self::new(compatibility, state.last_stamp().wall_ms(), out);
+        file.aux_field(FENCING_TOKEN, state.revision().to_string().as_bytes(), out);
         match kind {
-            FileKind::Save => file.fact(SAVE_MARKER, b"yes", out),
-            FileKind::Backup => file.settings_and_users(state, out),
+            RdbFileKind::Save => file.aux_field(SAVE_MARKER, b"yes", out),
+            RdbFileKind::Backup => file.settings_and_users(state, out),
         }
         state.libraries().for_each(|library| file.library(library, out));
         file
@@ -93,18 +99,18 @@ impl RdbWriter {
 
     fn settings_and_users(&mut self, state: &Replicated, out: &mut Vec<u8>) {
         for (name, value) in state.settings().all() {
-            self.fact("steadfast-setting", format!("{name} {value}").as_bytes(), out);
+            self.aux_field("steadfast-setting", format!("{name} {value}").as_bytes(), out);
         }
-        // As with Redis, `requirepass` alone does not follow the data to another server.
+        // As in Redis, `requirepass` alone is not copied to another server with the data.
         let has_users = !state.users().have_only_requirepass();
         for (name, user) in state.users().iter().filter(|_| has_users) {
-            self.fact("steadfast-user", &acl_line(name, &user.rules()), out);
+            self.aux_field("steadfast-user", &acl_line(name, &user.rules()), out);
         }
     }
 
-    /// Writes bytes as they are.
+    /// Writes raw bytes.
     pub(super) fn put(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
-        self.sum = crc64(self.sum, bytes);
+        self.checksum = crc64(self.checksum, bytes);
         out.extend_from_slice(bytes);
     }
 
@@ -124,25 +130,25 @@ impl RdbWriter {
         self.put(text, out);
     }
 
-    /// Something that is said of the state. Who does not know its name passes over it.
-    pub(crate) fn fact(&mut self, name: &str, value: &[u8], out: &mut Vec<u8>) {
+    /// Writes an auxiliary field. Readers skip fields with unknown names.
+    pub(crate) fn aux_field(&mut self, name: &str, value: &[u8], out: &mut Vec<u8>) {
         self.put(&[opcode::AUX], out);
         self.string(name.as_bytes(), out);
         self.string(value, out);
     }
 
-    /// A library of functions. They stand in front of all keys.
+    /// Writes a function library. Libraries must precede all keys.
     pub(crate) fn library(&mut self, text: &[u8], out: &mut Vec<u8>) {
         self.put(&[opcode::FUNCTION], out);
         self.string(text, out);
     }
 
-    /// Several, as FUNCTION DUMP has them.
+    /// Writes function libraries that are in the format of FUNCTION DUMP.
     pub fn libraries(&mut self, dumped: &[u8], out: &mut Vec<u8>) {
         self.put(dumped, out);
     }
 
-    /// The database of the keys that follow.
+    /// Selects the database for the following keys.
     fn select(&mut self, db: usize, out: &mut Vec<u8>) {
         if self.db != Some(db) {
             self.db = Some(db);
@@ -151,13 +157,14 @@ impl RdbWriter {
         }
     }
 
-    /// A key with its whole value or the first part of it. False if it would need `Reads::Redis74`, and nothing was written.
-    pub fn key(&mut self, key: &Dumped, out: &mut Vec<u8>) -> bool {
+    /// Writes a key with its whole value or the first part of it. Returns false and writes nothing
+    /// if the value needs `RdbCompatibility::Redis74`.
+    pub fn key(&mut self, key: &DumpedKey, out: &mut Vec<u8>) -> bool {
         let footer_bytes = if matches!(key.part, DumpedPart::Whole) { FOOTER_BYTES } else { 0 };
         let value = key.payload.len().checked_sub(footer_bytes);
         let value = value.and_then(|end| key.payload.get(..end)?.split_first());
         let Some((&kind, value)) = value else { return true };
-        if kind == HASH_TIMED && self.reads == Reads::Redis70 {
+        if kind == HASH_WITH_FIELD_TTL && self.compatibility == RdbCompatibility::Redis70 {
             return false;
         }
         self.select(key.db, out);
@@ -172,29 +179,31 @@ impl RdbWriter {
         true
     }
 
-    /// Writes the end.
+    /// Writes the end marker and the checksum.
     pub fn end(&mut self, out: &mut Vec<u8>) {
         self.put(&[opcode::END], out);
-        out.extend_from_slice(&self.sum.to_le_bytes());
+        out.extend_from_slice(&self.checksum.to_le_bytes());
     }
 }
 
-/// Writes a whole state and returns the number of keys. None if the file turns out to need `Reads::Redis74`, and has to be started again.
+/// Writes the whole state and returns the number of keys. Returns `None` if a value turns out to
+/// need `RdbCompatibility::Redis74`, in which case the caller must write the file again.
 ///
 /// # Errors
-/// The system's.
+/// Writing to `out` fails.
 pub fn write_state(
     machine: &StateMachine,
-    reads: Reads,
+    compatibility: RdbCompatibility,
     mut out: impl Write,
 ) -> io::Result<Option<u64>> {
     let mut bytes = Vec::new();
-    let mut file = RdbWriter::for_state(machine.state(), FileKind::Backup, reads, &mut bytes);
+    let mut file =
+        RdbWriter::for_state(machine.state(), RdbFileKind::Backup, compatibility, &mut bytes);
     for db in machine.databases_in_use() {
         let mut cursor = b"0".to_vec();
         loop {
-            let found = read(machine, db, &[b"SCAN", &cursor, b"COUNT", KEYS_AT_ONCE]);
-            let Reply::Array(parts) = found else { break };
+            let reply = read(machine, db, &[b"SCAN", &cursor, b"COUNT", SCAN_COUNT]);
+            let Reply::Array(parts) = reply else { break };
             let [Reply::Bulk(next), Reply::Array(keys)] = &parts[..] else { break };
             for key in keys {
                 let Reply::Bulk(key) = key else { continue };
@@ -205,7 +214,7 @@ pub fn write_state(
                 };
                 let (key, payload) = (key.to_vec(), payload.into_owned());
                 if !file.key(
-                    &Dumped { db, key, expires_at, payload, part: DumpedPart::Whole },
+                    &DumpedKey { db, key, expires_at, payload, part: DumpedPart::Whole },
                     &mut bytes,
                 ) {
                     return Ok(None);
@@ -225,7 +234,8 @@ pub fn write_state(
     Ok(Some(file.keys))
 }
 
-/// The state as its last entry left it. What is due by then is gone.
+/// Runs a read command at the log time of the last entry. Keys that had expired by then are not
+/// visible.
 fn read<'m>(machine: &'m StateMachine, db: usize, argv: &[&[u8]]) -> Reply<'m> {
     match machine.read(db, argv, machine.last_stamp().time, 0) {
         ReadOutcome::Reply(reply) => reply,

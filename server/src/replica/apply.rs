@@ -1,24 +1,25 @@
-//! Applies committed entries, and delivers their effects to this node's clients: replies, messages, invalidations and statistics.
-//! The time between two calls of the sink is the duration of the command that ran between them.
+//! Applies committed entries and delivers their effects to this node's clients: replies, messages,
+//! invalidations and statistics. A command's duration is measured as the time between two
+//! consecutive calls to the sink.
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::acl::{Changed, Denial};
+use steadfast_core::acl::{Denial, UserChange};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Request;
-use steadfast_core::machine::{Outcome, Ran, Sink, StateMachine};
+use steadfast_core::machine::{ExecutedCommand, Outcome, Sink, StateMachine};
 use steadfast_core::spec::CommandSpec;
-use steadfast_core::state::local::tracking::Touched;
+use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_core::state::pubsub::Subscriber;
-use steadfast_core::txn::{Handler, Surroundings};
-use steadfast_replication::api::Intake;
-use steadfast_replication::types::{Checkpoint, Committed, is_checkpoint};
+use steadfast_core::txn::{Handler, Sandbox};
+use steadfast_replication::api::DriverRequest;
+use steadfast_replication::types::{Checkpoint, CommittedEntry, is_checkpoint};
 
-use super::blocked::{Blocked, UNBLOCK_TICKET, is_cleanup};
+use super::blocked::{BlockedRequests, UNBLOCK_TICKET, is_cleanup};
 use super::{Origin, Proposals, Replica};
 use crate::client::session::Session;
 use crate::client::{Client, Clients, ExecPlan, ReplyTo};
@@ -27,22 +28,23 @@ use crate::env::Env;
 use crate::errors;
 use crate::lifecycle::FatalError;
 use crate::ports::Observer;
-use crate::stats::{Activity, Counter, Counters, EXEC, Finished, Running};
-use crate::tracking::{InvalidationContext, Own, Tracking};
+use crate::stats::{Activity, Counter, Counters, EXEC, FinishedCommand, RunningCommand};
+use crate::tracking::{DeferredTracking, InvalidationContext, Tracking};
 
-/// What applied entries have done to users, and so to their connections.
+/// Changes to ACL users, made by applied entries, that may affect connections.
 #[derive(Debug, Default)]
 pub(crate) struct UserEvents {
     /// Changed users, each with the log time of the change.
-    pub(crate) changed: Vec<(Changed, UnixMillis)>,
-    /// Users that `CLIENT KILL USER` named at another node.
+    pub(crate) changed: Vec<(UserChange, UnixMillis)>,
+    /// Users named by `CLIENT KILL USER` on another node.
     pub(crate) disconnected: Vec<Vec<u8>>,
     /// Whether any node ran `ACL LOAD`.
     pub(crate) is_file_loaded: bool,
 }
 
 impl UserEvents {
-    /// The changes that an installed snapshot brings. It does not say when they happened, so each gets the earliest possible time.
+    /// Returns the user changes caused by installing a snapshot. The times of the changes are
+    /// unknown, so each is assigned the earliest possible time.
     pub(crate) fn between(before: &StateMachine, now: &StateMachine) -> Self {
         let changed = now.users().changes_since(before.users()).into_iter();
         let changed = changed.map(|changed| (changed, before.last_stamp().time)).collect();
@@ -60,7 +62,8 @@ pub(crate) struct AppliedTransaction {
     pub(crate) index: u64,
 }
 
-/// The parts of the frontend that applying entries uses. The others stay available to serve clients during a long script.
+/// The parts of the frontend that are needed to apply entries. The other parts stay available, so
+/// that clients can be served during a long-running script.
 pub(crate) struct ApplyContext<'a> {
     pub(crate) env: &'a Env,
     pub(crate) clients: &'a Clients,
@@ -70,15 +73,15 @@ pub(crate) struct ApplyContext<'a> {
 }
 
 impl Replica {
-    /// Applies committed entries. Returns the denials for the ACL log, and what the entries did to users.
+    /// Applies committed entries. Returns the denials for the ACL log and the changes to users.
     ///
     /// # Errors
-    /// An entry cannot be applied, so the node must stop.
+    /// Fails if an entry cannot be applied. The node must then stop.
     pub(crate) fn apply(
         &mut self,
         cx: ApplyContext<'_>,
-        surroundings: &mut dyn Surroundings,
-        entries: &[Committed],
+        sandbox: &mut dyn Sandbox,
+        entries: &[CommittedEntry],
     ) -> Result<(Vec<Denial>, UserEvents), FatalError> {
         let (budget, now, work) =
             (cx.clients.budget(), cx.env.now(), self.machine.work_instructions());
@@ -93,36 +96,36 @@ impl Replica {
             cx,
             last_client: None,
             now,
-            began: now,
-            first: None,
+            started: now,
+            first_batch_at: None,
             is_transaction: false,
             index: 0,
             denials: Vec::new(),
             users: UserEvents::default(),
-            own: Own::default(),
+            tracking_effects: DeferredTracking::default(),
         };
         let mut checkpoints = Vec::new();
-        for &Committed { index, term, ref payload, .. } in entries {
+        for &CommittedEntry { index, term, ref payload, .. } in entries {
             self.observer.applying(index);
-            (sink.index, sink.first) = (index, None);
-            let (began, expired) = (sink.now, self.machine.expired());
+            (sink.index, sink.first_batch_at) = (index, None);
+            let (started, expired) = (sink.now, self.machine.expired());
             #[cfg(feature = "canaries")]
             expire_by_local_clock(&mut self.machine, sink.cx.env);
             let before = self.machine.last_stamp().time;
             let applied = self.machine.apply(
                 index,
                 &self.observer.payload_to_apply(index, payload),
-                surroundings,
+                sandbox,
                 &mut sink,
             );
             applied.map_err(|source| FatalError::Apply { index, source })?;
             assert_eq!(
                 self.machine.applied_index(),
                 index,
-                "the state is at the entry that it has applied"
+                "applying an entry advances the applied index to it"
             );
             if self.machine.expired() != expired {
-                sink.note_expiry(began);
+                sink.record_expiry_latency(started);
             }
             budget.set_queue_bytes(sink.proposals.memory_bytes());
             budget.grow_data(self.machine.stored_bytes());
@@ -131,19 +134,21 @@ impl Replica {
                 checkpoints.push(Checkpoint { index, digest: self.machine.digest() });
             }
         }
-        checkpoints.into_iter().for_each(|own| self.raft.send(Intake::Checkpoint(own)));
+        checkpoints
+            .into_iter()
+            .for_each(|checkpoint| self.raft.send(DriverRequest::Checkpoint(checkpoint)));
         let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
-        self.snapshots.note_applied(bytes, self.machine.work_instructions().wrapping_sub(work));
+        self.snapshots.record_applied(bytes, self.machine.work_instructions().wrapping_sub(work));
         Ok((sink.denials, sink.users))
     }
 
     /// Gives the state machine the node-local settings that it needs to apply entries.
     fn prepare_machine(&mut self, cx: &ApplyContext<'_>) {
-        self.machine.hear_scripts(cx.activity.has_monitors());
-        self.machine.hear_touched(cx.tracking.is_on());
+        self.machine.set_script_monitoring(cx.activity.has_monitors());
+        self.machine.set_key_tracking(cx.tracking.is_on());
         self.machine.limit_memory(cx.env.config().apply_bytes_max());
         self.machine.limit_reads(cx.clients.budget().logged_read_bytes());
-        self.machine.lend_memory(cx.clients.budget().borrowed());
+        self.machine.set_client_memory(cx.clients.budget().borrowed());
     }
 
     /// Takes the applied transactions whose node-local commands have yet to run.
@@ -155,82 +160,91 @@ impl Replica {
 /// An injected bug: keys expire by this node's wall clock.
 #[cfg(feature = "canaries")]
 fn expire_by_local_clock(machine: &mut StateMachine, env: &Env) {
-    use steadfast_core::base::canary::{Canary, is_planted};
-    if is_planted(Canary::LocalClockExpiry) {
+    use steadfast_core::base::canary::{Canary, is_injected};
+    if is_injected(Canary::LocalClockExpiry) {
         machine.expire_by_local_clock(UnixMillis(env.wall_ms()));
     }
 }
 
-/// What a client is told of what became of its request.
-fn reply_of(outcome: Outcome<'_>) -> Reply<'_> {
+/// Converts the outcome of a request into its reply.
+fn outcome_to_reply(outcome: Outcome<'_>) -> Reply<'_> {
     match outcome {
         Outcome::Reply(reply) => reply,
-        Outcome::TooLate => Reply::Error(errors::too_late()),
-        Outcome::GivenUp => Reply::Error(errors::given_up()),
+        Outcome::TooLate => Reply::Error(errors::deadline_passed()),
+        Outcome::SessionExpired => Reply::Error(errors::session_expired()),
     }
 }
 
 /// Receives the effects of applied entries for this node's clients.
 struct ClientSink<'a, 'c> {
     proposals: &'a mut Proposals<ReplyTo>,
-    blocked: &'a mut Blocked,
+    blocked: &'a mut BlockedRequests,
     transactions: &'a mut Vec<AppliedTransaction>,
     origin: Origin,
     observer: &'a dyn Observer,
     limits: OutputLimits,
     cx: ApplyContext<'c>,
-    /// The client of the last command. The commands of a pipeline follow each other, so this saves a lookup.
+    /// The client of the last command. Pipelined commands are consecutive, so this saves a lookup.
     last_client: Option<&'c Rc<Client>>,
     /// When the clock was last read.
     now: Duration,
-    /// When the running request began.
-    began: Duration,
-    /// When this node's first batch in the entry began, if there is one.
-    first: Option<Duration>,
-    /// Whether the next reply is that of a transaction.
+    /// When the running request started.
+    started: Duration,
+    /// When this node's first batch in the current entry started to run, if the entry contains such
+    /// a batch.
+    first_batch_at: Option<Duration>,
+    /// Set if the next reply belongs to a transaction.
     is_transaction: bool,
     /// The index of the entry that is being applied.
     index: u64,
     denials: Vec<Denial>,
     users: UserEvents,
-    /// The invalidations that the client of the running request gets after its reply.
-    own: Own,
+    /// Tracking work for the running request's client, deferred until after its reply.
+    tracking_effects: DeferredTracking,
 }
 
 impl ClientSink<'_, '_> {
-    /// Records the time that expiring keys took in an entry. They expire before its first command.
-    fn note_expiry(&mut self, began: Duration) {
-        let ended = self.first.unwrap_or_else(|| self.cx.env.now());
-        self.cx.activity.note_event("expire-cycle", ended.saturating_sub(began), ended);
+    /// Records the time spent expiring keys in an entry. Keys expire before the entry's first
+    /// command.
+    fn record_expiry_latency(&mut self, started: Duration) {
+        let finished_at = self.first_batch_at.unwrap_or_else(|| self.cx.env.now());
+        self.cx.activity.record_event(
+            "expire-cycle",
+            finished_at.saturating_sub(started),
+            finished_at,
+        );
     }
 
-    /// Sends a request's invalidations to its own client, and records the keys that it has read if `reader` caches them.
-    fn tell_own(&mut self, reader: Option<u64>) {
-        if self.own.is_empty() {
+    /// Sends a request's invalidations to its own client. If `reader` is set, also records the keys
+    /// that the request read.
+    fn finish_tracking(&mut self, reader: Option<u64>) {
+        if self.tracking_effects.is_empty() {
             return;
         }
-        let own = std::mem::take(&mut self.own);
-        for (letter, _) in
-            own.letters.into_iter().filter(|(_, of_read)| !of_read || reader.is_some())
+        let tracking_effects = std::mem::take(&mut self.tracking_effects);
+        for (invalidation, _) in tracking_effects
+            .invalidations
+            .into_iter()
+            .filter(|(_, is_for_read)| !is_for_read || reader.is_some())
         {
-            letter.send(self.limits.pubsub, self.now);
+            invalidation.send(self.limits.pubsub, self.now);
         }
         if let Some(reader) = reader {
-            self.cx.tracking.record_applied(reader, &own.read);
+            self.cx.tracking.record_applied(reader, &tracking_effects.read_keys);
         }
     }
 
-    /// Sends the reply to a request. Returns the ID of its client if that caches what the request has read.
-    fn answer(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) -> Option<u64> {
+    /// Sends the reply to a request. Returns the client's ID if the request's reads are tracked.
+    fn send_reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) -> Option<u64> {
         let is_transaction = std::mem::take(&mut self.is_transaction);
-        let began = std::mem::replace(&mut self.began, self.now);
-        let to = self.proposals.settle(sequence, position)?;
+        let started = std::mem::replace(&mut self.started, self.now);
+        let to = self.proposals.take_owner(sequence, position)?;
         let (client, ticket) = (&to.client, to.ticket);
-        let reader = client.replies.borrow_mut().keeps_reads(ticket).then_some(client.id);
+        let reader = client.replies.borrow_mut().take_tracked(ticket).then_some(client.id);
         if client.block_state.blocking_ticket() == Some(ticket) || ticket == UNBLOCK_TICKET {
             client.block_state.unblock_from_keys();
         }
-        let mut reply = reply_of(outcome);
+        let mut reply = outcome_to_reply(outcome);
         if let Reply::Array(applied) = &mut reply {
             let plan = client.replies.borrow_mut().take_plan(ticket);
             if let Some(plan) = plan {
@@ -240,52 +254,57 @@ impl ClientSink<'_, '_> {
             }
         }
         if is_transaction && !is_cleanup(ticket) {
-            let took = self.now.saturating_sub(began);
+            let elapsed = self.now.saturating_sub(started);
             let Session { db, exec_name, .. } = *client.session.borrow();
-            let finished =
-                Finished { command: EXEC, argv: &[&exec_name], db, took, has_failed: false };
+            let finished = FinishedCommand {
+                command: EXEC,
+                argv: &[&exec_name],
+                db,
+                took: elapsed,
+                has_failed: false,
+            };
             self.cx.activity.finish(client, &finished, self.now, self.limits);
         }
-        client.note_write(self.index);
+        client.record_write(self.index);
         to.send(self.cx.clients, &reply);
         reader
     }
 }
 
 impl Sink for ClientSink<'_, '_> {
-    fn wants(&self, node: u64, incarnation: u64) -> bool {
+    fn is_local_gateway(&self, node: u64, incarnation: u64) -> bool {
         node == self.origin.node && incarnation == self.origin.incarnation
     }
 
-    fn begins(&mut self) {
+    fn batch_started(&mut self) {
         self.now = self.cx.env.now();
-        self.began = self.now;
-        self.first.get_or_insert(self.now);
+        self.started = self.now;
+        self.first_batch_at.get_or_insert(self.now);
     }
 
-    fn running(&mut self, request: Option<&Request<'_>>) {
+    fn set_current_request(&mut self, request: Option<&Request<'_>>) {
         self.observer.running(request);
     }
 
-    fn ran(&mut self, ran: &Ran<'_>) {
-        let began = std::mem::replace(&mut self.now, self.cx.env.now());
-        if let Some(error) = ran.error {
-            self.cx.activity.commands.note_error(error);
+    fn command_executed(&mut self, executed: &ExecutedCommand<'_>) {
+        let started = std::mem::replace(&mut self.now, self.cx.env.now());
+        if let Some(error) = executed.error {
+            self.cx.activity.commands.record_error(error);
         }
-        let same = self.last_client.filter(|client| client.id == ran.client);
-        self.last_client = same.or_else(|| self.cx.clients.get(ran.client));
+        let same = self.last_client.filter(|client| client.id == executed.client);
+        self.last_client = same.or_else(|| self.cx.clients.get(executed.client));
         let Some(client) = self.last_client else { return };
-        let command = Running { name: ran.spec.name, flags: ran.spec.flags };
-        let (argv, db, has_failed) = (ran.argv, ran.db, ran.error.is_some());
-        let took = self.now.saturating_sub(began);
-        let finished = Finished { command, argv, db, took, has_failed };
+        let command = RunningCommand { name: executed.spec.name, flags: executed.spec.flags };
+        let (argv, db, has_failed) = (executed.argv, executed.db, executed.error.is_some());
+        let elapsed = self.now.saturating_sub(started);
+        let finished = FinishedCommand { command, argv, db, took: elapsed, has_failed };
         self.cx.activity.finish(client, &finished, self.now, self.limits);
-        if !ran.script.is_empty() {
-            self.cx.activity.report_script(ran.script, self.now, self.limits);
+        if !executed.script.is_empty() {
+            self.cx.activity.report_script(executed.script, self.now, self.limits);
         }
     }
 
-    fn committed(&mut self) {
+    fn transaction_finished(&mut self) {
         self.is_transaction = true;
     }
 
@@ -295,40 +314,41 @@ impl Sink for ClientSink<'_, '_> {
     }
 
     fn rolled_back(&mut self, error: &ReplyError) {
-        self.cx.activity.commands.note_error(error);
+        self.cx.activity.commands.record_error(error);
     }
 
     fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
-        let reader = self.answer(sequence, position, outcome);
-        self.tell_own(reader);
+        let reader = self.send_reply(sequence, position, outcome);
+        self.finish_tracking(reader);
     }
 
     fn blocked(&mut self, sequence: u64, position: u32) {
         let mut reader = None;
-        if let Some(to) = self.proposals.settle(sequence, position) {
-            reader = to.client.replies.borrow().will_keep_reads(to.ticket).then_some(to.client.id);
+        if let Some(to) = self.proposals.take_owner(sequence, position) {
+            reader = to.client.replies.borrow().is_tracked(to.ticket).then_some(to.client.id);
             self.blocked.insert((sequence, position), to);
         }
-        self.tell_own(reader); // it may end without an answer, and "nothing" is one that can grow old
+        // the command may time out, and the client may cache that empty result
+        self.finish_tracking(reader);
     }
 
-    fn failed(&mut self, spec: &'static CommandSpec<Handler>, error: &ReplyError) {
-        self.cx.activity.commands.fail(spec.name, error);
+    fn blocked_command_failed(&mut self, spec: &'static CommandSpec<Handler>, error: &ReplyError) {
+        self.cx.activity.commands.count_late_failure(spec.name, error);
     }
 
     fn served(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
         let mut reader = None;
         if let Some(to) = self.blocked.remove((sequence, position)) {
-            reader = to.client.replies.borrow_mut().keeps_reads(to.ticket).then_some(to.client.id);
-            to.client.note_write(self.index);
-            to.send(self.cx.clients, &reply_of(outcome));
+            reader = to.client.replies.borrow_mut().take_tracked(to.ticket).then_some(to.client.id);
+            to.client.record_write(self.index);
+            to.send(self.cx.clients, &outcome_to_reply(outcome));
         }
-        self.tell_own(reader);
+        self.finish_tracking(reader);
     }
 
-    fn cut_off(&mut self, subscriber: Subscriber) {
+    fn messages_lost(&mut self, subscriber: Subscriber) {
         if let Some(client) = self.cx.clients.get(subscriber.client) {
-            client.replies.borrow_mut().miss_messages();
+            client.replies.borrow_mut().mute_and_close();
         }
     }
 
@@ -339,16 +359,16 @@ impl Sink for ClientSink<'_, '_> {
         }
     }
 
-    fn touched(&mut self, by: Option<u64>, touched: &Touched, state: &StateMachine) {
+    fn keys_touched(&mut self, by: Option<u64>, touched: &TrackedKeys, state: &StateMachine) {
         let cx = InvalidationContext { env: self.cx.env, clients: self.cx.clients, state };
-        self.own = self.cx.tracking.hear(by, touched, &cx);
+        self.tracking_effects = self.cx.tracking.invalidate_keys(by, touched, &cx);
     }
 
     fn denied(&mut self, denial: &Denial) {
         self.denials.push(denial.clone());
     }
 
-    fn user_changed(&mut self, changed: &Changed, time: UnixMillis) {
+    fn user_changed(&mut self, changed: &UserChange, time: UnixMillis) {
         self.users.changed.push((changed.clone(), time));
     }
 
@@ -360,8 +380,8 @@ impl Sink for ClientSink<'_, '_> {
         self.users.is_file_loaded = true;
     }
 
-    fn passed(&mut self, sequence: u64) {
-        self.proposals.passed(sequence, |to| {
+    fn proposal_applied(&mut self, sequence: u64) {
+        self.proposals.mark_applied(sequence, |to| {
             coverage::reached(Mark::ReplyLost);
             self.cx.counters.add(Counter::UnknownOutcomes, 1);
             to.send(self.cx.clients, &Reply::Error(errors::reply_lost()));

@@ -1,68 +1,72 @@
-//! This node's clients that are blocked or subscribed in the replicated state.
+//! Tracks this node's clients that are blocked or subscribed in the replicated state.
 //!
-//! A blocked command and its deadline are part of the state, and the write that feeds its key serves it there, on every node. This module
-//! remembers who gets that reply. When a connection ends, it proposes requests that end the blocked command and the subscriptions, and
-//! repeats them until they are applied.
+//! A blocked command and its deadline are part of the replicated state, so a write to its key
+//! unblocks it on every node. This module maps each blocked command to the client that gets the
+//! reply. When a connection closes, the module proposes requests that cancel its blocked command
+//! and subscriptions, and retries them until they are applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::{self, Unblock};
+use steadfast_core::entry::{self, UnblockMode};
 use steadfast_core::machine::StateMachine;
 
 use super::Replica;
 use crate::client::block_state::RequestId;
-use crate::client::{Client, Clients, ExecPlan, Planned, ReplyTo, Slot};
+use crate::client::{Client, Clients, ExecPlan, PlannedCall, ReplySlot, ReplyTo};
 use crate::env::Env;
 use crate::errors;
 use crate::frontend::Frontend;
 use crate::resp::Protocol;
 
-/// The tickets of the requests that end the blocked command and the subscriptions of a closed connection. They have no reply slot.
+/// The tickets of the cleanup requests that cancel a closed connection's blocked command and
+/// subscriptions. These requests have no reply slot.
 pub(super) const UNBLOCK_TICKET: u64 = u64::MAX - 1;
 const UNSUBSCRIBE_TICKET: u64 = u64::MAX;
 /// The commands that end all subscriptions of a client.
 const UNSUBSCRIBE_ALL: [&[u8]; 3] = [b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"];
 
-/// Whether a ticket belongs to a request that cleans up after a closed connection.
+/// Returns true if the ticket belongs to a cleanup request for a closed connection.
 pub(super) const fn is_cleanup(ticket: u64) -> bool {
     ticket >= UNBLOCK_TICKET
 }
 
 /// The requests of this node that are blocked on keys.
-pub(super) struct Blocked {
+pub(super) struct BlockedRequests {
     requests: BTreeMap<RequestId, ReplyTo>,
-    /// When the state was last known to follow the log, and its applied index then.
-    followed: (Duration, u64),
+    /// When this node was last known to be following the log, and its applied index at that time.
+    last_progress: (Duration, u64),
 }
 
-impl Blocked {
+impl BlockedRequests {
     pub(super) const fn new(now: Duration) -> Self {
-        Self { requests: BTreeMap::new(), followed: (now, 0) }
+        Self { requests: BTreeMap::new(), last_progress: (now, 0) }
     }
 
-    /// Records that the state machine has blocked a request. If its connection is gone, the request that unblocks it is on its way.
+    /// Records that the state machine has blocked a request. If the connection has closed, a
+    /// request to unblock it is already in flight.
     pub(super) fn insert(&mut self, request: RequestId, to: ReplyTo) {
-        if to.client.is_gone() {
+        if to.client.is_closed() {
             return;
         }
         to.client.block_state.block_on_keys(to.ticket, request);
-        to.client.replies.borrow_mut().wake(); // the connection may have seen its end before this was known
+        to.client.replies.borrow_mut().wake(); // the connection may already have seen EOF
         self.requests.insert(request, to);
     }
 
-    /// Records that a request is no longer blocked, and returns who gets its reply.
+    /// Removes a request that is no longer blocked, and returns the destination of its reply.
     pub(super) fn remove(&mut self, request: RequestId) -> Option<ReplyTo> {
         self.requests.remove(&request).inspect(|to| to.client.block_state.unblock_from_keys())
     }
 
-    /// Closes the connections of blocked clients, which get `error` first, of subscribers, and of clients that cache what they read.
+    /// Disconnects blocked clients, subscribers and tracking clients. Blocked clients receive
+    /// `error` first.
     pub(super) fn disconnect_all(&self, clients: &Clients, error: &ReplyError) {
         let reply = Reply::Error(error.clone());
         for to in self.requests.values() {
@@ -71,35 +75,38 @@ impl Blocked {
         }
         for client in clients.iter() {
             if client.is_replicated_subscriber() || client.session.borrow().tracking.is_some() {
-                client.replies.borrow_mut().miss_messages();
+                client.replies.borrow_mut().mute_and_close();
             }
         }
     }
 }
 
 impl Replica {
-    /// The number of this node's clients that are blocked on keys.
+    /// Returns the number of this node's clients that are blocked on keys.
     pub(crate) fn blocked_count(&self) -> usize {
         self.blocked.requests.len()
     }
 
-    /// Runs RESET for a client that may have subscriptions: they end in the log, and then this node runs the rest.
+    /// Runs RESET for a client that may have subscriptions. The unsubscribe commands go through the
+    /// log, and the rest of the reset then runs on this node.
     pub(crate) fn reset_subscriber(
         &mut self,
         front: &mut Frontend,
         client: &Rc<Client>,
         protocol: Protocol,
     ) {
-        let mut calls: Vec<Planned> = UNSUBSCRIBE_ALL.iter().map(|_| Planned::Logged).collect();
-        calls.push(Planned::Here(vec![b"RESET".to_vec()]));
-        let exec = Some(Box::new(ExecPlan { calls, answers_last: true }));
-        self.propose(front, client, Slot::Pending { protocol, exec }, |batch, latest| {
+        let mut calls: Vec<PlannedCall> =
+            UNSUBSCRIBE_ALL.iter().map(|_| PlannedCall::Logged).collect();
+        calls.push(PlannedCall::Local(vec![b"RESET".to_vec()]));
+        let exec = Some(Box::new(ExecPlan { calls, only_last_reply: true }));
+        self.propose(front, client, ReplySlot::Pending { protocol, exec }, |batch, latest| {
             push_unsubscribe(batch, client.id, latest);
         });
-        client.replies.borrow_mut().stall(); // later commands must find the connection reset
+        client.replies.borrow_mut().stall(); // later commands must run after the reset
     }
 
-    /// Ends the blocked command and the subscriptions of a client, because its connection has ended or the node shuts down.
+    /// Cancels a client's blocked command and subscriptions, because its connection has closed or
+    /// the node is shutting down.
     pub(crate) fn clean_up_client(&mut self, env: &Env, client: &Rc<Client>) {
         if client.block_state.blocking_ticket().is_some() {
             self.propose_cleanup(env, ReplyTo::new(client, UNBLOCK_TICKET));
@@ -109,19 +116,20 @@ impl Replica {
         }
     }
 
-    /// Queues the cleanup request that the ticket of `to` stands for. A client that is still connected may be served before it applies.
+    /// Queues the cleanup request identified by the ticket of `to`. If the client is still
+    /// connected, its blocked command may yet be served before the cleanup is applied.
     pub(super) fn propose_cleanup(&mut self, env: &Env, to: ReplyTo) {
-        assert!(is_cleanup(to.ticket), "the ticket names the request");
+        assert!(is_cleanup(to.ticket), "expected a cleanup ticket");
         let (id, unblocks) = (to.client.id, to.ticket == UNBLOCK_TICKET);
         if unblocks
-            && to.client.is_gone()
+            && to.client.is_closed()
             && let Some(request) = to.client.block_state.blocked_request()
         {
             self.blocked.requests.remove(&request);
         }
         self.proposals.push(env.deadline(), to, |open| {
             if unblocks {
-                entry::push_unblock(open, id, UnixMillis(u64::MAX), id, Unblock::Gone);
+                entry::push_unblock(open, id, UnixMillis(u64::MAX), id, UnblockMode::Disconnected);
             } else {
                 push_unsubscribe(open, id, UnixMillis(u64::MAX));
             }
@@ -129,7 +137,8 @@ impl Replica {
         env.request_flush();
     }
 
-    /// Cleans up after all clients at the start of a shutdown, if there is a leader. Subscribers get no further messages.
+    /// Cleans up after all clients at the start of a shutdown, if there is a leader. Subscribers
+    /// get no further messages.
     pub(crate) fn clean_up_all_clients(&mut self, front: &Frontend) {
         for client in front.clients.iter() {
             if client.is_subscriber() {
@@ -141,50 +150,55 @@ impl Replica {
         }
     }
 
-    /// Disconnects blocked clients, subscribers and caching clients if this node has not followed the log for a whole session. The other
-    /// nodes have dropped its blocked commands and subscriptions, or soon will.
+    /// Disconnects blocked clients, subscribers and tracking clients if this node has been unable
+    /// to follow the log for longer than the session timeout. By then the other nodes have dropped
+    /// this node's blocked commands and subscriptions, or soon will.
     pub(crate) fn check_session(&mut self, front: &Frontend, now: Duration) {
         let applied = self.machine.applied_index();
-        let is_led = self.status().leader_id() != 0;
-        let follows = applied >= self.status().commit_index() || applied != self.blocked.followed.1;
-        // During a restore this node answers its leader, so its session does not expire.
-        if self.is_restoring() || is_led && follows {
-            self.blocked.followed = (now, applied);
+        let has_leader = self.status().leader_id() != 0;
+        let is_following =
+            applied >= self.status().commit_index() || applied != self.blocked.last_progress.1;
+        // During a restore this node still responds to the leader, so its session does not expire.
+        if self.is_restoring() || has_leader && is_following {
+            self.blocked.last_progress = (now, applied);
         }
-        if now <= self.blocked.followed.0 + front.env.config().session_time() {
+        if now <= self.blocked.last_progress.0 + front.env.config().session_timeout() {
             return;
         }
-        self.blocked.followed.0 = now;
+        self.blocked.last_progress.0 = now;
         self.blocked.disconnect_all(&front.clients, &errors::unknown_outcome());
     }
 
-    /// Ends the connections of subscribers who missed messages because a snapshot took the place of the state `before`: at once, since the
-    /// confirmation of an UNSUBSCRIBE that is under way would tell that nothing is missing. Those at the sentinel's port missed nothing.
+    /// Disconnects subscribers that missed messages because a snapshot was installed. `before` is
+    /// the state that the snapshot replaced. The connections are closed immediately, because a
+    /// reply to an in-flight UNSUBSCRIBE would imply that nothing was missed. Subscribers on the
+    /// Sentinel port are not affected.
     pub(super) fn close_subscribers(&self, clients: &Clients, before: &StateMachine) {
-        if is_planted(Canary::SubscribersKept) {
+        if is_injected(Canary::SubscribersKept) {
             return;
         }
         for client in clients.iter().filter(|client| client.is_replicated_subscriber()) {
-            let who = clients.subscriber(client.id);
-            let had = !before.subscriptions_of(who).is_empty();
+            let subscriber = clients.subscriber(client.id);
+            let had_subscriptions = !before.subscriptions_of(subscriber).is_empty();
 
-            if had || !self.machine.subscriptions_of(who).is_empty() {
+            if had_subscriptions || !self.machine.subscriptions_of(subscriber).is_empty() {
                 client.disconnect();
             }
         }
     }
 
-    /// Takes over from an installed snapshot which of this node's requests are blocked. The replies of the others are lost.
+    /// Rebuilds the set of blocked requests from an installed snapshot. The replies of requests
+    /// that are no longer blocked are lost.
     pub(super) fn restore_blocked(&mut self, clients: &Clients) {
-        let still: BTreeSet<RequestId> =
-            self.machine.waiting(self.node_id(), self.incarnation()).into_iter().collect();
-        for &(sequence, position) in &still {
-            if let Some(to) = self.proposals.settle(sequence, position) {
+        let still_blocked: BTreeSet<RequestId> =
+            self.machine.blocked_requests(self.node_id(), self.incarnation()).into_iter().collect();
+        for &(sequence, position) in &still_blocked {
+            if let Some(to) = self.proposals.take_owner(sequence, position) {
                 self.blocked.insert((sequence, position), to);
             }
         }
         let requests = std::mem::take(&mut self.blocked.requests).into_iter();
-        let (kept, lost) = requests.partition(|(request, _)| still.contains(request));
+        let (kept, lost) = requests.partition(|(request, _)| still_blocked.contains(request));
         self.blocked.requests = kept;
         for to in lost.into_values() {
             coverage::reached(Mark::ReplyLost);

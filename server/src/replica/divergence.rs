@@ -1,7 +1,8 @@
-//! What clients get from a node whose state is disputed or has diverged (`replication/src/node/repair.rs`).
+//! Stops serving clients while this node's state is disputed or has diverged
+//! (`replication/src/node/repair.rs`).
 //!
-//! The node goes on applying the log, so it must make sure that nothing from its state reaches a client: it refuses new commands, answers
-//! the pending ones, and closes the connections that receive data without asking.
+//! The node keeps applying the log, but no data from its state may reach a client. It rejects new
+//! commands, fails pending ones, and closes connections that receive push messages.
 
 use std::time::Duration;
 
@@ -14,15 +15,15 @@ use crate::errors;
 use crate::frontend::Frontend;
 
 impl Replica {
-    /// Whether the state agrees with that of the other nodes.
+    /// Returns whether the state agrees with the other nodes.
     pub(crate) const fn health(&self) -> StateHealth {
         self.health
     }
 
-    /// Whether clients may see the state.
+    /// Checks that the state may be served to clients.
     ///
     /// # Errors
-    /// The reply to a command that needs the state.
+    /// Returns the error reply for commands that need the state.
     #[inline]
     pub(crate) const fn check_health(&self) -> Result<(), ReplyError> {
         match self.health {
@@ -32,9 +33,10 @@ impl Replica {
         }
     }
 
-    /// Takes over the health that replication has published, and stops serving if the state is no longer healthy.
+    /// Reads the health published by the Raft driver, and stops serving if the state is no longer
+    /// healthy.
     #[inline]
-    pub(crate) fn follow_state_health(&mut self, front: &mut Frontend) {
+    pub(crate) fn update_health(&mut self, front: &mut Frontend) {
         let health = self.status().state_health();
         if std::mem::replace(&mut self.health, health) == StateHealth::Healthy
             && let Err(error) = self.check_health()
@@ -47,13 +49,14 @@ impl Replica {
     fn stop_serving(&mut self, front: &mut Frontend, error: &ReplyError) {
         let unknown = errors::reply_untrusted(self.health);
         self.expire_writes(front, Duration::MAX, error, &unknown);
-        self.reads.refuse_overdue(front, Duration::MAX, &Reply::Error(error.clone()));
+        self.reads.reject_overdue(front, Duration::MAX, &Reply::Error(error.clone()));
         self.blocked.disconnect_all(&front.clients, &unknown);
-        self.snapshots.cancel_file_copy(); // a state that may be wrong must not replace the RDB file
+        // a possibly corrupt state must not overwrite the RDB file
+        self.snapshots.cancel_file_copy();
         for client in front.clients.iter() {
             // The transaction would be based on values that may be wrong.
             let mut session = client.session.borrow_mut();
-            session.watch_refused |= !session.watched.is_empty();
+            session.watch_failed |= !session.watched.is_empty();
             if client.is_dumping() {
                 client.disconnect();
             }

@@ -1,99 +1,107 @@
-//! Makes room when memory is full: the node that leads chooses what goes (`core/src/state/eviction/mod.rs`) and says so in the log, ahead
-//! of what its own clients write. It counts what they have sent and what is not applied yet, so memory stays below its limit and nobody is
-//! refused; what other nodes' clients write may go a little above it, and then waits too. Also tells the others how much this node can
-//! hold.
+//! Evicts keys when memory is full, and reports this node's memory capacity to the cluster.
+//!
+//! The leader chooses the keys (`core/src/state/eviction/mod.rs`) and logs the eviction ahead of
+//! its own clients' writes. It counts those unapplied writes as used memory, so usage stays below
+//! the limit and no write is rejected. Writes that arrive through other nodes may exceed the limit
+//! slightly. Beyond that margin, they also wait for an eviction.
 
 use std::time::Duration;
 
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::state::eviction::{MAKE_ROOM, REMOVED, Victim, words};
+use steadfast_core::state::eviction::{MAKE_ROOM, REMOVED, Victim, evict_argv};
 use steadfast_replication::types::Role;
 
 use super::Replica;
 use crate::frontend::Frontend;
 use crate::stats::Counter;
 
-/// Keys that are chosen in a turn at the most: some half a millisecond.
+/// Maximum number of keys chosen per event loop iteration. This takes about half a millisecond.
 const VICTIMS_MAX: usize = 256;
-/// Rest after a search that has found nothing that may go: it is long.
-const FRUITLESS_REST: Duration = Duration::from_millis(50);
-/// How often it is logged at the most that writes are refused.
-const REFUSAL_LOGGED_EVERY: Duration = Duration::from_secs(3600);
+/// The backoff after a search that found no evictable key. Unsuccessful searches are slow.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Minimum interval between repetitions of an out-of-memory warning.
+const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Proposes evictions and the memory limit of this node, and logs when memory is full.
+/// Proposes evictions and this node's memory limit, and logs warnings when memory is full.
 #[derive(Debug, Default)]
 pub(crate) struct Evictor {
-    /// The parcel with the last victims. Before it is applied the same ones would be chosen again.
-    last: u64,
-    /// Nothing is looked for before this time.
-    rests_until: Duration,
-    /// The parcel that last told how much this node can hold.
-    room_told: u64,
-    /// The proposal that last evicted keys for a client's large request or reply.
-    for_client: u64,
+    /// The sequence number of the last eviction. No new search starts until it is applied, because
+    /// the search would choose the same keys again.
+    last_eviction_sequence: u64,
+    /// No search for victims starts before this time.
+    retry_at: Duration,
+    /// The sequence number of the last capacity update.
+    capacity_sequence: u64,
+    /// The sequence number of the last eviction for a client's large request or reply.
+    client_eviction_sequence: u64,
     /// No further keys are evicted for a client before this time.
-    client_rests_until: Duration,
-    /// When it was last logged that writes are refused, and how many were then.
-    refusal_logged: Option<(Duration, u64)>,
-    /// When the eviction of lock-like keys was last logged, and how many had been evicted then.
+    client_retry_at: Duration,
+    /// `(time, count)` of the last warning about rejected writes.
+    rejection_logged: Option<(Duration, u64)>,
+    /// `(time, count)` of the last warning about evicted lock-like keys.
     lock_eviction_logged: Option<(Duration, u64)>,
-    /// When it was last logged that only protected keys are left.
+    /// The time of the last warning that only protected keys are left.
     protection_logged: Option<Duration>,
 }
 
 impl Evictor {
-    /// Evicts what is too much, if that is this node's business. Whether clients' requests are to wait until it has come about.
-    pub(crate) fn make_room(&mut self, replica: &mut Replica, front: &Frontend) -> bool {
+    /// On the leader, proposes an eviction if memory use exceeds the limit. Returns true if client
+    /// requests must wait for an eviction to be applied.
+    pub(crate) fn evict_if_needed(&mut self, replica: &mut Replica, front: &Frontend) -> bool {
         let Some(limit) = replica.machine.memory_limit().filter(|_| replica.machine.evicts())
         else {
             return false;
         };
-        // What is imported comes in pieces: a key that went in the middle would come back as a part of itself.
+        // A key is imported in chunks. If it were evicted partway through, the remaining chunks
+        // would recreate it with partial contents.
         if front.lifecycle.is_importing() {
             return false;
         }
-        let to_come = replica.proposals.waiting_bytes() + replica.proposals.bytes_inflight();
-        let used = replica.machine.used_bytes() + to_come as u64;
+        let pending_bytes = replica.proposals.waiting_bytes() + replica.proposals.bytes_inflight();
+        let used = replica.machine.used_bytes() + pending_bytes as u64;
         let Some(excess) = used.checked_sub(limit).filter(|excess| *excess > 0) else {
             return false;
         };
         if replica.check_health().is_err() {
             return false; // the other nodes may have enough memory
         }
-        let is_much = excess > replica.machine.memory_slack() / 2; // the rest is for other nodes' clients
+        // the other half of the slack is for other nodes' clients
+        let is_far_over = excess > replica.machine.memory_slack() / 2;
         if replica.status().role() != Role::Leader {
-            // Clients can write faster than the leader evicts. They wait for it instead of being refused.
-            return is_much && replica.machine.awaits_eviction();
+            // Clients can write faster than the leader evicts. They wait for the eviction instead
+            // of being rejected.
+            return is_far_over && replica.machine.awaits_eviction();
         }
-        let passed = replica.applied_sequence();
-        if self.last > passed {
-            return is_much;
+        let applied_sequence = replica.applied_sequence();
+        if self.last_eviction_sequence > applied_sequence {
+            return is_far_over;
         }
         let now = front.env.now();
-        if now < self.rests_until && !replica.machine.awaits_eviction() {
+        if now < self.retry_at && !replica.machine.awaits_eviction() {
             return false;
         }
         let (clock, seed) = (replica.log_time(&front.env), replica.read_seed());
         let victims = replica.machine.choose_victims(excess, VICTIMS_MAX, clock, seed);
         if victims.is_empty() {
             coverage::reached(Mark::NothingToEvict);
-            self.rests_until = now + FRUITLESS_REST;
-            if replica.machine.used_bytes() > limit && !replica.machine.is_exhausted() {
-                self.last = replica.propose_internal(&front.env, 0, &words(&[]));
+            self.retry_at = now + RETRY_DELAY;
+            if replica.machine.used_bytes() > limit && !replica.machine.is_eviction_exhausted() {
+                self.last_eviction_sequence =
+                    replica.propose_internal(&front.env, 0, &evict_argv(&[]));
             }
             return false;
         }
         coverage::reached(Mark::Evicted);
         self.evict(replica, front, victims);
-        is_much
+        is_far_over
     }
 
-    /// Evicts about `bytes`, because a client's request or reply does not fit beside the data. Does nothing while an earlier such eviction
-    /// is in flight, or while deleted values are still being freed.
+    /// Evicts about `bytes` so that a client's large request or reply fits. Does nothing while an
+    /// earlier such eviction is in flight, or while deleted values are still being freed.
     pub(crate) fn evict_for_client(&mut self, replica: &mut Replica, front: &Frontend, bytes: u64) {
-        let passed = replica.applied_sequence();
-        let is_settled = self.for_client <= passed
+        let applied_sequence = replica.applied_sequence();
+        let is_idle = self.client_eviction_sequence <= applied_sequence
             && replica.machine.unfreed() == 0
             && replica.machine.frozen_bytes() == 0;
         let may_write = front.lifecycle.has_started()
@@ -101,13 +109,13 @@ impl Evictor {
             && !front.lifecycle.is_importing()
             && replica.check_health().is_ok();
         let now = front.env.now();
-        if is_settled
+        if is_idle
             && may_write
             && replica.machine.evictable_bytes() > 0
-            && now >= self.client_rests_until
+            && now >= self.client_retry_at
         {
-            self.client_rests_until = now + FRUITLESS_REST; // all keys may be protected
-            self.for_client = replica.propose_internal(
+            self.client_retry_at = now + RETRY_DELAY; // all keys may be protected
+            self.client_eviction_sequence = replica.propose_internal(
                 &front.env,
                 0,
                 &[MAKE_ROOM.to_vec(), bytes.to_string().into_bytes()],
@@ -116,62 +124,72 @@ impl Evictor {
     }
 
     fn evict(&mut self, replica: &mut Replica, front: &Frontend, mut victims: Vec<Victim>) {
-        victims.sort_by_key(|victim| victim.db); // a call is of one database
-        for of_one in victims.chunk_by(|one, other| one.db == other.db) {
-            let db = of_one[0].db;
-            self.last = replica.propose_internal(&front.env, db, &words(of_one));
+        victims.sort_by_key(|victim| victim.db); // each request addresses one database
+        for same_db in victims.chunk_by(|one, other| one.db == other.db) {
+            let db = same_db[0].db;
+            self.last_eviction_sequence =
+                replica.propose_internal(&front.env, db, &evict_argv(same_db));
         }
     }
 
-    /// Reports this follower's reads to the leader, which chooses the keys to evict. Reports begin when data reach 3/4 of their limit.
+    /// Reports this follower's reads to the leader, which needs them to choose the keys to evict.
+    /// Reporting starts when memory use reaches 3/4 of the limit.
     pub(crate) fn report_reads(replica: &mut Replica, front: &Frontend) {
-        let leads = replica.status().role() == Role::Leader;
-        // On a full disk what room is left is for deletes.
-        let may_tell = front.lifecycle.has_started()
-            && !leads
+        let is_leader = replica.status().role() == Role::Leader;
+        // On a full disk, the remaining space is reserved for deletes.
+        let may_report = front.lifecycle.has_started()
+            && !is_leader
             && !front.lifecycle.is_closing()
             && !replica.status().disk_full();
         let is_nearly_full = |limit: u64| replica.machine.used_bytes() >= limit - limit / 4;
-        let tells = may_tell
+        let should_report = may_report
             && replica.machine.evicts()
             && replica.machine.memory_limit().is_some_and(is_nearly_full);
-        replica.machine.tell_uses(tells);
-        if tells {
-            for (db, words) in replica.machine.uses_to_tell() {
-                replica.propose_internal(&front.env, db, &words);
+        replica.machine.set_read_reporting(should_report);
+        if should_report {
+            for (db, argv) in replica.machine.take_read_reports() {
+                replica.propose_internal(&front.env, db, &argv);
             }
         }
     }
 
-    /// Tells the others how much this node can hold, unless the state says so already.
-    pub(crate) fn report_room(&mut self, replica: &mut Replica, front: &Frontend) {
-        let (room, passed) = (front.env.config().room_bytes(), replica.applied_sequence());
-        let is_known = replica.machine.room_of(replica.node_id()) == room;
-        if !is_known
+    /// Proposes this node's memory capacity if the replicated state has a different value.
+    pub(crate) fn report_capacity(&mut self, replica: &mut Replica, front: &Frontend) {
+        let (capacity, applied_sequence) =
+            (front.env.config().data_limit_bytes(), replica.applied_sequence());
+        let is_reported = replica.machine.capacity_of(replica.node_id()) == capacity;
+        if !is_reported
             && front.lifecycle.has_started()
             && !front.lifecycle.is_closing()
-            && self.room_told <= passed
+            && self.capacity_sequence <= applied_sequence
         {
-            let words = [&b"CONFIG"[..], b"SET", b"room-bytes", room.to_string().as_bytes()]
+            let argv = [&b"CONFIG"[..], b"SET", b"room-bytes", capacity.to_string().as_bytes()]
                 .map(<[u8]>::to_vec);
-            self.room_told = replica.propose_internal(&front.env, 0, &words);
-            Self::warn_of_room(replica, front, room);
+            self.capacity_sequence = replica.propose_internal(&front.env, 0, &argv);
+            Self::warn_if_capacity_is_low(replica, front, capacity);
         }
-        if replica.status().role() == Role::Leader && self.room_told <= passed {
-            self.lift_room_of_removed(replica, front, room);
+        if replica.status().role() == Role::Leader && self.capacity_sequence <= applied_sequence {
+            self.drop_capacity_of_removed_node(replica, front, capacity);
         }
     }
 
-    /// Logs that a node with less room than this one has left the cluster, so that it no longer limits the others.
-    fn lift_room_of_removed(&mut self, replica: &mut Replica, front: &Frontend, room: u64) {
+    /// If a removed node had less capacity than this node, proposes to drop that capacity so that
+    /// it no longer limits the cluster.
+    fn drop_capacity_of_removed_node(
+        &mut self,
+        replica: &mut Replica,
+        front: &Frontend,
+        capacity: u64,
+    ) {
         let nodes = replica.machine.gateways().map(|(node, _)| node);
-        let mut smaller = nodes.filter(|node| (1..room).contains(&replica.machine.room_of(*node)));
+        let mut smaller =
+            nodes.filter(|node| (1..capacity).contains(&replica.machine.capacity_of(*node)));
         let removed = smaller.find(|node| replica.status().is_former_member(*node));
         drop(smaller);
         if let Some(node) =
             removed.filter(|_| front.lifecycle.has_started() && !front.lifecycle.is_closing())
         {
-            self.room_told = replica.propose_internal(
+            self.capacity_sequence = replica.propose_internal(
                 &front.env,
                 0,
                 &[REMOVED.to_vec(), node.to_string().into_bytes()],
@@ -179,23 +197,25 @@ impl Evictor {
         }
     }
 
-    /// Says where data has to be smaller than its settings allow.
-    fn warn_of_room(replica: &Replica, front: &Frontend, room: u64) {
+    /// Warns if this node's capacity is below `maxmemory` or the current data size.
+    fn warn_if_capacity_is_low(replica: &Replica, front: &Frontend, capacity: u64) {
         let (used, maxmemory) =
             (replica.machine.used_bytes(), replica.machine.settings().maxmemory());
-        if room == 0 || room >= used.max(maxmemory) {
+        if capacity == 0 || capacity >= used.max(maxmemory) {
             return;
         }
         let memory = front.env.config().memory_bytes();
         tracing::warn!(
-            "this node may take {memory} bytes of memory, of which data can have {room}. That bounds data on all nodes: `maxmemory` is \
-             {maxmemory}, and {used} are used. Beyond it keys are evicted, or writes refused, as `maxmemory-policy` says; more memory here \
-             raises it"
+            "this node has {memory} bytes of memory, of which {capacity} are available for data. \
+             This limits the data set on all nodes (`maxmemory` is {maxmemory}, {used} bytes are \
+             used). Above the limit, keys are evicted or writes are rejected according to \
+             `maxmemory-policy`. Give this node more memory to raise the limit"
         );
     }
 
-    /// Counts a command that is refused here because memory is full, and answers its error. The state would refuse it as well.
-    pub(crate) fn refuse_when_full(
+    /// Counts a command that is rejected locally because memory is full, and returns the error
+    /// reply. The state machine would reject it too.
+    pub(crate) fn reject_out_of_memory(
         &mut self,
         replica: &Replica,
         front: &mut Frontend,
@@ -205,22 +225,23 @@ impl Evictor {
             Counter::RefusedByProtection,
             u64::from(replica.machine.is_full_of_protected_keys()),
         );
-        self.log_refusals(replica, front);
+        self.log_rejections(replica, front);
         replica.machine.out_of_memory()
     }
 
-    /// Warns, at most once an hour each, that lock-like keys are evicted, and that protected keys cause refusals.
-    fn watch_protection(&mut self, replica: &Replica, front: &Frontend) {
+    /// Logs a warning if lock-like keys are being evicted, or if protected keys are causing writes
+    /// to be rejected. Each warning is logged at most once an hour.
+    fn log_protection_warnings(&mut self, replica: &Replica, front: &Frontend) {
         let evicted = replica.machine.statistics().evicted_lock_like_keys;
         let is_full = replica.machine.is_full_of_protected_keys();
         if evicted == 0 && !is_full {
             return;
         }
         let now = front.env.now();
-        let is_due = |at: Duration| now >= at + REFUSAL_LOGGED_EVERY;
+        let is_due = |at: Duration| now >= at + WARNING_INTERVAL;
         let limit = replica.machine.memory_limit().unwrap_or(0);
         let logged = self.lock_eviction_logged;
-        if evicted > 0 && logged.is_none_or(|(at, then)| evicted != then && is_due(at)) {
+        if evicted > 0 && logged.is_none_or(|(at, count)| evicted != count && is_due(at)) {
             self.lock_eviction_logged = Some((now, evicted));
             tracing::warn!(
                 "eviction protection is lifted for some lock-like keys (strings set with NX and a TTL): they take {} of {limit} bytes, and \
@@ -242,29 +263,30 @@ impl Evictor {
     }
 
     fn how_to_raise_limit(replica: &Replica) -> &'static str {
-        if replica.machine.is_short_of_room() {
-            "give more memory to the node that has least, which bounds data on all nodes"
+        if replica.machine.is_limited_by_capacity() {
+            "give more memory to the smallest node, which limits the data set on all nodes"
         } else {
             "raise `maxmemory`"
         }
     }
 
-    /// Logs that writes are refused, at the first one and then once an hour: nobody may read the clients' logs.
-    pub(crate) fn log_refusals(&mut self, replica: &Replica, front: &Frontend) {
-        self.watch_protection(replica, front);
-        let refused = replica.machine.statistics().refused_full
+    /// Logs a warning about rejected writes, because operators may not see the errors that clients
+    /// get. The first warning is logged immediately, and later ones at most once an hour.
+    pub(crate) fn log_rejections(&mut self, replica: &Replica, front: &Frontend) {
+        self.log_protection_warnings(replica, front);
+        let refused = replica.machine.statistics().rejected_oom
             + front.stats.counters.get(Counter::RefusedOutOfMemory);
         let now = front.env.now();
-        let is_known =
-            |(at, then): (Duration, u64)| refused == then || now < at + REFUSAL_LOGGED_EVERY;
-        if refused == 0 || self.refusal_logged.is_some_and(is_known) {
+        let is_suppressed =
+            |(at, count): (Duration, u64)| refused == count || now < at + WARNING_INTERVAL;
+        if refused == 0 || self.rejection_logged.is_some_and(is_suppressed) {
             return;
         }
-        self.refusal_logged = Some((now, refused));
+        self.rejection_logged = Some((now, refused));
         let (used, limit) =
             (replica.machine.used_bytes(), replica.machine.memory_limit().unwrap_or(0));
         if replica.machine.is_full_of_protected_keys() {
-            return; // `watch_protection` logs it
+            return; // `log_protection_warnings` covers this case
         }
         if !replica.machine.is_full() {
             tracing::warn!(
@@ -273,15 +295,16 @@ impl Evictor {
             );
             return;
         }
-        let why = if replica.machine.evicts() {
-            "the policy finds no key to evict, or not fast enough"
+        let reason = if replica.machine.evicts() {
+            "the eviction policy cannot find keys to evict fast enough"
         } else {
-            "`maxmemory-policy noeviction` keeps every key"
+            "`maxmemory-policy noeviction` prevents eviction"
         };
         let raise = Self::how_to_raise_limit(replica);
         tracing::warn!(
-            "memory is full: {used} of {limit} bytes are used, and {why}. Writes that need more are refused with OOM; nothing was lost. Delete \
-             keys, {raise}, or choose another policy"
+            "memory is full: {used} of {limit} bytes are used, and {reason}. Writes that need \
+             more are refused with OOM; nothing was lost. Delete keys, {raise}, or choose another \
+             policy"
         );
     }
 }

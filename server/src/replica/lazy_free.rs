@@ -1,5 +1,6 @@
-//! Frees deleted values in steps, so that no client waits for long: one step per event loop iteration, and while more is left, one per
-//! millisecond (`event_loop/tasks.rs`).
+//! Frees deleted values incrementally to keep latency low. One step runs in each event loop
+//! iteration. While work remains, a background task also runs one step per millisecond
+//! (`event_loop/tasks.rs`).
 
 use std::rc::Rc;
 
@@ -7,24 +8,26 @@ use tokio::sync::Notify;
 
 use super::Replica;
 
-/// So much is freed at a time, in keys: well below a millisecond (`server/bench/event_loop_stalls.py`).
-pub const KEYS_AT_ONCE: usize = 2048;
+/// The number of keys freed per step. A step takes well under a millisecond
+/// (`server/bench/event_loop_stalls.py`).
+pub const KEYS_PER_STEP: usize = 2048;
 
 impl Replica {
-    /// Frees some deleted values. Returns whether none are left.
+    /// Frees some deleted values. Returns true if none are left.
     pub(crate) fn free_step(&mut self) -> bool {
-        self.machine.reclaim(KEYS_AT_ONCE)
+        self.machine.reclaim(KEYS_PER_STEP)
     }
 
-    /// Frees some deleted values, and leaves the rest to the task that waits for [`Self::has_garbage`].
+    /// Frees some deleted values, and leaves the rest to the task that waits for
+    /// [`Self::has_garbage`].
     pub(crate) fn begin_freeing(&mut self) {
         if !self.free_step() {
             self.has_garbage.notify_one();
         }
     }
 
-    /// Is notified when deleted values are left to be freed.
-    pub(crate) fn has_garbage(&self) -> Rc<Notify> {
+    /// Returns a handle that is notified when deleted values remain to be freed.
+    pub(crate) fn garbage_notify(&self) -> Rc<Notify> {
         Rc::clone(&self.has_garbage)
     }
 }

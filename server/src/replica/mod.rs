@@ -1,13 +1,17 @@
 //! This node's copy of the state machine, and the requests that wait for it.
 //!
-//! A write is encoded into the open batch (`writes.rs`), gets a sequence number at the next flush (`proposals.rs`), and goes to the Raft
-//! driver (`raft.rs`). Every node answers its own clients from its own apply (`apply.rs`). A read waits until the state has reached a read
-//! index (`reads/`). A blocking command waits in the replicated state, and `blocked.rs` remembers who gets its reply.
+//! A write is encoded into the open batch (`writes.rs`), gets a sequence number at the next flush
+//! (`proposals.rs`), and goes to the Raft driver (`raft.rs`). Each node replies to its own clients
+//! when it applies the entry (`apply.rs`). A read waits until the state has reached a read index
+//! (`reads/`). A blocking command waits in the replicated state, and `blocked.rs` tracks the client
+//! that gets its reply.
 //!
-//! `Replica` never runs a client's command by itself. Its methods return, or mark as ready, whatever the event loop has to do next.
+//! `Replica` never runs a client's command itself. Its methods return the follow-up work to the
+//! event loop, or mark clients as ready.
 //!
-//! The background jobs build on the replica and have their own state: `Evictor`, `RdbSaves`, `Scrubber`, `Startup` and `Waits`.
-//! The event loop owns and calls them; the replica does not know them.
+//! The background jobs `Evictor`, `RdbSaves`, `Scrubber`, `Startup` and `DeferredCommands` have
+//! their own state. The event loop owns and drives them. They call into `Replica`, but `Replica`
+//! does not depend on them.
 
 mod apply;
 mod blocked;
@@ -36,24 +40,24 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::StateMachine;
 use steadfast_core::machine::script_reads::{ScriptRead, ScriptReadOutcome};
 use steadfast_core::state::gateways::GatewayState;
-use steadfast_core::txn::Surroundings;
-use steadfast_replication::api::{Intake, Status};
+use steadfast_core::txn::Sandbox;
+use steadfast_replication::api::{DriverRequest, Status};
 use steadfast_replication::types::StateHealth;
 use tokio::sync::Notify;
 
 pub(crate) use apply::{AppliedTransaction, ApplyContext, UserEvents};
 pub(crate) use eviction::Evictor;
 pub(crate) use proposals::{Origin, Proposals};
-pub(crate) use raft::Raft;
+pub(crate) use raft::RaftHandle;
 pub(crate) use rdb_save::RdbSaves;
 pub(crate) use scrub::Scrubber;
 pub(crate) use startup::Startup;
-pub(crate) use wait::Waits;
+pub(crate) use wait::DeferredCommands;
 
-use blocked::Blocked;
-use reads::Reads;
+use blocked::BlockedRequests;
+use reads::PendingReads;
 use snapshot::Snapshots;
-use writes::Progress;
+use writes::StallTracker;
 
 use crate::client::ReplyTo;
 use crate::config::Config;
@@ -63,36 +67,36 @@ use crate::frontend::Frontend;
 use crate::lifecycle::{FatalError, Lifecycle};
 use crate::ports::Observer;
 
-/// The state machine of this node, and everything that is on its way into it or waits for it.
+/// This node's state machine, with its in-flight proposals and waiting requests.
 pub(crate) struct Replica {
     machine: StateMachine,
     observer: Rc<dyn Observer>,
     /// Whether clients may see the state (`divergence.rs`).
     health: StateHealth,
-    raft: Raft,
+    raft: RaftHandle,
     proposals: Proposals<ReplyTo>,
-    progress: Progress,
-    reads: Reads,
-    blocked: Blocked,
+    progress: StallTracker,
+    reads: PendingReads,
+    blocked: BlockedRequests,
     snapshots: Snapshots,
     /// Applied transactions whose node-local commands have yet to run.
     transactions: Vec<AppliedTransaction>,
-    /// Is notified when deleted values are left to be freed.
+    /// Notified when deleted values remain to be freed.
     has_garbage: Rc<Notify>,
 }
 
 impl Replica {
-    pub(crate) fn new(env: &Env, raft: Raft, observer: Rc<dyn Observer>) -> Self {
-        let machine = StateMachine::new().of_release(env.config().level);
+    pub(crate) fn new(env: &Env, raft: RaftHandle, observer: Rc<dyn Observer>) -> Self {
+        let machine = StateMachine::new().with_supported_level(env.config().semantics_level);
         Self {
-            machine: machine.expect("a new state is of the first level"),
+            machine: machine.expect("a new state is at the first semantics level"),
             observer,
             health: StateHealth::Healthy,
             raft,
             proposals: Proposals::new(),
-            progress: Progress::default(),
-            reads: Reads::new(),
-            blocked: Blocked::new(env.now()),
+            progress: StallTracker::default(),
+            reads: PendingReads::new(),
+            blocked: BlockedRequests::new(env.now()),
             snapshots: Snapshots::default(),
             transactions: Vec::new(),
             has_garbage: Rc::default(),
@@ -104,19 +108,19 @@ impl Replica {
         &self.machine
     }
 
-    /// What the Raft driver publishes.
+    /// Returns the status published by the Raft driver.
     #[inline]
     pub(crate) fn status(&self) -> &Status {
         self.raft.status()
     }
 
-    /// [`Self::status`] for another thread or owner.
+    /// Returns a shared handle to [`Self::status`].
     pub(crate) fn shared_status(&self) -> Arc<Status> {
         Arc::clone(self.raft.status())
     }
 
-    /// The connection to the Raft driver, for control requests.
-    pub(crate) const fn raft(&mut self) -> &mut Raft {
+    /// Returns the connection to the Raft driver, for control requests.
+    pub(crate) const fn raft(&mut self) -> &mut RaftHandle {
         &mut self.raft
     }
 
@@ -129,113 +133,121 @@ impl Replica {
         self.raft.origin().node
     }
 
-    /// The number of this start of the node.
+    /// Returns this node's incarnation, which increases with each restart.
     pub(crate) const fn incarnation(&self) -> u64 {
         self.raft.origin().incarnation
     }
 
-    /// Whether this node is the only voter.
+    /// Returns true if this node is the only voter.
     #[inline]
-    pub(crate) fn is_alone(&self) -> bool {
+    pub(crate) fn is_sole_voter(&self) -> bool {
         self.status().sole_voter()
     }
 
-    /// Log time as this node estimates it.
+    /// Returns this node's estimate of the current log time.
     pub(crate) fn log_time(&self, env: &Env) -> UnixMillis {
         self.log_time_at(env.now())
     }
 
-    /// Log time at `now` on the monotonic clock.
+    /// Returns the estimated log time at the monotonic time `now`.
     #[inline]
     pub(crate) fn log_time_at(&self, now: Duration) -> UnixMillis {
         UnixMillis(self.status().log_time_ms_at(now)).max(self.machine.last_stamp().time)
     }
 
-    /// The error of a node that does not serve yet.
+    /// Returns the error reply to use while the node is not serving clients yet.
     pub(crate) fn loading_error(&self, lifecycle: &Lifecycle) -> ReplyError {
         if lifecycle.is_importing() {
             errors::IMPORTING
         } else {
-            errors::loading(&self.status().waiting())
+            errors::loading(&self.status().wait_reason())
         }
     }
 
-    /// What the state knows of this incarnation, once it has registered.
-    fn own_gateway(&self) -> Option<GatewayState> {
-        self.machine.gateway(self.node_id()).filter(|own| own.incarnation == self.incarnation())
+    /// Returns this incarnation's gateway record from the replicated state, or `None` if it has not
+    /// registered yet.
+    fn local_gateway(&self) -> Option<GatewayState> {
+        self.machine
+            .gateway(self.node_id())
+            .filter(|gateway| gateway.incarnation == self.incarnation())
     }
 
-    /// The last sequence number of this incarnation that was applied; 0 before the first.
+    /// Returns the last applied sequence number of this incarnation, or 0 if there is none.
     fn applied_sequence(&self) -> u64 {
-        self.own_gateway().map_or(0, |own| own.passed)
+        self.local_gateway().map_or(0, |gateway| gateway.last_applied)
     }
 
-    /// Reports to the Raft driver how far the state has come.
+    /// Reports the applied index and sequence number to the Raft driver.
     pub(crate) fn report_applied(&mut self) {
-        let (index, own) = (self.machine.applied_index(), self.own_gateway());
-        self.raft.send(Intake::Applied {
+        let (index, gateway) = (self.machine.applied_index(), self.local_gateway());
+        self.raft.send(DriverRequest::Applied {
             index,
-            passed: own.map_or(0, |own| own.passed),
-            registered: own.is_some(),
+            applied_sequence: gateway.map_or(0, |registration| registration.last_applied),
+            registered: gateway.is_some(),
         });
     }
 
-    /// Runs a read-only script without a log entry. `reports_calls` is set while a client runs MONITOR.
+    /// Runs a read-only script without a log entry. `reports_calls` is set while a client runs
+    /// MONITOR.
     pub(crate) fn read_script(
         &mut self,
         read: &ScriptRead<'_>,
         tracks_keys: bool,
         reports_calls: bool,
-        surroundings: &mut dyn Surroundings,
+        sandbox: &mut dyn Sandbox,
     ) -> ScriptReadOutcome {
-        self.machine.hear_scripts(reports_calls);
-        self.machine.read_script(read, tracks_keys, surroundings)
+        self.machine.set_script_monitoring(reports_calls);
+        self.machine.read_script(read, tracks_keys, sandbox)
     }
 
-    /// Whether a client waits for a write or a read.
+    /// Returns true if any client is waiting for a write or a read.
     pub(crate) fn has_pending_requests(&self) -> bool {
-        self.proposals.owes_answers() || !self.reads.is_empty()
+        self.proposals.has_outstanding_replies() || !self.reads.is_empty()
     }
 
-    /// Follows a CONFIG SET that has replaced the settings `before`. A shorter timeout also holds for the requests that wait already.
-    pub(crate) fn follow_config(&mut self, env: &Env, before: &Config) {
-        if env.config().session_time() != before.session_time() {
-            self.raft.update_session_time();
+    /// Applies a CONFIG SET. `before` holds the previous settings. If the request timeout was
+    /// shortened, it also applies to requests that are already waiting.
+    pub(crate) fn apply_config(&mut self, env: &Env, before: &Config) {
+        if env.config().session_timeout() != before.session_timeout() {
+            self.raft.update_session_timeout();
         }
         env.request_flush();
         if env.config().request_timeout() < before.request_timeout() {
             let deadline = env.deadline();
-            self.proposals.shorten(deadline);
-            self.reads.shorten(deadline);
+            self.proposals.cap_deadlines(deadline);
+            self.reads.cap_deadlines(deadline);
         }
     }
 
-    /// CONFIG RESETSTAT.
+    /// Implements CONFIG RESETSTAT.
     pub(crate) fn reset_statistics(&mut self) {
         self.machine.reset_statistics();
     }
 
-    /// Makes the Raft driver close the log, after which it reports that it has stopped.
+    /// Asks the Raft driver to close the log. The driver reports back once it has stopped.
     pub(crate) fn close_log(&mut self, lifecycle: &mut Lifecycle) {
-        assert!(!self.proposals.owes_answers(), "the log stays open until all writes are answered");
+        assert!(
+            !self.proposals.has_outstanding_replies(),
+            "the log stays open until all writes are answered"
+        );
         lifecycle.begin_closing_log();
-        self.raft.send(Intake::Shutdown);
+        self.raft.send(DriverRequest::Shutdown);
     }
 
-    /// Answers all pending requests and ends the node, unless it has ended already.
+    /// Fails all pending requests and stops the node. Does nothing if it has already stopped.
     pub(crate) fn stop(&mut self, front: &mut Frontend, result: Result<(), FatalError>) {
         if front.lifecycle.has_stopped() {
             return;
         }
-        let refusal = Reply::Error(errors::ended(&result));
-        let refused = |to: ReplyTo| {
-            coverage::reached(Mark::RefusedAtEnd);
-            to.fill(&refusal);
+        let rejection = Reply::Error(errors::node_stopped(&result));
+        let reject = |to: ReplyTo| {
+            coverage::reached(Mark::RejectedAtShutdown);
+            to.fill(&rejection);
         };
         let unknown =
             |to: ReplyTo| to.send(&front.clients, &Reply::Error(errors::unknown_outcome()));
-        self.proposals.abandon(refused, unknown);
-        self.reads.refuse_overdue(front, Duration::MAX, &refusal);
+        self.proposals.abandon(reject, unknown);
+        self.reads.reject_overdue(front, Duration::MAX, &rejection);
         front.lifecycle.stop(result);
     }
 }

@@ -1,59 +1,64 @@
-//! Requests on their way into the log: the open batch, and the numbered batches in flight.
+//! Requests that are not yet applied: the open batch, and the numbered batches in flight.
 //!
-//! A *waiting* request has no sequence number yet, so it can still be refused as certainly not applied. Numbering binds its bytes to that
-//! number for the life of the incarnation. The state machine applies each number exactly once, and from then on only it can say what became
-//! of the request. The type of a request's owner is generic, so that these rules are tested without sockets.
+//! A *waiting* request has no sequence number yet, so it can still be rejected with a guarantee
+//! that it was not applied. Once a request is numbered, its bytes are bound to that sequence number
+//! for the life of the incarnation, and only the state machine can determine its outcome. The state
+//! machine applies each sequence number exactly once.
+//!
+//! The type of a request's owner is generic, so that these rules can be tested without sockets.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::entry::{self, Part};
-use steadfast_replication::types::PARCEL_BYTES_MAX;
+use steadfast_core::entry::{self, BatchPart};
+use steadfast_replication::types::PROPOSAL_BYTES_MAX;
 
-/// Room for requests that stays when they have gone: a huge one leaves no huge buffer behind.
-const OPEN_BYTES_KEPT: usize = 8 * PARCEL_BYTES_MAX;
-/// The parts of a large request that share an allocation. It is large enough for the allocator to return it to the system when it is freed.
+/// The capacity that the open buffer keeps when it is drained. The limit stops a huge request from
+/// leaving a huge buffer behind.
+const OPEN_CAPACITY_RETAINED: usize = 8 * PROPOSAL_BYTES_MAX;
+/// The number of parts of a large request that share an allocation. The allocation is large enough
+/// to be returned to the system when freed.
 const PARTS_PER_ALLOCATION: usize = 16;
 
-/// Proposals under way and requests waiting for a number.
+/// In-flight proposals, and requests that are waiting for a sequence number.
 #[derive(Debug)]
 pub(crate) struct Proposals<O> {
-    /// Encoded requests without a number, oldest first, from `start` on.
+    /// Encoded requests without a sequence number, oldest first, beginning at `start`.
     open: Vec<u8>,
     start: usize,
-    waiting: VecDeque<Waiting<O>>,
-    numbered: VecDeque<Numbered<O>>,
-    parcels_inflight: usize,
+    waiting: VecDeque<WaitingRequest<O>>,
+    numbered: VecDeque<NumberedBatch<O>>,
+    proposals_inflight: usize,
     bytes_inflight: usize,
     next_sequence: u64,
     /// The last sequence number that was applied.
-    passed: u64,
-    /// The requests in `numbered`.
+    applied_sequence: u64,
+    /// The number of requests in `numbered`.
     requests_inflight: usize,
 }
 
 #[derive(Debug)]
-struct Waiting<O> {
+struct WaitingRequest<O> {
     bytes: usize,
     deadline: Duration,
     owner: O,
 }
 
-/// A batch that has its numbers: `last_sequence` ends it.
+/// A batch that has been assigned sequence numbers, ending with `last_sequence`.
 #[derive(Debug)]
-struct Numbered<O> {
+struct NumberedBatch<O> {
     last_sequence: u64,
-    parcels: usize,
+    proposals: usize,
     bytes: usize,
     owners: Vec<Option<(Duration, O)>>,
-    /// Owners before this position were answered or gave up already.
+    /// All owners before this position have been answered or have timed out.
     settled: usize,
 }
 
-/// Who numbers: the gateway and its incarnation.
+/// The source of a proposal: a gateway and its incarnation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Origin {
     pub(crate) node: u64,
@@ -67,77 +72,81 @@ impl<O> Proposals<O> {
             start: 0,
             waiting: VecDeque::new(),
             numbered: VecDeque::new(),
-            parcels_inflight: 0,
+            proposals_inflight: 0,
             bytes_inflight: 0,
             next_sequence: 1,
-            passed: 0,
+            applied_sequence: 0,
             requests_inflight: 0,
         }
     }
 
-    /// Puts one request behind all others; `encode` appends its bytes.
+    /// Appends a request to the open batch. `encode` writes its bytes.
     pub(super) fn push(&mut self, deadline: Duration, owner: O, encode: impl FnOnce(&mut Vec<u8>)) {
         let before = self.open.len();
         encode(&mut self.open);
-        self.waiting.push_back(Waiting { bytes: self.open.len() - before, deadline, owner });
+        self.waiting.push_back(WaitingRequest { bytes: self.open.len() - before, deadline, owner });
     }
 
-    /// Bytes of requests without a number.
+    /// Returns the total size of the waiting requests.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.open.len() - self.start
     }
 
-    /// How many of them there are.
+    /// Returns the number of waiting requests.
     pub(crate) fn waiting_count(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether requests wait for a number.
+    /// Returns true if any request is waiting for a sequence number.
     pub(crate) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Whether anybody is still owed an answer.
-    pub(crate) fn owes_answers(&self) -> bool {
-        let owed =
-            |batch: &Numbered<O>| batch.owners.iter().skip(batch.settled).any(Option::is_some);
-        self.has_waiting() || self.numbered.iter().any(owed)
+    /// Returns true if any request still needs a reply.
+    pub(crate) fn has_outstanding_replies(&self) -> bool {
+        let is_outstanding =
+            |batch: &NumberedBatch<O>| batch.owners.iter().skip(batch.settled).any(Option::is_some);
+        self.has_waiting() || self.numbered.iter().any(is_outstanding)
     }
 
-    /// Whether nothing is on its way into the state, also nothing that was given up.
+    /// Returns true if no request is waiting or in flight. A request that has timed out counts as
+    /// in flight until it is applied.
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.numbered.is_empty()
     }
 
-    /// The last number that was given; 0 before the first.
+    /// Returns the last assigned sequence number, or 0 if there is none.
     pub(super) fn last_sequence(&self) -> u64 {
         self.next_sequence - 1
     }
 
-    /// Parcels numbered and not yet passed.
-    pub(crate) fn parcels_inflight(&self) -> usize {
-        self.parcels_inflight
+    /// Returns the number of proposals that are numbered but not yet applied.
+    pub(crate) fn proposals_inflight(&self) -> usize {
+        self.proposals_inflight
     }
 
-    /// Bytes of those parcels.
+    /// Returns the total size of the in-flight proposals.
     pub(super) fn bytes_inflight(&self) -> usize {
         self.bytes_inflight
     }
 
-    /// The memory of all requests that are not applied yet. Waiting requests count twice, because numbering copies them.
+    /// Returns the memory used by all unapplied requests. Waiting requests count twice, because
+    /// numbering copies them.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let first = self.next_sequence - self.parcels_inflight as u64;
+        let first = self.next_sequence - self.proposals_inflight as u64;
         let applied_parts =
-            (self.passed.min(self.last_sequence()) + 1).saturating_sub(first) as usize;
-        let freed = (applied_parts - applied_parts % PARTS_PER_ALLOCATION) * PARCEL_BYTES_MAX;
-        let owners = (self.waiting.len() + self.requests_inflight) * size_of::<Waiting<O>>();
+            (self.applied_sequence.min(self.last_sequence()) + 1).saturating_sub(first) as usize;
+        let freed = (applied_parts - applied_parts % PARTS_PER_ALLOCATION) * PROPOSAL_BYTES_MAX;
+        let owners = (self.waiting.len() + self.requests_inflight) * size_of::<WaitingRequest<O>>();
         2 * self.waiting_bytes() + self.bytes_inflight.saturating_sub(freed) + owners
     }
 
-    /// Numbers waiting requests as one batch of at most one parcel, or, if the first request alone is larger than a
-    /// parcel, as the parts of that one; hands the parcels to `emit`. Does nothing if none waits. `finish` may change each request
-    /// for the last time.
-    pub(super) fn number(
+    /// Forms a batch from the oldest waiting requests, numbers it and passes its proposals to
+    /// `emit`. Does nothing if no request is waiting.
+    ///
+    /// A batch fits in one proposal, unless a single request is larger and must be split. `finish`
+    /// may modify each request just before it is numbered.
+    pub(super) fn assign_sequence(
         &mut self,
         origin: Origin,
         finish: impl Fn(&mut [u8]),
@@ -146,7 +155,7 @@ impl<O> Proposals<O> {
         let Some(first) = self.waiting.front() else { return };
         let (mut bytes, mut count) = (first.bytes, 1);
         for request in self.waiting.iter().skip(1) {
-            if bytes + request.bytes > PARCEL_BYTES_MAX {
+            if bytes + request.bytes > PROPOSAL_BYTES_MAX {
                 break;
             }
             bytes += request.bytes;
@@ -159,14 +168,15 @@ impl<O> Proposals<O> {
             Some((request.deadline, request.owner))
         });
         let owners = owners.collect();
-        self.hand_out(origin, &open[self.start..self.start + bytes], owners, &mut emit);
+        self.emit_batch(origin, &open[self.start..self.start + bytes], owners, &mut emit);
         self.open = open;
-        self.forget(bytes);
+        self.discard_front(bytes);
     }
 
-    /// The first bytes wait no more. Those behind them move only when they are fewer than what has gone: much may wait, and to move it for
-    /// each parcel would take time by its square.
-    fn forget(&mut self, bytes: usize) {
+    /// Discards the first `bytes` of the open buffer. The remainder is moved only once it is no
+    /// larger than the discarded part, because moving a large backlog for each proposal would take
+    /// quadratic time.
+    fn discard_front(&mut self, bytes: usize) {
         self.start += bytes;
         assert_eq!(
             self.waiting.is_empty(),
@@ -175,12 +185,13 @@ impl<O> Proposals<O> {
         );
         if self.start >= self.waiting_bytes() {
             self.open.drain(..std::mem::take(&mut self.start));
-            self.open.shrink_to(OPEN_BYTES_KEPT.max(2 * self.open.len()));
+            self.open.shrink_to(OPEN_CAPACITY_RETAINED.max(2 * self.open.len()));
         }
     }
 
-    /// Numbers a request of this node itself, ahead of all that waits; nobody is owed its answer. Answers its last number.
-    pub(super) fn number_own(
+    /// Numbers an internal request ahead of all waiting requests, and returns its last sequence
+    /// number. Internal requests need no reply.
+    pub(super) fn assign_sequence_internal(
         &mut self,
         origin: Origin,
         encode: impl FnOnce(&mut Vec<u8>),
@@ -188,12 +199,12 @@ impl<O> Proposals<O> {
     ) -> u64 {
         let mut request = Vec::new();
         encode(&mut request);
-        self.hand_out(origin, &request, Vec::new(), &mut emit);
+        self.emit_batch(origin, &request, Vec::new(), &mut emit);
         self.last_sequence()
     }
 
-    /// Gives a batch its numbers, one for each parcel that it takes.
-    fn hand_out(
+    /// Splits a batch into proposals, assigns each a sequence number and passes it to `emit`.
+    fn emit_batch(
         &mut self,
         origin: Origin,
         batch: &[u8],
@@ -201,24 +212,28 @@ impl<O> Proposals<O> {
         emit: &mut dyn FnMut(u64, Bytes),
     ) {
         let bytes = batch.len();
-        let pieces = bytes.div_ceil(PARCEL_BYTES_MAX).max(1);
+        let part_count = bytes.div_ceil(PROPOSAL_BYTES_MAX).max(1);
         let Origin { node, incarnation } = origin;
-        let (first, last_sequence) = (self.next_sequence, self.last_sequence() + pieces as u64);
+        let (first, last_sequence) = (self.next_sequence, self.last_sequence() + part_count as u64);
         assert!(
             self.numbered.back().is_none_or(|batch| batch.last_sequence + 1 == first),
             "sequence numbers have no gaps and are not reused"
         );
-        if pieces == 1 {
-            emit(first, entry::encode_parcel(node, incarnation, first, Part::Whole, batch).into());
+        if part_count == 1 {
+            emit(
+                first,
+                entry::encode_proposal(node, incarnation, first, BatchPart::Whole, batch).into(),
+            );
         } else {
-            coverage::reached(Mark::BatchInParcels);
+            coverage::reached(Mark::BatchSplit);
             let mut sequences = first..=last_sequence;
-            for group in batch.chunks(PARTS_PER_ALLOCATION * PARCEL_BYTES_MAX) {
+            for group in batch.chunks(PARTS_PER_ALLOCATION * PROPOSAL_BYTES_MAX) {
                 let (mut ops, mut lengths) =
-                    (Vec::with_capacity(group.len() + PARCEL_BYTES_MAX), Vec::new());
-                for (piece, sequence) in group.chunks(PARCEL_BYTES_MAX).zip(&mut sequences) {
-                    let part = if sequence == last_sequence { Part::Last } else { Part::More };
-                    let op = entry::encode_parcel(node, incarnation, sequence, part, piece);
+                    (Vec::with_capacity(group.len() + PROPOSAL_BYTES_MAX), Vec::new());
+                for (chunk, sequence) in group.chunks(PROPOSAL_BYTES_MAX).zip(&mut sequences) {
+                    let part =
+                        if sequence == last_sequence { BatchPart::Last } else { BatchPart::More };
+                    let op = entry::encode_proposal(node, incarnation, sequence, part, chunk);
                     ops.extend_from_slice(&op);
                     lengths.push((sequence, op.len()));
                 }
@@ -230,52 +245,57 @@ impl<O> Proposals<O> {
         }
         self.next_sequence = last_sequence + 1;
         self.requests_inflight += owners.len();
-        self.parcels_inflight += pieces;
+        self.proposals_inflight += part_count;
         self.bytes_inflight += bytes;
-        let batch_facts = Numbered { last_sequence, parcels: pieces, bytes, owners, settled: 0 };
-        self.numbered.push_back(batch_facts);
+        let numbered_batch =
+            NumberedBatch { last_sequence, proposals: part_count, bytes, owners, settled: 0 };
+        self.numbered.push_back(numbered_batch);
     }
 
-    /// The owner of request `position` of the batch that parcel `sequence` ended, if it is still owed an answer.
-    pub(super) fn settle(&mut self, sequence: u64, position: u32) -> Option<O> {
+    /// Takes the owner of request `position` in the batch that ends with `sequence`, if that
+    /// request still needs a reply.
+    pub(super) fn take_owner(&mut self, sequence: u64, position: u32) -> Option<O> {
         let at = self.numbered.binary_search_by_key(&sequence, |b| b.last_sequence).ok()?;
         let batch = self.numbered.get_mut(at)?;
         batch.owners.get_mut(position as usize)?.take().map(|(_, owner)| owner)
     }
 
-    /// The state machine has passed everything up to `sequence`: forgets those batches.
-    /// Whoever is still owed an answer then (an install skipped the replies) is handed to `unanswered`.
-    pub(super) fn passed(&mut self, sequence: u64, mut unanswered: impl FnMut(O)) {
-        self.passed = sequence;
+    /// Removes the batches that were applied up to `sequence`. Owners that got no reply, because a
+    /// snapshot skipped their entries, are passed to `unanswered`.
+    pub(super) fn mark_applied(&mut self, sequence: u64, mut unanswered: impl FnMut(O)) {
+        self.applied_sequence = sequence;
         while self.numbered.front().is_some_and(|batch| batch.last_sequence <= sequence) {
-            let batch = self.numbered.pop_front().expect("there is a first batch");
+            let batch = self.numbered.pop_front().expect("the batch queue is not empty");
             self.release(&batch);
             batch.owners.into_iter().flatten().for_each(|(_, owner)| unanswered(owner));
         }
     }
 
-    /// Requests may wait less long from now on: nobody who waits already waits beyond `deadline`. So deadlines go on rising
-    /// from the oldest request to the newest, which the queues of `refuse_waiting` and `give_up` rely on.
-    pub(super) fn shorten(&mut self, deadline: Duration) {
+    /// Caps all deadlines at `deadline`. Called after the timeout has been shortened, to keep the
+    /// deadlines in ascending order. `expire_waiting` and `expire_numbered` rely on that order.
+    pub(super) fn cap_deadlines(&mut self, deadline: Duration) {
         let numbered = self.numbered.iter_mut().flat_map(|batch| batch.owners.iter_mut().flatten());
-        let all =
-            numbered.map(|(own, _)| own).chain(self.waiting.iter_mut().map(|w| &mut w.deadline));
-        all.for_each(|own| *own = deadline.min(*own));
+        let all = numbered
+            .map(|(current, _)| current)
+            .chain(self.waiting.iter_mut().map(|w| &mut w.deadline));
+        all.for_each(|current| *current = deadline.min(*current));
     }
 
-    /// Takes back requests that waited for a number until their deadline: they are definitely not applied.
-    pub(super) fn refuse_waiting(&mut self, now: Duration, mut refused: impl FnMut(O)) {
+    /// Removes waiting requests whose deadline has passed. These requests are guaranteed never to
+    /// be applied.
+    pub(super) fn expire_waiting(&mut self, now: Duration, mut rejected: impl FnMut(O)) {
         let mut bytes = 0;
         while self.waiting.front().is_some_and(|request| request.deadline <= now) {
-            let request = self.waiting.pop_front().expect("there is a first request");
+            let request = self.waiting.pop_front().expect("the request queue is not empty");
             bytes += request.bytes;
-            refused(request.owner);
+            rejected(request.owner);
         }
-        self.forget(bytes);
+        self.discard_front(bytes);
     }
 
-    /// Owners of numbered requests past their deadline: what became of them is unknown. The batches stay.
-    pub(super) fn give_up(&mut self, now: Duration, mut unknown: impl FnMut(O)) {
+    /// Calls `unknown` with the owner of each numbered request whose deadline has passed. The
+    /// batches stay in flight, so the outcome of these requests is unknown.
+    pub(super) fn expire_numbered(&mut self, now: Duration, mut unknown: impl FnMut(O)) {
         for batch in &mut self.numbered {
             while let Some(slot) = batch.owners.get_mut(batch.settled) {
                 if slot.as_ref().is_some_and(|(deadline, _)| *deadline > now) {
@@ -287,38 +307,40 @@ impl<O> Proposals<O> {
                 batch.settled += 1;
             }
         }
-        if is_planted(Canary::NumberRebound) {
+        if is_injected(Canary::SequenceReused) {
             self.reuse_timed_out_numbers();
         }
     }
 
-    /// An injected bug: the sequence numbers of batches that have timed out are given to other requests.
+    /// An injected bug: the sequence numbers of batches that have timed out are given to other
+    /// requests.
     fn reuse_timed_out_numbers(&mut self) {
         while self.numbered.back().is_some_and(|batch| batch.settled == batch.owners.len()) {
-            let last = self.numbered.pop_back().expect("there is a last batch");
-            self.next_sequence = last.last_sequence + 1 - last.parcels as u64;
+            let last = self.numbered.pop_back().expect("the batch queue is not empty");
+            self.next_sequence = last.last_sequence + 1 - last.proposals as u64;
             self.release(&last);
         }
     }
 
-    /// Stops counting a batch that was removed from `numbered`.
-    fn release(&mut self, batch: &Numbered<O>) {
-        self.parcels_inflight -= batch.parcels;
+    /// Subtracts a batch from the in-flight counters after it was removed from `numbered`.
+    fn release(&mut self, batch: &NumberedBatch<O>) {
+        self.proposals_inflight -= batch.proposals;
         self.bytes_inflight -= batch.bytes;
         self.requests_inflight -= batch.owners.len();
         assert!(
             !self.numbered.is_empty()
-                || (self.parcels_inflight, self.bytes_inflight, self.requests_inflight)
+                || (self.proposals_inflight, self.bytes_inflight, self.requests_inflight)
                     == (0, 0, 0),
             "only numbered batches are counted as in flight"
         );
     }
 
-    /// Everyone owed an answer, for a node that stops: (waiting, numbered).
-    pub(super) fn abandon(&mut self, mut refused: impl FnMut(O), unknown: impl FnMut(O)) {
-        self.waiting.drain(..).for_each(|request| refused(request.owner));
-        self.forget(self.waiting_bytes());
-        self.passed(u64::MAX, unknown);
+    /// Removes all requests when the node stops. Calls `rejected` with the owners of waiting
+    /// requests, and `unknown` with the owners of numbered requests.
+    pub(super) fn abandon(&mut self, mut rejected: impl FnMut(O), unknown: impl FnMut(O)) {
+        self.waiting.drain(..).for_each(|request| rejected(request.owner));
+        self.discard_front(self.waiting_bytes());
+        self.mark_applied(u64::MAX, unknown);
     }
 }
 
@@ -336,77 +358,90 @@ mod tests {
         batches.push(at(deadline), owner, |open| open.resize(open.len() + bytes, 7));
     }
 
-    /// Numbers once; answers (sequence, bytes) of the parcels.
-    fn number(batches: &mut Proposals<u32>) -> Vec<(u64, usize)> {
-        let mut parcels = Vec::new();
-        batches.number(ORIGIN, |_| (), |sequence, op| parcels.push((sequence, op.len())));
-        parcels
+    /// Numbers one batch, and returns the sequence number and size of each proposal.
+    fn assign_sequence(batches: &mut Proposals<u32>) -> Vec<(u64, usize)> {
+        let mut proposals = Vec::new();
+        batches.assign_sequence(
+            ORIGIN,
+            |_| (),
+            |sequence, op| proposals.push((sequence, op.len())),
+        );
+        proposals
     }
 
-    /// A request without a number is refused at its deadline, one with a number becomes unknown, and each only once.
+    /// Each request times out only once.
     #[test]
-    fn deadlines_before_and_after_numbering() {
+    fn timeout_rejects_waiting_request_but_leaves_numbered_unknown() {
         let mut batches = Proposals::new();
         push(&mut batches, 1, 10, 8);
         push(&mut batches, 2, 11, 8);
-        assert_eq!(number(&mut batches).len(), 1);
+        assert_eq!(assign_sequence(&mut batches).len(), 1);
         push(&mut batches, 3, 12, 8);
         push(&mut batches, 9, 13, 8);
 
-        let (mut refused, mut unknown) = (Vec::new(), Vec::new());
-        batches.refuse_waiting(at(3), |owner| refused.push(owner));
-        batches.give_up(at(1), |owner| unknown.push(owner));
-        batches.give_up(at(1), |owner| unknown.push(owner));
-        assert_eq!((refused, unknown), (vec![12], vec![10]));
+        let (mut rejected, mut unknown) = (Vec::new(), Vec::new());
+        batches.expire_waiting(at(3), |owner| rejected.push(owner));
+        batches.expire_numbered(at(1), |owner| unknown.push(owner));
+        batches.expire_numbered(at(1), |owner| unknown.push(owner));
+        assert_eq!((rejected, unknown), (vec![12], vec![10]));
         assert_eq!(batches.waiting_bytes(), 8);
-        assert_eq!(batches.settle(1, 0), None);
-        assert_eq!(batches.settle(1, 1), Some(11));
-        assert_eq!(batches.parcels_inflight(), 1, "it stays until the state machine has passed it");
-        batches.refuse_waiting(at(9), drop);
+        assert_eq!(batches.take_owner(1, 0), None);
+        assert_eq!(batches.take_owner(1, 1), Some(11));
+        assert_eq!(
+            batches.proposals_inflight(),
+            1,
+            "the proposal stays in flight until it is applied"
+        );
+        batches.expire_waiting(at(9), drop);
         assert!(!batches.is_empty());
-        batches.passed(1, |owner| panic!("{owner} was answered before"));
-        assert!(batches.is_empty() && batches.parcels_inflight() == 0);
+        batches.mark_applied(1, |owner| panic!("{owner} was already answered"));
+        assert!(batches.is_empty() && batches.proposals_inflight() == 0);
     }
 
-    /// A shorter time-out holds for those who wait already, so that none of the newer ones waits for an older one's deadline.
+    /// Otherwise a newer request would wait for an older request's deadline.
     #[test]
-    fn a_shorter_time_out_holds_at_once() {
+    fn shorter_timeout_applies_to_pending_requests() {
         let mut batches = Proposals::new();
         push(&mut batches, 10, 1, 8);
-        number(&mut batches);
+        assign_sequence(&mut batches);
         push(&mut batches, 10, 2, 8);
-        batches.shorten(at(2));
+        batches.cap_deadlines(at(2));
         push(&mut batches, 3, 3, 8);
-        let (mut refused, mut unknown) = (Vec::new(), Vec::new());
-        batches.give_up(at(2), |owner| unknown.push(owner));
-        batches.refuse_waiting(at(2), |owner| refused.push(owner));
-        assert_eq!((&refused[..], &unknown[..]), (&[2][..], &[1][..]));
-        batches.refuse_waiting(at(3), |owner| refused.push(owner));
-        assert_eq!(refused, [2, 3]);
+        let (mut rejected, mut unknown) = (Vec::new(), Vec::new());
+        batches.expire_numbered(at(2), |owner| unknown.push(owner));
+        batches.expire_waiting(at(2), |owner| rejected.push(owner));
+        assert_eq!((&rejected[..], &unknown[..]), (&[2][..], &[1][..]));
+        batches.expire_waiting(at(3), |owner| rejected.push(owner));
+        assert_eq!(rejected, [2, 3]);
     }
 
-    /// Many small requests share a parcel up to its bound; a larger one travels as parts with numbers of its own.
+    /// Small requests share a proposal, and a large request is split into separately numbered
+    /// parts.
     #[test]
-    fn parcels_are_bounded() {
+    fn proposal_size_is_bounded() {
         let mut batches = Proposals::new();
-        push(&mut batches, 1, 1, PARCEL_BYTES_MAX - 10);
+        push(&mut batches, 1, 1, PROPOSAL_BYTES_MAX - 10);
         push(&mut batches, 1, 2, 10);
         push(&mut batches, 1, 3, 1);
-        push(&mut batches, 1, 4, 2 * PARCEL_BYTES_MAX + 5);
-        assert_eq!(number(&mut batches).iter().map(|p| p.0).collect::<Vec<_>>(), [1]);
-        assert_eq!(number(&mut batches).iter().map(|p| p.0).collect::<Vec<_>>(), [2]);
-        assert_eq!(number(&mut batches).iter().map(|p| p.0).collect::<Vec<_>>(), [3, 4, 5]);
-        assert!(number(&mut batches).is_empty());
-        assert_eq!(batches.parcels_inflight(), 5);
-        assert_eq!(batches.settle(2, 0), Some(3));
-        assert_eq!(batches.settle(4, 0), None, "a batch answers with its last part");
-        assert_eq!(batches.settle(5, 0), Some(4));
+        push(&mut batches, 1, 4, 2 * PROPOSAL_BYTES_MAX + 5);
+        assert_eq!(assign_sequence(&mut batches).iter().map(|p| p.0).collect::<Vec<_>>(), [1]);
+        assert_eq!(assign_sequence(&mut batches).iter().map(|p| p.0).collect::<Vec<_>>(), [2]);
+        assert_eq!(
+            assign_sequence(&mut batches).iter().map(|p| p.0).collect::<Vec<_>>(),
+            [3, 4, 5]
+        );
+        assert!(assign_sequence(&mut batches).is_empty());
+        assert_eq!(batches.proposals_inflight(), 5);
+        assert_eq!(batches.take_owner(2, 0), Some(3));
+        assert_eq!(batches.take_owner(4, 0), None, "only the last part of a batch has replies");
+        assert_eq!(batches.take_owner(5, 0), Some(4));
     }
 
-    /// A backlog leaves parcel by parcel with the bytes that it came with, is moved less than once meanwhile, and gives its room back.
+    /// The backlog is emitted intact, each byte is moved at most once on average, and the buffer
+    /// shrinks afterwards.
     #[test]
-    fn a_backlog_is_not_moved_for_each_parcel() {
-        const BYTES: usize = PARCEL_BYTES_MAX / 2 + 1;
+    fn backlog_is_not_copied_for_each_proposal() {
+        const BYTES: usize = PROPOSAL_BYTES_MAX / 2 + 1;
         let (mut batches, mut moved) = (Proposals::new(), 0);
         for owner in 0..100_u8 {
             batches.push(at(1), owner, |open| open.resize(open.len() + BYTES, owner));
@@ -414,44 +449,51 @@ mod tests {
         let last = |batches: &Proposals<u8>| batches.open.last().map(std::ptr::from_ref);
         for owner in 0..100 {
             let before = last(&batches);
-            batches.number(ORIGIN, |_| (), |_, op| assert!(op.ends_with(&vec![owner; BYTES])));
+            batches.assign_sequence(
+                ORIGIN,
+                |_| (),
+                |_, op| assert!(op.ends_with(&vec![owner; BYTES])),
+            );
             assert_eq!(batches.waiting_bytes(), usize::from(99 - owner) * BYTES);
             moved += if last(&batches) == before { 0 } else { batches.waiting_bytes() };
         }
         assert!(moved <= 100 * BYTES, "{moved}");
-        assert!(batches.open.capacity() <= OPEN_BYTES_KEPT);
+        assert!(batches.open.capacity() <= OPEN_CAPACITY_RETAINED);
     }
 
     /// The memory of a large request is released as its parts are applied.
     #[test]
     fn applied_parts_are_not_charged() {
-        const GROUP_BYTES: usize = PARTS_PER_ALLOCATION * PARCEL_BYTES_MAX;
+        const GROUP_BYTES: usize = PARTS_PER_ALLOCATION * PROPOSAL_BYTES_MAX;
         let mut batches = Proposals::new();
         let groups = |batches: &Proposals<u32>| batches.memory_bytes() / GROUP_BYTES;
         push(&mut batches, 1, 1, 2 * GROUP_BYTES);
         assert_eq!(groups(&batches), 4);
-        let sequences = number(&mut batches).into_iter().map(|(sequence, _)| sequence);
+        let sequences = assign_sequence(&mut batches).into_iter().map(|(sequence, _)| sequence);
         assert!(sequences.eq(1..=32));
-        for (passed, left) in [(15, 2), (16, 1), (31, 1)] {
-            batches.passed(passed, drop);
+        for (applied_sequence, left) in [(15, 2), (16, 1), (31, 1)] {
+            batches.mark_applied(applied_sequence, drop);
             assert_eq!(groups(&batches), left);
         }
-        batches.passed(32, drop);
+        batches.mark_applied(32, drop);
         assert_eq!(batches.memory_bytes(), 0);
     }
 
-    /// After an install the state may have passed batches whose replies never came by.
+    /// A snapshot install can skip the replies of applied batches.
     #[test]
-    fn passed_without_reply_is_reported() {
+    fn request_applied_without_reply_is_reported() {
         let mut batches = Proposals::new();
         push(&mut batches, 1, 1, 8);
-        number(&mut batches);
+        assign_sequence(&mut batches);
         push(&mut batches, 1, 2, 8);
-        number(&mut batches);
+        assign_sequence(&mut batches);
         let mut lost = Vec::new();
-        batches.passed(1, |owner| lost.push(owner));
+        batches.mark_applied(1, |owner| lost.push(owner));
         assert_eq!(lost, [1]);
-        batches.abandon(|owner| panic!("{owner} had a number"), |owner| lost.push(owner));
+        batches.abandon(
+            |owner| panic!("request {owner} had a sequence number and must not be rejected"),
+            |owner| lost.push(owner),
+        );
         assert_eq!(lost, [1, 2]);
     }
 }

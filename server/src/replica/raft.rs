@@ -1,11 +1,12 @@
-//! The event loop's end of the channel to the Raft driver. Control requests of clients, such as snapshots and leadership transfers, are
-//! collected and sent once per flush: a client may repeat them without end, and the channel is bounded.
+//! The event loop's end of the channel to the Raft driver. Control requests, such as snapshots and
+//! leadership transfers, are coalesced and sent once per flush, because clients can repeat them
+//! indefinitely and the channel is bounded.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use steadfast_replication::api::{Intake, MembershipChange, Status};
+use steadfast_replication::api::{DriverRequest, MembershipChange, Status};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
@@ -13,18 +14,18 @@ use super::Origin;
 use crate::config::Config;
 use crate::env::Env;
 
-/// The membership changes that one flush sends. Further ones wait for the next.
+/// Maximum number of membership changes sent per flush. The rest wait for the next flush.
 const CHANGES_MAX: usize = 32;
 
 /// The connection to the Raft driver.
-pub(crate) struct Raft {
+pub(crate) struct RaftHandle {
     status: Arc<Status>,
     origin: Origin,
-    requests: mpsc::Sender<Intake>,
+    requests: mpsc::Sender<DriverRequest>,
     queued: ControlRequests,
-    /// The number of the last query for the members' match indexes.
+    /// The ID of the last query for the members' match indexes.
     last_query: u64,
-    /// The channel was full, so a request is lost and the node must stop.
+    /// Set if a request was lost because the channel was full. The node must then stop.
     is_overloaded: bool,
     flush: Rc<Notify>,
 }
@@ -34,20 +35,20 @@ pub(crate) struct Raft {
 struct ControlRequests {
     match_indexes: bool,
     snapshot: bool,
-    /// The log index up to which this node's disk is to be synced.
+    /// The log index up to which the local log must be synced.
     sync: Option<u64>,
-    /// The node that is to lead; 0 for any other one.
+    /// The target of a leadership transfer, or 0 for any other node.
     transfer: Option<u64>,
-    session_time: bool,
+    session_timeout: bool,
     /// Membership changes, with their tickets.
     changes: VecDeque<(u64, MembershipChange)>,
 }
 
-impl Raft {
+impl RaftHandle {
     pub(crate) fn new(
         env: &Env,
         status: Arc<Status>,
-        requests: mpsc::Sender<Intake>,
+        requests: mpsc::Sender<DriverRequest>,
         origin: Origin,
     ) -> Self {
         Self {
@@ -70,8 +71,9 @@ impl Raft {
         self.origin
     }
 
-    /// Sends a request at once. Returns false if the driver is overloaded or has ended; one that has ended reports its reason by itself.
-    pub(super) fn try_send(&mut self, request: Intake) -> bool {
+    /// Sends a request immediately. Returns false if the driver is overloaded or has stopped. A
+    /// stopped driver reports its own error.
+    pub(super) fn try_send(&mut self, request: DriverRequest) -> bool {
         if self.is_overloaded {
             return false; // the driver must not see a gap in the requests
         }
@@ -83,28 +85,29 @@ impl Raft {
         sent.is_ok()
     }
 
-    /// Sends a request at once, unless the node is about to stop.
-    pub(super) fn send(&mut self, request: Intake) {
+    /// Sends a request immediately, unless the node is about to stop.
+    pub(super) fn send(&mut self, request: DriverRequest) {
         self.try_send(request);
     }
 
-    /// Whether a request was lost because the driver does not keep up. The next flush stops the node then.
+    /// Returns true if a request was lost because the driver could not keep up. The next flush then
+    /// stops the node.
     pub(crate) const fn is_overloaded(&self) -> bool {
         self.is_overloaded
     }
 
-    /// The queue of control requests, for which a flush is requested.
+    /// Requests a flush, and returns the queue of control requests.
     fn queue(&mut self) -> &mut ControlRequests {
         self.flush.notify_one();
         &mut self.queued
     }
 
-    /// Asks the leader up to which entry each member has the log on its disk.
+    /// Queries the leader for the index up to which each member has persisted the log.
     pub(crate) fn query_match_indexes(&mut self) {
         self.queue().match_indexes = true;
     }
 
-    /// The number of the last query that was sent for [`Self::query_match_indexes`].
+    /// Returns the ID of the last query sent for [`Self::query_match_indexes`].
     pub(super) const fn last_query(&self) -> u64 {
         self.last_query
     }
@@ -118,21 +121,23 @@ impl Raft {
         self.queue().sync = Some(index);
     }
 
-    /// If this node leads, transfers the leadership to the given node, or else to the one with the longest log.
+    /// On the leader, transfers leadership to node `to`, or by default to the node with the longest
+    /// log.
     pub(crate) fn transfer_leadership(&mut self, to: Option<u64>) {
         self.queue().transfer = Some(to.unwrap_or(0));
     }
 
-    /// If this node leads, begins a membership change. Returns the ticket under which INFO shows a refusal.
+    /// On the leader, starts a membership change. Returns a ticket that identifies the change in
+    /// INFO if it is rejected.
     pub(crate) fn change_members(&mut self, change: MembershipChange) -> u64 {
         let ticket = self.status.next_ticket();
         self.queue().changes.push_back((ticket, change));
         ticket
     }
 
-    /// Sends the driver how long a node may be silent, which follows from `request-timeout`.
-    pub(super) fn update_session_time(&mut self) {
-        self.queue().session_time = true;
+    /// Sends the driver the session timeout, which is derived from `request-timeout`.
+    pub(super) fn update_session_timeout(&mut self) {
+        self.queue().session_timeout = true;
     }
 
     /// Sends the queued control requests.
@@ -140,22 +145,22 @@ impl Raft {
         let mut queued = std::mem::take(&mut self.queued);
         if queued.match_indexes {
             self.last_query += 1;
-            self.send(Intake::Holders { question: self.last_query });
+            self.send(DriverRequest::MatchIndexes { query_id: self.last_query });
         }
         if queued.snapshot {
-            self.send(Intake::Save);
+            self.send(DriverRequest::Save);
         }
         if let Some(index) = queued.sync {
-            self.send(Intake::Sync { index });
+            self.send(DriverRequest::Sync { index });
         }
         if let Some(to) = queued.transfer {
-            self.send(Intake::HandOver { to: Some(to).filter(|to| *to > 0) });
+            self.send(DriverRequest::TransferLeadership { to: Some(to).filter(|to| *to > 0) });
         }
-        if queued.session_time {
-            self.send(Intake::SessionTime(config.session_time()));
+        if queued.session_timeout {
+            self.send(DriverRequest::SetSessionTimeout(config.session_timeout()));
         }
         for (ticket, change) in queued.changes.drain(..queued.changes.len().min(CHANGES_MAX)) {
-            self.send(Intake::Change { ticket, change });
+            self.send(DriverRequest::Change { ticket, change });
         }
         if !queued.changes.is_empty() {
             self.queue().changes = queued.changes;
@@ -168,15 +173,16 @@ mod tests {
     use super::*;
     use crate::os::SystemClock;
 
-    /// Once a request is lost, no later one reaches the driver, even if the channel has room again.
+    /// No request is sent even after the channel has free capacity again.
     #[test]
-    fn nothing_follows_a_lost_request() {
+    fn no_request_is_sent_after_one_is_lost() {
         let env = Env::new(Config::default(), SystemClock, Rc::new(()));
         let (sender, mut receiver) = mpsc::channel(1);
-        let mut raft = Raft::new(&env, Arc::default(), sender, Origin { node: 1, incarnation: 1 });
-        assert!(raft.try_send(Intake::Tick) && !raft.is_overloaded());
-        assert!(!raft.try_send(Intake::Tick) && raft.is_overloaded());
+        let mut raft =
+            RaftHandle::new(&env, Arc::default(), sender, Origin { node: 1, incarnation: 1 });
+        assert!(raft.try_send(DriverRequest::Tick) && !raft.is_overloaded());
+        assert!(!raft.try_send(DriverRequest::Tick) && raft.is_overloaded());
         assert!(receiver.try_recv().is_ok());
-        assert!(!raft.try_send(Intake::Tick) && receiver.try_recv().is_err());
+        assert!(!raft.try_send(DriverRequest::Tick) && receiver.try_recv().is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! What the state machine needs of its surroundings: the Lua interpreter, and the net under panics.
+//! The state machine's sandbox: the Lua interpreter and panic containment.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -6,26 +6,26 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::ReadOutcome;
 use steadfast_core::script::ScriptEngine;
-use steadfast_core::txn::{ScriptMonitor, Surroundings};
-use steadfast_lua::Engine;
+use steadfast_core::txn::{Sandbox, ScriptMonitor};
+use steadfast_lua::LuaEngine;
 
-/// The one adapter of both, also in the simulator.
-pub struct LuaSurroundings {
-    engine: Engine,
+/// The [`Sandbox`] implementation used by both the server and the simulator.
+pub struct LuaSandbox {
+    engine: LuaEngine,
 }
 
-impl LuaSurroundings {
-    /// A fresh interpreter.
+impl LuaSandbox {
+    /// Creates a sandbox with a new interpreter.
     pub fn new() -> Self {
-        Self { engine: Engine::new() }
+        Self { engine: LuaEngine::new() }
     }
 
-    /// Bytes that the Lua engine holds between scripts.
+    /// Returns the bytes that the Lua engine holds between scripts.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.engine.memory_bytes()
     }
 
-    /// [`Surroundings::contain`] with the given monitor.
+    /// Like [`Sandbox::contain`], but with the given monitor.
     #[inline]
     pub(crate) fn contain_with(
         &mut self,
@@ -33,18 +33,19 @@ impl LuaSurroundings {
         work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
     ) -> bool {
         let engine = &mut self.engine;
-        // Sound to go on after a panic: the core undoes what the command wrote before it answers.
+        // Continuing after a panic is sound, because the core rolls back the command's writes
+        // before it replies.
         catch_unwind(AssertUnwindSafe(|| work(engine, monitor))).is_ok()
     }
 }
 
-impl Default for LuaSurroundings {
+impl Default for LuaSandbox {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Surroundings for LuaSurroundings {
+impl Sandbox for LuaSandbox {
     fn contain(
         &mut self,
         work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
@@ -53,33 +54,34 @@ impl Surroundings for LuaSurroundings {
     }
 }
 
-/// A read, contained as a write is: a panic becomes its error reply. A read changes nothing, so there is nothing to undo.
+/// Runs a read, and turns a panic into an error reply. A read changes nothing, so there is nothing
+/// to undo.
 #[inline]
 pub(crate) fn contain_read<'m>(read: impl FnOnce() -> ReadOutcome<'m>) -> ReadOutcome<'m> {
     catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|_| {
-        let text = "ERR internal error: the command was stopped; it had nothing to apply";
-        ReadOutcome::Reply(Reply::Error(ReplyError::fixed(text)))
+        let text = "ERR internal error: the read was aborted; nothing was changed";
+        ReadOutcome::Reply(Reply::Error(ReplyError::from_static(text)))
     })
 }
 
-/// The same of a look whether a write would change nothing: one that panics leaves the write to the log.
+/// Runs `check`, which tests whether a write is a no-op. If the check panics, returns `None` so
+/// that the write goes through the log.
 #[inline]
 pub(crate) fn contain_no_op(
-    look: impl FnOnce() -> Option<Reply<'static>>,
+    check: impl FnOnce() -> Option<Reply<'static>>,
 ) -> Option<Reply<'static>> {
-    catch_unwind(AssertUnwindSafe(look)).ok().flatten()
+    catch_unwind(AssertUnwindSafe(check)).ok().flatten()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A read that panics is answered; one that does not is left alone.
     #[test]
-    fn a_read_that_panics_is_answered() {
+    fn panicking_read_returns_error() {
         let answered = contain_read(|| ReadOutcome::Reply(Reply::Int(1)));
         assert_eq!(answered, ReadOutcome::Reply(Reply::Int(1)));
-        let stopped = contain_read(|| panic!("a bug"));
-        assert!(matches!(stopped, ReadOutcome::Reply(Reply::Error(_))));
+        let panicked = contain_read(|| panic!("a bug"));
+        assert!(matches!(panicked, ReadOutcome::Reply(Reply::Error(_))));
     }
 }

@@ -1,7 +1,9 @@
-//! Reads the state again, a little at a time, and ends the node where memory does not hold what was written to it (`core::state::scrub`).
+//! Incrementally verifies the in-memory state, and stops the node if it finds corruption
+//! (`core::state::scrub`).
 //!
-//! It reads 100 MB of keys in two minutes, in steps as short as the timers allow: requests wait for each. The disk
-//! needs nothing of the kind to be trusted: a snapshot is only finished if what it holds is what memory had to hold.
+//! The scrubber checks 100 MB of keys in two minutes. Each step blocks requests, so steps are kept
+//! as short as the timer resolution allows. Snapshots do not rely on the scrubber: a snapshot
+//! verifies its own contents, and completes only if they are intact.
 
 use std::time::Duration;
 
@@ -11,15 +13,15 @@ use super::Replica;
 use crate::frontend::Frontend;
 use crate::stats::Counter;
 
-/// Bytes read for each millisecond since the last step, and in one step at the most.
+/// Bytes checked per millisecond since the last step, and the maximum for one step.
 const BYTES_PER_MILLISECOND: u128 = 1 << 10;
 const STEP_BYTES_MAX: u128 = 64 << 10;
-/// Rest after a round.
-const ROUND_EVERY: Duration = Duration::from_secs(10);
+/// The pause after a complete round.
+const ROUND_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Paces the check of the state in memory.
+/// Paces the verification of the in-memory state.
 pub(crate) struct Scrubber {
-    /// The time from which the bytes of the next step are counted.
+    /// The next step checks an amount of data proportional to the time elapsed since this point.
     due_since: Duration,
 }
 
@@ -28,7 +30,8 @@ impl Scrubber {
         Self { due_since: now }
     }
 
-    /// Checks the next part of the state if that is due, and stops the node if it is corrupted.
+    /// Checks the next part of the state if a step is due. Stops the node if the state is
+    /// corrupted.
     pub(crate) fn step(&mut self, replica: &mut Replica, front: &mut Frontend, now: Duration) {
         let Some(elapsed) = now.checked_sub(self.due_since) else { return };
         let bytes = (elapsed.as_millis() * BYTES_PER_MILLISECOND).min(STEP_BYTES_MAX);
@@ -36,7 +39,7 @@ impl Scrubber {
             Ok(true) => {
                 coverage::reached(Mark::StateScrubbed);
                 front.stats.counters.add(Counter::ScrubRounds, 1);
-                self.due_since = now + ROUND_EVERY;
+                self.due_since = now + ROUND_INTERVAL;
             }
             Ok(false) => self.due_since = now,
             Err(corruption) => replica.stop(front, Err(corruption.into())),

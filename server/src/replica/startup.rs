@@ -1,13 +1,16 @@
-//! The last step of a start: once the node has registered, and so has applied all earlier entries, it applies its flags and files to the
-//! replicated settings and users. It serves clients only after that entry has committed. `config/start_values.rs` decides which values to
-//! apply.
+//! The last step of startup. Once the node has registered, it has applied all earlier entries. It
+//! then proposes an entry that applies its flags and config files to the replicated settings and
+//! users. It serves clients only after that entry has committed. `config/start_values.rs` decides
+//! which values to apply.
 
-use steadfast_core::acl::Part;
+use steadfast_core::acl::AclPart;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::start_config::CONFIGURE;
 
 use super::Replica;
-use crate::config::start_values::{StartKind, StartRecord, Values, subject, values_of};
+use crate::config::start_values::{
+    ReplicatedValues, StartKind, StartRecord, describe_value, values_of,
+};
 use crate::frontend::Frontend;
 use crate::lifecycle::FatalError;
 
@@ -25,13 +28,16 @@ pub(crate) struct Startup {
 }
 
 impl Startup {
-    /// Takes the next step of the start, or updates the start record. Does nothing while an earlier request is in flight. Returns whether
-    /// the node has begun to serve all clients. A diverged node does so too: it must accept the RAFT commands that let its repair go on.
+    /// Runs the next step of startup, or updates the start record. Does nothing while an earlier
+    /// request is in flight.
+    ///
+    /// Returns true if the node has just begun serving all clients. A diverged node also starts
+    /// serving, because it must accept the RAFT commands needed for its repair.
     pub(crate) fn advance(&mut self, replica: &mut Replica, front: &mut Frontend) -> bool {
         if front.lifecycle.has_started() && !self.is_refresh_due {
             return false;
         }
-        if replica.own_gateway().is_none_or(|own| own.passed < self.sequence)
+        if replica.local_gateway().is_none_or(|gateway| gateway.last_applied < self.sequence)
             || front.lifecycle.is_closing()
         {
             return false;
@@ -43,7 +49,7 @@ impl Startup {
         replica.observer.serving();
         match self.awaited_record.take() {
             None if front.lifecycle.is_importing() => self.prepare_import(replica, front),
-            None => self.apply_stated(replica, front),
+            None => self.apply_configured(replica, front),
             Some(record) if record == replica.machine.start_record(replica.node_id()) => {
                 front.lifecycle.finish_start();
             }
@@ -52,19 +58,22 @@ impl Startup {
         front.lifecycle.is_serving()
     }
 
-    /// Logs that the node serves, with warnings about its settings, and reports that to the program that has started it.
+    /// Logs any configuration warnings and the ready message, and reports readiness to the process
+    /// that started the node.
     pub(crate) fn announce_ready(replica: &Replica, front: &Frontend) {
         let last_database = replica.machine.databases_in_use().last();
         let warnings =
-            front.env.config().stated().warnings(&replicated_values(replica), last_database);
+            front.env.config().configured().warnings(&replicated_values(replica), last_database);
         warnings.iter().for_each(|text| tracing::warn!("{text}"));
-        tracing::info!("Ready to accept connections tcp"); // Redis's words: scripts wait for them
+        // scripts wait for this Redis log message
+        tracing::info!("Ready to accept connections tcp");
         front.env.process().report_ready();
     }
 
-    /// Notes that a command has saved or loaded the config file or the ACL file. Otherwise the next start would take a saved file for a
-    /// change, and would miss a change that takes the file back to its content at the last start.
-    pub(crate) fn note_files_synchronized(
+    /// Records that a command has saved or loaded the config file or the ACL file. Without this,
+    /// the next startup would mistake the saved file for a manual edit. It would also miss an edit
+    /// that reverts the file to what it contained at the last startup.
+    pub(crate) fn record_files_synchronized(
         &mut self,
         replica: &mut Replica,
         front: &mut Frontend,
@@ -79,16 +88,18 @@ impl Startup {
         }
     }
 
-    /// Applies the stated settings, because the import may need them (`databases`), and then serves the importer. An imported file may
-    /// bring settings and users, which the flags must override afterwards, so the start record stays as it is until then.
+    /// Applies the configured settings, because the import may need them (`databases`), and then
+    /// starts serving the importer. The start record is not updated yet. An imported file may
+    /// contain settings and users, and the flags must still override them after the import.
     fn prepare_import(&mut self, replica: &mut Replica, front: &mut Frontend) {
         let previous = start_record_of(replica, replica.node_id());
-        let (stated, kind) =
-            (front.env.config().stated(), start_kind(replica, front, previous.is_some()));
+        let (configured, kind) =
+            (front.env.config().configured(), start_kind(replica, front, previous.is_some()));
         let mut changes =
-            stated.changes(&kind, &previous.unwrap_or_default(), &replicated_values(replica));
-        changes.retain(|name, _| Part::named(name.as_bytes()).is_none());
-        // One request is enough: `databases` still differs after it if a higher database holds keys.
+            configured.changes(&kind, &previous.unwrap_or_default(), &replicated_values(replica));
+        changes.retain(|name, _| AclPart::from_name(name.as_bytes()).is_none());
+        // Propose at most one request. `databases` keeps its old value if a higher-numbered
+        // database holds keys, so retrying would loop forever.
         if changes.is_empty() || self.sequence > 0 {
             front.lifecycle.finish_start();
         } else {
@@ -97,30 +108,30 @@ impl Startup {
         }
     }
 
-    fn apply_stated(&mut self, replica: &mut Replica, front: &mut Frontend) {
-        let (stated, previous) =
-            (front.env.config().stated(), start_record_of(replica, replica.node_id()));
+    fn apply_configured(&mut self, replica: &mut Replica, front: &mut Frontend) {
+        let (configured, previous) =
+            (front.env.config().configured(), start_record_of(replica, replica.node_id()));
         let kind = start_kind(replica, front, previous.is_some());
         let is_recorded = match &previous {
-            Some(previous) => previous == stated.record(),
-            None => front.env.config().members.is_empty() && stated.record().is_empty(),
+            Some(previous) => previous == configured.record(),
+            None => front.env.config().members.is_empty() && configured.record().is_empty(),
         };
         let changes =
-            stated.changes(&kind, &previous.unwrap_or_default(), &replicated_values(replica));
+            configured.changes(&kind, &previous.unwrap_or_default(), &replicated_values(replica));
         if changes.is_empty() && is_recorded {
             return front.lifecycle.finish_start();
         }
         for name in changes.keys() {
-            tracing::info!("setting {} as this node's flags and files state", subject(name));
+            tracing::info!("setting {} as this node's flags and files state", describe_value(name));
         }
-        if changes.contains_key(Part::DefaultPasswords.name())
+        if changes.contains_key(AclPart::DefaultPasswords.name())
             && front.env.config().users.is_default_open()
         {
             tracing::warn!(
                 "removing the password of the user `default` on all nodes, because this node's flags and files state none"
             );
         }
-        let record = stated.record().encode(replica.incarnation());
+        let record = configured.record().encode(replica.incarnation());
         self.awaited_record = Some(record.clone());
         self.propose_start_config(replica, record, changes);
     }
@@ -128,31 +139,41 @@ impl Startup {
     fn refresh_start_record(&mut self, replica: &mut Replica, front: &mut Frontend) {
         self.is_refresh_due = false;
         let has_saved = std::mem::take(&mut self.has_saved);
-        let stated = match front.env.reread_config_files() {
-            Ok(stated) => stated,
-            Err(why) => {
-                return tracing::warn!("this node could not start with its present files: {why}");
+        let configured = match front.env.reread_config_files() {
+            Ok(reloaded) => reloaded,
+            Err(error) => {
+                return tracing::warn!("this node could not start with its present files: {error}");
             }
         };
         let previous = start_record_of(replica, replica.node_id()).unwrap_or_default();
-        let record = stated.refresh(previous.clone(), &replicated_values(replica), has_saved);
+        let record = configured.refresh(previous.clone(), &replicated_values(replica), has_saved);
         if record != previous {
-            self.propose_start_config(replica, record.encode(replica.incarnation()), Values::new());
+            self.propose_start_config(
+                replica,
+                record.encode(replica.incarnation()),
+                ReplicatedValues::new(),
+            );
         }
     }
 
-    /// The request has no deadline: the node waits for it as long as it takes, and its next registration cancels it.
-    fn propose_start_config(&mut self, replica: &mut Replica, record: Vec<u8>, changes: Values) {
+    /// Proposes a CONFIGURE request. It has no deadline: the node waits for it indefinitely, and
+    /// its next registration cancels it.
+    fn propose_start_config(
+        &mut self,
+        replica: &mut Replica,
+        record: Vec<u8>,
+        changes: ReplicatedValues,
+    ) {
         let pairs = changes.into_iter().flat_map(|(name, value)| [name.into(), value]);
-        let words: Vec<Vec<u8>> = [CONFIGURE.to_vec(), record].into_iter().chain(pairs).collect();
-        self.sequence = replica.propose_internal_until(UnixMillis(u64::MAX), 0, &words);
+        let argv: Vec<Vec<u8>> = [CONFIGURE.to_vec(), record].into_iter().chain(pairs).collect();
+        self.sequence = replica.propose_internal_until(UnixMillis(u64::MAX), 0, &argv);
     }
 }
 
 fn start_kind(replica: &Replica, front: &Frontend, has_record: bool) -> StartKind {
     if front.env.config().reapply_config {
         StartKind::Reapply
-    } else if front.env.config().members.is_empty() || replica.is_alone() {
+    } else if front.env.config().members.is_empty() || replica.is_sole_voter() {
         StartKind::Single
     } else if has_record {
         StartKind::Restart
@@ -168,6 +189,6 @@ fn start_record_of(replica: &Replica, node: u64) -> Option<StartRecord> {
     StartRecord::decode(replica.machine.start_record(node))
 }
 
-fn replicated_values(replica: &Replica) -> Values {
+fn replicated_values(replica: &Replica) -> ReplicatedValues {
     values_of(replica.machine.settings(), replica.machine.users())
 }

@@ -1,4 +1,5 @@
-//! Requests: multibulk and inline commands out of a growing buffer. Borrows, never copies, never scans a large bulk twice.
+//! Decodes multibulk and inline requests from a growing buffer. Multibulk arguments are borrowed,
+//! not copied, and a large bulk string is never scanned twice.
 
 use std::ops::Range;
 
@@ -6,121 +7,125 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::quoting;
 
-/// Longest inline command and longest line of a multibulk head.
+/// The maximum length of an inline command or a multibulk header line.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 const MULTIBULK_MAX: i64 = i32::MAX as i64;
-/// What a word takes besides its bytes, counted against the size of a request: a billion empty words must not slip through.
-const WORD_OVERHEAD_BYTES: usize = 24;
-/// Words that a decoder keeps room for between commands.
-const WORDS_KEPT: usize = 1024;
-/// Words of a command that `likely_keys` goes through to find the next one.
-const WORDS_SKIPPED_MAX: usize = 16;
-/// Words of one request before authentication.
-const MULTIBULK_MAX_STRANGER: i64 = 10;
-/// Bytes of one argument before authentication.
-const BULK_BYTES_MAX_STRANGER: usize = 16 * 1024;
+/// The per-argument overhead that counts toward the request size, so that a huge number of empty
+/// arguments cannot bypass the limit.
+const ARG_OVERHEAD_BYTES: usize = 24;
+/// The argument capacity that a decoder keeps between commands.
+const ARGS_CAPACITY_KEPT: usize = 1024;
+/// The maximum number of arguments that `likely_keys` skips to find the next command.
+const PREFETCH_ARGS_MAX: usize = 16;
+/// The maximum number of arguments in a request before authentication.
+const MULTIBULK_MAX_UNAUTHENTICATED: i64 = 10;
+/// The maximum size of an argument before authentication.
+const BULK_BYTES_MAX_UNAUTHENTICATED: usize = 16 * 1024;
 
-/// A request of more than `Limits::request_bytes_max`.
-pub(crate) const TOO_LARGE: ReplyError = ReplyError::fixed(
+/// The error for a request larger than `RequestLimits::request_bytes_max`.
+pub(crate) const TOO_LARGE: ReplyError = ReplyError::from_static(
     "ERR Protocol error: the request is larger than max-request; it was not applied",
 );
 
-/// Limits of requests.
+/// Size limits for requests.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    /// Bytes of one argument (`proto-max-bulk-len`).
+pub struct RequestLimits {
+    /// The maximum size of one argument, in bytes (`proto-max-bulk-len`).
     pub bulk_bytes_max: usize,
-    /// Bytes of one whole request (`max-request`), its words' overhead counted in.
+    /// The maximum size of a request in bytes, including per-argument overhead (`max-request`).
     pub request_bytes_max: usize,
 }
 
-/// What the buffer holds.
+/// The result of decoding a buffer.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Decoded {
-    /// No whole command yet.
+    /// The buffer does not hold a complete command yet.
     NeedMore,
-    /// One command of `consumed` bytes; its words are in `Decoder::argv`. It may have no words.
+    /// A complete command. Its arguments are in `Decoder::argv`, which may be empty.
     Command {
         /// Bytes to drop from the buffer.
         consumed: usize,
     },
-    /// The stream is broken: answer this and close.
+    /// A protocol error. The caller must send it and close the connection.
     Error(ReplyError),
 }
 
-/// The state of one connection's decoder. `decode` is always called with the same unconsumed bytes, grown or not.
+/// The request decoder of one connection. Each call to `decode` must pass all unconsumed bytes
+/// again, followed by any new ones.
 #[derive(Debug)]
 pub struct Decoder {
-    limits: Limits,
-    /// The client must still authenticate: it is given little room.
-    stranger: bool,
-    words: Vec<Range<usize>>,
+    limits: RequestLimits,
+    /// Whether the client still has to authenticate, in which case lower limits apply.
+    is_unauthenticated: bool,
+    args: Vec<Range<usize>>,
     unquoted: Vec<u8>,
-    /// How far a multibulk was read before it turned out incomplete.
+    /// Where to continue in an incomplete multibulk.
     resume: Option<Resume>,
-    /// Bytes that the incomplete command is known to need.
-    wanted: usize,
+    /// The minimum buffer length that the incomplete command needs.
+    needed: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Resume {
     at: usize,
-    left: usize,
+    remaining: usize,
 }
 
 fn error(text: &'static str) -> Decoded {
-    Decoded::Error(ReplyError::fixed(text))
+    Decoded::Error(ReplyError::from_static(text))
 }
 
 impl Decoder {
-    /// A decoder at the start of a stream.
-    pub fn new(limits: Limits) -> Self {
+    /// Creates a decoder for a new stream.
+    pub fn new(limits: RequestLimits) -> Self {
         Self {
             limits,
-            stranger: false,
-            words: Vec::new(),
+            is_unauthenticated: false,
+            args: Vec::new(),
             unquoted: Vec::new(),
             resume: None,
-            wanted: 0,
+            needed: 0,
         }
     }
 
-    /// Sets what holds from here on: settings change, and clients authenticate.
-    pub fn limit(&mut self, limits: Limits, stranger: bool) {
-        (self.limits, self.stranger) = (limits, stranger);
+    /// Updates the limits after a configuration change or authentication.
+    pub fn set_limits(&mut self, limits: RequestLimits, is_unauthenticated: bool) {
+        (self.limits, self.is_unauthenticated) = (limits, is_unauthenticated);
     }
 
-    /// The words of the last command, as ranges of the buffer it was decoded from (or of `unquoted` for an inline one).
+    /// Returns the arguments of the last command, as ranges of the input buffer, or of `unquoted`
+    /// for an inline command.
     pub fn argv(&self) -> &[Range<usize>] {
-        &self.words
+        &self.args
     }
 
-    /// The bytes that the ranges of an inline command point into; none for a multibulk, which points into the buffer.
+    /// Returns the bytes that the ranges of an inline command refer to, or `None` for a multibulk.
     pub fn unquoted(&self) -> Option<&[u8]> {
         (!self.unquoted.is_empty()).then_some(&self.unquoted)
     }
 
-    /// How many bytes beyond `filled` the command under way is known to need.
-    pub(crate) fn wanted_bytes(&self, filled: usize) -> usize {
-        self.resume.map_or(0, |_| self.wanted.saturating_sub(filled))
+    /// Returns how many more bytes the incomplete command is known to need, given that the buffer
+    /// holds `filled` bytes.
+    pub(crate) fn missing_bytes(&self, filled: usize) -> usize {
+        self.resume.map_or(0, |_| self.needed.saturating_sub(filled))
     }
 
-    /// Between commands: gives back what only huge ones need.
+    /// Releases the extra capacity that a huge command left behind. Call this between commands.
     pub(crate) fn trim(&mut self) {
-        self.words.clear();
-        self.words.shrink_to(WORDS_KEPT);
+        self.args.clear();
+        self.args.shrink_to(ARGS_CAPACITY_KEPT);
     }
 
-    /// Forgets the command that is being decoded.
+    /// Discards the partially decoded command.
     pub(crate) fn reset(&mut self) {
         self.resume = None;
         self.trim();
     }
 
-    /// Words that it has room for without allocating.
+    /// Returns how many arguments fit without allocating.
     #[cfg(test)]
-    pub(crate) fn words_capacity(&self) -> usize {
-        self.words.capacity()
+    pub(crate) fn args_capacity(&self) -> usize {
+        self.args.capacity()
     }
 
     /// Decodes the command at the start of `input`.
@@ -128,9 +133,9 @@ impl Decoder {
         if let Some(resume) = self.resume.take() {
             return self.multibulk(input, resume);
         }
-        self.words.clear();
+        self.args.clear();
         self.unquoted.clear();
-        self.wanted = 0;
+        self.needed = 0;
         match input.first() {
             None => Decoded::NeedMore,
             Some(b'*') => {
@@ -145,11 +150,15 @@ impl Decoder {
                     Some(count) if count > MULTIBULK_MAX => {
                         error("ERR Protocol error: invalid multibulk length")
                     }
-                    Some(count) if self.stranger && count > MULTIBULK_MAX_STRANGER => {
+                    Some(count)
+                        if self.is_unauthenticated && count > MULTIBULK_MAX_UNAUTHENTICATED =>
+                    {
                         error("ERR Protocol error: unauthenticated multibulk length")
                     }
                     Some(count) if count <= 0 => Decoded::Command { consumed: next },
-                    Some(count) => self.multibulk(input, Resume { at: next, left: count as usize }),
+                    Some(count) => {
+                        self.multibulk(input, Resume { at: next, remaining: count as usize })
+                    }
                     None => error("ERR Protocol error: invalid multibulk length"),
                 }
             }
@@ -158,34 +167,37 @@ impl Decoder {
     }
 
     fn multibulk(&mut self, input: &[u8], mut resume: Resume) -> Decoded {
-        while resume.left > 0 {
-            let word = match short_bulk(input, resume.at) {
-                Some(word) if word.len() <= self.limits.bulk_bytes_max && self.fits(word.end) => {
-                    word
+        while resume.remaining > 0 {
+            let arg = match short_bulk(input, resume.at) {
+                Some(range)
+                    if range.len() <= self.limits.bulk_bytes_max && self.fits(range.end) =>
+                {
+                    range
                 }
                 _ => match self.any_bulk(input, resume) {
-                    Ok(word) => word,
-                    Err(otherwise) => return otherwise,
+                    Ok(range) => range,
+                    Err(outcome) => return outcome,
                 },
             };
-            resume = Resume { at: word.end + 2, left: resume.left - 1 };
-            self.words.push(word);
+            resume = Resume { at: arg.end + 2, remaining: resume.remaining - 1 };
+            self.args.push(arg);
         }
         Decoded::Command { consumed: resume.at }
     }
 
-    /// Whether a request may have a further word that ends here.
+    /// Returns whether the request stays within its size limit if the next argument ends at `end`.
     fn fits(&self, end: usize) -> bool {
-        end + self.words.len() * WORD_OVERHEAD_BYTES <= self.limits.request_bytes_max
+        end + self.args.len() * ARG_OVERHEAD_BYTES <= self.limits.request_bytes_max
     }
 
-    /// The next word of a multibulk, or else what is to be said of the input.
+    /// The slow path for the next argument of a multibulk. `Err` holds the result to return if the
+    /// input is incomplete or invalid.
     #[inline(never)]
     fn any_bulk(&mut self, input: &[u8], resume: Resume) -> Result<Range<usize>, Decoded> {
-        let Some(mark) = input.get(resume.at) else { return Err(self.suspend(resume, 0)) };
-        if *mark != b'$' {
-            let text = [b"ERR Protocol error: expected '$', got '", &[*mark][..], b"'"];
-            return Err(Decoded::Error(ReplyError::made(text.concat())));
+        let Some(prefix) = input.get(resume.at) else { return Err(self.suspend(resume, 0)) };
+        if *prefix != b'$' {
+            let text = [b"ERR Protocol error: expected '$', got '", &[*prefix][..], b"'"];
+            return Err(Decoded::Error(ReplyError::new(text.concat())));
         }
         let Some((length, start)) = number_line(input, resume.at + 1) else {
             if input.len() - resume.at > LINE_BYTES_MAX {
@@ -197,7 +209,7 @@ impl Decoder {
         let Some(length) = length.filter(|length| *length <= self.limits.bulk_bytes_max) else {
             return Err(error("ERR Protocol error: invalid bulk length"));
         };
-        if self.stranger && length > BULK_BYTES_MAX_STRANGER {
+        if self.is_unauthenticated && length > BULK_BYTES_MAX_UNAUTHENTICATED {
             return Err(error("ERR Protocol error: unauthenticated bulk length"));
         }
         let end = start + length;
@@ -206,15 +218,15 @@ impl Decoder {
         }
         match input.get(end..end + 2) {
             Some(b"\r\n") => Ok(start..end),
-            Some(_) => Err(error("ERR Protocol error: a bulk string does not end where it should")),
+            Some(_) => Err(error("ERR Protocol error: bulk string is not terminated by CRLF")),
             None => Err(self.suspend(resume, end + 2)),
         }
     }
 
-    /// Goes on from here when more has come.
-    fn suspend(&mut self, resume: Resume, wanted: usize) -> Decoded {
+    /// Saves the position, so that decoding resumes there when more input arrives.
+    fn suspend(&mut self, resume: Resume, needed: usize) -> Decoded {
         self.resume = Some(resume);
-        self.wanted = wanted;
+        self.needed = needed;
         Decoded::NeedMore
     }
 
@@ -228,39 +240,43 @@ impl Decoder {
         };
         let line = &head[..end];
         let line = line.strip_suffix(b"\r").unwrap_or(line);
-        if quoting::split(line, &mut self.unquoted, &mut self.words).is_none() {
+        if quoting::split(line, &mut self.unquoted, &mut self.args).is_none() {
             return error("ERR Protocol error: unbalanced quotes in request");
         }
         Decoded::Command { consumed: end + 1 }
     }
 }
 
-/// The word behind the name of each whole multibulk that `input` begins with: the key of nearly all commands. A guess that is good for
-/// prefetching alone, and ends where it would not be cheap.
+/// Returns the first argument of each complete multibulk at the start of `input`. For nearly all
+/// commands, that argument is the key. The result is only a prefetching hint, and iteration stops
+/// at the first command that is not cheap to skip.
 pub(crate) fn likely_keys(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || take_name_and_key(&mut input).map(|[_, key]| key))
 }
 
-/// The same guess for one multibulk, which is taken off the front: its first two words, empty where there are none.
+/// Consumes one multibulk from `input` and returns its name and first argument, which are empty if
+/// missing. Returns `None` if the command is incomplete or not cheap to skip.
 #[inline]
 pub(crate) fn take_name_and_key<'a>(input: &mut &'a [u8]) -> Option<[&'a [u8]; 2]> {
     let (count, mut at) = number_line(input, 1).filter(|_| input.starts_with(b"*"))?;
-    let count = usize::try_from(count?).ok().filter(|count| *count <= WORDS_SKIPPED_MAX)?;
-    let mut words: [&[u8]; 2] = [&[]; 2];
+    let count = usize::try_from(count?).ok().filter(|count| *count <= PREFETCH_ARGS_MAX)?;
+    let mut args: [&[u8]; 2] = [&[]; 2];
     for position in 0..count {
-        let word = short_bulk(input, at)?;
-        at = word.end + 2;
-        if let Some(own) = words.get_mut(position) {
-            *own = input.get(word)?;
+        let arg = short_bulk(input, at)?;
+        at = arg.end + 2;
+        if let Some(slot) = args.get_mut(position) {
+            *slot = input.get(arg)?;
         }
     }
     *input = input.get(at..)?;
-    Some(words)
+    Some(args)
 }
 
-/// Where the bytes of the bulk string stand that begins `at`, if it is whole and has fewer than a thousand: anybody may send so many.
+/// The fast path for the bulk string that begins at `at`. Returns the range of its content if it is
+/// complete and shorter than 1000 bytes, which is within the limit even for unauthenticated
+/// clients.
 #[inline(always)]
-#[allow(clippy::inline_always)] // measured: docs/performance.md
+#[allow(clippy::inline_always)] // measurably faster
 fn short_bulk(input: &[u8], at: usize) -> Option<Range<usize>> {
     let digit = |byte: u8| usize::from(byte - b'0');
     let (length, start) = match *input.get(at..)?.first_chunk::<6>()? {
@@ -277,8 +293,9 @@ fn short_bulk(input: &[u8], at: usize) -> Option<Range<usize>> {
     (input.get(end..)?.first_chunk() == Some(b"\r\n")).then_some(start..end)
 }
 
-/// The number in the line from `at` to its CR, if it is one, and where the next line begins: behind one more byte, whatever it is, as in
-/// Redis. None while the line is not whole.
+/// Parses the line from `at` to its CR. Returns the number, if it is valid, and the start of the
+/// next line, or `None` if the line is incomplete. As in Redis, the byte after the CR is skipped
+/// without being checked.
 #[inline]
 pub(super) fn number_line(input: &[u8], at: usize) -> Option<(Option<i64>, usize)> {
     match *input.get(at..)? {
@@ -290,7 +307,7 @@ pub(super) fn number_line(input: &[u8], at: usize) -> Option<(Option<i64>, usize
     }
 }
 
-/// The same, however long it is.
+/// The slow path of `number_line`, for numbers of any length.
 #[inline(never)]
 fn any_number_line(input: &[u8], at: usize) -> Option<(Option<i64>, usize)> {
     let rest = input.get(at..)?;
@@ -304,26 +321,23 @@ fn any_number_line(input: &[u8], at: usize) -> Option<(Option<i64>, usize)> {
 mod tests {
     use super::*;
 
-    const LIMITS: Limits = Limits { bulk_bytes_max: 1000, request_bytes_max: 2000 };
+    const LIMITS: RequestLimits = RequestLimits { bulk_bytes_max: 1000, request_bytes_max: 2000 };
 
-    /// Feeds a stream in pieces; answers the commands.
-    fn commands(stream: &[u8], piece: usize) -> Vec<Vec<Vec<u8>>> {
+    /// Feeds a stream to a decoder in chunks, and returns the commands.
+    fn commands(stream: &[u8], chunk_size: usize) -> Vec<Vec<Vec<u8>>> {
         let mut decoder = Decoder::new(LIMITS);
         let (mut buffer, mut found) = (Vec::new(), Vec::new());
-        for part in stream.chunks(piece) {
-            buffer.extend_from_slice(part);
+        for chunk in stream.chunks(chunk_size) {
+            buffer.extend_from_slice(chunk);
             while let Decoded::Command { consumed } = decoder.decode(&buffer) {
                 let source = decoder.unquoted().unwrap_or(&buffer);
-                found.push(
-                    decoder.argv().iter().map(|word| source[word.clone()].to_vec()).collect(),
-                );
+                found.push(decoder.argv().iter().map(|arg| source[arg.clone()].to_vec()).collect());
                 buffer.drain(..consumed);
             }
         }
         found
     }
 
-    /// However a stream is cut, it holds the same commands.
     #[test]
     fn any_split_gives_the_same_commands() {
         let stream = b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\nPING\r\n*0\r\n*3\r\n$3\r\nSET\r\n$2\r\n\r\n\r\n$0\r\n\r\nset k \"a b\"\r\n";
@@ -332,14 +346,13 @@ mod tests {
         assert_eq!(whole[0], [b"GET".to_vec(), b"k".to_vec()]);
         assert_eq!(whole[3], [b"SET".to_vec(), b"\r\n".to_vec(), b"".to_vec()]);
         assert_eq!(whole[4], [b"set".to_vec(), b"k".to_vec(), b"a b".to_vec()]);
-        for piece in 1..stream.len() {
-            assert_eq!(commands(stream, piece), whole, "pieces of {piece}");
+        for chunk_size in 1..stream.len() {
+            assert_eq!(commands(stream, chunk_size), whole, "chunks of {chunk_size}");
         }
     }
 
-    /// Redis's own words for broken streams.
     #[test]
-    fn broken_streams() {
+    fn protocol_errors_match_redis() {
         for (stream, text) in [
             (&b"*1\r\n+x\r\n"[..], "ERR Protocol error: expected '$', got '+'"),
             (b"*x\r\n", "ERR Protocol error: invalid multibulk length"),
@@ -350,36 +363,35 @@ mod tests {
             (b"a 'b\r\n", "ERR Protocol error: unbalanced quotes in request"),
         ] {
             let decoded = Decoder::new(LIMITS).decode(stream);
-            assert_eq!(decoded, Decoded::Error(ReplyError::made(text)));
+            assert_eq!(decoded, Decoded::Error(ReplyError::new(text)));
         }
     }
 
-    /// A promise of many words takes no memory, and words that are nothing but overhead count as bytes of the request.
+    /// Also checks that a large declared argument count allocates no memory.
     #[test]
-    fn words_are_bounded_by_what_they_take() {
+    fn argument_overhead_counts_toward_request_size() {
         let mut decoder = Decoder::new(LIMITS);
         let mut stream = b"*2147483647\r\n".to_vec();
         assert_eq!(decoder.decode(&stream), Decoded::NeedMore);
-        assert_eq!((decoder.words.capacity(), decoder.wanted_bytes(stream.len())), (0, 0));
+        assert_eq!((decoder.args.capacity(), decoder.missing_bytes(stream.len())), (0, 0));
         stream.extend_from_slice(&b"$0\r\n\r\n".repeat(100));
         assert_eq!(decoder.decode(&stream), Decoded::Error(TOO_LARGE));
         assert!(stream.len() < LIMITS.request_bytes_max);
     }
 
-    /// Strangers have little room, until they have authenticated.
     #[test]
-    fn strangers_have_little_room() {
-        let limits = Limits { bulk_bytes_max: 1 << 20, request_bytes_max: 1 << 21 };
-        let decode = |stream: &str, stranger| {
+    fn unauthenticated_clients_have_lower_limits() {
+        let limits = RequestLimits { bulk_bytes_max: 1 << 20, request_bytes_max: 1 << 21 };
+        let decode = |stream: &str, is_unauthenticated| {
             let mut decoder = Decoder::new(limits);
-            decoder.limit(limits, stranger);
+            decoder.set_limits(limits, is_unauthenticated);
             decoder.decode(stream.as_bytes())
         };
         for (stream, text) in [
             ("*11\r\n", "ERR Protocol error: unauthenticated multibulk length"),
             ("*1\r\n$16385\r\n", "ERR Protocol error: unauthenticated bulk length"),
         ] {
-            assert_eq!(decode(stream, true), Decoded::Error(ReplyError::fixed(text)));
+            assert_eq!(decode(stream, true), Decoded::Error(ReplyError::from_static(text)));
             assert_eq!(decode(stream, false), Decoded::NeedMore);
         }
         for stream in ["*10\r\n", "*1\r\n$16384\r\n"] {
@@ -387,9 +399,8 @@ mod tests {
         }
     }
 
-    /// The way that short numbers take leads where that of all numbers does.
     #[test]
-    fn short_numbers_are_read_as_any() {
+    fn number_fast_path_matches_slow_path() {
         let bytes = b"019/:-\r\n";
         for choice in 0..8_usize.pow(4) {
             let line = [0, 3, 6, 9].map(|shift| bytes[(choice >> shift) % 8]);
@@ -399,9 +410,8 @@ mod tests {
         }
     }
 
-    /// Keys are guessed of whole commands, up to whatever is none.
     #[test]
-    fn keys_are_guessed_ahead() {
+    fn likely_keys_stops_at_incomplete_command() {
         let whole = "*2\r\n$3\r\nGET\r\n$1\r\na\r\n*1\r\n$4\r\nPING\r\n*3\r\n$4\r\nHGET\r\n$2\r\n\r\n\r\n$1\r\nf\r\n";
         let keys = [&b"a"[..], b"", b"\r\n"];
         for rest in ["", "GET b\r\n", "*-1\r\n", "*2\r\n$9223372036854775807\r\n", "*1\r\n$-1\r\n"]

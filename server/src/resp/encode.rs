@@ -1,16 +1,17 @@
-//! Replies as bytes; and commands, for where this program is the client.
+//! Encodes replies. Also encodes commands, for when this program acts as a client.
 
 use steadfast_core::base::number::{print_double, printed_as_int, push_int};
 use steadfast_core::base::reply::Reply;
 
 use super::Protocol;
 
-/// The most bytes that surround a string or precede an aggregate: type, length, format and line ends.
+/// The maximum framing overhead of a string or an aggregate header, in bytes. It covers the type,
+/// length, format and line endings.
 const FRAME_BYTES_MAX: usize = 20;
-/// The most bytes of an encoded double.
+/// The maximum size of an encoded double.
 const DOUBLE_BYTES_MAX: usize = 40;
 
-/// An upper bound of the bytes that `encode` appends.
+/// Returns an upper bound on the number of bytes that `encode` appends.
 #[inline]
 pub(crate) fn encoded_bytes_max(reply: &Reply<'_>, protocol: Protocol) -> usize {
     if protocol == Protocol::Silent { 0 } else { bytes_max(reply) }
@@ -53,7 +54,7 @@ fn other_bytes_max(reply: &Reply<'_>) -> usize {
     FRAME_BYTES_MAX + content
 }
 
-/// Appends a reply.
+/// Appends the encoding of `reply` to `out`.
 pub fn encode(reply: &Reply<'_>, protocol: Protocol, out: &mut Vec<u8>) {
     if protocol == Protocol::Silent {
         return;
@@ -63,7 +64,7 @@ pub fn encode(reply: &Reply<'_>, protocol: Protocol, out: &mut Vec<u8>) {
         Reply::Ok => out.extend_from_slice(b"+OK\r\n"),
         Reply::Status(text) => line(out, b'+', text),
         Reply::Error(error) => line(out, b'-', error.text()),
-        Reply::Int(value) => head(out, b':', *value),
+        Reply::Int(value) => header(out, b':', *value),
         Reply::Bulk(bytes) => bulk(out, bytes),
         Reply::Nil => out.extend_from_slice(if resp3 { b"_\r\n" } else { b"$-1\r\n" }),
         Reply::NilArray => out.extend_from_slice(if resp3 { b"_\r\n" } else { b"*-1\r\n" }),
@@ -72,15 +73,15 @@ pub fn encode(reply: &Reply<'_>, protocol: Protocol, out: &mut Vec<u8>) {
         Reply::Push(replies) => all(replies, if resp3 { b'>' } else { b'*' }, protocol, out),
         Reply::Several(replies) => replies.iter().for_each(|reply| encode(reply, protocol, out)),
         Reply::Map(pairs) => {
-            let (mark, count) = if resp3 { (b'%', pairs.len()) } else { (b'*', pairs.len() * 2) };
-            head(out, mark, count as i64);
+            let (prefix, count) = if resp3 { (b'%', pairs.len()) } else { (b'*', pairs.len() * 2) };
+            header(out, prefix, count as i64);
             for (key, value) in pairs {
                 encode(key, protocol, out);
                 encode(value, protocol, out);
             }
         }
         Reply::Pairs(pairs) => {
-            head(out, b'*', if resp3 { pairs.len() } else { pairs.len() * 2 } as i64);
+            header(out, b'*', if resp3 { pairs.len() } else { pairs.len() * 2 } as i64);
             for (key, value) in pairs {
                 if resp3 {
                     out.extend_from_slice(b"*2\r\n");
@@ -90,7 +91,7 @@ pub fn encode(reply: &Reply<'_>, protocol: Protocol, out: &mut Vec<u8>) {
             }
         }
         Reply::Sections(pairs) => {
-            head(out, if resp3 { b'%' } else { b'*' }, pairs.len() as i64);
+            header(out, if resp3 { b'%' } else { b'*' }, pairs.len() as i64);
             for (key, value) in pairs {
                 if !resp3 {
                     out.extend_from_slice(b"*2\r\n");
@@ -103,7 +104,7 @@ pub fn encode(reply: &Reply<'_>, protocol: Protocol, out: &mut Vec<u8>) {
         Reply::Bool(value) if resp3 => {
             out.extend_from_slice(if *value { b"#t\r\n" } else { b"#f\r\n" });
         }
-        Reply::Bool(value) => head(out, b':', i64::from(*value)),
+        Reply::Bool(value) => header(out, b':', i64::from(*value)),
         Reply::Verbatim(text) if resp3 => verbatim(out, *b"txt", text),
         Reply::VerbatimAs(format, text) if resp3 => verbatim(out, *format, text),
         Reply::Verbatim(text) | Reply::VerbatimAs(_, text) => bulk(out, text),
@@ -113,18 +114,18 @@ pub fn encode(reply: &Reply<'_>, protocol: Protocol, out: &mut Vec<u8>) {
     }
 }
 
-/// Appends a command as clients send it.
-pub fn encode_command<W: AsRef<[u8]>>(words: &[W], out: &mut Vec<u8>) {
-    head(out, b'*', words.len() as i64);
-    words.iter().for_each(|word| bulk(out, word.as_ref()));
+/// Appends a command to `out`, as an array of bulk strings.
+pub fn encode_command<W: AsRef<[u8]>>(args: &[W], out: &mut Vec<u8>) {
+    header(out, b'*', args.len() as i64);
+    args.iter().for_each(|arg| bulk(out, arg.as_ref()));
 }
 
 fn double(out: &mut Vec<u8>, value: f64, resp3: bool) {
     match printed_as_int(value) {
-        Some(whole) if resp3 => head(out, b',', whole),
+        Some(whole) if resp3 => header(out, b',', whole),
         Some(whole) => {
             let digits = whole.unsigned_abs().checked_ilog10().unwrap_or(0) + 1;
-            head(out, b'$', i64::from(digits) + i64::from(whole < 0));
+            header(out, b'$', i64::from(digits) + i64::from(whole < 0));
             push_int(out, whole);
             out.extend_from_slice(b"\r\n");
         }
@@ -134,43 +135,44 @@ fn double(out: &mut Vec<u8>, value: f64, resp3: bool) {
 }
 
 fn verbatim(out: &mut Vec<u8>, format: [u8; 3], text: &[u8]) {
-    head(out, b'=', text.len() as i64 + 4);
+    header(out, b'=', text.len() as i64 + 4);
     out.extend_from_slice(&format);
     out.push(b':');
     out.extend_from_slice(text);
     out.extend_from_slice(b"\r\n");
 }
 
-fn all(replies: &[Reply<'_>], mark: u8, protocol: Protocol, out: &mut Vec<u8>) {
-    head(out, mark, replies.len() as i64);
+fn all(replies: &[Reply<'_>], prefix: u8, protocol: Protocol, out: &mut Vec<u8>) {
+    header(out, prefix, replies.len() as i64);
     replies.iter().for_each(|reply| encode(reply, protocol, out));
 }
 
 #[inline]
-fn head(out: &mut Vec<u8>, mark: u8, value: i64) {
+fn header(out: &mut Vec<u8>, prefix: u8, value: i64) {
     let digit = |value: i64| b'0' + value as u8;
-    // Most are short, and what has a known length is not copied byte by byte.
+    // Most values are short, and appending a fixed-size array is faster than appending single
+    // bytes.
     match value {
-        0..10 => out.extend_from_slice(&[mark, digit(value), b'\r', b'\n']),
+        0..10 => out.extend_from_slice(&[prefix, digit(value), b'\r', b'\n']),
         10..100 => {
-            out.extend_from_slice(&[mark, digit(value / 10), digit(value % 10), b'\r', b'\n']);
+            out.extend_from_slice(&[prefix, digit(value / 10), digit(value % 10), b'\r', b'\n']);
         }
         _ => {
-            out.push(mark);
+            out.push(prefix);
             push_int(out, value);
             out.extend_from_slice(b"\r\n");
         }
     }
 }
 
-fn line(out: &mut Vec<u8>, mark: u8, text: &[u8]) {
-    out.push(mark);
+fn line(out: &mut Vec<u8>, prefix: u8, text: &[u8]) {
+    out.push(prefix);
     out.extend_from_slice(text);
     out.extend_from_slice(b"\r\n");
 }
 
 fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
-    head(out, b'$', bytes.len() as i64);
+    header(out, b'$', bytes.len() as i64);
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
 }
@@ -179,7 +181,7 @@ fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    /// The bound holds for the longest forms of each kind of reply.
+    /// Checks the longest encodings of each kind of reply.
     #[test]
     fn encoded_sizes_are_bounded() {
         let text = |length| std::borrow::Cow::Owned(vec![b'x'; length]);
@@ -203,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_doubles_are_written_as_they_print() {
+    fn integral_doubles_match_print_double() {
         let near_powers =
             (0..20).flat_map(|power| [-1.0, 0.0, 0.5].map(|more| 10_u64.pow(power) as f64 + more));
         for value in near_powers.flat_map(|value| [value, -value]) {

@@ -1,18 +1,19 @@
-//! RESP2 and RESP3, sans-IO: bytes in, commands out; replies in, bytes out; and the other way round for clients. Limits on every length.
+//! A sans-IO codec for RESP2 and RESP3. It decodes commands and encodes replies for the server, and
+//! does the reverse for clients. Every length is bounded.
 
 mod decode;
 mod encode;
 mod reply;
 mod skip_request;
 
-pub use decode::{Decoded, Decoder, Limits};
+pub use decode::{Decoded, Decoder, RequestLimits};
 pub(crate) use decode::{TOO_LARGE, likely_keys, take_name_and_key};
 pub(crate) use encode::encoded_bytes_max;
 pub use encode::{encode, encode_command};
 pub use reply::{Frame, FrameReader, read_reply};
 pub(crate) use skip_request::{Discard, command_name};
 
-/// The protocol that a connection speaks.
+/// The protocol version of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Protocol {
     /// RESP2.
@@ -20,6 +21,6 @@ pub enum Protocol {
     Resp2,
     /// RESP3, after HELLO 3.
     Resp3,
-    /// Nothing is said at all: how commands are answered after CLIENT REPLY OFF.
+    /// Encodes nothing. Used after CLIENT REPLY OFF.
     Silent,
 }

@@ -1,5 +1,6 @@
-//! The client side of the protocol: the parser for replies. [`FrameReader`] reads from a blocking stream and keeps numbers as they were
-//! sent; [`read_reply`] parses a buffer that may be incomplete. Both limit nesting and memory, whatever the server sends.
+//! Parses replies on the client side. [`FrameReader`] reads from a blocking stream and keeps
+//! numbers as they were sent. [`read_reply`] parses a buffer that may be incomplete. Both limit
+//! nesting depth and memory use, regardless of what the server sends.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -7,13 +8,13 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 
-/// Nesting that is followed.
+/// The maximum nesting depth.
 const DEPTH_MAX: usize = 128;
-/// A line: a status, an error, a number or a length.
+/// The maximum length of a line: a status, an error, a number or a length.
 const LINE_BYTES_MAX: usize = 16 << 20;
-/// One whole reply in memory. Redis sends strings of 512 MB.
+/// The maximum memory for one reply. Redis can send strings of 512 MB.
 const FRAME_BYTES_MAX: usize = 2 << 30;
-/// What an element takes beside its text.
+/// The memory that an element uses in addition to its text.
 const ELEMENT_BYTES: usize = size_of::<Frame>();
 
 /// A RESP2 or RESP3 reply, as the server sent it.
@@ -23,7 +24,7 @@ pub enum Frame {
     Status(Vec<u8>),
     Error(Vec<u8>),
     Int(i64),
-    /// In the server's own digits.
+    /// The digits exactly as the server sent them.
     Double(Vec<u8>),
     BigNumber(Vec<u8>),
     Bool(bool),
@@ -73,11 +74,11 @@ impl Frame {
         Ok(match self {
             Self::Status(text) if text == b"OK" => Reply::Ok,
             Self::Status(text) => Reply::Status(text.into()),
-            Self::Error(text) => Reply::Error(ReplyError::made(text)),
+            Self::Error(text) => Reply::Error(ReplyError::new(text)),
             Self::Int(number) => Reply::Int(number),
             Self::Double(digits) => {
                 let number = str::from_utf8(&digits).ok().and_then(|text| text.parse().ok());
-                Reply::Double(number.ok_or_else(|| broken("Bad double value"))?)
+                Reply::Double(number.ok_or_else(|| protocol_error("Bad double value"))?)
             }
             Self::BigNumber(digits) => Reply::BigNumber(digits.into()),
             Self::Bool(value) => Reply::Bool(value),
@@ -98,12 +99,13 @@ impl Frame {
     }
 }
 
-/// Parses the reply at the start of `input`, and returns it with its length. Returns `None` if it is incomplete.
+/// Parses the reply at the start of `input`, and returns it with its length. Returns `None` if it
+/// is incomplete.
 ///
 /// # Errors
 /// The bytes are not a reply.
 pub fn read_reply(input: &[u8]) -> io::Result<Option<(Reply<'static>, usize)>> {
-    let mut parser = Parser { input, input_bytes: input.len(), bytes_left: FRAME_BYTES_MAX };
+    let mut parser = FrameParser { input, input_bytes: input.len(), bytes_left: FRAME_BYTES_MAX };
     match parser.frame(DEPTH_MAX) {
         Ok(frame) => Ok(Some((frame.into_reply()?, input.len() - parser.input.len()))),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
@@ -141,36 +143,39 @@ impl<S: Read> FrameReader<S> {
     /// # Errors
     /// The stream has ended or failed, or the reply is malformed or too large.
     pub fn read(&mut self) -> io::Result<Frame> {
-        Parser { input: &mut self.0, input_bytes: usize::MAX, bytes_left: FRAME_BYTES_MAX }
+        FrameParser { input: &mut self.0, input_bytes: usize::MAX, bytes_left: FRAME_BYTES_MAX }
             .frame(DEPTH_MAX)
     }
 }
 
 /// Parses one reply.
-struct Parser<R> {
+struct FrameParser<R> {
     input: R,
-    /// The length of a buffer. A longer string is incomplete, and is not copied again each time that the buffer grows.
+    /// The total length of the input. A string that declares a greater length must be incomplete.
+    /// Detecting that early avoids copying the partial string each time the buffer grows.
     input_bytes: usize,
-    /// The memory that the reply may still take.
+    /// The remaining memory budget for the reply.
     bytes_left: usize,
 }
 
-impl<R: BufRead> Parser<R> {
+impl<R: BufRead> FrameParser<R> {
     fn charge(&mut self, bytes: usize) -> io::Result<()> {
-        let text = "the answer does not fit into memory. Ask for less at a time, such as by SCAN";
+        let text = "the reply does not fit into memory. Request less data at a time, for example with \
+             SCAN";
         self.bytes_left =
             self.bytes_left.checked_sub(bytes).ok_or_else(|| io::Error::other(text))?;
         Ok(())
     }
 
     fn frame(&mut self, depth: usize) -> io::Result<Frame> {
-        let depth = depth.checked_sub(1).ok_or_else(|| broken("answers nest too deeply"))?;
+        let depth =
+            depth.checked_sub(1).ok_or_else(|| protocol_error("the reply is nested too deeply"))?;
         self.charge(ELEMENT_BYTES)?;
         let line = self.line()?;
-        let (mark, rest) = line.split_first().ok_or_else(|| broken("an empty line"))?;
+        let (prefix, rest) = line.split_first().ok_or_else(|| protocol_error("an empty line"))?;
         let text = || rest.to_vec();
         self.charge(rest.len())?;
-        Ok(match mark {
+        Ok(match prefix {
             b'+' => Frame::Status(text()),
             b'-' => Frame::Error(text()),
             b':' => Frame::Int(number(rest)?),
@@ -180,7 +185,7 @@ impl<R: BufRead> Parser<R> {
             b'#' => match rest {
                 b"t" => Frame::Bool(true),
                 b"f" => Frame::Bool(false),
-                _ => return Err(broken("Bad bool value")),
+                _ => return Err(protocol_error("Bad bool value")),
             },
             b'$' => self.bulk(rest)?.map_or(Frame::Nil, Frame::Bulk),
             b'!' => self.bulk(rest)?.map_or(Frame::Nil, Frame::Error),
@@ -190,7 +195,11 @@ impl<R: BufRead> Parser<R> {
                     text.drain(..4);
                     Frame::Verbatim(format, text)
                 }
-                _ => return Err(broken("Verbatim string 4 bytes of content type are missing")),
+                _ => {
+                    return Err(protocol_error(
+                        "Verbatim string 4 bytes of content type are missing",
+                    ));
+                }
             },
             b'*' => match number(rest)? {
                 -1 => Frame::NilArray,
@@ -212,23 +221,23 @@ impl<R: BufRead> Parser<R> {
             }
             other => {
                 let shown = other.escape_ascii();
-                return Err(broken(&format!("got \"{shown}\" as reply type byte")));
+                return Err(protocol_error(&format!("got \"{shown}\" as reply type byte")));
             }
         })
     }
 
-    /// A line without its end.
+    /// Reads a line and returns it without its CRLF.
     fn line(&mut self) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
-        let mut some = (&mut self.input).take(LINE_BYTES_MAX as u64);
-        some.read_until(b'\n', &mut line)?;
+        let mut limited = (&mut self.input).take(LINE_BYTES_MAX as u64);
+        limited.read_until(b'\n', &mut line)?;
         if line.ends_with(b"\r\n") {
             line.truncate(line.len() - 2);
             return Ok(line);
         }
         Err(match line.last() {
-            Some(b'\n') => broken("a line that does not end as it should"),
-            _ if line.len() == LINE_BYTES_MAX => broken("a line without an end"),
+            Some(b'\n') => protocol_error("a line is not terminated by CRLF"),
+            _ if line.len() == LINE_BYTES_MAX => protocol_error("a line is too long"),
             _ => io::ErrorKind::UnexpectedEof.into(),
         })
     }
@@ -236,9 +245,8 @@ impl<R: BufRead> Parser<R> {
     fn bulk(&mut self, length: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let length = match number(length)? {
             -1 => return Ok(None),
-            length => {
-                usize::try_from(length).map_err(|_| broken("Bulk string length out of range"))?
-            }
+            length => usize::try_from(length)
+                .map_err(|_| protocol_error("Bulk string length out of range"))?,
         };
         self.charge(length)?;
         if length > self.input_bytes {
@@ -250,7 +258,7 @@ impl<R: BufRead> Parser<R> {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if !text.ends_with(b"\r\n") {
-            return Err(broken("a string that is longer than it says"));
+            return Err(protocol_error("a string is longer than its declared length"));
         }
         text.truncate(length);
         Ok(Some(text))
@@ -258,8 +266,8 @@ impl<R: BufRead> Parser<R> {
 
     fn elements(&mut self, count: &[u8], each: usize, depth: usize) -> io::Result<Vec<Frame>> {
         let count = usize::try_from(number(count)?).ok().and_then(|count| count.checked_mul(each));
-        let count = count.ok_or_else(|| broken("Multi-bulk length out of range"))?;
-        let mut all = Vec::new(); // as they come: the count may lie
+        let count = count.ok_or_else(|| protocol_error("Multi-bulk length out of range"))?;
+        let mut all = Vec::new(); // not preallocated, because the count is untrusted
         for _ in 0..count {
             all.push(self.frame(depth)?);
         }
@@ -267,12 +275,12 @@ impl<R: BufRead> Parser<R> {
     }
 }
 
-fn broken(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("Protocol error, {what}"))
+fn protocol_error(description: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("Protocol error, {description}"))
 }
 
 fn number(text: &[u8]) -> io::Result<i64> {
-    parse_int(text).ok_or_else(|| broken("Bad integer value"))
+    parse_int(text).ok_or_else(|| protocol_error("Bad integer value"))
 }
 
 #[cfg(test)]
@@ -284,7 +292,7 @@ mod tests {
         FrameReader::new(bytes).read()
     }
 
-    /// What is encoded in RESP3 is read back the same; cut short, it is not whole yet.
+    /// A RESP3 reply round-trips, and each prefix of it is incomplete.
     #[test]
     fn round_trip() {
         let reply = Reply::Array(vec![
@@ -305,7 +313,7 @@ mod tests {
         encode(&reply, Protocol::Resp3, &mut bytes);
         let length = bytes.len();
         bytes.extend(b"*-1\r\n");
-        let parse = |bytes: &[u8]| read_reply(bytes).expect("it is RESP");
+        let parse = |bytes: &[u8]| read_reply(bytes).expect("the input is valid RESP");
         assert_eq!(parse(&bytes), Some((reply, length)));
         assert_eq!(parse(&bytes[length..]), Some((Reply::NilArray, 5)));
         for cut in 0..length {
@@ -316,9 +324,9 @@ mod tests {
         }
     }
 
-    /// Each type of RESP3 is read; attributes are passed over.
+    /// Attributes are skipped.
     #[test]
-    fn all_types_are_read() {
+    fn reads_all_resp3_types() {
         let bytes = b"*8\r\n+OK\r\n-ERR no\r\n:-7\r\n,3.1410\r\n$-1\r\n|1\r\n+a\r\n+b\r\n=6\r\ntxt:hi\r\n%1\r\n$1\r\nk\r\n~1\r\n#t\r\n(123\r\n";
         let map = (Frame::Bulk(b"k".into()), Frame::Set(vec![Frame::Bool(true)]));
         let expected = vec![
@@ -331,40 +339,41 @@ mod tests {
             Frame::Map(vec![map]),
             Frame::BigNumber(b"123".into()),
         ];
-        assert_eq!(read(bytes).expect("it is whole"), Frame::Array(expected));
+        assert_eq!(read(bytes).expect("the reply is complete"), Frame::Array(expected));
         for cut in 0..bytes.len() {
-            let ended = read(&bytes[..cut]).expect_err("it is cut short");
-            assert_eq!(ended.kind(), io::ErrorKind::UnexpectedEof, "{cut}");
+            let error = read(&bytes[..cut]).expect_err("the reply is truncated");
+            assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof, "{cut}");
         }
     }
 
-    /// What is no answer, or one without an end, fails: it takes neither time nor memory for ever.
     #[test]
-    fn garbage_fails() {
+    fn malformed_and_unbounded_replies_fail() {
         for garbage in
             ["HTTP/1.1 400\r\n", "\r\n", ":x\r\n", "$-2\r\n", "$2\r\nabcd", "+a\n", "*-5\r\n"]
         {
-            let ended = read(garbage.as_bytes()).expect_err(garbage);
-            assert_eq!(ended.kind(), io::ErrorKind::InvalidData, "{garbage}");
+            let error = read(garbage.as_bytes()).expect_err(garbage);
+            assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{garbage}");
         }
-        assert!(read(&b"*1\r\n".repeat(100_000)).is_err(), "nested without end");
-        assert!(read(&b"|0\r\n".repeat(100_000)).is_err(), "attributes without end");
-        assert!(FrameReader::new(io::repeat(b'+')).read().is_err(), "a line without end");
+        assert!(read(&b"*1\r\n".repeat(100_000)).is_err(), "unbounded nesting");
+        assert!(read(&b"|0\r\n".repeat(100_000)).is_err(), "unbounded attributes");
+        assert!(FrameReader::new(io::repeat(b'+')).read().is_err(), "unbounded line");
         let endless = b"*9223372036854775807\r\n".chain(io::repeat(b'x'));
         assert!(FrameReader::new(endless).read().is_err());
         let endless = b"*1000000000\r\n".chain(Repeated(b":1\r\n", 0));
         let input = BufReader::new(endless);
-        let mut parser = Parser { input, input_bytes: usize::MAX, bytes_left: 1 << 20 };
-        assert!(parser.frame(DEPTH_MAX).is_err_and(|why| why.to_string().contains("does not fit")));
+        let mut parser = FrameParser { input, input_bytes: usize::MAX, bytes_left: 1 << 20 };
+        assert!(
+            parser.frame(DEPTH_MAX).is_err_and(|error| error.to_string().contains("does not fit"))
+        );
     }
 
-    /// The same bytes again and again.
+    /// A reader that repeats the same bytes forever.
     struct Repeated(&'static [u8], usize);
 
     impl Read for Repeated {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-            for place in buffer.iter_mut() {
-                *place = self.0[self.1 % self.0.len()];
+            for byte in buffer.iter_mut() {
+                *byte = self.0[self.1 % self.0.len()];
                 self.1 += 1;
             }
             Ok(buffer.len())

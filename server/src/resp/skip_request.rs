@@ -1,4 +1,5 @@
-//! Skips one request without keeping it in memory, so that the connection can continue with the next one.
+//! Skips one request without keeping it in memory, so that the connection can continue with the
+//! next one.
 
 use steadfast_core::base::error::ReplyError;
 
@@ -6,7 +7,7 @@ use super::decode::number_line;
 
 /// The longest line that holds a valid count or length.
 const NUMBER_LINE_BYTES_MAX: usize = 32;
-const MALFORMED: ReplyError = ReplyError::fixed("ERR Protocol error: invalid bulk length");
+const MALFORMED: ReplyError = ReplyError::from_static("ERR Protocol error: invalid bulk length");
 
 /// The position in a request that is being skipped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -23,7 +24,8 @@ pub(crate) enum Discard {
 }
 
 impl Discard {
-    /// Skips the bytes at the start of `input` that belong to the request, and returns their number.
+    /// Skips the bytes at the start of `input` that belong to the request, and returns how many
+    /// were skipped.
     ///
     /// # Errors
     /// The request is malformed, so its end cannot be found.
@@ -60,11 +62,11 @@ impl Discard {
     }
 }
 
-/// The name of the command that `input` starts with, as far as it has arrived.
+/// Returns the name of the command at the start of `input`, or the part of it that has arrived.
 pub(crate) fn command_name(input: &[u8]) -> &[u8] {
     let position = if input.starts_with(b"*") { 2 } else { 0 };
-    let mut words = input.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-    words.nth(position).unwrap_or_default()
+    let mut args = input.split(u8::is_ascii_whitespace).filter(|arg| !arg.is_empty());
+    args.nth(position).unwrap_or_default()
 }
 
 /// The number in a `*` or `$` line and the length of the line, or `None` if the line is incomplete.
@@ -83,7 +85,7 @@ fn number(line: &[u8]) -> Result<Option<(usize, usize)>, ReplyError> {
 mod tests {
     use super::*;
 
-    /// Exactly one request is skipped, however its bytes arrive.
+    /// Exactly one request is skipped, regardless of how its bytes are split into chunks.
     #[test]
     fn discarding_stops_at_the_next_request() {
         for request in

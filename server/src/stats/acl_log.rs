@@ -1,161 +1,166 @@
-//! What this node has refused for want of permission: the entries of ACL LOG, the counts of INFO, and who tries passwords. That is a
-//! node's own: each knows of its clients.
+//! Records ACL denials and failed logins: the entries of ACL LOG, the counters in INFO, and
+//! warnings in the server log. None of this is replicated, so each node covers only its own
+//! clients.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
 
-use steadfast_core::acl::{Context, Denied};
+use steadfast_core::acl::{AclContext, DenialReason};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Now, UnixMillis};
 
 use crate::client::session::Session;
 use crate::config::Config;
 
-/// The longest key, user name and client description that an entry keeps.
+/// The maximum length of the key, user name and client description in an entry. Longer values are
+/// truncated.
 const TEXT_BYTES_MAX: usize = 2048;
-/// Entries that tell of the same become one within this time.
-const SAME_MS: u64 = 60_000;
-/// Entries that are looked at for that.
-const LOOKED_AT: usize = 10;
-/// An address has one line in the log of this process within this time.
-const SPOKEN_MS: u64 = 60_000;
-/// Addresses that are remembered for that.
+/// Identical denials within this time are merged into one entry.
+const MERGE_WINDOW_MS: u64 = 60_000;
+/// The number of recent entries searched for an identical denial.
+const MERGE_SEARCH_MAX: usize = 10;
+/// The minimum time between two server log warnings about the same address.
+const WARNING_INTERVAL_MS: u64 = 60_000;
+/// The maximum number of addresses tracked for rate-limiting warnings.
 const ADDRESSES_MAX: usize = 4096;
 
-/// Bytes of a name that somebody claims to have, in the log of the process.
+/// The longest user name written to the server log, in bytes.
 const NAME_BYTES_LOGGED: usize = 128;
 
-/// Why something was refused.
+/// The reason for an ACL log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub(crate) enum AclLogReason {
     /// A wrong password.
     Auth,
-    /// What a user may not do.
-    Denied(Denied),
+    /// A missing permission.
+    Denied(DenialReason),
 }
 
-impl Reason {
+impl AclLogReason {
     const fn name(self) -> &'static str {
         match self {
             Self::Auth => "auth",
-            Self::Denied(Denied::Key(_)) => "key",
-            Self::Denied(Denied::Channel(_)) => "channel",
+            Self::Denied(DenialReason::Key(_)) => "key",
+            Self::Denied(DenialReason::Channel(_)) => "channel",
             Self::Denied(_) => "command",
         }
     }
 }
 
-/// Something that was refused.
+/// A denied command or a failed login.
 #[derive(Debug, Clone)]
-pub(crate) struct Refused {
-    /// Why.
-    pub(crate) reason: Reason,
-    /// Where the command stood.
-    pub(crate) context: Context,
+pub(crate) struct AclLogEvent {
+    /// The reason for the denial.
+    pub(crate) reason: AclLogReason,
+    /// Whether the command ran at top level, in a transaction or in a script.
+    pub(crate) context: AclContext,
     /// The name of the command, the key or the channel.
     pub(crate) object: Vec<u8>,
-    /// Who was refused it, or who somebody wanted to be.
+    /// The user that was denied, or the user name given in a failed login.
     pub(crate) user: Vec<u8>,
-    /// The client's line of CLIENT LIST.
+    /// The client's CLIENT LIST line.
     pub(crate) client: String,
 }
 
 #[derive(Debug)]
-struct Entry {
-    refused: Refused,
+struct AclLogEntry {
+    event: AclLogEvent,
     count: i64,
     id: i64,
     created_ms: u64,
     updated_ms: u64,
 }
 
-/// How often each reason was met.
+/// The number of denials for each reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Refusals {
+pub(crate) struct DenialCounts {
     /// Wrong passwords.
     pub(crate) auth: u64,
-    /// Commands.
+    /// Denied commands.
     pub(crate) commands: u64,
-    /// Keys.
+    /// Denied keys.
     pub(crate) keys: u64,
-    /// Channels.
+    /// Denied channels.
     pub(crate) channels: u64,
 }
 
 /// The entries of ACL LOG, and the counts of denials.
 #[derive(Debug, Default)]
 pub(crate) struct AclLog {
-    /// The latest one first.
-    entries: VecDeque<Entry>,
+    /// Newest first.
+    entries: VecDeque<AclLogEntry>,
     next_id: i64,
-    counts: Refusals,
-    /// By address: when its last line was written, and how often it was wrong since.
-    strangers: BTreeMap<IpAddr, (u64, u64)>,
+    counts: DenialCounts,
+    /// Maps each address to `(time of the last warning, failures since that warning)`.
+    failed_logins: BTreeMap<IpAddr, (u64, u64)>,
 }
 
 impl AclLog {
-    /// Notes a refusal, in `length` entries at the most.
-    pub(crate) fn note(&mut self, mut refused: Refused, now_ms: u64, length: usize) {
-        for text in [&mut refused.object, &mut refused.user] {
+    /// Records a denial, and keeps at most `max_len` entries.
+    pub(crate) fn record(&mut self, mut event: AclLogEvent, now_ms: u64, max_len: usize) {
+        for text in [&mut event.object, &mut event.user] {
             text.truncate(TEXT_BYTES_MAX);
             text.shrink_to_fit();
         }
-        let end = (0..=TEXT_BYTES_MAX).rfind(|end| refused.client.is_char_boundary(*end));
-        refused.client.truncate(end.unwrap_or(0));
-        refused.client.shrink_to_fit();
-        let count = match refused.reason.name() {
+        let end = (0..=TEXT_BYTES_MAX).rfind(|end| event.client.is_char_boundary(*end));
+        event.client.truncate(end.unwrap_or(0));
+        event.client.shrink_to_fit();
+        let count = match event.reason.name() {
             "auth" => &mut self.counts.auth,
             "key" => &mut self.counts.keys,
             "channel" => &mut self.counts.channels,
             _ => &mut self.counts.commands,
         };
         *count += 1;
-        let is_same = |entry: &Entry| {
-            let own = &entry.refused;
-            own.reason.name() == refused.reason.name()
-                && (own.context, &own.object, &own.user)
-                    == (refused.context, &refused.object, &refused.user)
-                && now_ms.abs_diff(entry.updated_ms) <= SAME_MS
+        let is_same = |entry: &AclLogEntry| {
+            let existing = &entry.event;
+            existing.reason.name() == event.reason.name()
+                && (existing.context, &existing.object, &existing.user)
+                    == (event.context, &event.object, &event.user)
+                && now_ms.abs_diff(entry.updated_ms) <= MERGE_WINDOW_MS
         };
-        let same = self.entries.iter().take(LOOKED_AT).position(is_same);
+        let same = self.entries.iter().take(MERGE_SEARCH_MAX).position(is_same);
         if let Some(mut entry) = same.and_then(|at| self.entries.remove(at)) {
-            (entry.refused.client, entry.updated_ms) = (refused.client, now_ms);
+            (entry.event.client, entry.updated_ms) = (event.client, now_ms);
             entry.count += 1;
             self.entries.push_front(entry);
         } else {
             let (id, created_ms) = (self.next_id, now_ms);
-            self.next_id += i64::from(length > 0);
-            self.entries.push_front(Entry {
-                refused,
+            self.next_id += i64::from(max_len > 0);
+            self.entries.push_front(AclLogEntry {
+                event,
                 count: 1,
                 id,
                 created_ms,
                 updated_ms: now_ms,
             });
         }
-        self.entries.truncate(length);
+        self.entries.truncate(max_len);
     }
 
-    /// A password from this address was wrong. Answers how often that was so since it was last told, if it is time to tell it again.
-    pub(crate) fn note_stranger(&mut self, address: IpAddr, now_ms: u64) -> Option<u64> {
-        if !self.strangers.contains_key(&address) && self.strangers.len() >= ADDRESSES_MAX {
-            self.strangers.retain(|_, (told_ms, _)| now_ms.saturating_sub(*told_ms) < SPOKEN_MS);
-            if self.strangers.len() >= ADDRESSES_MAX {
-                return None; // they are counted in INFO
+    /// Records a failed login from `address`. If a warning is due, returns the number of failures
+    /// since the last warning.
+    pub(crate) fn record_failed_login(&mut self, address: IpAddr, now_ms: u64) -> Option<u64> {
+        if !self.failed_logins.contains_key(&address) && self.failed_logins.len() >= ADDRESSES_MAX {
+            self.failed_logins.retain(|_, (logged_ms, _)| {
+                now_ms.saturating_sub(*logged_ms) < WARNING_INTERVAL_MS
+            });
+            if self.failed_logins.len() >= ADDRESSES_MAX {
+                return None; // the failure is still counted in INFO
             }
         }
-        let (told_ms, since) = self.strangers.entry(address).or_insert((0, 0));
-        *since += 1;
-        if now_ms.saturating_sub(*told_ms) < SPOKEN_MS {
+        let (logged_ms, failures) = self.failed_logins.entry(address).or_insert((0, 0));
+        *failures += 1;
+        if now_ms.saturating_sub(*logged_ms) < WARNING_INTERVAL_MS {
             return None;
         }
-        *told_ms = now_ms;
-        Some(std::mem::take(since))
+        *logged_ms = now_ms;
+        Some(std::mem::take(failures))
     }
 
-    /// Records a wrong password in the ACL log, and at most once a minute for each address in the log of this process. `client` describes
-    /// the connection.
-    pub(crate) fn note_wrong_password(
+    /// Records a wrong password in the ACL log, and warns in the server log at most once a minute
+    /// per address. `client` describes the connection.
+    pub(crate) fn record_wrong_password(
         &mut self,
         config: &Config,
         session: &Session,
@@ -163,58 +168,67 @@ impl AclLog {
         client: String,
         now_ms: u64,
     ) {
-        let context = if session.multi.is_some() { Context::Multi } else { Context::Toplevel };
+        let context =
+            if session.multi.is_some() { AclContext::Multi } else { AclContext::Toplevel };
         let object = session.last_command.into();
-        let refused =
-            Refused { reason: Reason::Auth, context, object, user: user.to_vec(), client };
-        self.note(refused, now_ms, config.acllog_max_len);
-        let address = session.ends.client.ip();
-        let address = address.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()); // by the Unix socket
-        if let Some(times) = self.note_stranger(address, now_ms) {
+        let event = AclLogEvent {
+            reason: AclLogReason::Auth,
+            context,
+            object,
+            user: user.to_vec(),
+            client,
+        };
+        self.record(event, now_ms, config.acllog_max_len);
+        let address = session.endpoints.client.ip();
+        // a Unix socket has no IP address
+        let address = address.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into());
+        if let Some(times) = self.record_failed_login(address, now_ms) {
             let user = user.get(..NAME_BYTES_LOGGED).unwrap_or(user).escape_ascii();
             tracing::warn!(
-                "a wrong password, or a user that can't log in: `{user}`, from {address} ({times} times since this was last said of it)"
+                "authentication failed for user `{user}` from {address}: wrong password, or \
+                 unknown or disabled user (failures from this address since the last warning: \
+                 {times})"
             );
         }
     }
 
-    /// How often each reason was met.
-    pub(crate) const fn counts(&self) -> Refusals {
+    /// Returns the number of denials for each reason.
+    pub(crate) const fn counts(&self) -> DenialCounts {
         self.counts
     }
 
-    /// ACL LOG RESET.
+    /// Removes all entries (ACL LOG RESET).
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
 
-    /// ACL LOG: the latest `count` entries.
-    pub(crate) fn show(&self, count: usize, now: Now) -> Reply<'static> {
+    /// Returns the ACL LOG reply with the newest `count` entries.
+    pub(crate) fn to_reply(&self, count: usize, now: Now) -> Reply<'static> {
         let text = |value: &str| Reply::bulk_owned(value);
-        let shown = |entry: &Entry| {
-            let refused = &entry.refused;
-            let context = match refused.context {
-                Context::Toplevel => "toplevel",
-                Context::Multi => "multi",
-                Context::Lua => "lua",
+        let entry_reply = |entry: &AclLogEntry| {
+            let event = &entry.event;
+            let context = match event.context {
+                AclContext::Toplevel => "toplevel",
+                AclContext::Multi => "multi",
+                AclContext::Lua => "lua",
             };
             let date = |ms| Reply::Int(now.wall_offset.to_wall(UnixMillis(ms)) as i64);
             let age = now.time.0.saturating_sub(entry.updated_ms) as f64 / 1000.0;
             let fields = [
                 ("count", Reply::Int(entry.count)),
-                ("reason", text(refused.reason.name())),
+                ("reason", text(event.reason.name())),
                 ("context", text(context)),
-                ("object", Reply::bulk_owned(refused.object.clone())),
-                ("username", Reply::bulk_owned(refused.user.clone())),
+                ("object", Reply::bulk_owned(event.object.clone())),
+                ("username", Reply::bulk_owned(event.user.clone())),
                 ("age-seconds", Reply::Double(age)),
-                ("client-info", text(refused.client.trim_end())),
+                ("client-info", text(event.client.trim_end())),
                 ("entry-id", Reply::Int(entry.id)),
                 ("timestamp-created", date(entry.created_ms)),
                 ("timestamp-last-updated", date(entry.updated_ms)),
             ];
             Reply::Map(fields.into_iter().map(|(name, value)| (text(name), value)).collect())
         };
-        Reply::Array(self.entries.iter().take(count).map(shown).collect())
+        Reply::Array(self.entries.iter().take(count).map(entry_reply).collect())
     }
 }
 
@@ -222,45 +236,48 @@ impl AclLog {
 mod tests {
     use super::*;
 
-    fn refused(object: &str) -> Refused {
-        Refused {
-            reason: Reason::Denied(Denied::Command),
-            context: Context::Toplevel,
+    fn event(object: &str) -> AclLogEvent {
+        AclLogEvent {
+            reason: AclLogReason::Denied(DenialReason::Command),
+            context: AclContext::Toplevel,
             object: object.into(),
             user: b"bob".to_vec(),
             client: String::new(),
         }
     }
 
-    /// What is refused again within a minute is counted where it stands, and comes to the front; old entries go.
+    /// A denial repeated within a minute increments its entry and moves it to the front. Old
+    /// entries are dropped.
     #[test]
-    fn refusals_are_gathered() {
+    fn repeated_denials_are_merged() {
         let mut log = AclLog::default();
         for (object, now) in [("get", 1), ("set", 2), ("get", 3), ("get", 70_000), ("del", 70_001)]
         {
-            log.note(refused(object), now, 3);
+            log.record(event(object), now, 3);
         }
         let shown: Vec<_> =
-            log.entries.iter().map(|it| (&*it.refused.object, it.count, it.id)).collect();
+            log.entries.iter().map(|it| (&*it.event.object, it.count, it.id)).collect();
         assert_eq!(shown, [(&b"del"[..], 1, 3), (b"get", 1, 2), (b"get", 2, 0)]);
-        assert_eq!(log.counts(), Refusals { commands: 5, ..Refusals::default() });
-        log.note(refused("get"), 70_002, 0);
+        assert_eq!(log.counts(), DenialCounts { commands: 5, ..DenialCounts::default() });
+        log.record(event("get"), 70_002, 0);
         assert!(log.entries.is_empty() && log.counts().commands == 6);
     }
 
-    /// An address that tries passwords has a line a minute, which says how often it has tried; there is room for so many of them.
+    /// Each address gets at most one warning per minute, which includes its number of attempts. The
+    /// number of tracked addresses is bounded.
     #[test]
-    fn wrong_passwords_are_told_once_a_minute() {
+    fn wrong_passwords_are_logged_once_a_minute() {
         let mut log = AclLog::default();
         let address = |last: u32| IpAddr::from(last.to_be_bytes());
-        assert_eq!(log.note_stranger(address(1), 100_000), Some(1));
-        assert!((0..50).all(|_| log.note_stranger(address(1), 100_001).is_none()));
-        assert_eq!(log.note_stranger(address(2), 100_002), Some(1));
-        assert_eq!(log.note_stranger(address(1), 160_000), Some(51));
-        let told = (0..10_000).filter_map(|number| log.note_stranger(address(number), 160_001));
-        assert_eq!(told.count(), ADDRESSES_MAX - 2, "the first two were told lately");
-        assert_eq!(log.strangers.len(), ADDRESSES_MAX);
-        assert_eq!(log.note_stranger(address(20_000), 300_000), Some(1));
-        assert_eq!(log.strangers.len(), 1);
+        assert_eq!(log.record_failed_login(address(1), 100_000), Some(1));
+        assert!((0..50).all(|_| log.record_failed_login(address(1), 100_001).is_none()));
+        assert_eq!(log.record_failed_login(address(2), 100_002), Some(1));
+        assert_eq!(log.record_failed_login(address(1), 160_000), Some(51));
+        let logged =
+            (0..10_000).filter_map(|number| log.record_failed_login(address(number), 160_001));
+        assert_eq!(logged.count(), ADDRESSES_MAX - 2, "two of the addresses were logged recently");
+        assert_eq!(log.failed_logins.len(), ADDRESSES_MAX);
+        assert_eq!(log.record_failed_login(address(20_000), 300_000), Some(1));
+        assert_eq!(log.failed_logins.len(), 1);
     }
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
 
-/// An HTTP request at the client port is logged at most this often, because a web page can repeat it without end.
+/// The minimum interval between warnings about HTTP requests on the client port. A web page can
+/// repeat such requests indefinitely.
 const HTTP_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 /// Redis counts an `aof_delayed_fsync` when a sync has not finished after this time.
@@ -16,9 +17,11 @@ pub(crate) enum Counter {
     ConnectionsReceived,
     ConnectionsRejected,
     CommandsReceived,
-    /// Commands that this node refused because memory was full. The state counts those that it refuses itself.
+    /// Commands that this node rejected because memory was full. The state machine counts its own
+    /// rejections.
     RefusedOutOfMemory,
-    /// Commands among those that were refused because only protected keys were left to evict.
+    /// The subset of those commands that was rejected because only protected keys were left to
+    /// evict.
     RefusedByProtection,
     /// Connections that were closed because all clients together used too much memory.
     EvictedClients,
@@ -28,15 +31,16 @@ pub(crate) enum Counter {
     OutputLimitDisconnections,
     /// Syncs of the log that took longer than [`DELAYED_SYNC`].
     DelayedSyncs,
-    /// Requests that were answered CLUSTERDOWN, TRYAGAIN or LOADING. CONFIG RESETSTAT keeps this counter and the following ones.
+    /// Requests that failed with CLUSTERDOWN, TRYAGAIN or LOADING. CONFIG RESETSTAT does not reset
+    /// this counter or the ones after it.
     Refused,
-    /// Requests that were answered UNKNOWN.
+    /// Requests that failed with UNKNOWN.
     UnknownOutcomes,
-    /// Times that the whole state was verified. This must stay the last variant.
+    /// Completed scrubs of the whole state. This must stay the last variant.
     ScrubRounds,
 }
 
-/// The value of each [`Counter`]. A value only rises, until CONFIG RESETSTAT.
+/// The value of each [`Counter`]. Values only increase, except on CONFIG RESETSTAT.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     values: [u64; Counter::ScrubRounds as usize + 1],
@@ -54,18 +58,18 @@ impl Counters {
         self.values[counter as usize] += count;
     }
 
-    /// CONFIG RESETSTAT.
+    /// Implements CONFIG RESETSTAT.
     pub(super) fn reset(&mut self) {
         self.values[..Counter::Refused as usize].fill(0);
     }
 
     /// Counts a sync of the log if it was slow.
-    pub(super) fn note_sync(&mut self, took: Duration) {
+    pub(super) fn record_sync(&mut self, took: Duration) {
         self.add(Counter::DelayedSyncs, u64::from(took > DELAYED_SYNC));
     }
 
-    /// Counts the error of a command that was not admitted, if it tells the client to try again.
-    pub(crate) fn note_rejection(&mut self, error: &ReplyError) {
+    /// Counts a rejected command if its error is transient.
+    pub(crate) fn record_rejection(&mut self, error: &ReplyError) {
         let has_code = |code: &&str| error.text().starts_with(code.as_bytes());
         let is_temporary = ["CLUSTERDOWN ", "TRYAGAIN ", "LOADING "].iter().any(has_code);
         self.add(Counter::Refused, u64::from(is_temporary));
@@ -76,8 +80,8 @@ impl Counters {
         if self.http_logged.is_none_or(|last| now >= last + HTTP_LOGGED_EVERY) {
             self.http_logged = Some(now);
             tracing::warn!(
-                "possible security attack: somebody sends an HTTP request (POST or Host:) to the port for clients. A web page may have \
-                 had a browser send commands of its own; the connection was closed"
+                "possible security attack: closed a connection that sent an HTTP request (POST or \
+                 Host:) to the client port. A web page may be using a browser to send commands"
             );
         }
     }
@@ -87,12 +91,12 @@ impl Counters {
 mod tests {
     use super::*;
 
-    /// Only syncs of more than two seconds count, until CONFIG RESETSTAT.
+    /// Only syncs that take more than two seconds are counted. CONFIG RESETSTAT clears the count.
     #[test]
     fn slow_syncs_are_counted() {
         let mut counters = Counters::default();
         for millis in [0, 2000, 2001, 9000] {
-            counters.note_sync(Duration::from_millis(millis));
+            counters.record_sync(Duration::from_millis(millis));
         }
         assert_eq!(counters.get(Counter::DelayedSyncs), 2);
         counters.reset();

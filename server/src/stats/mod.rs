@@ -1,7 +1,8 @@
-//! Statistics of this node: counters, command timing, MONITOR, the slow log, the latency monitor and the ACL log. None of it is replicated,
-//! and no command's result depends on it.
+//! Statistics of this node: counters, command timing, MONITOR, the slow log, the latency monitor
+//! and the ACL log. None of it is replicated, and no command's result depends on it.
 //!
-//! Commands that this node answers itself are timed in `timing.rs`. Logged commands are timed where they are applied (`replica/apply.rs`).
+//! Commands that this node answers itself are timed in `timing.rs`. Logged commands are timed where
+//! they are applied (`replica/apply.rs`).
 
 pub(crate) mod acl_log;
 mod commands;
@@ -22,23 +23,23 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::script::report::ScriptReport;
 use steadfast_core::spec::Flags;
 
-pub(crate) use commands::{CommandFigures, Commands};
+pub(crate) use commands::{CommandStats, CommandStatsTable};
 pub(crate) use counters::{Counter, Counters};
-pub(crate) use latency::{Latency, Sample};
+pub(crate) use latency::{LatencyMonitor, LatencySample};
 pub(crate) use rates::{Rate, Traffic};
-pub(crate) use saves::Saves;
+pub(crate) use saves::SaveStats;
 pub(crate) use slowlog::Slowlog;
 
 use acl_log::AclLog;
 use script_log::ScriptLog;
 
 use crate::client::Client;
-use crate::config::Watching;
+use crate::config::StatsSettings;
 use crate::config::limits::OutputLimits;
 use crate::env::Env;
 
-/// A transaction, as the statistics name it.
-pub(crate) const EXEC: Running = Running { name: "EXEC", flags: Flags::SKIP_SLOWLOG };
+/// The command under which a transaction is recorded.
+pub(crate) const EXEC: RunningCommand = RunningCommand { name: "EXEC", flags: Flags::SKIP_SLOWLOG };
 
 /// All statistics of a node. The public fields are borrowed separately while entries are applied.
 #[derive(Debug)]
@@ -46,23 +47,23 @@ pub(crate) struct Stats {
     pub(crate) counters: Counters,
     pub(crate) activity: Activity,
     pub(crate) acl_log: AclLog,
-    samples: Samples,
+    samples: SampledStats,
 }
 
-/// The values that [`Stats`] has measured at the start and by sampling.
+/// The values that [`Stats`] measures at startup or by sampling.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Samples {
+pub(crate) struct SampledStats {
     /// When the node started, on the monotonic clock.
     pub(crate) started: Duration,
     /// When the node started, in Unix milliseconds.
     pub(crate) started_ms: u64,
-    /// The resident memory of the process at the start.
+    /// The resident memory of the process at startup.
     pub(crate) startup_bytes: u64,
-    /// The most memory that the state has used.
+    /// The peak memory use of the state.
     pub(crate) peak_bytes: u64,
     /// The recent rates of commands, received bytes and sent bytes.
     pub(crate) rates: [Rate; 3],
-    /// The longest that one step of a snapshot has blocked the event loop.
+    /// The longest time for which a single snapshot step has blocked the event loop.
     pub(crate) snapshot_step_max: Duration,
 }
 
@@ -71,9 +72,9 @@ impl Stats {
         let (started, started_ms) = (env.now(), env.wall_ms());
         Self {
             counters: Counters::default(),
-            activity: Activity::new(started, started_ms, &env.config().watching),
+            activity: Activity::new(started, started_ms, &env.config().stats),
             acl_log: AclLog::default(),
-            samples: Samples {
+            samples: SampledStats {
                 started,
                 started_ms,
                 startup_bytes: env.process().usage().resident_bytes,
@@ -84,31 +85,32 @@ impl Stats {
         }
     }
 
-    pub(crate) const fn samples(&self) -> &Samples {
+    pub(crate) const fn samples(&self) -> &SampledStats {
         &self.samples
     }
 
-    /// Samples the rates, the peak of `used_bytes`, and the slowest sync of the log since the last call.
+    /// Samples the rates, the peak of `used_bytes`, and the slowest sync of the log since the last
+    /// call.
     pub(crate) fn sample(&mut self, env: &Env, used_bytes: u64, now: Duration) {
         let Self { counters, activity, samples, .. } = self;
         let (commands, traffic) = (counters.get(Counter::CommandsReceived), &activity.traffic);
         let counts = [commands, traffic.received.get(), traffic.sent.get()];
-        samples.rates.iter_mut().zip(counts).for_each(|(rate, count)| rate.look(count, now));
+        samples.rates.iter_mut().zip(counts).for_each(|(rate, count)| rate.sample(count, now));
         samples.peak_bytes = samples.peak_bytes.max(used_bytes);
         let synced = env.process().take_longest_sync();
-        counters.note_sync(synced);
-        activity.note_event("aof-fsync-always", synced, now);
+        counters.record_sync(synced);
+        activity.record_event("aof-fsync-always", synced, now);
     }
 
     /// Records a step of saving or restoring a snapshot, and returns its duration.
-    pub(crate) fn note_snapshot_step(&mut self, began: Duration, now: Duration) -> Duration {
+    pub(crate) fn record_snapshot_step(&mut self, began: Duration, now: Duration) -> Duration {
         let took = now.saturating_sub(began);
-        self.activity.note_event("snapshot-step", took, now);
+        self.activity.record_event("snapshot-step", took, now);
         self.samples.snapshot_step_max = self.samples.snapshot_step_max.max(took);
         took
     }
 
-    /// CONFIG RESETSTAT.
+    /// Implements CONFIG RESETSTAT.
     pub(crate) fn reset(&mut self, now: Duration) {
         self.activity.commands.reset();
         self.activity.traffic.reset();
@@ -121,131 +123,134 @@ impl Stats {
 /// The commands that run on a node, and how long they take.
 #[derive(Debug)]
 pub(crate) struct Activity {
-    /// By command and by error.
-    pub(crate) commands: Commands,
+    /// Statistics by command and by error code.
+    pub(crate) commands: CommandStatsTable,
     /// SLOWLOG.
     pub(crate) slowlog: Slowlog,
     /// LATENCY.
-    pub(crate) latency: Latency,
-    /// What goes over clients' connections.
+    pub(crate) latency: LatencyMonitor,
+    /// Network traffic of client connections.
     pub(crate) traffic: Rc<Traffic>,
     /// Snapshots.
-    pub(crate) saves: Saves,
-    /// Connections that MONITOR was said on.
+    pub(crate) saves: SaveStats,
+    /// Clients in MONITOR mode.
     monitors: Vec<Rc<Client>>,
     /// When the running command began, on the monotonic clock.
     began: Duration,
-    /// Whether `began` is outdated, because commands that are timed elsewhere have run since.
-    is_behind: bool,
+    /// Set if `began` is stale because commands that are timed elsewhere have run since it was
+    /// updated.
+    is_began_stale: bool,
     /// The running command, unless it is timed elsewhere.
-    running: Option<Running>,
-    /// The wall clock less the monotonic one, in microseconds.
+    running: Option<RunningCommand>,
+    /// The wall clock minus the monotonic clock, in microseconds.
     wall_offset_us: u64,
-    /// A command that takes fewer nanoseconds is of no interest but for its figures.
-    interest: u64,
+    /// A command that is faster than this is only counted. It is not passed to the slow log, the
+    /// latency monitor or MONITOR.
+    detail_threshold_nanos: u64,
     script_log: ScriptLog,
 }
 
-/// A command that runs, as its table has it.
+/// The name and flags of a running command, from the command table.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Running {
+pub(crate) struct RunningCommand {
     pub(crate) name: &'static str,
     pub(crate) flags: Flags,
 }
 
 /// A command that has run.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Finished<'a> {
-    pub(crate) command: Running,
+pub(crate) struct FinishedCommand<'a> {
+    pub(crate) command: RunningCommand,
     pub(crate) argv: &'a [&'a [u8]],
-    /// The database that is selected now.
+    /// The database that is selected after the command.
     pub(crate) db: usize,
     pub(crate) took: Duration,
     pub(crate) has_failed: bool,
 }
 
 impl Activity {
-    fn new(now: Duration, wall_ms: u64, watching: &Watching) -> Self {
+    fn new(now: Duration, wall_ms: u64, settings: &StatsSettings) -> Self {
         let mut activity = Self {
-            commands: Commands::default(),
+            commands: CommandStatsTable::default(),
             slowlog: Slowlog::default(),
-            latency: Latency::default(),
+            latency: LatencyMonitor::default(),
             traffic: Rc::default(),
-            saves: Saves::default(),
+            saves: SaveStats::default(),
             monitors: Vec::new(),
             began: now,
-            is_behind: false,
+            is_began_stale: false,
             running: None,
             wall_offset_us: 0,
-            interest: 0,
+            detail_threshold_nanos: 0,
             script_log: ScriptLog::default(),
         };
-        activity.set_wall(now, wall_ms);
-        activity.configure(watching);
+        activity.sync_wall_clock(now, wall_ms);
+        activity.configure(settings);
         activity
     }
 
-    /// Goes by other settings.
-    pub(crate) fn configure(&mut self, watching: &Watching) {
-        self.commands.is_tracking = watching.latency_tracking;
-        self.slowlog.configure(watching);
-        self.latency.threshold = watching.latency_threshold();
-        self.find_interest();
+    /// Applies new settings.
+    pub(crate) fn configure(&mut self, settings: &StatsSettings) {
+        self.commands.is_tracking = settings.latency_tracking;
+        self.slowlog.configure(settings);
+        self.latency.threshold = settings.latency_threshold();
+        self.update_detail_threshold();
     }
 
-    /// Everything is of interest while somebody monitors.
-    fn find_interest(&mut self) {
+    /// Recomputes the threshold. It is zero while any client is in MONITOR mode.
+    fn update_detail_threshold(&mut self) {
         let slow = self.slowlog.slower_than.unwrap_or(Duration::MAX).min(self.latency.threshold);
-        self.interest = if self.monitors.is_empty() { nanos(slow) } else { 0 };
+        self.detail_threshold_nanos = if self.monitors.is_empty() { nanos(slow) } else { 0 };
     }
 
-    /// Counts a command that has run; whether there is more to be noted of it.
+    /// Counts a finished command. Returns whether its details must also be recorded.
     #[inline]
     fn count(&mut self, name: &'static str, nanos: u64, has_failed: bool) -> bool {
         self.commands.count(name, nanos, has_failed);
-        nanos >= self.interest
+        nanos >= self.detail_threshold_nanos
     }
 
-    /// Takes both clocks' word for how far they are apart.
-    pub(crate) fn set_wall(&mut self, now: Duration, wall_ms: u64) {
+    /// Updates the offset between the wall clock and the monotonic clock.
+    pub(crate) fn sync_wall_clock(&mut self, now: Duration, wall_ms: u64) {
         self.wall_offset_us = (wall_ms * 1000).saturating_sub(micros(now));
     }
 
-    /// The wall clock in microseconds, at a moment of the monotonic one.
+    /// Converts a monotonic time to Unix microseconds.
     pub(crate) fn wall_us(&self, now: Duration) -> u64 {
         self.wall_offset_us + micros(now)
     }
 
-    /// A command has run to its end, now.
+    /// Records a command that finished at `now`.
     pub(crate) fn finish(
         &mut self,
         client: &Client,
-        finished: &Finished<'_>,
+        finished: &FinishedCommand<'_>,
         now: Duration,
         limits: OutputLimits,
     ) {
-        let Finished { command, took, has_failed, .. } = *finished;
+        let FinishedCommand { command, took, has_failed, .. } = *finished;
         if self.count(command.name, nanos(took), has_failed) {
-            self.look_closer(client, finished, now, limits);
+            self.record_details(client, finished, now, limits);
         }
     }
 
-    /// Notes what there is to be noted of a command that is counted.
+    /// Passes a counted command to the slow log, the latency monitor and MONITOR clients.
     #[cold]
-    fn look_closer(
+    fn record_details(
         &mut self,
         client: &Client,
-        finished: &Finished<'_>,
+        finished: &FinishedCommand<'_>,
         now: Duration,
         limits: OutputLimits,
     ) {
-        self.note_slow(client, finished, now);
+        self.record_if_slow(client, finished, now);
         if !self.monitors.is_empty() {
-            self.show(client, finished, now, limits);
+            self.feed_monitors(client, finished, now, limits);
         }
     }
 
-    /// Counts the calls of a script that has just finished, shows them to monitors, and writes its lines to the log.
+    /// Records a script that has just finished: counts its calls, sends them to MONITOR clients,
+    /// and writes its `redis.log` output to the server log.
     pub(crate) fn report_script(
         &mut self,
         report: &ScriptReport,
@@ -254,47 +259,53 @@ impl Activity {
     ) {
         report.counts().iter().for_each(|count| self.commands.count_script_calls(count));
         report.errors().for_each(|(code, times)| self.commands.count_errors(code, times));
-        self.show_called(report.calls(), now, limits);
+        self.feed_script_calls(report.calls(), now, limits);
         self.script_log.write(report, now);
     }
 
-    /// Whether anybody wants to see the words of a command that took so long.
-    fn wants_words(&self, took: Duration) -> bool {
-        nanos(took) >= self.interest
+    /// Whether a command with this duration must be recorded with its arguments.
+    fn needs_argv(&self, took: Duration) -> bool {
+        nanos(took) >= self.detail_threshold_nanos
     }
 
-    fn note_slow(&mut self, client: &Client, finished: &Finished<'_>, now: Duration) {
-        let Finished { command, argv, took, .. } = *finished;
+    fn record_if_slow(&mut self, client: &Client, finished: &FinishedCommand<'_>, now: Duration) {
+        let FinishedCommand { command, argv, took, .. } = *finished;
         let second = self.wall_us(now) / 1_000_000;
         let event = if command.flags.contains(Flags::FAST) { "fast-command" } else { "command" };
         if took >= self.latency.threshold {
-            self.latency.note(event, took, second);
+            self.latency.record(event, took, second);
         }
         if !command.flags.contains(Flags::SKIP_SLOWLOG) && self.slowlog.is_slow(took) {
             let session = client.session.borrow();
-            let first = argv.get(..redact::WORDS_MAX).unwrap_or(argv);
-            let words = redact::shortened(&redact::without_secrets(command, first), argv.len());
-            self.slowlog.add(second, took, words, session.ends.client.to_string(), &session.name);
+            let first = argv.get(..redact::ARGS_MAX).unwrap_or(argv);
+            let args = redact::shortened(&redact::without_secrets(command, first), argv.len());
+            self.slowlog.add(
+                second,
+                took,
+                args,
+                session.endpoints.client.to_string(),
+                &session.name,
+            );
         }
     }
 
-    /// Something else than a command has held up the event loop, or the log.
-    pub(crate) fn note_event(&mut self, event: &'static str, took: Duration, now: Duration) {
+    /// Records a latency event other than a command.
+    pub(crate) fn record_event(&mut self, event: &'static str, took: Duration, now: Duration) {
         if took >= self.latency.threshold {
-            self.latency.note(event, took, self.wall_us(now) / 1_000_000);
+            self.latency.record(event, took, self.wall_us(now) / 1_000_000);
         }
     }
 
-    /// A command was refused before it ran. One that nobody knows has no name.
-    pub(crate) fn refuse(&mut self, name: Option<&'static str>, error: &ReplyError) {
+    /// Records a command that was rejected before it ran. `name` is `None` for an unknown command.
+    pub(crate) fn record_rejection(&mut self, name: Option<&'static str>, error: &ReplyError) {
         if let Some(name) = name {
-            self.commands.refuse(name);
+            self.commands.count_rejection(name);
         }
-        self.commands.note_error(error);
+        self.commands.record_error(error);
     }
 }
 
-/// Up to the longest that can be counted.
+/// Converts a duration to nanoseconds, saturating at `u64::MAX`.
 const fn nanos(time: Duration) -> u64 {
     time.as_secs().saturating_mul(1_000_000_000).saturating_add(time.subsec_nanos() as u64)
 }

@@ -1,7 +1,8 @@
-//! MONITOR: a line for each command that runs for a client of this node, to those who want to see them.
+//! Implements MONITOR, which streams one line for each command that a client of this node runs.
 //!
-//! What is for administrators is not shown, nor any password. A line goes by the limit for what clients leave untaken, as messages do: of
-//! the class `normal`, or, where that has none, of `pubsub`. In Redis a client that takes nothing may fill all memory.
+//! Admin commands and passwords are not shown. Unsent lines count toward the output buffer limit of
+//! the `normal` class, or of the `pubsub` class if `normal` has no limit. This differs from Redis,
+//! where a monitor that stops reading can use up all memory.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,65 +12,71 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::script::report::ScriptCall;
 use steadfast_core::spec::Flags;
 
-use super::{Activity, Finished, redact};
+use super::{Activity, FinishedCommand, redact};
 use crate::client::Client;
 use crate::config::limits::{OutputLimit, OutputLimits};
 
-/// A line up to this length is built without asking the memory budget.
+/// A line up to this length is built without checking the memory budget.
 const LINE_BYTES_UNCHECKED: usize = 16 << 10;
 
-/// An upper bound of the length of a quoted argument.
+/// Returns an upper bound on the length of an argument once it is quoted.
 fn quoted_bytes_max(argument: &[u8]) -> usize {
     let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'\\' | b'"');
     2 + argument.iter().map(|byte| if is_plain(byte) { 1 } else { 4 }).sum::<usize>()
 }
 
 impl Activity {
-    /// Whether any client runs MONITOR.
+    /// Whether any client is in MONITOR mode.
     pub(crate) fn has_monitors(&self) -> bool {
         !self.monitors.is_empty()
     }
 
-    /// Begins or ends MONITOR for a client.
-    pub(crate) fn monitor(&mut self, client: &Rc<Client>, begins: bool) {
+    /// Turns MONITOR on or off for a client.
+    pub(crate) fn set_monitor(&mut self, client: &Rc<Client>, enabled: bool) {
         self.monitors.retain(|other| other.id != client.id);
-        if begins {
+        if enabled {
             self.monitors.push(Rc::clone(client));
         }
-        self.find_interest();
+        self.update_detail_threshold();
     }
 
-    pub(super) fn show(
+    pub(super) fn feed_monitors(
         &self,
         client: &Client,
-        finished: &Finished<'_>,
+        finished: &FinishedCommand<'_>,
         now: Duration,
         limits: OutputLimits,
     ) {
         if finished.command.flags.contains(Flags::ADMIN) {
             return;
         }
-        let address = client.session.borrow().ends.client.to_string();
-        let words = redact::without_secrets(finished.command, finished.argv);
-        self.tell((finished.db, &address), words.iter().map(|word| &**word), now, limits);
+        let address = client.session.borrow().endpoints.client.to_string();
+        let args = redact::without_secrets(finished.command, finished.argv);
+        self.send_monitor_line((finished.db, &address), args.iter().map(|arg| &**arg), now, limits);
     }
 
-    /// What a script has called, behind the script.
-    pub(super) fn show_called(&self, called: &[ScriptCall], now: Duration, limits: OutputLimits) {
-        for (db, argv) in called {
-            self.tell((*db, "lua"), argv.iter().map(Vec::as_slice), now, limits);
-        }
-    }
-
-    fn tell<'a>(
+    /// Sends monitors the commands that a script called. They follow the script's own line.
+    pub(super) fn feed_script_calls(
         &self,
-        (db, who): (usize, &str),
-        words: impl Iterator<Item = &'a [u8]> + Clone,
+        calls: &[ScriptCall],
         now: Duration,
         limits: OutputLimits,
     ) {
-        let bytes: usize = words.clone().map(|word| quoted_bytes_max(word) + 1).sum();
-        // The line and one quoted argument exist beside the copy in each monitor's output.
+        for (db, argv) in calls {
+            self.send_monitor_line((*db, "lua"), argv.iter().map(Vec::as_slice), now, limits);
+        }
+    }
+
+    fn send_monitor_line<'a>(
+        &self,
+        (db, source): (usize, &str),
+        args: impl Iterator<Item = &'a [u8]> + Clone,
+        now: Duration,
+        limits: OutputLimits,
+    ) {
+        let bytes: usize = args.clone().map(|arg| quoted_bytes_max(arg) + 1).sum();
+        // Claim three times the size, to cover the line itself, one quoted argument, and the copy
+        // in the monitor's output.
         let fits = |monitor: &Rc<Client>| {
             bytes <= LINE_BYTES_UNCHECKED || monitor.account.claim(3 * bytes)
         };
@@ -78,10 +85,10 @@ impl Activity {
         }
         let at = self.wall_us(now);
         let (seconds, micros) = (at / 1_000_000, at % 1_000_000);
-        let mut line = format!("{seconds}.{micros:06} [{db} {who}]").into_bytes();
-        for word in words {
+        let mut line = format!("{seconds}.{micros:06} [{db} {source}]").into_bytes();
+        for arg in args {
             line.push(b' ');
-            line.extend(quoted(word));
+            line.extend(quoted(arg));
         }
         let line = Reply::Status(line.into());
         let normal = limits.normal;

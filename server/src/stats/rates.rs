@@ -1,73 +1,73 @@
-//! What goes over clients' connections, and how much of anything there was in the last moments.
+//! Client traffic counters, and recent per-second rates.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-/// How often is looked, and how many looks make a rate: as in Redis.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-const LOOKS: usize = 16;
+/// The sampling interval and the number of samples per rate, as in Redis.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+const SAMPLE_COUNT: usize = 16;
 
-/// Counted by the connections themselves.
+/// Traffic counters that the connections update directly.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     /// Bytes received.
     pub(crate) received: Cell<u64>,
     /// Bytes sent.
     pub(crate) sent: Cell<u64>,
-    /// Times that something was received.
+    /// Socket reads that returned data.
     pub(crate) reads: Cell<u64>,
-    /// Times that something was sent.
+    /// Socket writes.
     pub(crate) writes: Cell<u64>,
 }
 
 impl Traffic {
-    /// Bytes have come.
+    /// Records a read of `bytes` bytes.
     pub(crate) fn receive(&self, bytes: usize) {
         self.received.set(self.received.get() + bytes as u64);
         self.reads.set(self.reads.get() + 1);
     }
 
-    /// Bytes have left.
+    /// Records a write of `bytes` bytes.
     pub(crate) fn send(&self, bytes: usize) {
         self.sent.set(self.sent.get() + bytes as u64);
         self.writes.set(self.writes.get() + 1);
     }
 
     pub(super) fn reset(&self) {
-        for figure in [&self.received, &self.sent, &self.reads, &self.writes] {
-            figure.set(0);
+        for counter in [&self.received, &self.sent, &self.reads, &self.writes] {
+            counter.set(0);
         }
     }
 }
 
-/// The mean of the last looks at something that is counted.
+/// The rate of a counter, as a moving average of recent samples.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Rate {
-    looked: Duration,
+    sampled_at: Duration,
     count: u64,
-    looks: [f64; LOOKS],
+    samples: [f64; SAMPLE_COUNT],
     next: usize,
 }
 
 impl Rate {
     pub(crate) const fn new(now: Duration) -> Self {
-        Self { looked: now, count: 0, looks: [0.0; LOOKS], next: 0 }
+        Self { sampled_at: now, count: 0, samples: [0.0; SAMPLE_COUNT], next: 0 }
     }
 
-    /// Looks at the count, if it is time.
-    pub(crate) fn look(&mut self, count: u64, now: Duration) {
-        let passed = now.saturating_sub(self.looked);
-        if passed < LOOK_EVERY {
+    /// Samples the counter if the sampling interval has passed.
+    pub(crate) fn sample(&mut self, count: u64, now: Duration) {
+        let elapsed = now.saturating_sub(self.sampled_at);
+        if elapsed < SAMPLE_INTERVAL {
             return;
         }
-        self.looks[self.next] = count.saturating_sub(self.count) as f64 / passed.as_secs_f64();
-        self.next = (self.next + 1) % LOOKS;
-        (self.looked, self.count) = (now, count);
+        self.samples[self.next] = count.saturating_sub(self.count) as f64 / elapsed.as_secs_f64();
+        self.next = (self.next + 1) % SAMPLE_COUNT;
+        (self.sampled_at, self.count) = (now, count);
     }
 
-    /// How many there are in a second.
+    /// Returns the average increase per second.
     pub(crate) fn per_second(&self) -> f64 {
-        self.looks.iter().sum::<f64>() / LOOKS as f64
+        self.samples.iter().sum::<f64>() / SAMPLE_COUNT as f64
     }
 }
 
@@ -75,14 +75,15 @@ impl Rate {
 mod tests {
     use super::*;
 
-    /// A steady stream has its rate once it was looked at often enough; a look that comes too soon changes nothing.
+    /// A steady stream yields its exact rate after enough samples. Samples that come too early are
+    /// ignored.
     #[test]
-    fn rates_are_means() {
+    fn rate_is_mean_of_samples() {
         let at = Duration::from_millis;
         let mut rate = Rate::new(at(0));
-        for look in 1..=LOOKS as u64 {
-            rate.look(look * 50, at(look * 100));
-            rate.look(look * 1000, at(look * 100 + 1));
+        for sample in 1..=SAMPLE_COUNT as u64 {
+            rate.sample(sample * 50, at(sample * 100));
+            rate.sample(sample * 1000, at(sample * 100 + 1));
         }
         assert!((rate.per_second() - 500.0).abs() < 1e-6, "{}", rate.per_second());
     }

@@ -1,44 +1,47 @@
-//! Snapshots as this node took them: when the one under way began, and how long the last took.
+//! Statistics of this node's snapshots: when the current one began, and how long the last one took.
 
 use std::time::Duration;
 
 /// Statistics of the snapshots of this node.
 #[derive(Debug, Default)]
-pub(crate) struct Saves {
-    /// Times that a snapshot became durable.
+pub(crate) struct SaveStats {
+    /// The number of snapshots that became durable.
     pub(crate) count: u64,
-    /// Whether the last one was not.
+    /// Whether the last snapshot failed.
     pub(crate) has_failed: bool,
-    /// How long the last durable one took.
-    pub(crate) last_took: Option<Duration>,
-    /// When the one under way began, on the monotonic clock.
+    /// The duration of the last successful snapshot.
+    pub(crate) last_duration: Option<Duration>,
+    /// When the snapshot in progress began, on the monotonic clock.
     pub(crate) began: Option<Duration>,
-    /// When the last one was durable, as replication publishes it.
+    /// When the last snapshot became durable, as published by replication.
     last_save_ms: u64,
-    /// The most that the state kept for the one that was begun last, and for the one before it, because it changed before it was written:
-    /// bytes.
-    kept: [u64; 2],
+    /// The peak copy-on-write bytes of the newest snapshot and of the one before it.
+    peak_frozen_bytes: [u64; 2],
 }
 
-impl Saves {
-    /// A snapshot begins.
+impl SaveStats {
+    /// Records the start of a snapshot.
     pub(crate) fn begin(&mut self, now: Duration) {
         self.began = Some(now);
-        self.kept = [0, self.kept[0]];
+        self.peak_frozen_bytes = [0, self.peak_frozen_bytes[0]];
     }
 
-    /// The state keeps so much for it now.
-    pub(crate) fn keeps(&mut self, bytes: u64) {
-        self.kept[0] = self.kept[0].max(bytes);
+    /// Records how many bytes the state currently retains for the snapshot.
+    pub(crate) fn record_frozen_bytes(&mut self, bytes: u64) {
+        self.peak_frozen_bytes[0] = self.peak_frozen_bytes[0].max(bytes);
     }
 
-    /// The most that it has kept for the one under way, and for the last one that has ended.
-    pub(crate) fn kept(&self) -> (u64, u64) {
-        if self.began.is_some() { (self.kept[0], self.kept[1]) } else { (0, self.kept[0]) }
+    /// Returns the peak retained bytes of the snapshot in progress and of the last finished one.
+    pub(crate) fn peak_frozen_bytes(&self) -> (u64, u64) {
+        if self.began.is_some() {
+            (self.peak_frozen_bytes[0], self.peak_frozen_bytes[1])
+        } else {
+            (0, self.peak_frozen_bytes[0])
+        }
     }
 
-    /// Looks whether the one under way is durable, or was given up.
-    pub(crate) fn look(&mut self, is_saving: bool, last_save_ms: u64, now: Duration) {
+    /// Checks whether the snapshot in progress has become durable or was abandoned.
+    pub(crate) fn update(&mut self, is_saving: bool, last_save_ms: u64, now: Duration) {
         if is_saving {
             return;
         }
@@ -47,7 +50,7 @@ impl Saves {
         if !self.has_failed {
             self.last_save_ms = last_save_ms;
             self.count += 1;
-            self.last_took = Some(now.saturating_sub(began));
+            self.last_duration = Some(now.saturating_sub(began));
         }
     }
 }
@@ -56,21 +59,23 @@ impl Saves {
 mod tests {
     use super::*;
 
-    /// A snapshot counts once it is durable, and not if it was given up.
     #[test]
     fn only_durable_snapshots_count() {
         let at = Duration::from_secs;
-        let mut saves = Saves::default();
+        let mut saves = SaveStats::default();
         saves.begin(at(1));
-        saves.look(true, 0, at(2));
-        saves.keeps(300);
-        saves.keeps(200);
-        assert_eq!((saves.count, saves.kept()), (0, (300, 0)));
-        saves.look(false, 9, at(4));
+        saves.update(true, 0, at(2));
+        saves.record_frozen_bytes(300);
+        saves.record_frozen_bytes(200);
+        assert_eq!((saves.count, saves.peak_frozen_bytes()), (0, (300, 0)));
+        saves.update(false, 9, at(4));
         assert_eq!(saves.count, 1);
-        assert_eq!((saves.last_took, saves.began, saves.has_failed), (Some(at(3)), None, false));
+        assert_eq!(
+            (saves.last_duration, saves.began, saves.has_failed),
+            (Some(at(3)), None, false)
+        );
         saves.begin(at(5));
-        saves.look(false, 9, at(6));
+        saves.update(false, 9, at(6));
         assert_eq!((saves.count, saves.has_failed), (1, true));
     }
 }

@@ -1,11 +1,11 @@
-//! Writes the lines of `redis.log` to this node's log, at a bounded rate.
+//! Writes the output of `redis.log` to this node's log, with rate limiting.
 
 use std::time::Duration;
 
 use steadfast_core::script::report::ScriptReport;
 use tracing::Level;
 
-/// Lines that all scripts together may write per [`WINDOW`].
+/// The maximum number of lines per [`WINDOW`], across all scripts.
 const LINES_PER_WINDOW_MAX: u32 = 1000;
 const WINDOW: Duration = Duration::from_secs(1);
 
@@ -18,7 +18,7 @@ pub(super) struct ScriptLog {
 }
 
 impl ScriptLog {
-    /// Writes the lines of a script that has ended at `now`.
+    /// Writes the log lines of a script that finished at `now`.
     pub(super) fn write(&mut self, report: &ScriptReport, now: Duration) {
         for (level, message) in report.log_lines() {
             if is_enabled(*level) && self.admits_line(now) {
@@ -78,7 +78,7 @@ mod tests {
 
     /// Lines over the limit are dropped until the window ends.
     #[test]
-    fn the_rate_of_script_lines_is_bounded() {
+    fn script_log_rate_is_bounded() {
         let mut log = ScriptLog::default();
         let mut admitted =
             |millis| (0..1500).filter(|_| log.admits_line(Duration::from_millis(millis))).count();

@@ -1,5 +1,6 @@
-//! How clients are told that keys have changed: in RESP3 by a push of their own, in RESP2 by a message to a connection that listens for
-//! them. Decides by what the state says at that moment who listens.
+//! Builds and sends invalidation messages. A RESP3 client gets a push message. In RESP2, the
+//! message goes through Pub/Sub to the redirect target, if that connection is subscribed in the
+//! current state.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,16 +9,16 @@ use std::time::Duration;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::StateMachine;
 
-use crate::client::tracking_mode::Mode;
+use crate::client::tracking_mode::TrackingMode;
 use crate::client::{Client, Clients};
 use crate::config::limits::OutputLimit;
 use crate::env::Env;
 use crate::resp::Protocol;
 
-/// The channel at which RESP2 clients are told.
+/// The Pub/Sub channel for invalidations in RESP2.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
-/// What sending an invalidation message needs.
+/// The context needed to send an invalidation message.
 pub(crate) struct InvalidationContext<'a> {
     pub(crate) env: &'a Env,
     pub(crate) clients: &'a Clients,
@@ -31,52 +32,65 @@ pub(crate) struct Invalidation {
     message: Reply<'static>,
 }
 
-/// What the client that has made a request is told behind its reply, and what it has read.
+/// Tracking work for the client that made a request, deferred until after its reply.
 #[derive(Debug, Default)]
-pub(crate) struct Own {
-    /// Some only if its reads count: what it has read with this very request, and then changed.
-    pub(crate) letters: Vec<(Invalidation, bool)>,
-    /// Keys that are to be remembered, if its reads count.
-    pub(crate) read: Vec<Arc<[u8]>>,
+pub(crate) struct DeferredTracking {
+    /// `(invalidation, is_for_read)` pairs for the client. `is_for_read` is set if this request
+    /// both read and changed the key. Such a message is sent only if the request's reads are
+    /// tracked.
+    pub(crate) invalidations: Vec<(Invalidation, bool)>,
+    /// The keys to record if the request's reads are tracked.
+    pub(crate) read_keys: Vec<Arc<[u8]>>,
 }
 
-impl Own {
+impl DeferredTracking {
     pub(crate) fn is_empty(&self) -> bool {
-        self.letters.is_empty() && self.read.is_empty()
+        self.invalidations.is_empty() && self.read_keys.is_empty()
     }
 }
 
 impl Invalidation {
-    /// Puts it into its connection's output.
+    /// Appends the message to the receiver's output.
     pub(crate) fn send(self, limit: OutputLimit, now: Duration) {
         let protocol = self.to.session.borrow().protocol;
         let mut replies = self.to.replies.borrow_mut();
         if self.to.is_subscriber() {
             replies.push(protocol, &self.message, limit, now);
         } else {
-            replies.tell(protocol, &self.message, limit, now);
+            replies.push_invalidation(protocol, &self.message, limit, now);
         }
     }
 }
 
 impl InvalidationContext<'_> {
-    pub(super) fn send(&self, letter: Option<Invalidation>) {
-        if let Some(letter) = letter {
-            letter.send(self.env.config().output_limits.pubsub, self.env.now());
+    pub(super) fn send(&self, invalidation: Option<Invalidation>) {
+        if let Some(pending) = invalidation {
+            pending.send(self.env.config().output_limits.pubsub, self.env.now());
         }
     }
 
-    /// What is true of how a client tracks; nothing is if it does not.
-    pub(super) fn is(&self, client: u64, what: impl Fn(&Mode) -> bool) -> bool {
+    /// Returns true if the client has tracking enabled and its mode satisfies the predicate.
+    pub(super) fn mode_matches(
+        &self,
+        client: u64,
+        predicate: impl Fn(&TrackingMode) -> bool,
+    ) -> bool {
         let client = self.clients.get(client);
-        client.is_some_and(|client| client.session.borrow().tracking.as_deref().is_some_and(what))
+        client.is_some_and(|client| {
+            client.session.borrow().tracking.as_deref().is_some_and(predicate)
+        })
     }
 
-    /// What a client that tracks is told of changed keys, or of all: none if there is no way to tell it, or it tracks no more.
-    pub(crate) fn write(&self, client: u64, keys: Option<&[&[u8]]>) -> Option<Invalidation> {
+    /// Builds the invalidation of `keys` for a client, or of all keys if `keys` is `None`. Returns
+    /// `None` if the client has disabled tracking or cannot receive the message.
+    pub(crate) fn build_invalidation(
+        &self,
+        client: u64,
+        keys: Option<&[&[u8]]>,
+    ) -> Option<Invalidation> {
         let client = self.clients.get(client)?;
         let mut session = client.session.borrow_mut();
-        let is_heard = session.protocol == Protocol::Resp3;
+        let supports_push = session.protocol == Protocol::Resp3;
         let mode = session.tracking.as_mut()?;
         let keys = keys.map_or(Reply::Nil, |keys| {
             Reply::Array(keys.iter().map(|key| Reply::bulk_owned(*key)).collect())
@@ -84,23 +98,23 @@ impl InvalidationContext<'_> {
         let invalidate = |keys| Reply::Push(vec![Reply::bulk(b"invalidate"), keys]);
         let redirect = mode.redirect;
         if redirect == 0 {
-            return is_heard
+            return supports_push
                 .then(|| Invalidation { to: Rc::clone(client), message: invalidate(keys) });
         }
         let Some(other) = self.clients.get(redirect) else {
-            mode.is_broken = true;
+            mode.is_redirect_broken = true;
             let id = Reply::Int(redirect as i64);
             let message = Reply::Push(vec![Reply::bulk(b"tracking-redir-broken"), id]);
-            return is_heard.then(|| Invalidation { to: Rc::clone(client), message });
+            return supports_push.then(|| Invalidation { to: Rc::clone(client), message });
         };
-        drop(session); // the other may be itself
+        drop(session); // the client may redirect to itself
         let to = Rc::clone(other);
         if other.session.borrow().protocol == Protocol::Resp3 {
             return Some(Invalidation { to, message: invalidate(keys) });
         }
-        let who = self.clients.subscriber(redirect);
-        let listens = !self.state.subscriptions_of(who).is_empty();
+        let subscriber = self.clients.subscriber(redirect);
+        let is_subscribed = !self.state.subscriptions_of(subscriber).is_empty();
         let message = Reply::Push(vec![Reply::bulk(b"message"), Reply::bulk(CHANNEL), keys]);
-        listens.then_some(Invalidation { to, message })
+        is_subscribed.then_some(Invalidation { to, message })
     }
 }

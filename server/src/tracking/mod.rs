@@ -1,10 +1,13 @@
-//! Client-side caching (CLIENT TRACKING): clients keep copies of what they have read, and are told when a key has changed since.
+//! Client-side caching (CLIENT TRACKING): clients cache the values they read, and are notified when
+//! a key changes.
 //!
-//! Each node knows what its own clients have read, and none of it is part of the state. What tells of a change is this node's own apply, so
-//! it does not matter which node a write came by, or whether a client, a deadline or the lack of memory has made it. What a client reads is
-//! noted in the same step in which the state answers, so no change can come between.
+//! Each node tracks the reads of its own clients, outside the replicated state. A node generates
+//! invalidations as it applies entries, so they cover writes through any node as well as expiry and
+//! eviction. A read is recorded in the same step that produces its reply, so the key cannot change
+//! in between.
 //!
-//! A client hears of its own changes behind the reply, as in Redis. Where this node can't know what has changed, everything has.
+//! As in Redis, a client is notified of its own writes after the reply. If this node cannot
+//! determine which keys changed, it invalidates all of them.
 
 mod invalidate;
 mod prefixes;
@@ -15,151 +18,165 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use steadfast_core::commands::resolve;
-use steadfast_core::state::local::tracking::Touched;
+use steadfast_core::state::local::tracking::TrackedKeys;
 
-pub(crate) use invalidate::{InvalidationContext, Own};
-use prefixes::Prefixes;
-use table::Table;
+pub(crate) use invalidate::{DeferredTracking, InvalidationContext};
+use prefixes::BroadcastPrefixes;
+use table::TrackingTable;
 
-use crate::client::tracking_mode::Mode;
+use crate::client::tracking_mode::TrackingMode;
 
-/// What a node knows of clients that track.
+/// The client-side caching state of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Tracking {
-    /// Who does.
+    /// The IDs of the clients that have tracking enabled.
     clients: BTreeSet<u64>,
-    /// What they have read.
-    table: Table,
-    /// What they follow without reading it.
-    prefixes: Prefixes,
+    /// The keys that those clients have read.
+    table: TrackingTable,
+    /// The prefixes registered in broadcast mode.
+    prefixes: BroadcastPrefixes,
 }
 
 impl Tracking {
-    /// Whether anybody tracks.
+    /// Returns true if any client has tracking enabled.
     pub(crate) fn is_on(&self) -> bool {
         !self.clients.is_empty()
     }
 
-    /// Whether this client does.
-    pub(crate) fn has(&self, client: u64) -> bool {
+    /// Returns true if `client` has tracking enabled.
+    pub(crate) fn is_tracking(&self, client: u64) -> bool {
         self.clients.contains(&client)
     }
 
-    /// How many do.
+    /// Returns the number of tracking clients.
     pub(crate) fn client_count(&self) -> usize {
         self.clients.len()
     }
 
-    /// The numbers of tracked keys, of pairs of a key and a client, and of prefixes.
+    /// Returns `(keys, items, prefixes)`: the number of tracked keys, (key, client) pairs and
+    /// broadcast prefixes.
     pub(crate) fn size(&self) -> (usize, usize, usize) {
         let (keys, items) = self.table.size();
         (keys, items, self.prefixes.len())
     }
 
-    /// The memory of the table of tracked keys.
+    /// Returns the memory used by the tracking table, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.table.memory_bytes()
     }
 
-    /// Changes the tracking mode of a client from `old` to `new`. `None` stands for off.
-    pub(crate) fn set(&mut self, client: u64, old: Option<&Mode>, new: Option<&Mode>) {
-        let prefixes =
-            |mode: Option<&Mode>| mode.map(|mode| mode.prefixes.clone()).unwrap_or_default();
+    /// Changes the tracking mode of a client from `old` to `new`. `None` means off.
+    pub(crate) fn set_mode(
+        &mut self,
+        client: u64,
+        old: Option<&TrackingMode>,
+        new: Option<&TrackingMode>,
+    ) {
+        let prefixes = |mode: Option<&TrackingMode>| {
+            mode.map(|mode| mode.prefixes.clone()).unwrap_or_default()
+        };
         for prefix in prefixes(old).difference(&prefixes(new)) {
-            self.prefixes.leave(prefix, client);
+            self.prefixes.unsubscribe(prefix, client);
         }
         for prefix in prefixes(new) {
-            self.prefixes.follow(&prefix, client);
+            self.prefixes.subscribe(&prefix, client);
         }
         if new.is_some() {
             self.clients.insert(client);
         } else if self.clients.remove(&client) && !self.is_on() {
-            self.table.forget();
+            self.table.clear();
         }
     }
 
-    /// Keys have been touched by a request, of this client if it is one of this node: tells all who may have copies, but for `by`, who
-    /// is told behind the reply.
-    pub(crate) fn hear(
+    /// Sends invalidations for the keys that a request changed. `by` is the requesting client, if
+    /// it is on this node. Invalidations for that client are returned rather than sent, so that
+    /// they can follow its reply.
+    pub(crate) fn invalidate_keys(
         &mut self,
         by: Option<u64>,
-        touched: &Touched,
+        accessed: &TrackedKeys,
         cx: &InvalidationContext<'_>,
-    ) -> Own {
-        let mut own = Own::default();
-        if touched.is_everything {
-            self.table.forget();
+    ) -> DeferredTracking {
+        let mut deferred = DeferredTracking::default();
+        if accessed.all_changed {
+            self.table.clear();
             for client in &self.clients {
-                let letter = cx.write(*client, None);
+                let invalidation = cx.build_invalidation(*client, None);
                 if by == Some(*client) {
-                    own.letters.extend(letter.map(|letter| (letter, false)));
+                    deferred.invalidations.extend(invalidation.map(|message| (message, false)));
                 } else {
-                    cx.send(letter);
+                    cx.send(invalidation);
                 }
             }
         }
-        for touch in &touched.keys {
-            if touch.is_read && by.is_some() {
-                own.read.push(Arc::clone(&touch.key));
+        for access in &accessed.keys {
+            if access.is_read && by.is_some() {
+                deferred.read_keys.push(Arc::clone(&access.key));
             }
-            if !touch.is_changed() {
+            if !access.is_changed() {
                 continue;
             }
-            self.prefixes.change(&touch.key, by);
-            let holders = self.table.take(&touch.key);
-            let others = holders.iter().filter(|client| Some(**client) != by);
-            for client in others.filter(|client| cx.is(**client, |mode| !mode.broadcast)) {
-                cx.send(cx.write(*client, Some(&[&touch.key])));
-            }
-            let is_holder = by.is_some_and(|by| holders.contains(&by));
-            if let Some(by) = by.filter(|_| is_holder || touch.is_outdated)
-                && cx.is(by, |mode| !mode.broadcast && !mode.no_loop)
+            self.prefixes.record_change(&access.key, by);
+            let readers = self.table.remove(&access.key);
+            let others = readers.iter().filter(|client| Some(**client) != by);
+            for client in others.filter(|client| cx.mode_matches(**client, |mode| !mode.broadcast))
             {
-                let letter = cx.write(by, Some(&[&touch.key]));
-                own.letters.extend(letter.map(|letter| (letter, !is_holder)));
+                cx.send(cx.build_invalidation(*client, Some(&[&access.key])));
+            }
+            let is_reader = by.is_some_and(|by| readers.contains(&by));
+            if let Some(by) = by.filter(|_| is_reader || access.is_outdated)
+                && cx.mode_matches(by, |mode| !mode.broadcast && !mode.no_loop)
+            {
+                let invalidation = cx.build_invalidation(by, Some(&[&access.key]));
+                deferred
+                    .invalidations
+                    .extend(invalidation.map(|invalidation| (invalidation, !is_reader)));
             }
         }
-        own
+        deferred
     }
 
-    /// Tells those who follow prefixes what has changed.
+    /// Sends the accumulated invalidations to clients in broadcast mode.
     pub(crate) fn broadcast(&mut self, cx: &InvalidationContext<'_>) {
-        for (clients, changes) in self.prefixes.take_news() {
+        for (clients, changes) in self.prefixes.take_changes() {
             for client in clients {
-                let spares_own = cx.is(client, |mode| mode.no_loop);
-                let heard = changes.iter().filter(|(_, by)| !spares_own || **by != Some(client));
-                let keys: Vec<&[u8]> = heard.map(|(key, _)| &**key).collect();
+                let no_loop = cx.mode_matches(client, |mode| mode.no_loop);
+                let relevant = changes.iter().filter(|(_, by)| !no_loop || **by != Some(client));
+                let keys: Vec<&[u8]> = relevant.map(|(key, _)| &**key).collect();
                 if !keys.is_empty() {
-                    cx.send(cx.write(client, Some(&keys)));
+                    cx.send(cx.build_invalidation(client, Some(&keys)));
                 }
             }
         }
     }
 
-    /// Any key may have changed: tells everybody.
-    pub(crate) fn tell_everything(&mut self, cx: &InvalidationContext<'_>) {
-        self.table.forget();
+    /// Invalidates all keys for all tracking clients.
+    pub(crate) fn invalidate_all(&mut self, cx: &InvalidationContext<'_>) {
+        self.table.clear();
         for client in &self.clients {
-            cx.send(cx.write(*client, None));
+            cx.send(cx.build_invalidation(*client, None));
         }
     }
 
-    /// Makes room in the table by telling that some keys have changed, at most so many.
-    fn make_room(&mut self, limits: (usize, usize), count: usize, cx: &InvalidationContext<'_>) {
+    /// Evicts and invalidates up to `count` keys, until the table is within `limits`.
+    fn evict_keys(&mut self, limits: (usize, usize), count: usize, cx: &InvalidationContext<'_>) {
         for _ in 0..count {
-            if !self.table.is_over(limits) {
+            if !self.table.exceeds(limits) {
                 return;
             }
             let Some((key, clients)) = self.table.evict() else { return };
-            clients.iter().for_each(|client| cx.send(cx.write(*client, Some(&[&key]))));
+            clients
+                .iter()
+                .for_each(|client| cx.send(cx.build_invalidation(*client, Some(&[&key]))));
         }
     }
 }
 
-/// The keys that a read-only command looks at. One that might write is none, though it does not with these words.
+/// Returns the keys of a read-only command. Returns an empty list for a write command, even if it
+/// would not write with these arguments.
 fn keys_read<'a>(argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
     let Some(spec) = resolve(argv).ok().filter(|spec| !spec.handler.is_write()) else {
         return Vec::new();
     };
-    spec.keys.of(argv).collect()
+    spec.keys.extract(argv).collect()
 }

@@ -1,49 +1,51 @@
-//! Clients that hear of every change of keys that begin with certain bytes, whether they have read them or not (CLIENT TRACKING BCAST).
-//! Changes are gathered for a turn of the event loop, and told by prefix, in order.
+//! Broadcast mode (CLIENT TRACKING BCAST): clients are notified of every change to keys with given
+//! prefixes, whether or not they have read them. Changes are collected for one event loop
+//! iteration, and then sent in prefix order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Keys that have changed, and the client of this node that alone has changed each.
-pub(crate) type Changes = BTreeMap<Arc<[u8]>, Option<u64>>;
+/// Maps each changed key to the local client that changed it, or to `None` if there were other
+/// writers.
+pub(crate) type ChangedKeys = BTreeMap<Arc<[u8]>, Option<u64>>;
 
-/// The prefixes that clients follow, and the changed keys under each.
+/// The registered prefixes, and the changed keys under each.
 #[derive(Debug, Default)]
-pub(crate) struct Prefixes {
-    all: BTreeMap<Vec<u8>, Followers>,
-    /// How many of them have each length.
+pub(crate) struct BroadcastPrefixes {
+    by_prefix: BTreeMap<Vec<u8>, PrefixSubscribers>,
+    /// The number of prefixes of each length.
     lengths: BTreeMap<usize, usize>,
-    /// Whether anything has changed since it was last told.
-    has_news: bool,
+    /// Whether any change is waiting to be sent.
+    has_changes: bool,
 }
 
 #[derive(Debug, Default)]
-struct Followers {
+struct PrefixSubscribers {
     clients: BTreeSet<u64>,
-    changes: Changes,
+    changes: ChangedKeys,
 }
 
-impl Prefixes {
-    /// How many there are.
+impl BroadcastPrefixes {
+    /// Returns the number of prefixes.
     pub(crate) fn len(&self) -> usize {
-        self.all.len()
+        self.by_prefix.len()
     }
 
-    /// A client hears of all keys that begin so.
-    pub(crate) fn follow(&mut self, prefix: &[u8], client: u64) {
-        let followers = self.all.entry(prefix.to_vec()).or_insert_with(|| {
+    /// Subscribes a client to changes of keys that start with `prefix`.
+    pub(crate) fn subscribe(&mut self, prefix: &[u8], client: u64) {
+        let subscribers = self.by_prefix.entry(prefix.to_vec()).or_insert_with(|| {
             *self.lengths.entry(prefix.len()).or_default() += 1;
-            Followers::default()
+            PrefixSubscribers::default()
         });
-        followers.clients.insert(client);
+        subscribers.clients.insert(client);
     }
 
-    /// It does no more.
-    pub(crate) fn leave(&mut self, prefix: &[u8], client: u64) {
-        if let Some(followers) = self.all.get_mut(prefix) {
-            followers.clients.remove(&client);
-            if followers.clients.is_empty() {
-                self.all.remove(prefix);
+    /// Unsubscribes a client from `prefix`.
+    pub(crate) fn unsubscribe(&mut self, prefix: &[u8], client: u64) {
+        if let Some(subscribers) = self.by_prefix.get_mut(prefix) {
+            subscribers.clients.remove(&client);
+            if subscribers.clients.is_empty() {
+                self.by_prefix.remove(prefix);
                 let count = self.lengths.entry(prefix.len()).or_default();
                 *count -= 1;
                 if *count == 0 {
@@ -53,28 +55,32 @@ impl Prefixes {
         }
     }
 
-    /// A key has changed.
-    pub(crate) fn change(&mut self, key: &Arc<[u8]>, by: Option<u64>) {
+    /// Records a change of `key` under each matching prefix.
+    pub(crate) fn record_change(&mut self, key: &Arc<[u8]>, by: Option<u64>) {
         for prefix in self.lengths.keys().map_while(|length| key.get(..*length)) {
-            let Some(followers) = self.all.get_mut(prefix) else { continue };
-            let known = followers.changes.entry(Arc::clone(key)).or_insert(by);
-            if *known != by {
-                *known = None;
+            let Some(subscribers) = self.by_prefix.get_mut(prefix) else { continue };
+            let writer = subscribers.changes.entry(Arc::clone(key)).or_insert(by);
+            if *writer != by {
+                *writer = None;
             }
-            self.has_news = true;
+            self.has_changes = true;
         }
     }
 
-    /// What has changed since it was last asked for, with who is to hear it.
-    pub(crate) fn take_news(&mut self) -> Vec<(Vec<u64>, Changes)> {
-        if !std::mem::take(&mut self.has_news) {
+    /// Takes the pending changes of each prefix, together with the clients to notify.
+    pub(crate) fn take_changes(&mut self) -> Vec<(Vec<u64>, ChangedKeys)> {
+        if !std::mem::take(&mut self.has_changes) {
             return Vec::new();
         }
-        let changed = self.all.values_mut().filter(|followers| !followers.changes.is_empty());
-        let news = changed.map(|followers| {
-            (followers.clients.iter().copied().collect(), std::mem::take(&mut followers.changes))
+        let changed =
+            self.by_prefix.values_mut().filter(|subscribers| !subscribers.changes.is_empty());
+        let batches = changed.map(|subscribers| {
+            (
+                subscribers.clients.iter().copied().collect(),
+                std::mem::take(&mut subscribers.changes),
+            )
         });
-        news.collect()
+        batches.collect()
     }
 }
 
@@ -82,14 +88,13 @@ impl Prefixes {
 mod tests {
     use super::*;
 
-    /// Each prefix has its own news, for its own clients, once.
     #[test]
-    fn news_go_by_prefix() {
-        let mut prefixes = Prefixes::default();
+    fn changes_are_grouped_by_prefix_and_reported_once() {
+        let mut prefixes = BroadcastPrefixes::default();
         for (prefix, client) in [("b:", 1), ("a:", 1), ("a:", 2), ("", 3)] {
-            prefixes.follow(prefix.as_bytes(), client);
+            prefixes.subscribe(prefix.as_bytes(), client);
         }
-        prefixes.leave(b"", 3);
+        prefixes.unsubscribe(b"", 3);
         assert_eq!(prefixes.len(), 2);
         for (key, by) in [
             ("b:1", Some(1)),
@@ -99,16 +104,16 @@ mod tests {
             ("a:2", Some(7)),
             ("a:1", Some(7)),
         ] {
-            prefixes.change(&key.as_bytes().into(), by);
+            prefixes.record_change(&key.as_bytes().into(), by);
         }
-        let changes = |changes: &[(&str, Option<u64>)]| -> Changes {
+        let changes = |changes: &[(&str, Option<u64>)]| -> ChangedKeys {
             changes.iter().map(|(key, by)| (key.as_bytes().into(), *by)).collect()
         };
         let expected = [
             (vec![1, 2], changes(&[("a:1", Some(7)), ("a:2", None)])),
             (vec![1], changes(&[("b:1", Some(1))])),
         ];
-        assert_eq!(prefixes.take_news(), expected);
-        assert_eq!(prefixes.take_news(), []);
+        assert_eq!(prefixes.take_changes(), expected);
+        assert_eq!(prefixes.take_changes(), []);
     }
 }

@@ -2,23 +2,24 @@
 
 use std::sync::Arc;
 
-use steadfast_core::state::local::tracking::Touched;
+use steadfast_core::state::local::tracking::TrackedKeys;
 
 use super::{InvalidationContext, Tracking, keys_read};
 
-/// Keys that are looked at, or told to make room, between two turns of the event loop.
-const KEYS_AT_ONCE: usize = 1000;
+/// Maximum number of keys evicted or freed per event loop iteration.
+const KEYS_PER_STEP: usize = 1000;
 
-/// Bytes that the table may take, however many keys it may have by the settings.
+/// Maximum memory of the table, regardless of the configured key limit.
 const TABLE_BYTES_MAX: usize = 256 << 20;
 
-/// The most keys and bytes of the table. It may use a quarter of the memory budget for clients.
+/// Returns the table's limits in keys and in bytes. The table may use a quarter of the client
+/// memory budget.
 fn table_limits(cx: &InvalidationContext<'_>) -> (usize, usize) {
     (cx.env.config().tracking_table_max_keys, TABLE_BYTES_MAX.min(cx.clients.budget().limit() / 4))
 }
 
 impl Tracking {
-    /// Records the keys of a read that a tracking client has been answered.
+    /// Records the keys of a completed read by a tracking client.
     #[cold]
     pub(crate) fn record_read(
         &mut self,
@@ -29,23 +30,26 @@ impl Tracking {
         self.record_keys(cx, client, keys_read(argv));
     }
 
-    /// Records the keys that a read-only script of a tracking client has read. Call it after the script's reply.
+    /// Records the keys that a tracking client has read through a read-only script. Must be called
+    /// after the script's reply.
     pub(crate) fn record_script(
         &mut self,
         cx: &InvalidationContext<'_>,
         client: u64,
-        touched: &Touched,
+        accessed: &TrackedKeys,
     ) {
-        self.record_keys(cx, client, touched.keys.iter().map(|touch| &*touch.key));
-        if touched.is_everything {
-            // The script has read more keys than were recorded, so the client must not cache its reply.
-            cx.send(cx.write(client, None));
+        self.record_keys(cx, client, accessed.keys.iter().map(|access| &*access.key));
+        if accessed.all_changed {
+            // The script has read more keys than were recorded, so the client must not cache its
+            // reply.
+            cx.send(cx.build_invalidation(client, None));
         }
     }
 
-    /// Records the keys that a logged request has read. The next flush enforces the limits of the table.
+    /// Records the keys that a logged request has read. The next flush enforces the limits of the
+    /// table.
     pub(crate) fn record_applied(&mut self, client: u64, keys: &[Arc<[u8]>]) {
-        if self.has(client) {
+        if self.is_tracking(client) {
             keys.iter().for_each(|key| self.table.add(key, client));
         }
     }
@@ -56,32 +60,32 @@ impl Tracking {
         client: u64,
         keys: impl IntoIterator<Item = &'k [u8]>,
     ) {
-        if !self.has(client) {
-            return; // it has switched tracking off since
+        if !self.is_tracking(client) {
+            return; // the client has since disabled tracking
         }
         let limits @ (_, bytes_max) = table_limits(cx);
         for key in keys {
             self.table.add(key, client);
             if self.table.memory_bytes() > bytes_max {
-                self.make_room((0, bytes_max), usize::MAX, cx);
+                self.evict_keys((0, bytes_max), usize::MAX, cx);
             }
         }
         cx.clients.budget().set_tracking_bytes(self.table.memory_bytes());
-        if self.table.is_over(limits) {
+        if self.table.exceeds(limits) {
             cx.env.request_flush();
         }
     }
 
-    /// Whether [`Self::trim`] has work to do.
+    /// Returns true if [`Self::trim`] has work to do.
     pub(crate) fn needs_trim(&self, cx: &InvalidationContext<'_>) -> bool {
-        !self.table.is_tidy() || self.table.is_over(table_limits(cx))
+        !self.table.is_fully_freed() || self.table.exceeds(table_limits(cx))
     }
 
-    /// Invalidates some keys if the table exceeds its limits, and frees some forgotten ones.
+    /// Invalidates some keys if the table exceeds its limits, and frees some cleared keys.
     pub(crate) fn trim(&mut self, cx: &InvalidationContext<'_>) {
         if self.needs_trim(cx) {
-            self.make_room(table_limits(cx), KEYS_AT_ONCE, cx);
-            self.table.tidy(KEYS_AT_ONCE);
+            self.evict_keys(table_limits(cx), KEYS_PER_STEP, cx);
+            self.table.free_step(KEYS_PER_STEP);
         }
     }
 }

@@ -1,23 +1,24 @@
-//! ACL: users, their permissions, and the effect of changes on open connections. The expected replies are those of Redis 7.4.
+//! ACL: users, their permissions, and the effect of changes on open connections. The expected
+//! replies are those of Redis 7.4.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
 use crate::handshake::{Line, show};
-use crate::harness::{Client, Node, TempDir, refusal, said, wait_for};
+use crate::harness::{Client, Node, TempDir, query, startup_error, wait_for};
 use crate::reference::{Server, test_on_node_and_redis};
 use crate::three_nodes::Cluster;
 
-fn ask(client: &mut Client, line: &str) -> String {
-    let words: Vec<&str> = line.split(' ').collect();
-    let reply = show(&client.call(&words).expect("the connection holds"));
+fn call(client: &mut Client, line: &str) -> String {
+    let argv: Vec<&str> = line.split(' ').collect();
+    let reply = show(&client.call(&argv).expect("connection is open"));
     reply.replace(" sanitize-payload", "")
 }
 
-fn agree(client: &mut Client, conversation: &[Line]) {
-    for (line, expected) in conversation {
-        let reply = ask(client, line);
+fn assert_replies(client: &mut Client, steps: &[Line]) {
+    for (line, expected) in steps {
+        let reply = call(client, line);
         match expected.strip_suffix('…') {
             Some(start) => assert!(reply.starts_with(start), "{line}: {reply}"),
             None => assert_eq!(&reply, expected, "{line}"),
@@ -25,18 +26,19 @@ fn agree(client: &mut Client, conversation: &[Line]) {
     }
 }
 
-/// Whether the other end has closed the connection.
-fn has_ended(client: &mut Client) -> bool {
+/// Returns whether the server has closed the connection.
+fn is_closed(client: &mut Client) -> bool {
     client.receive().is_err()
 }
 
-const NO_COMMAND: &str = "-NOPERM …";
-const HASH: &str = "5e884898da28047151d0e56f8dc6292773603d0d6aabbdd62a11ef721d1542d8"; // of `password`
+const NOPERM: &str = "-NOPERM …";
+// SHA-256 of `password`
+const HASH: &str = "5e884898da28047151d0e56f8dc6292773603d0d6aabbdd62a11ef721d1542d8";
 
-/// Rules, and how the user is shown that they make.
-fn rules_are_shown_as_redis_shows_them(server: Server) {
+/// Checks how `ACL LIST` and `ACL GETUSER` format the user that each set of rules creates.
+fn rules_are_formatted_like_redis(server: Server) {
     let password = format!("on #{HASH} resetchannels -@all");
-    let shown = [
+    let cases = [
         ("", "off resetchannels -@all"),
         ("on nopass allkeys allchannels allcommands", "on nopass ~* &* +@all"),
         ("ON >password >password", &password),
@@ -62,14 +64,14 @@ fn rules_are_shown_as_redis_shows_them(server: Server) {
     ];
     server.run("", |connect| {
         let mut client = connect();
-        for (rules, expected) in shown {
+        for (rules, expected) in cases {
             let line = format!("ACL SETUSER bob {rules}");
-            assert_eq!(ask(&mut client, line.trim_end()), "+OK", "{rules}");
+            assert_eq!(call(&mut client, line.trim_end()), "+OK", "{rules}");
             let listed = format!("[user bob {expected} user default on nopass ~* &* +@all]");
-            assert_eq!(ask(&mut client, "ACL LIST"), listed, "{rules}");
-            assert_eq!(ask(&mut client, "ACL DELUSER bob nobody"), ":1");
+            assert_eq!(call(&mut client, "ACL LIST"), listed, "{rules}");
+            assert_eq!(call(&mut client, "ACL DELUSER bob nobody"), ":1");
         }
-        agree(
+        assert_replies(
             &mut client,
             &[
                 ("ACL SETUSER bob on nopass %R~a &b +get (+set ~c)", "+OK"),
@@ -84,8 +86,8 @@ fn rules_are_shown_as_redis_shows_them(server: Server) {
     });
 }
 
-/// What else is refused, and what is answered beside that.
-const REFUSED: &[Line] = &[
+/// Other ACL errors, and a few related commands that succeed.
+const ERROR_CASES: &[Line] = &[
     ("ACL USERS", "[default]"),
     (
         "ACL SETUSER bob allkeys ~a",
@@ -116,10 +118,10 @@ const REFUSED: &[Line] = &[
     ("ACL HELP", "[+ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are: +CAT […"),
 ];
 
-/// What is no rule is refused in Redis's words, and nothing of the line holds.
-fn wrong_rules_are_refused(server: Server) {
+/// An invalid rule gets Redis's error text, and none of the command's rules is applied.
+fn invalid_rules_are_rejected(server: Server) {
     let unknown = "Unknown command or category name in ACL";
-    let refused = [
+    let cases = [
         ("+nope", unknown),
         ("-nope", unknown),
         ("+@nope", unknown),
@@ -138,13 +140,13 @@ fn wrong_rules_are_refused(server: Server) {
     ];
     server.run("", |connect| {
         let mut client = connect();
-        for (rule, why) in refused {
-            let reply = format!("-ERR Error in ACL SETUSER modifier '{rule}': {why}");
-            assert_eq!(ask(&mut client, &format!("ACL SETUSER bob on {rule}")), reply);
+        for (rule, expected) in cases {
+            let reply = format!("-ERR Error in ACL SETUSER modifier '{rule}': {expected}");
+            assert_eq!(call(&mut client, &format!("ACL SETUSER bob on {rule}")), reply);
         }
-        agree(&mut client, REFUSED);
-        assert_eq!(ask(&mut client, "ACL GENPASS").len(), 64);
-        assert_eq!(ask(&mut client, "ACL GENPASS 5").len(), 2);
+        assert_replies(&mut client, ERROR_CASES);
+        assert_eq!(call(&mut client, "ACL GENPASS").len(), 64);
+        assert_eq!(call(&mut client, "ACL GENPASS 5").len(), 2);
     });
 }
 
@@ -153,7 +155,7 @@ fn categories_by_command(server: Server) -> BTreeMap<String, BTreeSet<String>> {
     server.run("", |connect| {
         let mut client = connect();
         let mut list = |line: &str| {
-            let names = ask(&mut client, line);
+            let names = call(&mut client, line);
             names.trim_matches(['[', ']']).split_whitespace().map(str::to_owned).collect::<Vec<_>>()
         };
         let mut commands: BTreeMap<_, _> =
@@ -175,20 +177,26 @@ fn get_is_in_the_read_category() {
 #[test]
 #[ignore = "needs a real Redis"]
 fn command_categories_match_redis() {
-    let (ours, theirs) =
+    let (steadfast, redis) =
         (categories_by_command(Server::Node), categories_by_command(Server::Redis));
-    let common: Vec<_> =
-        ours.iter().filter_map(|(name, own)| Some((name, own, theirs.get(name)?))).collect();
+    let common: Vec<_> = steadfast
+        .iter()
+        .filter_map(|(name, categories)| Some((name, categories, redis.get(name)?)))
+        .collect();
     assert!(common.len() > 300, "only {} commands were compared", common.len());
-    let differing: Vec<_> = common.iter().filter(|(_, ours, theirs)| ours != theirs).collect();
-    assert!(differing.is_empty(), "command, our categories, those of Redis: {differing:#?}");
+    let differing: Vec<_> =
+        common.iter().filter(|(_, steadfast, redis)| steadfast != redis).collect();
+    assert!(
+        differing.is_empty(),
+        "command, Steadfast categories, Redis categories: {differing:#?}"
+    );
 }
 
-/// Who somebody is, what that allows, and what is told of it.
-fn users_log_in(server: Server) {
+/// Covers authentication, permission checks, `ACL LOG` and `CLIENT KILL USER`.
+fn permissions_are_enforced_and_logged(server: Server) {
     server.run("", |connect| {
         let (mut admin, mut client) = (connect(), connect());
-        agree(
+        assert_replies(
             &mut admin,
             &[
                 (
@@ -200,7 +208,7 @@ fn users_log_in(server: Server) {
             ],
         );
         let wrong = "-WRONGPASS invalid username-password pair or user is disabled.";
-        agree(
+        assert_replies(
             &mut client,
             &[
                 (
@@ -213,35 +221,35 @@ fn users_log_in(server: Server) {
                 ("HELLO 2 AUTH bob x", wrong),
                 ("AUTH default x", "+OK"),
                 ("HELLO 2 AUTH bob p", "[server redis…"),
-                ("ACL WHOAMI", NO_COMMAND),
+                ("ACL WHOAMI", NOPERM),
                 ("SET a1 x", "+OK"),
-                ("SET b x", NO_COMMAND),
+                ("SET b x", NOPERM),
                 ("GET a1", "x"),
-                ("MGET a1", NO_COMMAND),
-                ("SUBSCRIBE m", NO_COMMAND),
+                ("MGET a1", NOPERM),
+                ("SUBSCRIBE m", NOPERM),
                 ("MULTI", "+OK"),
                 ("SET a1 y", "+QUEUED"),
-                ("GET b", NO_COMMAND),
+                ("GET b", NOPERM),
                 ("EXEC", "-EXECABORT Transaction discarded because of previous errors."),
                 ("GET a1", "x"),
                 ("NOPE", "-ERR unknown command…"),
             ],
         );
         let script = "return {redis.acl_check_cmd('get', 'a'), redis.acl_check_cmd('get', 'b'), redis.acl_check_cmd('config', 'get', 'x')}";
-        let may = client.call(&["EVAL", script, "0"]).expect("the connection holds");
-        assert_eq!(show(&may), "[:1 nil nil]");
-        let own = ask(&mut client, "CLIENT INFO");
-        assert!(own.contains(" user=bob "), "{own}");
-        let listed = ask(&mut admin, "ACL LOG 100");
-        for said in [
+        let allowed = client.call(&["EVAL", script, "0"]).expect("connection is open");
+        assert_eq!(show(&allowed), "[:1 nil nil]");
+        let info = call(&mut client, "CLIENT INFO");
+        assert!(info.contains(" user=bob "), "{info}");
+        let listed = call(&mut admin, "ACL LOG 100");
+        for expected_entry in [
             "count :1 reason command context toplevel object mget username bob age-seconds 0",
             "count :1 reason channel context toplevel object m username bob",
             "count :1 reason key context multi object b username bob",
             "reason auth context toplevel object AUTH username nobody",
         ] {
-            assert!(listed.contains(said), "{said}: {listed}");
+            assert!(listed.contains(expected_entry), "{expected_entry}: {listed}");
         }
-        agree(
+        assert_replies(
             &mut client,
             &[
                 ("RESET", "+RESET"),
@@ -250,18 +258,19 @@ fn users_log_in(server: Server) {
                 ("ACL LOG", "[]"),
             ],
         );
-        agree(&mut client, &[("AUTH bob p", "+OK"), ("GET a1", "x")]);
-        assert_eq!(ask(&mut admin, "CLIENT KILL USER nobody"), "-ERR No such user 'nobody'");
-        assert_eq!(ask(&mut admin, "CLIENT KILL USER bob"), ":1");
-        assert!(has_ended(&mut client));
+        assert_replies(&mut client, &[("AUTH bob p", "+OK"), ("GET a1", "x")]);
+        assert_eq!(call(&mut admin, "CLIENT KILL USER nobody"), "-ERR No such user 'nobody'");
+        assert_eq!(call(&mut admin, "CLIENT KILL USER bob"), ":1");
+        assert!(is_closed(&mut client));
     });
 }
 
-/// With a password of the node `default` needs it; what ACL SETUSER gives beside it counts as well, here.
-fn default_has_the_password_of_the_node(server: Server) {
+/// With `requirepass`, the `default` user needs that password. Passwords added by `ACL SETUSER`
+/// work too.
+fn default_user_has_requirepass_password(server: Server) {
     server.run("password", |connect| {
         let mut client = connect();
-        agree(
+        assert_replies(
             &mut client,
             &[
                 ("ACL WHOAMI", "-NOAUTH Authentication required."),
@@ -270,68 +279,73 @@ fn default_has_the_password_of_the_node(server: Server) {
             ],
         );
         let listed = format!("[user default on #{HASH} ~* &* +@all]");
-        assert_eq!(ask(&mut client, "ACL LIST"), listed);
-        assert_eq!(ask(&mut client, "ACL SETUSER default >more"), "+OK");
-        agree(&mut connect(), &[("AUTH more", "+OK")]);
-        agree(&mut connect(), &[("AUTH default password", "+OK"), ("ACL WHOAMI", "default")]);
+        assert_eq!(call(&mut client, "ACL LIST"), listed);
+        assert_eq!(call(&mut client, "ACL SETUSER default >more"), "+OK");
+        assert_replies(&mut connect(), &[("AUTH more", "+OK")]);
+        assert_replies(
+            &mut connect(),
+            &[("AUTH default password", "+OK"), ("ACL WHOAMI", "default")],
+        );
     });
 }
 
-/// Connections end with their users, and with what they listen to; whoever deletes itself is answered first.
-fn connections_end_with_their_users(server: Server) {
+/// A connection closes when its user is deleted or loses a subscribed channel. A client that
+/// deletes its own user gets the reply first.
+fn connections_close_when_access_is_revoked(server: Server) {
     server.run("", |connect| {
         let mut admin = connect();
         let mut login = |rules: &str| {
             let line = format!("ACL SETUSER bob on nopass ~* +@all {rules}");
-            assert_eq!(ask(&mut admin, &line), "+OK");
+            assert_eq!(call(&mut admin, &line), "+OK");
             let mut client = connect();
-            assert_eq!(ask(&mut client, "AUTH bob x"), "+OK");
+            assert_eq!(call(&mut client, "AUTH bob x"), "+OK");
             client
         };
-        let (mut listener, mut other) = (login("&news"), login("&news"));
-        assert_eq!(ask(&mut other, "PING"), "+PONG");
-        assert!(ask(&mut listener, "SUBSCRIBE news").contains("subscribe"));
+        let (mut subscriber, mut other) = (login("&news"), login("&news"));
+        assert_eq!(call(&mut other, "PING"), "+PONG");
+        assert!(call(&mut subscriber, "SUBSCRIBE news").contains("subscribe"));
         let mut blocked = login("&more");
-        blocked.send(&["BLPOP", "list", "0"]).expect("it takes requests");
-        wait_for("it waits", || {
-            ask(&mut login("&more"), "CLIENT LIST").contains("cmd=blpop").then_some(())
+        blocked.send(&["BLPOP", "list", "0"]).expect("send request");
+        wait_for("the client is blocked", || {
+            call(&mut login("&more"), "CLIENT LIST").contains("cmd=blpop").then_some(())
         });
-        assert_eq!(ask(&mut other, "ACL SETUSER bob resetchannels &more"), "+OK");
-        assert!(has_ended(&mut listener));
-        assert_eq!(ask(&mut other, "ACL DELUSER bob"), ":1");
-        assert!(has_ended(&mut other) && has_ended(&mut blocked));
+        assert_eq!(call(&mut other, "ACL SETUSER bob resetchannels &more"), "+OK");
+        assert!(is_closed(&mut subscriber));
+        assert_eq!(call(&mut other, "ACL DELUSER bob"), ":1");
+        assert!(is_closed(&mut other) && is_closed(&mut blocked));
     });
 }
 
-/// A node on `file`, with these arguments beside it.
-fn with_users(dir: &Path, file: &Path, more: &[&str]) -> Node {
+/// Starts a node with `file` as its ACL file.
+fn start_with_acl_file(dir: &Path, file: &Path, more: &[&str]) -> Node {
     let file = file.display().to_string();
     let mut arguments = vec!["--aclfile", &*file];
     arguments.extend(more);
     Node::start(dir, &arguments)
 }
 
-/// The ACL file holds from the first moment, after a restart and after ACL LOAD. ACL SAVE writes it.
+/// The ACL file takes effect at the first startup, after a restart and after `ACL LOAD`. `ACL SAVE`
+/// writes it.
 #[test]
-fn files_of_users() {
-    let (dir, folder) = (TempDir::new(), TempDir::new());
-    let file = folder.path().join("users.acl");
-    let write = |text: &str| fs::write(&file, text).expect("the directory is ours");
+fn acl_file_is_loaded_and_saved() {
+    let (dir, config_dir) = (TempDir::new(), TempDir::new());
+    let file = config_dir.path().join("users.acl");
+    let write = |text: &str| fs::write(&file, text).expect("write file");
     write("user default off\nuser ops on >p ~* &* +@all\n\nuser bob on >p +get ~a");
-    let mut node = with_users(dir.path(), &file, &[]);
+    let mut node = start_with_acl_file(dir.path(), &file, &[]);
     let login = |node: &Node| {
-        wait_for("it serves", || {
+        wait_for("the node is ready", || {
             let mut client = Client::connect(node.port).ok()?;
-            (ask(&mut client, "PING") == "-NOAUTH Authentication required.").then_some(())?;
-            (ask(&mut client, "AUTH ops p") == "+OK").then_some(client)
+            (call(&mut client, "PING") == "-NOAUTH Authentication required.").then_some(())?;
+            (call(&mut client, "AUTH ops p") == "+OK").then_some(client)
         })
     };
     let mut ops = login(&node);
-    agree(
+    assert_replies(
         &mut ops,
         &[("ACL USERS", "[bob default ops]"), ("ACL SETUSER carol on", "+OK"), ("ACL SAVE", "+OK")],
     );
-    let saved = fs::read_to_string(&file).expect("it was written");
+    let saved = fs::read_to_string(&file).expect("read file");
     assert!(saved.contains("\nuser carol on sanitize-payload resetchannels -@all\n"), "{saved}");
     write("user ops on >p ~* &* +@all\nuser bob +nope");
     let wrong = format!(
@@ -339,28 +353,27 @@ fn files_of_users() {
          the previously active ACL rules was performed",
         file.display()
     );
-    assert_eq!(ask(&mut ops, "ACL LOAD"), wrong);
+    assert_eq!(call(&mut ops, "ACL LOAD"), wrong);
     node.kill();
-    let refused = node.refused();
-    assert!(refused.contains("Aborting Redis startup because of ACL errors:"), "{refused}");
+    let stderr = node.restart_error();
+    assert!(stderr.contains("Aborting Redis startup because of ACL errors:"), "{stderr}");
     write("user default off\nuser ops on >p ~* &* +@all\n");
     node.restart();
     let mut ops = login(&node);
-    agree(&mut ops, &[("ACL USERS", "[default ops]"), ("ACL SETUSER carol on", "+OK")]);
-    agree(&mut ops, &[("ACL LOAD", "+OK"), ("ACL USERS", "[default ops]")]);
+    assert_replies(&mut ops, &[("ACL USERS", "[default ops]"), ("ACL SETUSER carol on", "+OK")]);
+    assert_replies(&mut ops, &[("ACL LOAD", "+OK"), ("ACL USERS", "[default ops]")]);
 }
 
-/// Users of redis.conf are founders' users, too, and CONFIG REWRITE writes there what has become of them. A file and lines exclude each
-/// other.
+/// `user` lines in redis.conf define the initial users, and `CONFIG REWRITE` updates these lines.
+/// They cannot be combined with `aclfile`.
 #[test]
-fn lines_of_users() {
-    let (dir, folder) = (TempDir::new(), TempDir::new());
-    let file = folder.path().join("redis.conf").display().to_string();
+fn users_in_config_file_are_loaded_and_rewritten() {
+    let (dir, config_dir) = (TempDir::new(), TempDir::new());
+    let file = config_dir.path().join("redis.conf").display().to_string();
     let port = crate::harness::free_port().to_string();
     let text = format!("port {port}\ndir \"{}\"\n", dir.path().display());
-    let write =
-        |more: &str| fs::write(&file, format!("{text}{more}")).expect("the directory is ours");
-    for (more, why) in [
+    let write = |more: &str| fs::write(&file, format!("{text}{more}")).expect("write file");
+    for (more, expected) in [
         ("user bob on\nuser bob off\n", "line 4 of"),
         (
             "user bob >secret +nope\n",
@@ -375,16 +388,17 @@ fn lines_of_users() {
         ("rename-command get set\n", "Target command name already exists"),
     ] {
         write(more);
-        let said = refusal(&["server", &file]);
-        assert!(said.contains(why) && !said.contains("secret"), "{said}");
+        let stderr = startup_error(&["server", &file]);
+        assert!(stderr.contains(expected) && !stderr.contains("secret"), "{stderr}");
     }
     write("user bob on >p ~a (+get ~b)\n");
-    let mut server = crate::harness::steadfast(&["server", &file]).spawn().expect("it was built");
-    let mut client = wait_for("it serves", || {
+    let mut server =
+        crate::harness::steadfast(&["server", &file]).spawn().expect("spawn steadfast");
+    let mut client = wait_for("the node is ready", || {
         let mut client = Client::connect(port.parse().ok()?).ok()?;
-        (ask(&mut client, "PING") == "+PONG").then_some(client)
+        (call(&mut client, "PING") == "+PONG").then_some(client)
     });
-    agree(
+    assert_replies(
         &mut client,
         &[
             ("ACL USERS", "[bob default]"),
@@ -394,37 +408,40 @@ fn lines_of_users() {
     );
     let _ = server.kill();
     let _ = server.wait();
-    let text = fs::read_to_string(&file).expect("it is there");
+    let text = fs::read_to_string(&file).expect("path exists");
     assert!(text.contains("-@all +set \"(~b resetchannels -@all +get)\"\n"), "{text}");
 }
 
-/// All nodes have the same users, and one that comes back by a snapshot has them as well.
+/// All nodes have the same users, including a node that catches up from a snapshot.
 #[test]
-fn nodes_share_users() {
+fn users_are_replicated() {
     let mut cluster = Cluster::start(&["--snapshot-log-bytes", "20000"]);
     let leader = cluster.leader();
-    let away = (leader + 1) % 3;
-    cluster.nodes[away].client();
-    cluster.nodes[away].kill();
+    let follower = (leader + 1) % 3;
+    cluster.nodes[follower].client();
+    cluster.nodes[follower].kill();
     let mut client = cluster.nodes[leader].client();
-    agree(
+    assert_replies(
         &mut client,
         &[("ACL SETUSER bob on >p ~a* +get", "+OK"), ("ACL SETUSER default -debug", "+OK")],
     );
     let value = "x".repeat(5000);
     for number in 0..100 {
-        assert_eq!(said(&mut client, &format!("SET k{number} {value}")), "OK");
+        assert_eq!(query(&mut client, &format!("SET k{number} {value}")), "OK");
     }
-    cluster.nodes[away].restart();
-    let mut back = cluster.nodes[away].client();
-    let listed = ask(&mut client, "ACL LIST");
+    cluster.nodes[follower].restart();
+    let mut restarted = cluster.nodes[follower].client();
+    let listed = call(&mut client, "ACL LIST");
     assert!(listed.contains("user bob on #") && listed.contains("+@all -debug"), "{listed}");
-    wait_for("it has caught up", || (ask(&mut back, "ACL LIST") == listed).then_some(()));
-    agree(&mut back, &[("AUTH bob p", "+OK"), ("SET a x", NO_COMMAND), ("GET a", "nil")]);
+    wait_for("the follower has caught up", || {
+        (call(&mut restarted, "ACL LIST") == listed).then_some(())
+    });
+    assert_replies(&mut restarted, &[("AUTH bob p", "+OK"), ("SET a x", NOPERM), ("GET a", "nil")]);
     cluster.assert_equal();
 }
 
-/// A renamed command is there under its new name alone, and one without a name is gone: for clients, in transactions and in scripts.
+/// A renamed command exists only under its new name, and an empty name disables it. This applies to
+/// clients, transactions and scripts.
 #[test]
 fn commands_are_renamed() {
     let dir = TempDir::new();
@@ -432,9 +449,9 @@ fn commands_are_renamed() {
     let node = Node::start(dir.path(), &rename);
     let mut client = node.client();
     let script = |client: &mut Client, body: &str| {
-        show(&client.call(&["EVAL", body, "0"]).expect("the connection holds"))
+        show(&client.call(&["EVAL", body, "0"]).expect("connection is open"))
     };
-    agree(
+    assert_replies(
         &mut client,
         &[
             (
@@ -454,31 +471,32 @@ fn commands_are_renamed() {
             ("EXEC", "-EXECABORT Transaction discarded because of previous errors."),
         ],
     );
-    let gone = script(&mut client, "return redis.call('flushall')");
-    assert!(gone.starts_with("-ERR Unknown Redis command called from script"), "{gone}");
+    let reply = script(&mut client, "return redis.call('flushall')");
+    assert!(reply.starts_with("-ERR Unknown Redis command called from script"), "{reply}");
     assert_eq!(script(&mut client, "return redis.call('get', 'a')"), "1");
 }
 
-/// A node that has just started does not know yet who its users are: an old password opens nothing then, and nobody does what
-/// administrators do, or sends much, by what the users once were. When they are known everybody has to say who they are.
+/// A restarted node may have outdated users. Until it has caught up, it rejects `AUTH`,
+/// administrative commands and large requests. Afterwards, clients that connected early must
+/// authenticate.
 #[test]
-fn who_comes_early_is_a_stranger() {
+fn clients_are_unauthenticated_until_users_are_current() {
     let mut cluster = Cluster::start(&[]);
     let mut client = cluster.nodes[0].client();
-    agree(&mut client, &[("ACL SETUSER bob on >old", "+OK"), ("SAVE", "+OK")]);
-    cluster.nodes[0].pause(); // or it might know already that the new passwords hold
-    agree(
+    assert_replies(&mut client, &[("ACL SETUSER bob on >old", "+OK"), ("SAVE", "+OK")]);
+    cluster.nodes[0].pause(); // keeps the node from receiving the new passwords
+    assert_replies(
         &mut cluster.nodes[1].client(),
         &[("ACL SETUSER bob resetpass", "+OK"), ("ACL SETUSER default resetpass >new", "+OK")],
     );
     cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.nodes[0].restart();
     let port = cluster.nodes[0].port;
-    wait_for("it has read its snapshot", || {
+    wait_for("the node has loaded its snapshot", || {
         (cluster.nodes[0].info("raft_applied_index")? != "0").then_some(())
     });
-    let mut early = Client::connect(port).expect("it listens");
-    agree(
+    let mut early = Client::connect(port).expect("connect to node");
+    assert_replies(
         &mut early,
         &[
             ("PING", "-LOADING…"),
@@ -488,33 +506,35 @@ fn who_comes_early_is_a_stranger() {
             ("CLIENT SETNAME early", "+OK"),
         ],
     );
-    let mut large = Client::connect(port).expect("it listens");
-    let _ = large.send(&["SET", "a", &"x".repeat(1 << 20)]); // it may be cut off before the end
-    assert!(show(&large.receive().expect("it is told why")).starts_with("-LOADING"));
-    let mut other = Client::connect(port).expect("it listens");
-    agree(&mut other, &[("AUTH bob old", "-LOADING…")]);
+    let mut large = Client::connect(port).expect("connect to node");
+    // the node may close the connection before all is sent
+    let _ = large.send(&["SET", "a", &"x".repeat(1 << 20)]);
+    assert!(show(&large.receive().expect("receive error reply")).starts_with("-LOADING"));
+    let mut other = Client::connect(port).expect("connect to node");
+    assert_replies(&mut other, &[("AUTH bob old", "-LOADING…")]);
     cluster.nodes[1].restart();
-    wait_for("it serves", || {
+    wait_for("the node is ready", || {
         let mut client = Client::connect(port).ok()?;
-        (ask(&mut client, "AUTH new") == "+OK").then_some(())
+        (call(&mut client, "AUTH new") == "+OK").then_some(())
     });
-    agree(&mut early, &[("PING", "-NOAUTH…"), ("AUTH new", "+OK"), ("PING", "+PONG")]);
-    agree(&mut other, &[("CLIENT LIST", "-NOAUTH…"), ("AUTH bob old", "-WRONGPASS…")]);
+    assert_replies(&mut early, &[("PING", "-NOAUTH…"), ("AUTH new", "+OK"), ("PING", "+PONG")]);
+    assert_replies(&mut other, &[("CLIENT LIST", "-NOAUTH…"), ("AUTH bob old", "-WRONGPASS…")]);
 }
 
 test_on_node_and_redis!(
-    rules_are_shown_as_redis_shows_them,
-    wrong_rules_are_refused,
-    users_log_in,
-    default_has_the_password_of_the_node,
-    connections_end_with_their_users,
+    rules_are_formatted_like_redis,
+    invalid_rules_are_rejected,
+    permissions_are_enforced_and_logged,
+    default_user_has_requirepass_password,
+    connections_close_when_access_is_revoked,
 );
 
-/// Rules that could never be stored are refused before the node copies them, and the error does not repeat them.
+/// Rules that exceed the size limit for all users are rejected before the node copies them, and the
+/// error does not echo them.
 #[test]
-fn rules_beyond_the_limit_of_all_users_are_refused_at_once() {
+fn oversized_rules_are_rejected_early() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
-    let error = node.client().refused(&["ACL", "SETUSER", "big", &"x".repeat(17 << 20)]);
+    let error = node.client().call_error(&["ACL", "SETUSER", "big", &"x".repeat(17 << 20)]);
     assert!(error.starts_with("ERR the ACL rules are too long"), "{error:.100}");
 }

@@ -1,24 +1,25 @@
-//! Load slows clients down. It never makes a healthy node refuse a command.
+//! Backpressure: under load, a healthy node slows clients down and does not reject their commands.
 
 use std::thread;
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, said, wait_for};
+use crate::harness::{Client, Node, TempDir, query, wait_for};
 use crate::three_nodes::Cluster;
 
 /// Sends all commands before it reads any reply, as redis-py does, and checks each reply.
 fn run_pipeline(client: &mut Client, command: &[&str], count: usize, expected: &Reply<'_>) {
     (0..count).for_each(|_| client.send(command).expect("the node keeps reading"));
     for number in 0..count {
-        let reply = client.receive().expect("the node answers");
+        let reply = client.receive().expect("receive reply");
         assert!(reply == *expected, "command {number} got {reply:?}");
     }
 }
 
-/// While a leader has no quorum, it stops reading writes and serves other commands. Afterwards it applies all writes, of each connection.
+/// While a leader has no quorum, it stops reading writes but serves other commands. Afterwards it
+/// applies the writes of every connection.
 #[test]
-fn large_pipeline_is_slowed_not_refused() {
+fn large_pipeline_is_throttled_not_rejected() {
     let cluster = Cluster::start(&["--request-timeout", "60m"]);
     let (node, value) = (&cluster.nodes[0], "v".repeat(60_000));
     let (mut observer, mut writers) = (node.client(), [node.client(), node.client()]);
@@ -27,14 +28,16 @@ fn large_pipeline_is_slowed_not_refused() {
         for writer in &mut writers {
             scope.spawn(|| run_pipeline(writer, &["SET", "embedding", &value], 300, &Reply::Ok));
         }
-        wait_for("both writers are parked with a whole command", || {
-            let list = said(&mut observer, "CLIENT LIST");
+        wait_for("both writers are parked with a complete command", || {
+            let list = query(&mut observer, "CLIENT LIST");
             let unread =
                 list.split(' ').filter_map(|field| field.strip_prefix("qbuf=")?.parse().ok());
             (unread.filter(|bytes: &usize| *bytes > value.len()).count() == 2).then_some(())
         });
-        let read: usize =
-            node.info("total_net_input_bytes").and_then(|it| it.parse().ok()).expect("INFO has it");
+        let read: usize = node
+            .info("total_net_input_bytes")
+            .and_then(|it| it.parse().ok())
+            .expect("INFO has the field");
         cluster.nodes[1..].iter().for_each(|node| node.signal("CONT"));
         assert!(read < 5 << 20, "the node read {read} bytes");
     });
@@ -60,10 +63,11 @@ fn a_pipeline_may_be_sent_before_any_reply_is_read() {
     run_pipeline(&mut node.client(), &["ECHO", &text], 2500, &Reply::bulk(text.as_bytes()));
 }
 
-/// Many clients write large values at the same time, to a single node and to a follower. Each waits for its turn.
+/// Many clients write large values concurrently, to a single node and to a follower. The writes are
+/// queued.
 #[test]
 #[ignore = "writes 1.5 GB"]
-fn long_a_burst_of_large_writes_is_not_refused() {
+fn long_burst_of_large_writes_is_not_rejected() {
     let value = "v".repeat(2_500_000);
     let burst = |node: &Node| {
         thread::scope(|scope| {
@@ -87,10 +91,10 @@ fn long_a_value_of_400_mb_is_replicated_with_the_default_settings() {
     let cluster = Cluster::start(&[]);
     let mut client = cluster.nodes[(cluster.leader() + 1) % 3].client();
     assert_eq!(
-        client.call(&["SET", "huge", &"v".repeat(400_000_000)]).expect("the node answers"),
+        client.call(&["SET", "huge", &"v".repeat(400_000_000)]).expect("receive reply"),
         Reply::Ok
     );
     for node in &cluster.nodes {
-        assert_eq!(said(&mut node.client(), "STRLEN huge"), "400000000");
+        assert_eq!(query(&mut node.client(), "STRLEN huge"), "400000000");
     }
 }

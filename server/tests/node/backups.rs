@@ -1,5 +1,5 @@
-//! The data directory packed by `tar` while writes go on, and unpacked over an empty directory and over a used one, as people do it with
-//! the volume of a container.
+//! Backups made with `tar` while writes continue, as is common for container volumes. They are
+//! unpacked into both empty and used directories.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,111 +8,124 @@ use std::{fs, thread};
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, said, steadfast, wait_for};
+use crate::harness::{Client, Node, TempDir, query, steadfast, wait_for};
 
 const WRITERS: usize = 3;
-/// Small segments and snapshots, so that many come and go while `tar` reads.
+/// Small segments and snapshots, so that many files are created and deleted while `tar` reads.
 const FLAGS: [&str; 4] = ["--segment-bytes", "65536", "--snapshot-log-bytes", "262144"];
 
-/// GNU tar, and that of busybox where there is one: it lists names as it goes.
-pub(crate) fn programs() -> Vec<Vec<&'static str>> {
+/// Returns GNU tar and, if installed, BusyBox tar, which lists a directory incrementally.
+pub(crate) fn tar_programs() -> Vec<Vec<&'static str>> {
     let busybox = ["busybox", "tar"];
-    let is_there = Command::new(busybox[0]).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    let busybox = is_there.is_ok().then(|| busybox.to_vec());
+    let probe = Command::new(busybox[0]).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    let busybox = probe.is_ok().then(|| busybox.to_vec());
     [vec!["tar"]].into_iter().chain(busybox).collect()
 }
 
-/// Runs it. That a file changed or went while it was read is no reason to fail: GNU tar ends with 1 then.
-pub(crate) fn tar(program: &[&str], words: &[&str], archive: &Path, at: &Path) {
+/// Runs `tar` in `dir`. Accepts exit code 1, which GNU tar returns if a file changed or was deleted
+/// while being read.
+pub(crate) fn tar(program: &[&str], args: &[&str], archive: &Path, dir: &Path) {
     let mut command = Command::new(program[0]);
-    command.args(&program[1..]).args(words).arg(archive).arg("-C").arg(at);
-    if words == ["czf"] {
+    command.args(&program[1..]).args(args).arg(archive).arg("-C").arg(dir);
+    if args == ["czf"] {
         command.arg("data");
     }
-    let output = command.output().expect("it runs");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code().is_some_and(|code| code <= 1), "{program:?} {words:?}: {said}");
-    assert!(!said.contains("short read"), "{said}");
+    let output = command.output().expect("run program");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code().is_some_and(|code| code <= 1), "{program:?} {args:?}: {stderr}");
+    assert!(!stderr.contains("short read"), "{stderr}");
 }
 
-/// Writes numbered keys, each followed by its number, until told to stop.
-fn write(mut client: Client, writer: usize, acknowledged: &AtomicU64, ends: &AtomicBool) {
+/// Writes numbered keys until `stop` is set. After each key, stores its number in a counter key.
+fn write_until_stopped(
+    mut client: Client,
+    writer: usize,
+    acknowledged: &AtomicU64,
+    stop: &AtomicBool,
+) {
     let value = "v".repeat(300);
-    while !ends.load(Ordering::Relaxed) {
+    while !stop.load(Ordering::Relaxed) {
         let next = acknowledged.load(Ordering::Relaxed) + 1;
         let set = ["SET", &format!("w{writer}:{next}"), &value];
-        client.send(&set).expect("it serves");
-        client.send(&["SET", &format!("last{writer}"), &next.to_string()]).expect("it serves");
+        client.send(&set).expect("the node is ready");
+        client
+            .send(&["SET", &format!("last{writer}"), &next.to_string()])
+            .expect("the node is ready");
         for _ in 0..2 {
-            assert_eq!(client.receive().expect("it serves"), Reply::Ok);
+            assert_eq!(client.receive().expect("the node is ready"), Reply::Ok);
         }
         acknowledged.store(next, Ordering::Relaxed);
     }
 }
 
-/// Does something while clients write. It can wait until so many more writes were acknowledged, and is told which.
-fn while_written<T>(node: &Node, act: impl FnOnce(&dyn Fn(u64) -> Vec<u64>) -> T) -> T {
-    let counts: Vec<AtomicU64> = found(node).into_iter().map(AtomicU64::new).collect();
-    let ends = AtomicBool::new(false);
-    let now = || counts.iter().map(|count| count.load(Ordering::Relaxed)).collect::<Vec<u64>>();
+/// Runs `action` while clients write. `action` gets a function that waits for the given number of
+/// further acknowledged writes and returns each writer's count.
+fn with_writers<T>(node: &Node, action: impl FnOnce(&dyn Fn(u64) -> Vec<u64>) -> T) -> T {
+    let counts: Vec<AtomicU64> = last_numbers(node).into_iter().map(AtomicU64::new).collect();
+    let stop = AtomicBool::new(false);
+    let current = || counts.iter().map(|count| count.load(Ordering::Relaxed)).collect::<Vec<u64>>();
     let more = |more| {
-        let enough = now().iter().sum::<u64>() + more;
-        wait_for("enough is written", || {
-            let now = now();
-            (now.iter().sum::<u64>() >= enough).then_some(now)
+        let target = current().iter().sum::<u64>() + more;
+        wait_for("enough writes are acknowledged", || {
+            let totals = current();
+            (totals.iter().sum::<u64>() >= target).then_some(totals)
         })
     };
     thread::scope(|scope| {
         for (writer, count) in counts.iter().enumerate() {
-            let (client, ends) = (node.client(), &ends);
-            scope.spawn(move || write(client, writer, count, ends));
+            let (client, stop_flag) = (node.client(), &stop);
+            scope.spawn(move || write_until_stopped(client, writer, count, stop_flag));
         }
-        let done = act(&more);
-        ends.store(true, Ordering::Relaxed);
-        done
+        let result = action(&more);
+        stop.store(true, Ordering::Relaxed);
+        result
     })
 }
 
-/// The last numbers that are found. All before them are there, and nothing that came after.
-fn found(node: &Node) -> Vec<u64> {
+/// Returns each writer's last number. Asserts that all earlier keys exist, and no later ones.
+fn last_numbers(node: &Node) -> Vec<u64> {
     let mut client = node.client();
-    let (mut lasts, mut keys) = (Vec::new(), 0);
+    let (mut last_numbers, mut keys) = (Vec::new(), 0);
     for writer in 0..WRITERS {
-        let last: u64 = said(&mut client, &format!("GET last{writer}")).parse().unwrap_or(0);
+        let last: u64 = query(&mut client, &format!("GET last{writer}")).parse().unwrap_or(0);
         let numbers: Vec<u64> = (1..=last + 1).collect();
         let mut count = 0;
         for numbers in numbers.chunks(500) {
             let names: Vec<String> =
                 numbers.iter().map(|number| format!("w{writer}:{number}")).collect();
-            let found = said(&mut client, &format!("EXISTS {}", names.join(" ")));
-            count += found.parse::<u64>().expect("a number");
+            let existing = query(&mut client, &format!("EXISTS {}", names.join(" ")));
+            count += existing.parse::<u64>().expect("a number");
         }
         assert!(count >= last, "{} of writer {writer}'s keys are missing", last - count);
         keys += count + u64::from(last > 0);
-        lasts.push(last);
+        last_numbers.push(last);
     }
-    assert_eq!(said(&mut client, "DBSIZE"), keys.to_string(), "there are keys of a later time");
-    lasts
+    assert_eq!(
+        query(&mut client, "DBSIZE"),
+        keys.to_string(),
+        "found keys that were written later"
+    );
+    last_numbers
 }
 
-/// What an archive gives, started and stopped.
-fn unpacked(program: &[&str], archive: &Path, at: &Path) -> Vec<u64> {
-    tar(program, &["xzf"], archive, at);
-    let node = Node::start(&at.join("data"), &FLAGS);
-    found(&node)
+/// Unpacks an archive, starts a node on it, and returns each writer's last number.
+fn restore_and_verify(program: &[&str], archive: &Path, dir: &Path) -> Vec<u64> {
+    tar(program, &["xzf"], archive, dir);
+    let node = Node::start(&dir.join("data"), &FLAGS);
+    last_numbers(&node)
 }
 
-/// Whatever is written meanwhile, an archive holds one state of the node, with all that was acknowledged before `tar` began; also over
-/// the files of a later time, and over those of another restored one.
+/// An archive holds one consistent state, with all writes acknowledged before `tar` started. This
+/// also holds when it is unpacked over newer files or over another restored backup.
 #[test]
-fn tar_of_a_running_node_is_a_backup() {
-    for program in programs() {
+fn tar_of_running_node_is_consistent() {
+    for program in tar_programs() {
         let dir = TempDir::new();
         let (data, mut archives) = (dir.path().join("data"), Vec::new());
         for round in 0..3 {
             let node = Node::start(&data, &FLAGS);
             let archive = dir.path().join(format!("{round}.tar.gz"));
-            let acknowledged = while_written(&node, |more| {
+            let acknowledged = with_writers(&node, |more| {
                 let acknowledged = more(1500);
                 tar(&program, &["czf"], &archive, dir.path());
                 more(500);
@@ -120,28 +133,40 @@ fn tar_of_a_running_node_is_a_backup() {
             });
             drop(node);
             let empty = TempDir::new();
-            let restored = unpacked(&program, &archive, empty.path());
-            let is_whole = restored.iter().zip(&acknowledged).all(|(has, had)| has >= had);
-            assert!(is_whole, "{restored:?} is restored of {acknowledged:?}");
-            assert_eq!(unpacked(&program, &archive, dir.path()), restored, "over a used one");
+            let restored = restore_and_verify(&program, &archive, empty.path());
+            let has_all_writes =
+                restored.iter().zip(&acknowledged).all(|(actual, minimum)| actual >= minimum);
+            assert!(
+                has_all_writes,
+                "restored {restored:?}, but {acknowledged:?} were acknowledged"
+            );
+            assert_eq!(
+                restore_and_verify(&program, &archive, dir.path()),
+                restored,
+                "unpacked over a used directory"
+            );
             archives.push((archive, restored));
         }
         for (archive, restored) in &archives {
-            assert_eq!(unpacked(&program, archive, dir.path()), *restored, "over a later one");
+            assert_eq!(
+                restore_and_verify(&program, archive, dir.path()),
+                *restored,
+                "unpacked over a newer backup"
+            );
         }
     }
 }
 
-/// The users' own way: the archive is unpacked into the volume while the node runs and writes go on, and the container is restarted.
-/// Nothing that the node has written meanwhile has changed it, also where the node had gone back and uses names that the archive has
-/// brought.
+/// The archive is unpacked into the volume while the node keeps writing, and then the node is
+/// restarted. Those writes must not alter the backup, even if an earlier restore makes the node
+/// reuse file names that are in the archive.
 #[test]
-fn a_backup_is_unpacked_under_a_running_node() {
-    for program in programs() {
+fn backup_unpacked_under_running_node_is_restored() {
+    for program in tar_programs() {
         let dir = TempDir::new();
         let (data, archive) = (dir.path().join("data"), |name: &str| dir.path().join(name));
         let mut node = Node::start(&data, &FLAGS);
-        while_written(&node, |more| {
+        with_writers(&node, |more| {
             for name in ["early.tar.gz", "late.tar.gz"] {
                 more(1000);
                 tar(&program, &["czf"], &archive(name), dir.path());
@@ -151,7 +176,7 @@ fn a_backup_is_unpacked_under_a_running_node() {
         for (name, stop) in
             [("early.tar.gz", "KILL"), ("late.tar.gz", "TERM"), ("early.tar.gz", "TERM")]
         {
-            let written = while_written(&node, |more| {
+            let written = with_writers(&node, |more| {
                 more(100);
                 tar(&program, &["xzf"], &archive(name), dir.path());
                 more(2500)
@@ -159,58 +184,65 @@ fn a_backup_is_unpacked_under_a_running_node() {
             node.signal(stop);
             node.exit_code();
             let empty = TempDir::new();
-            let expected = unpacked(&program, &archive(name), empty.path());
+            let expected = restore_and_verify(&program, &archive(name), empty.path());
             node.restart();
-            assert_eq!(found(&node), expected, "{program:?}, {name}; {written:?} were written");
+            assert_eq!(
+                last_numbers(&node),
+                expected,
+                "{program:?}, {name}; {written:?} were written"
+            );
         }
     }
 }
 
-/// `steadfast check` says what a directory holds, changes nothing, and fails where something is damaged or a node runs.
+/// `steadfast check` reports a directory's contents and modifies nothing. It fails if a file is
+/// damaged or a node is running.
 #[test]
-fn check_tells_what_is_whole() {
+fn check_detects_damage_and_changes_nothing() {
     let dir = TempDir::new();
     let path = dir.path().display().to_string();
     let check = || {
-        let output = steadfast(&["check", &path]).output().expect("it runs");
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+        let output = steadfast(&["check", &path]).output().expect("run program");
+        let bytes = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8_lossy(&bytes).into_owned())
     };
     let files = || {
-        let names = fs::read_dir(dir.path()).expect("it is there").flatten();
-        let mut files: Vec<_> =
-            names.map(|file| (file.path(), fs::read(file.path()).expect("it is a file"))).collect();
+        let names = fs::read_dir(dir.path()).expect("path exists").flatten();
+        let mut files: Vec<_> = names
+            .map(|file| (file.path(), fs::read(file.path()).expect("path is a file")))
+            .collect();
         files.sort();
         files
     };
     let mut node = Node::start(dir.path(), &[]);
-    assert_eq!(said(&mut node.client(), "SET key value"), "OK");
-    assert_eq!(said(&mut node.client(), "SAVE"), "OK");
-    let (is_whole, text) = check();
-    assert!(!is_whole && text.contains("held by another process"), "{text}");
+    assert_eq!(query(&mut node.client(), "SET key value"), "OK");
+    assert_eq!(query(&mut node.client(), "SAVE"), "OK");
+    let (is_ok, text) = check();
+    assert!(!is_ok && text.contains("held by another process"), "{text}");
     node.kill();
     let before = files();
-    let (is_whole, text) = check();
-    assert!(is_whole && text.contains("whole up to entry") && text.contains("snapshot-"), "{text}");
-    assert!(files() == before, "something was changed");
+    let (is_ok, text) = check();
+    assert!(is_ok && text.contains("intact up to entry") && text.contains("snapshot-"), "{text}");
+    assert!(files() == before, "check modified the directory");
     let (snapshot, mut bytes) = files()
         .into_iter()
         .find(|(path, _)| path.to_string_lossy().contains("snapshot-"))
-        .expect("one was saved");
-    *bytes.last_mut().expect("it holds the state") ^= 1;
-    fs::write(snapshot, bytes).expect("it is ours");
-    let (is_whole, text) = check();
-    assert!(!is_whole && text.contains("DAMAGED"), "{text}");
+        .expect("a snapshot was saved");
+    *bytes.last_mut().expect("the snapshot is not empty") ^= 1;
+    fs::write(snapshot, bytes).expect("path is writable");
+    let (is_ok, text) = check();
+    assert!(!is_ok && text.contains("DAMAGED"), "{text}");
 }
 
-/// `steadfast inspect` prints what the log and the snapshot hold, and no values if it is told so.
+/// `steadfast inspect` prints the contents of the log and the snapshot. `--no-values` hides the
+/// values.
 #[test]
-fn inspect_prints_what_stands_there() {
+fn inspect_prints_log_and_snapshot() {
     let dir = TempDir::new();
     let path = dir.path().display().to_string();
-    let inspect = |words: &[&str]| {
-        let output = steadfast(&[&["inspect"], words, &[path.as_str()]].concat()).output();
-        let output = output.expect("it runs");
+    let inspect = |args: &[&str]| {
+        let output = steadfast(&[&["inspect"], args, &[path.as_str()]].concat()).output();
+        let output = output.expect("run program");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
@@ -223,16 +255,16 @@ fn inspect_prints_what_stands_there() {
         "SAVE",
         "SET key later",
     ] {
-        assert!(!said(&mut client, line).starts_with('-'), "{line}");
+        assert!(!query(&mut client, line).starts_with('-'), "{line}");
     }
     node.kill();
     let (log, lengths) = (inspect(&["log"]), inspect(&["log", "--no-values"]));
     assert!(log.contains("db=3 command \"SET\" \"key\" \"later\""), "{log}");
     assert!(lengths.contains("\"SET\" \"(3 bytes)\" \"(5 bytes)\""), "{lengths}");
     let json = inspect(&["log", "--json"]);
-    assert!(json.contains(r#""what":"command","words":["SET","key","later"]}"#), "{json}");
+    assert!(json.contains(r#""description":"command","args":["SET","key","later"]}"#), "{json}");
     let (snapshot, keys) = (inspect(&["snapshot"]), inspect(&["snapshot", "--keys"]));
     assert!(snapshot.contains("db=0 keys=1\ndb=3 keys=1\n"), "{snapshot}");
-    let expected = "db=0 ends=4102444800000 string \"ends\"\ndb=3 list \"list\"\n";
+    let expected = "db=0 expires_at=4102444800000 string \"ends\"\ndb=3 list \"list\"\n";
     assert!(keys.contains(expected), "{keys}");
 }

@@ -1,314 +1,330 @@
-//! Clients that wait for a key: who is served, in which order, on whatever node, and who takes nothing any more.
+//! Blocking commands: the order in which waiters are served across nodes, and the ways in which a
+//! wait is cancelled.
 
-use crate::harness::{Client, Node, TempDir, heard, said, wait_for, words};
+use crate::harness::{Client, Node, TempDir, format_reply, next_reply, query, wait_for};
 use crate::three_nodes::Cluster;
 
-/// A new client of a node that waits; it is so many there then.
-pub(crate) fn waits(node: &Node, line: &str, count: usize) -> Client {
+/// Sends a blocking command on a new connection, and waits until the node has `count` blocked
+/// clients.
+pub(crate) fn blocked_client(node: &Node, line: &str, count: usize) -> Client {
     let mut client = node.client();
     let argv: Vec<&str> = line.split(' ').collect();
-    client.send(&argv).expect("it takes requests");
+    client.send(&argv).expect("send request");
     wait_for_blocked(node, count);
     client
 }
 
 fn wait_for_blocked(node: &Node, count: usize) {
     let count = count.to_string();
-    wait_for("clients wait", || {
+    wait_for("the expected number of clients is blocked", || {
         (node.info("blocked_clients").as_deref() == Some(&count)).then_some(())
     });
 }
 
-/// Whatever node they are on, who came first is served first; what a served one moves serves the next.
+/// Waiters are served in arrival order, on any node. An element moved by `BLMOVE` serves the next
+/// waiter.
 #[test]
-fn who_came_first_is_served_first_on_all_nodes() {
+fn waiters_are_served_in_order_across_nodes() {
     let cluster = Cluster::start(&[]);
-    let [one, two, three] = [0, 1, 2].map(|at| &cluster.nodes[at]);
-    let mut first = waits(one, "BLPOP other q 0", 1);
-    let mut second = waits(two, "BLMOVE q next LEFT LEFT 0", 1);
-    let mut last = waits(three, "BRPOP next 0", 1);
+    let [one, two, three] = [0, 1, 2].map(|index| &cluster.nodes[index]);
+    let mut first = blocked_client(one, "BLPOP other q 0", 1);
+    let mut second = blocked_client(two, "BLMOVE q next LEFT LEFT 0", 1);
+    let mut last = blocked_client(three, "BRPOP next 0", 1);
     let mut pusher = two.client();
-    assert_eq!(said(&mut pusher, "RPUSH q a b c"), "3");
-    assert_eq!(heard(&mut first), "[q a]");
-    assert_eq!(heard(&mut second), "b");
-    assert_eq!(heard(&mut last), "[next b]");
-    assert_eq!(said(&mut pusher, "LRANGE q 0 -1"), "[c]");
+    assert_eq!(query(&mut pusher, "RPUSH q a b c"), "3");
+    assert_eq!(next_reply(&mut first), "[q a]");
+    assert_eq!(next_reply(&mut second), "b");
+    assert_eq!(next_reply(&mut last), "[next b]");
+    assert_eq!(query(&mut pusher, "LRANGE q 0 -1"), "[c]");
     cluster.assert_equal();
 }
 
-/// An id that was learned on another node is nobody's here.
 #[test]
-fn clients_of_other_nodes_are_met_by_no_id() {
+fn client_id_from_another_node_matches_no_client() {
     let cluster = Cluster::start(&[]);
     let mut waiting = Vec::new();
     for node in &cluster.nodes {
         let mut client = node.client();
-        let id = said(&mut client, "CLIENT ID");
-        client.send(&["BLPOP", "q", "0"]).expect("it takes requests");
+        let id = query(&mut client, "CLIENT ID");
+        client.send(&["BLPOP", "q", "0"]).expect("send request");
         wait_for_blocked(node, 1);
         waiting.push((id, client));
     }
-    for (at, (id, _)) in waiting.iter().enumerate() {
-        let mut other = cluster.nodes[(at + 1) % 3].client();
-        assert_eq!(said(&mut other, &format!("CLIENT UNBLOCK {id}")), "0");
-        assert_eq!(said(&mut other, &format!("CLIENT KILL ID {id}")), "0");
+    for (index, (id, _)) in waiting.iter().enumerate() {
+        let mut other = cluster.nodes[(index + 1) % 3].client();
+        assert_eq!(query(&mut other, &format!("CLIENT UNBLOCK {id}")), "0");
+        assert_eq!(query(&mut other, &format!("CLIENT KILL ID {id}")), "0");
     }
     cluster.nodes.iter().for_each(|node| wait_for_blocked(node, 1));
 }
 
-/// The log's time ends it, though nobody writes.
+/// Log time reaches the deadline even though no client writes.
 #[test]
-fn time_passes_for_those_who_wait() {
+fn waiter_times_out_on_idle_node() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
-    assert_eq!(said(&mut client, "BLPOP q 0.1"), "NilArray");
-    assert_eq!(said(&mut client, "BZPOPMIN q 0.1"), "NilArray");
-    assert_eq!(said(&mut client, "PING"), "PONG");
+    assert_eq!(query(&mut client, "BLPOP q 0.1"), "NilArray");
+    assert_eq!(query(&mut client, "BZPOPMIN q 0.1"), "NilArray");
+    assert_eq!(query(&mut client, "PING"), "PONG");
 }
 
-/// What a client sends behind a command that waits runs after it, and is neither lost nor early.
+/// Commands that follow a blocking command run after it. None is lost or runs early.
 #[test]
-fn commands_behind_one_that_waits_wait() {
+fn pipelined_commands_wait_for_blocking_command() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut other = node.client();
     let mut client = node.client();
-    client.send_raw(b"BLPOP q 0\r\nSET k 1\r\nBLPOP q 0\r\nGET k\r\n").expect("it takes requests");
+    client.send_raw(b"BLPOP q 0\r\nSET k 1\r\nBLPOP q 0\r\nGET k\r\n").expect("send request");
     wait_for_blocked(&node, 1);
-    assert_eq!(said(&mut other, "GET k"), "Nil");
-    assert!(said(&mut other, "CLIENT LIST").lines().any(|line| line.contains(" flags=b ")));
-    assert_eq!(said(&mut other, "RPUSH q x y"), "2");
+    assert_eq!(query(&mut other, "GET k"), "Nil");
+    assert!(query(&mut other, "CLIENT LIST").lines().any(|line| line.contains(" flags=b ")));
+    assert_eq!(query(&mut other, "RPUSH q x y"), "2");
     for reply in ["[q x]", "OK", "[q y]", "1"] {
-        assert_eq!(heard(&mut client), reply);
+        assert_eq!(next_reply(&mut client), reply);
     }
     wait_for_blocked(&node, 0);
 }
 
-/// A connection that ends, in either way, takes nothing any more.
+/// Covers both a closed and a half-closed connection.
 #[test]
-fn a_connection_that_has_ended_takes_nothing() {
+fn closed_connection_pops_nothing() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut other = node.client();
-    let gone = waits(&node, "BLPOP q 0", 1);
-    let half = waits(&node, "BLPOP q 0", 2);
-    drop(gone);
+    let closed = blocked_client(&node, "BLPOP q 0", 1);
+    let half_closed = blocked_client(&node, "BLPOP q 0", 2);
+    drop(closed);
     wait_for_blocked(&node, 1);
-    half.finish().expect("it can be shut");
+    half_closed.shutdown_write().expect("shut down write half");
     wait_for_blocked(&node, 0);
-    assert_eq!(said(&mut other, "RPUSH q x"), "1");
-    assert_eq!(said(&mut other, "LLEN q"), "1");
+    assert_eq!(query(&mut other, "RPUSH q x"), "1");
+    assert_eq!(query(&mut other, "LLEN q"), "1");
 }
 
 #[test]
-fn clients_are_unblocked() {
+fn client_unblock_ends_wait() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut other = node.client();
-    let id = |client: &mut Client| said(client, "CLIENT ID");
+    let id = |client: &mut Client| query(client, "CLIENT ID");
     let mut client = node.client();
     let number = id(&mut client);
-    for (how, told) in [
+    for (option, expected) in [
         ("", "NilArray"),
         (" TIMEOUT", "NilArray"),
         (" ERROR", "-UNBLOCKED client unblocked via CLIENT UNBLOCK"),
     ] {
-        client.send(&["BLPOP", "q", "0"]).expect("it takes requests");
+        client.send(&["BLPOP", "q", "0"]).expect("send request");
         wait_for_blocked(&node, 1);
-        assert_eq!(said(&mut other, &format!("CLIENT UNBLOCK {number}{how}")), "1");
-        assert_eq!(heard(&mut client), told);
+        assert_eq!(query(&mut other, &format!("CLIENT UNBLOCK {number}{option}")), "1");
+        assert_eq!(next_reply(&mut client), expected);
     }
-    assert_eq!(said(&mut other, &format!("CLIENT UNBLOCK {number}")), "0");
-    assert_eq!(said(&mut other, "CLIENT UNBLOCK 99999"), "0");
-    // In a transaction in its turn: what is pushed behind it is for nobody. A client that waits for disks is ended here.
-    for (waits, push, told) in [("BLPOP q 0", "1", "NilArray"), ("WAIT 5 0", "2", "0")] {
-        client.send(&waits.split(' ').collect::<Vec<_>>()).expect("it takes requests");
+    assert_eq!(query(&mut other, &format!("CLIENT UNBLOCK {number}")), "0");
+    assert_eq!(query(&mut other, "CLIENT UNBLOCK 99999"), "0");
+    // In a transaction, `CLIENT UNBLOCK` takes effect in order, so a later push does not serve the
+    // client. It also unblocks `WAIT`.
+    for (command, push, expected) in [("BLPOP q 0", "1", "NilArray"), ("WAIT 5 0", "2", "0")] {
+        client.send(&command.split(' ').collect::<Vec<_>>()).expect("send request");
         wait_for_blocked(&node, 1);
-        assert_eq!(said(&mut other, "MULTI"), "OK");
+        assert_eq!(query(&mut other, "MULTI"), "OK");
         for line in [
             &format!("CLIENT UNBLOCK {number}"),
             "RPUSH q x",
             "CLIENT UNBLOCK 99999",
             "CLIENT UNBLOCK x",
         ] {
-            assert_eq!(said(&mut other, line), "QUEUED");
+            assert_eq!(query(&mut other, line), "QUEUED");
         }
         let replies = format!("[1 {push} 0 -ERR value is not an integer or out of range]");
-        assert_eq!(said(&mut other, "EXEC"), replies);
-        assert_eq!(heard(&mut client), told);
+        assert_eq!(query(&mut other, "EXEC"), replies);
+        assert_eq!(next_reply(&mut client), expected);
     }
-    assert_eq!(said(&mut other, "LLEN q"), "2");
+    assert_eq!(query(&mut other, "LLEN q"), "2");
     assert_eq!(
-        said(&mut other, "CLIENT UNBLOCK x"),
+        query(&mut other, "CLIENT UNBLOCK x"),
         "-ERR value is not an integer or out of range"
     );
     assert_eq!(
-        said(&mut other, "CLIENT UNBLOCK 1 NOW"),
+        query(&mut other, "CLIENT UNBLOCK 1 NOW"),
         "-ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"
     );
-    assert_eq!(said(&mut client, "PING"), "PONG");
+    assert_eq!(query(&mut client, "PING"), "PONG");
 }
 
-/// Waiting outlives the leader. A node that begins anew waits for nobody, and one that is told to end lets go of those who wait.
+/// A wait survives the loss of the leader. A gateway's waiters are removed when it restarts or
+/// shuts down.
 #[test]
-fn waiting_outlives_the_leader_and_not_the_own_node() {
+fn waiter_survives_leader_but_not_its_gateway() {
     let mut cluster = Cluster::start(&[]);
     let leader = cluster.leader();
-    let [near, far] = [1, 2].map(|step| (leader + step) % 3);
-    let mut client = waits(&cluster.nodes[near], "BLPOP q 0", 1);
-    let killed = waits(&cluster.nodes[leader], "BLPOP p 0", 1);
+    let [gateway, other] = [1, 2].map(|step| (leader + step) % 3);
+    let mut client = blocked_client(&cluster.nodes[gateway], "BLPOP q 0", 1);
+    let killed = blocked_client(&cluster.nodes[leader], "BLPOP p 0", 1);
     cluster.nodes[leader].kill();
-    let mut pusher = cluster.nodes[far].client();
-    assert_eq!(said(&mut pusher, "RPUSH q x"), "1");
-    assert_eq!(heard(&mut client), "[q x]");
+    let mut pusher = cluster.nodes[other].client();
+    assert_eq!(query(&mut pusher, "RPUSH q x"), "1");
+    assert_eq!(next_reply(&mut client), "[q x]");
 
     cluster.nodes[leader].restart();
     drop(killed);
     let mut pusher = cluster.nodes[leader].client();
-    assert_eq!(said(&mut pusher, "RPUSH p x"), "1");
-    assert_eq!(said(&mut pusher, "LLEN p"), "1", "who waited there is gone");
+    assert_eq!(query(&mut pusher, "RPUSH p x"), "1");
+    assert_eq!(query(&mut pusher, "LLEN p"), "1", "the restart removed the waiter");
 
-    let ended = waits(&cluster.nodes[near], "BLPOP r 0", 1);
-    cluster.nodes[near].signal("TERM");
-    wait_for("it ends", || cluster.nodes[near].exit_code());
-    assert_eq!(said(&mut pusher, "RPUSH r x"), "1");
-    assert_eq!(said(&mut pusher, "LLEN r"), "1", "it has said that nobody waits there");
-    drop(ended);
+    let terminated = blocked_client(&cluster.nodes[gateway], "BLPOP r 0", 1);
+    cluster.nodes[gateway].signal("TERM");
+    wait_for("the node exits", || cluster.nodes[gateway].exit_code());
+    assert_eq!(query(&mut pusher, "RPUSH r x"), "1");
+    assert_eq!(query(&mut pusher, "LLEN r"), "1", "the shutdown removed the waiter");
+    drop(terminated);
 }
 
-/// A client that has sent all that it has to say is answered what is there; only one that would wait is given up.
+/// A client that has closed its write half still gets an available element. Only a command that
+/// would block is cancelled.
 #[test]
-fn a_half_closed_connection_gets_what_is_there() {
+fn half_closed_connection_gets_available_element() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut other = node.client();
     for round in 0..20 {
-        said(&mut other, "RPUSH q x");
+        query(&mut other, "RPUSH q x");
         let mut client = node.client();
-        client.send_raw(b"BLPOP q 1\r\nPING\r\n").expect("it takes requests");
-        client.finish().expect("it can be shut");
+        client.send_raw(b"BLPOP q 1\r\nPING\r\n").expect("send request");
+        client.shutdown_write().expect("shut down write half");
         assert_eq!(
-            (heard(&mut client), heard(&mut client)),
+            (next_reply(&mut client), next_reply(&mut client)),
             ("[q x]".into(), "PONG".into()),
             "{round}"
         );
     }
 }
 
-/// Connections that end before their request is known to wait leave nothing behind, neither in the state nor in the node.
+/// A connection that closes before its command is known to block leaves no waiter, either in the
+/// state or on the node.
 #[test]
-fn connections_that_end_at_once_leave_nothing_behind() {
+fn immediately_closed_connections_leave_no_waiters() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     for _ in 0..50 {
         let mut client = node.client();
-        client.send(&["BLPOP", "q", "0"]).expect("it takes requests");
+        client.send(&["BLPOP", "q", "0"]).expect("send request");
     }
     let mut other = node.client();
-    wait_for("all have left", || {
+    wait_for("all clients have disconnected", || {
         (node.info("connected_clients").as_deref() == Some("2")).then_some(())
     });
-    assert_eq!(said(&mut other, "RPUSH q x"), "1");
-    assert_eq!(said(&mut other, "LLEN q"), "1");
+    assert_eq!(query(&mut other, "RPUSH q x"), "1");
+    assert_eq!(query(&mut other, "LLEN q"), "1");
     wait_for_blocked(&node, 0);
 }
 
-/// What was given up as unknown may begin to wait later: its connection ends with the answer, and so does its waiting.
+/// A command that timed out with `UNKNOWN` may still be applied and block. The node closes the
+/// connection after the reply, which removes the waiter.
 #[test]
-fn what_is_given_up_as_unknown_takes_nothing() {
+fn command_with_unknown_outcome_leaves_no_waiter() {
     let cluster = Cluster::start(&["--request-timeout", "1s"]);
     let leader = cluster.leader();
-    let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
+    let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
     let mut client = cluster.nodes[leader].client();
-    assert_eq!(said(&mut client, "PING"), "PONG");
-    others.iter().for_each(|at| cluster.nodes[*at].pause());
-    client.send(&["BLPOP", "q", "0"]).expect("it takes requests");
-    let told = heard(&mut client);
-    assert!(told.starts_with("-UNKNOWN"), "{told}");
-    assert!(client.receive().is_err(), "its connection has ended");
-    others.iter().for_each(|at| cluster.nodes[*at].signal("CONT"));
-    wait_for("the cluster takes writes", || {
+    assert_eq!(query(&mut client, "PING"), "PONG");
+    others.iter().for_each(|index| cluster.nodes[*index].pause());
+    client.send(&["BLPOP", "q", "0"]).expect("send request");
+    let reply = next_reply(&mut client);
+    assert!(reply.starts_with("-UNKNOWN"), "{reply}");
+    assert!(client.receive().is_err(), "the connection is closed");
+    others.iter().for_each(|index| cluster.nodes[*index].signal("CONT"));
+    wait_for("the cluster accepts writes", || {
         let mut pusher = cluster.nodes[leader].client();
-        let reply = words(&pusher.call(&["RPUSH", "q", "x"]).ok()?);
+        let reply = format_reply(&pusher.call(&["RPUSH", "q", "x"]).ok()?);
         (reply == "1" || reply == "2").then_some(())
     });
     let mut reader = cluster.nodes[leader].client();
-    assert_ne!(said(&mut reader, "LLEN q"), "0");
+    assert_ne!(query(&mut reader, "LLEN q"), "0");
 }
 
-/// Nobody waits or listens any more on a node that is lost; one that comes back from its silence tells its clients.
+/// The waiters and subscriptions of an unreachable node are removed. When the node returns, it
+/// notifies its clients.
 #[test]
-fn who_was_on_a_silent_node_takes_nothing() {
+fn waiters_of_unreachable_node_pop_nothing() {
     let mut cluster = Cluster::start(&["--request-timeout", "2s"]);
     let leader = cluster.leader();
     let [lost, other] = [1, 2].map(|step| (leader + step) % 3);
     let mut pusher = cluster.nodes[other].client();
-    let is_given_up = |pusher: &mut Client| {
-        wait_for("nobody listens", || (said(pusher, "PUBLISH news x") == "0").then_some(()));
+    let wait_for_session_expiry = |pusher: &mut Client| {
+        wait_for("the subscription is removed", || {
+            (query(pusher, "PUBLISH news x") == "0").then_some(())
+        });
     };
     for is_killed in [false, true] {
-        let mut waiting = waits(&cluster.nodes[lost], "BLPOP q 0", 1);
-        let mut listening = cluster.nodes[lost].client();
-        said(&mut listening, "SUBSCRIBE news");
+        let mut waiting = blocked_client(&cluster.nodes[lost], "BLPOP q 0", 1);
+        let mut subscriber = cluster.nodes[lost].client();
+        query(&mut subscriber, "SUBSCRIBE news");
         if is_killed {
             cluster.nodes[lost].kill();
         } else {
             cluster.nodes[lost].pause();
         }
-        is_given_up(&mut pusher);
-        assert_eq!(said(&mut pusher, "RPUSH q x"), "1");
-        assert_eq!(said(&mut pusher, "LPOP q"), "x", "who waited there has got nothing");
+        wait_for_session_expiry(&mut pusher);
+        assert_eq!(query(&mut pusher, "RPUSH q x"), "1");
+        assert_eq!(query(&mut pusher, "LPOP q"), "x", "the removed waiter popped nothing");
         if !is_killed {
             cluster.nodes[lost].signal("CONT");
-            let told = heard(&mut waiting);
-            assert!(told.starts_with("-CLUSTERDOWN this node was cut off"), "{told}");
-            assert_eq!(said(&mut waiting, "INCR n"), "1", "it goes on");
-            while listening.receive().is_ok() {} // what was published before, and then its end
+            let reply = next_reply(&mut waiting);
+            assert!(reply.starts_with("-CLUSTERDOWN this node's session expired"), "{reply}");
+            assert_eq!(query(&mut waiting, "INCR n"), "1", "the connection is still usable");
+            // drains earlier messages until the connection closes
+            while subscriber.receive().is_ok() {}
         }
     }
 }
 
-/// A node that hears nobody for long does not keep those who wait and listen on it: elsewhere they may be served.
+/// A node that is isolated for long disconnects its blocked clients and subscribers, so that they
+/// can use another node.
 #[test]
-fn a_node_that_is_left_alone_lets_go() {
+fn isolated_node_disconnects_waiters_and_subscribers() {
     let cluster = Cluster::start(&["--request-timeout", "2s"]);
     let leader = cluster.leader();
-    let [alone, other] = [1, 2].map(|step| (leader + step) % 3);
-    let mut waiting = waits(&cluster.nodes[alone], "BLPOP q 0", 1);
-    let mut listening = cluster.nodes[alone].client();
-    said(&mut listening, "SUBSCRIBE news");
-    [leader, other].iter().for_each(|at| cluster.nodes[*at].pause());
-    let told = heard(&mut waiting);
-    assert!(told.starts_with("-UNKNOWN "), "{told}");
-    assert!(waiting.receive().is_err() && listening.receive().is_err(), "their connections end");
-    [leader, other].iter().for_each(|at| cluster.nodes[*at].signal("CONT"));
+    let [isolated, other] = [1, 2].map(|step| (leader + step) % 3);
+    let mut waiting = blocked_client(&cluster.nodes[isolated], "BLPOP q 0", 1);
+    let mut subscriber = cluster.nodes[isolated].client();
+    query(&mut subscriber, "SUBSCRIBE news");
+    [leader, other].iter().for_each(|index| cluster.nodes[*index].pause());
+    let reply = next_reply(&mut waiting);
+    assert!(reply.starts_with("-UNKNOWN "), "{reply}");
+    assert!(
+        waiting.receive().is_err() && subscriber.receive().is_err(),
+        "both connections are closed"
+    );
+    [leader, other].iter().for_each(|index| cluster.nodes[*index].signal("CONT"));
     let mut pusher = cluster.nodes[other].client();
-    wait_for("nobody waits there", || {
-        said(&mut pusher, "RPUSH q x");
-        (said(&mut pusher, "LLEN q") != "0").then_some(())
+    wait_for("the waiter is removed", || {
+        query(&mut pusher, "RPUSH q x");
+        (query(&mut pusher, "LLEN q") != "0").then_some(())
     });
 }
 
-/// Keys that somebody waits for while they are there are told, and an error that ends a wait counts as any other.
+/// INFO counts the keys whose deletion unblocks a client. An error that ends a wait is counted like
+/// any other error.
 #[test]
-fn waits_that_fail_are_counted() {
+fn blocking_keys_and_failed_waits_are_counted() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
-    assert_eq!(said(&mut client, "XGROUP CREATE jobs group $ MKSTREAM"), "OK");
+    assert_eq!(query(&mut client, "XGROUP CREATE jobs group $ MKSTREAM"), "OK");
     let read = "XREADGROUP GROUP group worker BLOCK 0 STREAMS jobs >";
-    let mut readers = [waits(&node, read, 1), waits(&node, read, 2)];
-    let _other = waits(&node, "BLPOP list 0", 3);
+    let mut readers = [blocked_client(&node, read, 1), blocked_client(&node, read, 2)];
+    let _other = blocked_client(&node, "BLPOP list 0", 3);
     assert_eq!(node.info("total_blocking_keys").as_deref(), Some("2"));
     assert_eq!(node.info("total_blocking_keys_on_nokey").as_deref(), Some("1"));
-    assert_eq!(said(&mut client, "DEL jobs"), "1");
+    assert_eq!(query(&mut client, "DEL jobs"), "1");
     for reader in &mut readers {
-        assert!(heard(reader).starts_with("-NOGROUP"));
+        assert!(next_reply(reader).starts_with("-NOGROUP"));
     }
-    let info = said(&mut client, "INFO everything");
-    let of_reads = info.lines().find(|line| line.starts_with("cmdstat_xreadgroup:calls=2,"));
-    assert!(of_reads.is_some_and(|line| line.ends_with("failed_calls=2")), "{info}");
+    let info = query(&mut client, "INFO everything");
+    let stats = info.lines().find(|line| line.starts_with("cmdstat_xreadgroup:calls=2,"));
+    assert!(stats.is_some_and(|line| line.ends_with("failed_calls=2")), "{info}");
     assert!(info.contains("errorstat_NOGROUP:count=2"), "{info}");
     assert!(info.contains("total_blocking_keys_on_nokey:0"), "{info}");
 }

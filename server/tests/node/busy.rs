@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::{Client, Node, TempDir, heard, said, wait_for, words};
+use crate::harness::{Client, Node, TempDir, format_reply, next_reply, query, wait_for};
 use crate::three_nodes::Cluster;
 
 pub(crate) const FLAGS: [&str; 2] = ["--lua-time-limit", "1"];
@@ -12,51 +12,56 @@ pub(crate) const BUSY: &str =
     "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
 pub(crate) const KILLED: &str = "-ERR Script killed by user with SCRIPT KILL...";
 
-/// Starts an endless script and waits for `BUSY`. Returns the script's client, and another one that connected before the script.
-pub(crate) fn start(node: &Node, script: &[&str]) -> (Client, Client) {
+/// Starts an endless script and waits for `BUSY`. Returns the script's client, and another one that
+/// connected before the script.
+pub(crate) fn start_endless_script(node: &Node, script: &[&str]) -> (Client, Client) {
     let (mut runner, mut other) = (node.client(), node.client());
-    assert_eq!(said(&mut runner, HUGE_BUDGET), "OK");
-    runner.send(script).expect("the node reads");
+    assert_eq!(query(&mut runner, HUGE_BUDGET), "OK");
+    runner.send(script).expect("send request");
     wait_for_reply(&mut other, "PING", "-BUSY ");
     (runner, other)
 }
 
 pub(crate) fn assert_killed(runner: &mut Client) {
-    let reply = heard(runner);
+    let reply = next_reply(runner);
     assert!(reply.starts_with(KILLED), "{reply}");
 }
 
 fn wait_for_reply(client: &mut Client, command: &str, prefix: &str) {
-    wait_for(prefix, || said(client, command).starts_with(prefix).then_some(()));
+    wait_for(prefix, || query(client, command).starts_with(prefix).then_some(()));
 }
 
 /// Sends the commands as one pipeline, and checks the beginning of each reply.
 #[track_caller]
 fn check(client: &mut Client, steps: &[(&str, &str)]) {
     let commands: Vec<&str> = steps.iter().flat_map(|(command, _)| [command, "\r\n"]).collect();
-    client.send_raw(commands.concat().as_bytes()).expect("the node reads");
+    client.send_raw(commands.concat().as_bytes()).expect("send request");
     for (command, prefix) in steps {
-        let reply = heard(client);
+        let reply = next_reply(client);
         assert!(reply.starts_with(prefix), "{command}: {reply}");
     }
 }
 
 fn connect(node: &Node) -> Client {
-    Client::connect(node.port).expect("the node listens")
+    Client::connect(node.port).expect("connect to node")
 }
 
-/// Old and new connections get `BUSY`, nothing that got it is applied, and all connections work after the kill.
+/// Existing and new connections get `BUSY`, the rejected commands are not applied, and all
+/// connections work after the kill.
 #[test]
 fn a_read_only_script_is_killed() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &FLAGS);
-    let catches = "while true do pcall(function() while true do end end) end";
-    let (mut runner, mut old) = start(&node, &["EVAL_RO", catches, "0"]);
-    runner.send(&["INCR", "behind"]).expect("the node reads");
+    let script = "while true do pcall(function() while true do end end) end";
+    let (mut runner, mut old) = start_endless_script(&node, &["EVAL_RO", script, "0"]);
+    runner.send(&["INCR", "behind"]).expect("send request");
     let mut new = connect(&node);
     for client in [&mut old, &mut new] {
         let large = "x".repeat(200_000);
-        assert_eq!(words(&client.call(&["SET", "key", &large]).expect("it holds")), BUSY);
+        assert_eq!(
+            format_reply(&client.call(&["SET", "key", &large]).expect("connection is open")),
+            BUSY
+        );
         check(
             client,
             &[
@@ -70,13 +75,13 @@ fn a_read_only_script_is_killed() {
         );
     }
     // The first half of a request arrives during the script, and the second half after it.
-    old.send_raw(b"UNWATCH\r\n*2\r\n$4\r\nECHO\r\n$4\r\nha").expect("the node reads");
-    assert_eq!(heard(&mut old), "OK");
+    old.send_raw(b"UNWATCH\r\n*2\r\n$4\r\nECHO\r\n$4\r\nha").expect("send request");
+    assert_eq!(next_reply(&mut old), "OK");
     check(&mut new, &[("SCRIPT KILL", "OK"), ("EXISTS key", "0"), ("CLIENT GETNAME", "early")]);
     assert_killed(&mut runner);
-    assert_eq!(heard(&mut runner), "1");
+    assert_eq!(next_reply(&mut runner), "1");
     check(&mut old, &[("lf", "half"), ("SCRIPT KILL", "-NOTBUSY ")]);
-    assert_eq!(said(&mut old, "CLIENT LIST").matches("name=early").count(), 2);
+    assert_eq!(query(&mut old, "CLIENT LIST").matches("name=early").count(), 2);
     assert!(node.info("cmdstat_set").is_some_and(|stats| stats.contains("rejected_calls=4")));
 }
 
@@ -88,10 +93,12 @@ fn a_read_only_function_is_shown_and_killed() {
     let library = "#!lua name=lib\nredis.register_function{function_name='spin', \
                    callback=function() while true do end end, flags={'no-writes'}}";
     assert_eq!(
-        words(&node.client().call(&["FUNCTION", "LOAD", library]).expect("it holds")),
+        format_reply(
+            &node.client().call(&["FUNCTION", "LOAD", library]).expect("connection is open")
+        ),
         "lib"
     );
-    let (mut runner, mut other) = start(&node, &["FCALL", "spin", "0", "x"]);
+    let (mut runner, mut other) = start_endless_script(&node, &["FCALL", "spin", "0", "x"]);
     check(
         &mut other,
         &[
@@ -108,24 +115,26 @@ fn a_read_only_function_is_shown_and_killed() {
 fn busy_aborts_transactions() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &FLAGS);
-    let [mut queues, mut executes, mut watches] = [(); 3].map(|()| node.client());
-    for client in [&mut queues, &mut executes] {
+    let [mut queuer, mut executor, mut watcher] = [(); 3].map(|()| node.client());
+    for client in [&mut queuer, &mut executor] {
         check(client, &[("MULTI", "OK"), ("INCR n", "QUEUED")]);
     }
-    check(&mut watches, &[("SUBSCRIBE c", "[subscribe"), ("UNSUBSCRIBE", "[unsubscribe")]); // a former subscriber is an ordinary client
-    let (mut runner, mut other) = start(&node, &["EVAL_RO", ENDLESS, "0"]);
-    check(&mut queues, &[("INCR n", BUSY)]);
-    check(&mut executes, &[("EXEC", "-EXECABORT Transaction discarded because of: BUSY ")]);
-    check(&mut watches, &[("WATCH n", BUSY), ("MULTI", "OK")]);
+    // a former subscriber is an ordinary client
+    check(&mut watcher, &[("SUBSCRIBE c", "[subscribe"), ("UNSUBSCRIBE", "[unsubscribe")]);
+    let (mut runner, mut other) = start_endless_script(&node, &["EVAL_RO", ENDLESS, "0"]);
+    check(&mut queuer, &[("INCR n", BUSY)]);
+    check(&mut executor, &[("EXEC", "-EXECABORT Transaction discarded because of: BUSY ")]);
+    check(&mut watcher, &[("WATCH n", BUSY), ("MULTI", "OK")]);
     check(&mut other, &[("MULTI", "OK"), ("DISCARD", "OK"), ("MULTI", "OK"), ("RESET", "RESET")]);
     check(&mut other, &[("SCRIPT KILL", "OK")]);
     assert_killed(&mut runner);
-    check(&mut queues, &[("EXEC", "-EXECABORT ")]);
-    check(&mut executes, &[("EXEC", "-ERR EXEC without MULTI")]);
-    check(&mut watches, &[("INCR n", "QUEUED"), ("EXEC", "-EXECABORT "), ("EXISTS n", "0")]);
+    check(&mut queuer, &[("EXEC", "-EXECABORT ")]);
+    check(&mut executor, &[("EXEC", "-ERR EXEC without MULTI")]);
+    check(&mut watcher, &[("INCR n", "QUEUED"), ("EXEC", "-EXECABORT "), ("EXISTS n", "0")]);
 }
 
-/// Only an authenticated client with the permission can kill a script or stop the node, and only by the command's configured name.
+/// Only an authenticated client with the permission can kill a script or stop the node, and only by
+/// the command's configured name.
 #[test]
 fn killing_needs_permission() {
     let dir = TempDir::new();
@@ -140,7 +149,7 @@ fn killing_needs_permission() {
             ("ACL SETUSER default >secret", "OK"),
         ],
     );
-    runner.send(&["EVAL_RO", ENDLESS, "0"]).expect("the node reads");
+    runner.send(&["EVAL_RO", ENDLESS, "0"]).expect("send request");
     let mut reader = connect(&node);
     check(&mut reader, &[("AUTH reader pw", "OK")]);
     wait_for_reply(&mut reader, "PING", BUSY);
@@ -163,29 +172,30 @@ fn killing_needs_permission() {
         ],
     );
     assert_killed(&mut runner);
-    let log = said(&mut new, "ACL LOG");
+    let log = query(&mut new, "ACL LOG");
     assert!(log.contains("reason auth") && log.contains("object script|kill"), "{log}");
 }
 
-/// `maxclients` holds during a script, and connections that have closed do not count.
+/// `maxclients` is enforced during a script, and closed connections do not count.
 #[test]
 fn closed_connections_do_not_lock_out_the_killer() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[&FLAGS[..], &["--maxclients", "8"]].concat());
-    let (mut runner, _other) = start(&node, &["EVAL_RO", ENDLESS, "0"]);
+    let (mut runner, _other) = start_endless_script(&node, &["EVAL_RO", ENDLESS, "0"]);
     for _ in 0..20 {
         let mut client = connect(&node);
         check(&mut client, &[("PING", BUSY)]);
-        client.finish().expect("it holds");
+        client.shutdown_write().expect("connection is open");
         assert!(client.receive().is_err(), "the node closes the connection");
     }
     let mut clients = [(); 7].map(|()| connect(&node));
-    assert_eq!(heard(&mut clients[6]), "-ERR max number of clients reached");
+    assert_eq!(next_reply(&mut clients[6]), "-ERR max number of clients reached");
     check(&mut clients[0], &[("SCRIPT KILL", "OK")]);
     assert_killed(&mut runner);
 }
 
-/// A script that has met an expired key normally runs again after the next tick, but not if it was killed.
+/// A script that reads an expired key is normally retried after the next tick, but not if it was
+/// killed.
 #[test]
 fn a_killed_script_is_not_retried() {
     let dir = TempDir::new();
@@ -196,7 +206,7 @@ fn a_killed_script_is_not_retried() {
     // The first script keeps the node from deleting the key before the second one reads it.
     let scripts =
         format!("EVAL_RO '{ENDLESS}' 0\r\nEVAL_RO 'redis.call(\"GET\", \"key\") {ENDLESS}' 0\r\n");
-    runner.send_raw(scripts.as_bytes()).expect("the node reads");
+    runner.send_raw(scripts.as_bytes()).expect("send request");
     wait_for("the key expires", || (Instant::now() > expired).then_some(()));
     for _ in 0..2 {
         wait_for_reply(&mut other, "SCRIPT KILL", "OK");
@@ -211,7 +221,7 @@ fn a_read_only_script_does_not_block_shutdown() {
     for by_signal in [true, false] {
         let dir = TempDir::new();
         let mut node = Node::start(dir.path(), &FLAGS);
-        let (_runner, mut other) = start(&node, &["EVAL_RO", ENDLESS, "0"]);
+        let (_runner, mut other) = start_endless_script(&node, &["EVAL_RO", ENDLESS, "0"]);
         if by_signal {
             node.signal("TERM");
         } else {
@@ -221,7 +231,8 @@ fn a_read_only_script_does_not_block_shutdown() {
     }
 }
 
-/// A logged script cannot be killed. A write before it is acknowledged meanwhile, and during the replay clients get `LOADING`.
+/// A logged script cannot be killed. An earlier write is acknowledged while it runs, and clients
+/// get `LOADING` while it is replayed.
 #[test]
 fn a_logged_script_is_unkillable() {
     let dir = TempDir::new();
@@ -231,10 +242,8 @@ fn a_logged_script_is_unkillable() {
         Node::start(&dir.path().join("data"), &[&FLAGS[..], &["--logfile", &path]].concat());
     let (mut runner, mut other) = (node.client(), node.client());
     check(&mut runner, &[(HUGE_BUDGET, "OK")]);
-    runner
-        .send_raw(format!("INCR n\r\nEVAL '{ENDLESS}' 0\r\n").as_bytes())
-        .expect("the node reads");
-    assert_eq!(heard(&mut runner), "1");
+    runner.send_raw(format!("INCR n\r\nEVAL '{ENDLESS}' 0\r\n").as_bytes()).expect("send request");
+    assert_eq!(next_reply(&mut runner), "1");
     wait_for_reply(&mut other, "PING", BUSY);
     check(
         &mut other,
@@ -250,32 +259,33 @@ fn a_logged_script_is_unkillable() {
     check(&mut connect(&node), &[("GET n", "-LOADING "), ("SCRIPT KILL", "-LOADING ")]);
 }
 
-/// A follower answers `BUSY` too. It kills its own read-only script, but a logged one ends by its budget, with the same state everywhere.
+/// A follower also returns `BUSY`. It can kill its own read-only script. A logged script is stopped
+/// by its budget, and leaves the same state on all nodes.
 #[test]
 fn a_follower_is_busy_without_diverging() {
     let cluster = Cluster::start(&FLAGS);
     let leader = cluster.leader();
     let (mut writer, follower) = (cluster.nodes[leader].client(), &cluster.nodes[(leader + 1) % 3]);
-    let (mut runner, mut other) = start(follower, &["EVAL_RO", ENDLESS, "0"]);
+    let (mut runner, mut other) = start_endless_script(follower, &["EVAL_RO", ENDLESS, "0"]);
     check(&mut writer, &[("SET during read", "OK")]);
     check(&mut other, &[("SCRIPT KILL", "OK"), ("GET during", "read")]);
     assert_killed(&mut runner);
 
     check(&mut writer, &[("CONFIG SET script-instructions-max 30000000", "OK")]);
     let mut rounds = 0;
-    // A round is repeated if its script has ended before the follower's client has seen it.
+    // Repeat the round if the script ends before the follower's client observes it.
     wait_for("UNKILLABLE", || {
         rounds += 1;
         let script =
             format!("EVAL 'redis.call(\"INCR\", \"undone\") {ENDLESS}' 0\r\nINCR rounds\r\n");
-        writer.send_raw(script.as_bytes()).expect("the node reads");
+        writer.send_raw(script.as_bytes()).expect("send request");
         let has_seen = wait_for("the script runs or ends", || {
-            let has_seen = said(&mut other, "SCRIPT KILL").starts_with("-UNKILLABLE ");
-            (has_seen || said(&mut other, "GET rounds") == rounds.to_string()).then_some(has_seen)
+            let has_seen = query(&mut other, "SCRIPT KILL").starts_with("-UNKILLABLE ");
+            (has_seen || query(&mut other, "GET rounds") == rounds.to_string()).then_some(has_seen)
         });
-        let stopped = heard(&mut writer);
+        let stopped = next_reply(&mut writer);
         assert!(stopped.contains("budget of instructions"), "{stopped}");
-        assert_eq!(heard(&mut writer), rounds.to_string(), "a proposed write never gets BUSY");
+        assert_eq!(next_reply(&mut writer), rounds.to_string(), "a proposed write never gets BUSY");
         has_seen.then_some(())
     });
     wait_for_reply(&mut other, "EXISTS undone rounds", "1");
@@ -290,11 +300,11 @@ fn a_waiting_read_gets_busy() {
     let (mut runner, mut reader) = (survivor.client(), survivor.client());
     check(&mut runner, &[(HUGE_BUDGET, "OK"), ("CLIENT CONSISTENCY STALE", "OK")]);
     cluster.nodes.iter_mut().for_each(Node::kill);
-    survivor.outlive_lease();
-    reader.send_raw(b"UNWATCH\r\nGET key\r\n").expect("the node reads");
-    assert_eq!(heard(&mut reader), "OK");
-    runner.send(&["EVAL_RO", ENDLESS, "0"]).expect("the node reads");
-    assert_eq!(heard(&mut reader), BUSY);
+    survivor.wait_for_lease_expiry();
+    reader.send_raw(b"UNWATCH\r\nGET key\r\n").expect("send request");
+    assert_eq!(next_reply(&mut reader), "OK");
+    runner.send(&["EVAL_RO", ENDLESS, "0"]).expect("send request");
+    assert_eq!(next_reply(&mut reader), BUSY);
     check(&mut reader, &[("SCRIPT KILL", "OK")]);
     assert_killed(&mut runner);
 }

@@ -1,16 +1,17 @@
-//! All clients of a node share a memory budget: what does not fit waits, fails with OOM, or closes a connection.
+//! All clients of a node share a memory budget. Work that does not fit waits, fails with OOM, or
+//! closes a connection.
 
 use std::thread;
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, heard, said, wait_for};
+use crate::harness::{Client, Node, TempDir, next_reply, query, wait_for};
 
 const MIB: usize = 1 << 20;
 const NOT_APPLIED: &str =
     "OOM this node does not have enough free memory for the request; it was not applied";
 
-/// A node whose clients get 8 MiB, plus the unused part of 24 MiB for data.
+/// Starts a node whose clients get 8 MiB, plus the unused part of the 24 MiB for data.
 fn start(dir: &TempDir, more: &[&str]) -> Node {
     Node::start(dir.path(), &[&["--memory-limit", "64mb", "--appendfsync", "no"], more].concat())
 }
@@ -18,32 +19,33 @@ fn start(dir: &TempDir, more: &[&str]) -> Node {
 /// Stores 20 values of 1 MiB, named `0` to `19`. That leaves 12 MiB for clients.
 fn fill(client: &mut Client) {
     for key in 0..20 {
-        assert_eq!(said(client, &format!("SETRANGE {key} {} x", MIB - 1)), MIB.to_string());
+        assert_eq!(query(client, &format!("SETRANGE {key} {} x", MIB - 1)), MIB.to_string());
     }
 }
 
 fn evicted_clients(node: &Node) -> String {
-    node.info("evicted_clients").expect("INFO has it")
+    node.info("evicted_clients").expect("INFO has the field")
 }
 
-/// The same request is accepted by an empty node and refused by a full one. The connection continues with its next command.
+/// The same request is accepted by an empty node and refused by a full one. The connection
+/// continues with its next command.
 #[test]
 fn a_request_that_does_not_fit_is_discarded() {
     let dir = TempDir::new();
     let node = start(&dir, &[]);
     let (mut client, value) = (node.client(), "v".repeat(7 * MIB));
-    let echo = |client: &mut Client| client.call(&["ECHO", &value]).expect("the connection holds");
+    let echo = |client: &mut Client| client.call(&["ECHO", &value]).expect("connection is open");
     assert!(echo(&mut client) == Reply::bulk(value.as_bytes()));
     fill(&mut client);
-    assert!(client.refused(&["SET", "large", &value]).starts_with(NOT_APPLIED));
-    assert!(client.refused(&vec!["DEL"; 400_000]).starts_with(NOT_APPLIED));
+    assert!(client.call_error(&["SET", "large", &value]).starts_with(NOT_APPLIED));
+    assert!(client.call_error(&vec!["DEL"; 400_000]).starts_with(NOT_APPLIED));
     assert!(
         client
-            .refused(&[&["COMMAND", "DOCS"][..], &vec!["client"; 5000]].concat())
+            .call_error(&[&["COMMAND", "DOCS"][..], &vec!["client"; 5000]].concat())
             .starts_with(NOT_APPLIED)
     );
-    assert_eq!(said(&mut client, "EXISTS large"), "0");
-    assert_eq!(said(&mut client, "FLUSHALL"), "OK");
+    assert_eq!(query(&mut client, "EXISTS large"), "0");
+    assert_eq!(query(&mut client, "FLUSHALL"), "OK");
     wait_for("the freed memory is available", || {
         matches!(echo(&mut client), Reply::Bulk(_)).then_some(())
     });
@@ -57,26 +59,27 @@ fn a_transaction_that_does_not_fit_is_aborted() {
     let mut client = node.client();
     fill(&mut client);
     let abort = |client: &mut Client| {
-        assert_eq!(said(client, "SET applied 1"), "QUEUED");
-        assert!(client.refused(&["EXEC"]).starts_with("EXECABORT"));
+        assert_eq!(query(client, "SET applied 1"), "QUEUED");
+        assert!(client.call_error(&["EXEC"]).starts_with("EXECABORT"));
     };
     for bytes in [MIB, 7 * MIB] {
-        let send_until_refused = |client: &mut Client, command: &str| {
+        let send_until_rejected = |client: &mut Client, command: &str| {
             let mut replies =
-                (0..8).map(|key| said(client, &format!("{command} {key}{}", "k".repeat(bytes))));
+                (0..8).map(|key| query(client, &format!("{command} {key}{}", "k".repeat(bytes))));
             assert!(replies.any(|reply| reply.contains(NOT_APPLIED)), "{command} of {bytes} bytes");
         };
-        assert_eq!(said(&mut client, "MULTI"), "OK");
-        send_until_refused(&mut client, "DEL");
+        assert_eq!(query(&mut client, "MULTI"), "OK");
+        send_until_rejected(&mut client, "DEL");
         abort(&mut client);
-        send_until_refused(&mut client, "WATCH");
-        assert_eq!(said(&mut client, "MULTI"), "OK");
+        send_until_rejected(&mut client, "WATCH");
+        assert_eq!(query(&mut client, "MULTI"), "OK");
         abort(&mut client);
     }
-    assert_eq!(said(&mut client, "EXISTS applied"), "0");
+    assert_eq!(query(&mut client, "EXISTS applied"), "0");
 }
 
-/// A read whose reply does not fit fails. A message that does not fit closes its receiver's connection, and the PUBLISH is not affected.
+/// A read whose reply does not fit fails. A message that does not fit closes its receiver's
+/// connection, and the PUBLISH is not affected.
 #[test]
 fn output_that_does_not_fit_is_not_buffered() {
     let dir = TempDir::new();
@@ -84,17 +87,18 @@ fn output_that_does_not_fit_is_not_buffered() {
     let mut client = node.client();
     fill(&mut client);
     let keys: Vec<String> = (0..16).map(|key| key.to_string()).collect();
-    assert!(said(&mut client, &format!("MGET {}", keys.join(" "))).starts_with("-OOM "));
+    assert!(query(&mut client, &format!("MGET {}", keys.join(" "))).starts_with("-OOM "));
     let text = "t".repeat(2 * MIB);
     let mut subscribers: Vec<Client> = (0..20).map(|_| node.client()).collect();
-    subscribers.iter_mut().for_each(|subscriber| drop(said(subscriber, "SUBSCRIBE news")));
-    assert_eq!(said(&mut client, &format!("PUBLISH news {text}")), "20");
+    subscribers.iter_mut().for_each(|subscriber| drop(query(subscriber, "SUBSCRIBE news")));
+    assert_eq!(query(&mut client, &format!("PUBLISH news {text}")), "20");
     let received =
         subscribers.iter_mut().filter_map(|subscriber| subscriber.receive().ok()).count();
     assert!((1..7).contains(&received), "{received} copies were buffered");
 }
 
-/// Subscribers that do not read are disconnected below their own output limit. The publisher and a subscriber that reads continue.
+/// Subscribers that do not read are disconnected before they reach their own output limit. The
+/// publisher and a subscriber that reads are not affected.
 #[test]
 fn slow_subscribers_are_disconnected() {
     let dir = TempDir::new();
@@ -102,16 +106,19 @@ fn slow_subscribers_are_disconnected() {
     let mut publisher = node.client();
     fill(&mut publisher);
     let mut subscribers = [(); 5].map(|()| node.client());
-    subscribers.iter_mut().for_each(|subscriber| drop(said(subscriber, "SUBSCRIBE news")));
+    subscribers.iter_mut().for_each(|subscriber| drop(query(subscriber, "SUBSCRIBE news")));
     let text = "t".repeat(100_000);
     for _ in 0..200 {
         assert!(matches!(publisher.call(&["PUBLISH", "news", &text]), Ok(Reply::Int(1..))));
-        assert!(heard(&mut subscribers[0]).contains(&text));
+        assert!(next_reply(&mut subscribers[0]).contains(&text));
     }
-    wait_for("the slow subscribers are gone", || (evicted_clients(&node) == "4").then_some(()));
+    wait_for("the slow subscribers are disconnected", || {
+        (evicted_clients(&node) == "4").then_some(())
+    });
 }
 
-/// Clients that together need several times the budget take turns. None is refused or disconnected.
+/// Clients that together need several times the budget wait for each other. None is rejected or
+/// disconnected.
 #[test]
 fn clients_wait_for_memory() {
     let dir = TempDir::new();
@@ -121,7 +128,7 @@ fn clients_wait_for_memory() {
     thread::scope(|scope| {
         for client in &mut clients {
             scope.spawn(|| {
-                assert_eq!(said(client, &format!("MSET a {text} a {text}")), "OK");
+                assert_eq!(query(client, &format!("MSET a {text} a {text}")), "OK");
                 assert!(matches!(client.call(&["MGET", "0", "1"]), Ok(Reply::Array(_))));
             });
         }
@@ -129,7 +136,8 @@ fn clients_wait_for_memory() {
     assert_eq!(evicted_clients(&node), "0");
 }
 
-/// A client that stops in the middle of a large request loses its memory to a client that waits for it.
+/// A client that stops in the middle of a large request loses its memory to a client that waits for
+/// it.
 #[test]
 fn a_stuck_upload_is_disconnected() {
     let dir = TempDir::new();
@@ -139,27 +147,29 @@ fn a_stuck_upload_is_disconnected() {
         .send_raw(
             format!("*2\r\n$4\r\nECHO\r\n${}\r\n{}", 12 * MIB, "s".repeat(8 * MIB)).as_bytes(),
         )
-        .expect("it reads");
+        .expect("send request");
     wait_for("the upload has begun", || {
         let read: usize = node.info("total_net_input_bytes")?.parse().ok()?;
         (read > 8 * MIB).then_some(())
     });
-    assert_eq!(said(&mut other, &format!("EXISTS {}", "k".repeat(6 * MIB))), "0");
+    assert_eq!(query(&mut other, &format!("EXISTS {}", "k".repeat(6 * MIB))), "0");
     assert!(stuck.receive().is_err());
 }
 
-/// The table of client-side caching invalidates keys to stay within the budget.
+/// The client-side caching table invalidates keys to stay within the budget.
 #[test]
 fn the_tracking_table_is_bounded() {
     let dir = TempDir::new();
     let node = start(&dir, &[]);
     let mut client = node.client();
     fill(&mut client);
-    assert_eq!(said(&mut client, "CLIENT TRACKING ON"), "OK");
+    assert_eq!(query(&mut client, "CLIENT TRACKING ON"), "OK");
     for key in 0..100 {
-        assert_eq!(said(&mut client, &format!("EXISTS {key}{}", "k".repeat(100_000))), "0");
+        assert_eq!(query(&mut client, &format!("EXISTS {key}{}", "k".repeat(100_000))), "0");
     }
-    let keys: usize =
-        node.info("tracking_total_keys").and_then(|it| it.parse().ok()).expect("INFO has it");
+    let keys: usize = node
+        .info("tracking_total_keys")
+        .and_then(|it| it.parse().ok())
+        .expect("INFO has the field");
     assert!((1..40).contains(&keys), "{keys}");
 }

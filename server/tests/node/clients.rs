@@ -1,111 +1,118 @@
-//! CLIENT KILL and PAUSE: what one connection does to others. What they refuse stands in `handshake`.
+//! `CLIENT KILL` and `CLIENT PAUSE`. Their argument errors are tested in `handshake`.
 
-use crate::harness::{Client, Node, TempDir, heard, said, wait_for};
+use crate::harness::{Client, Node, TempDir, next_reply, query, wait_for};
 
 fn is_open(client: &mut Client) -> bool {
     client.call(&["PING"]).is_ok()
 }
 
-/// A field of CLIENT INFO.
-fn told(client: &mut Client, field: &str) -> String {
-    let line = said(client, "CLIENT INFO");
-    let found = line.split(' ').find_map(|word| word.strip_prefix(field));
-    found.expect("CLIENT INFO tells it").to_owned()
+/// Returns the value of a field of `CLIENT INFO`.
+fn client_info_field(client: &mut Client, field: &str) -> String {
+    let line = query(client, "CLIENT INFO");
+    let value = line.split(' ').find_map(|pair| pair.strip_prefix(field));
+    value.expect("CLIENT INFO has the field").to_owned()
 }
 
-/// Every filter ends those that it names, all at once those that all of them name, and never the one that asks unless it says so.
+/// A connection is closed only if it matches all filters. The caller is skipped unless it passes
+/// `SKIPME no`.
 #[test]
-fn kill_ends_those_that_it_names() {
+fn kill_closes_matching_connections() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
-    let mut own = node.client();
+    let mut admin = node.client();
     for (kind, field) in [("ID", "id="), ("ADDR", "addr=")] {
-        let (mut meant, mut spared) = (node.client(), node.client());
-        let value = told(&mut meant, field);
-        assert_eq!(said(&mut own, &format!("CLIENT KILL {kind} {value} TYPE pubsub")), "0");
-        assert_eq!(said(&mut own, &format!("CLIENT KILL {kind} {value}")), "1");
-        assert!(!is_open(&mut meant) && is_open(&mut spared));
-        assert_eq!(said(&mut own, &format!("CLIENT KILL {kind} {value}")), "0");
+        let (mut target, mut spared) = (node.client(), node.client());
+        let value = client_info_field(&mut target, field);
+        assert_eq!(query(&mut admin, &format!("CLIENT KILL {kind} {value} TYPE pubsub")), "0");
+        assert_eq!(query(&mut admin, &format!("CLIENT KILL {kind} {value}")), "1");
+        assert!(!is_open(&mut target) && is_open(&mut spared));
+        assert_eq!(query(&mut admin, &format!("CLIENT KILL {kind} {value}")), "0");
     }
-    let (mut listens, mut waits, mut plain) = (node.client(), node.client(), node.client());
-    assert_eq!(said(&mut listens, "SUBSCRIBE c"), "[subscribe c 1]");
-    waits.send(&["BLPOP", "q", "0"]).expect("it takes requests");
-    assert_eq!(said(&mut own, "CLIENT KILL TYPE pubsub"), "1");
-    assert!(listens.receive().is_err() && is_open(&mut plain));
-    let port = told(&mut own, "laddr=");
-    wait_for("all others are gone", || {
-        (said(&mut own, "CLIENT LIST").lines().count() == 3).then_some(())
+    let (mut subscriber, mut blocked, mut plain) = (node.client(), node.client(), node.client());
+    assert_eq!(query(&mut subscriber, "SUBSCRIBE c"), "[subscribe c 1]");
+    blocked.send(&["BLPOP", "q", "0"]).expect("send request");
+    assert_eq!(query(&mut admin, "CLIENT KILL TYPE pubsub"), "1");
+    assert!(subscriber.receive().is_err() && is_open(&mut plain));
+    let port = client_info_field(&mut admin, "laddr=");
+    wait_for("the killed clients are removed", || {
+        (query(&mut admin, "CLIENT LIST").lines().count() == 3).then_some(())
     });
-    assert_eq!(said(&mut own, &format!("CLIENT KILL LADDR {port} USER default")), "2");
-    assert!(waits.receive().is_err() && !is_open(&mut plain) && is_open(&mut own));
-    assert_eq!(said(&mut own, "RPUSH q a"), "1", "who is gone takes nothing");
-    assert_eq!(said(&mut own, "CLIENT KILL TYPE normal SKIPME no"), "1");
-    assert!(!is_open(&mut own));
-    let mut own = node.client();
-    let value = told(&mut own, "addr=");
-    assert_eq!(said(&mut own, &format!("CLIENT KILL {value}")), "OK");
-    assert!(!is_open(&mut own));
+    assert_eq!(query(&mut admin, &format!("CLIENT KILL LADDR {port} USER default")), "2");
+    assert!(blocked.receive().is_err() && !is_open(&mut plain) && is_open(&mut admin));
+    assert_eq!(query(&mut admin, "RPUSH q a"), "1", "a killed client pops nothing");
+    assert_eq!(query(&mut admin, "CLIENT KILL TYPE normal SKIPME no"), "1");
+    assert!(!is_open(&mut admin));
+    let mut admin = node.client();
+    let value = client_info_field(&mut admin, "addr=");
+    assert_eq!(query(&mut admin, &format!("CLIENT KILL {value}")), "OK");
+    assert!(!is_open(&mut admin));
 }
 
-/// A pause of writes holds up writes, also such as are in a transaction; one of all holds up everything until it is over or ended.
+/// A write pause delays writes, including those in a transaction. A full pause delays all commands
+/// until it expires or is lifted.
 #[test]
-fn pause_holds_commands_up() {
+fn pause_delays_commands() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
-    let (mut own, mut other) = (node.client(), node.client());
-    for (pause, ends) in [("CLIENT PAUSE 3600000 WRITE", true), ("CLIENT PAUSE 200 WRITE", false)] {
-        assert_eq!(said(&mut own, pause), "OK");
-        other.send_raw(b"GET k\r\nMULTI\r\nINCR k\r\nEXEC\r\n").expect("it takes requests");
-        let before = heard(&mut other);
-        assert_eq!(heard(&mut other), "OK");
-        if ends {
-            assert_eq!(said(&mut own, "GET k"), before, "nothing was written");
-            assert_eq!(said(&mut own, "CLIENT UNPAUSE"), "OK");
+    let (mut admin, mut other) = (node.client(), node.client());
+    for (pause, unpause) in
+        [("CLIENT PAUSE 3600000 WRITE", true), ("CLIENT PAUSE 200 WRITE", false)]
+    {
+        assert_eq!(query(&mut admin, pause), "OK");
+        other.send_raw(b"GET k\r\nMULTI\r\nINCR k\r\nEXEC\r\n").expect("send request");
+        let before = next_reply(&mut other);
+        assert_eq!(next_reply(&mut other), "OK");
+        if unpause {
+            assert_eq!(query(&mut admin, "GET k"), before, "nothing was written");
+            assert_eq!(query(&mut admin, "CLIENT UNPAUSE"), "OK");
         }
-        assert_eq!(heard(&mut other), "QUEUED");
-        assert!(heard(&mut other).starts_with('['));
+        assert_eq!(next_reply(&mut other), "QUEUED");
+        assert!(next_reply(&mut other).starts_with('['));
     }
-    assert_eq!(said(&mut own, "GET k"), "2");
-    assert_eq!(said(&mut own, "CLIENT PAUSE 3600000"), "OK");
-    other.send(&["PING"]).expect("it takes requests");
-    own.send_raw(b"CLIENT UNPAUSE\r\nPING\r\n").expect("it takes requests");
-    assert_eq!([heard(&mut own), heard(&mut own), heard(&mut other)], ["OK", "PONG", "PONG"]);
-    assert_eq!(said(&mut own, "CLIENT PAUSE 0"), "OK");
-    assert_eq!(said(&mut own, "PING"), "PONG");
+    assert_eq!(query(&mut admin, "GET k"), "2");
+    assert_eq!(query(&mut admin, "CLIENT PAUSE 3600000"), "OK");
+    other.send(&["PING"]).expect("send request");
+    admin.send_raw(b"CLIENT UNPAUSE\r\nPING\r\n").expect("send request");
+    assert_eq!(
+        [next_reply(&mut admin), next_reply(&mut admin), next_reply(&mut other)],
+        ["OK", "PONG", "PONG"]
+    );
+    assert_eq!(query(&mut admin, "CLIENT PAUSE 0"), "OK");
+    assert_eq!(query(&mut admin, "PING"), "PONG");
 }
 
-/// What is held back is not run when its client has gone meanwhile; and whoever is to end a pause can connect.
+/// A delayed command does not run if its client has disconnected. A new client can connect during a
+/// pause and lift it.
 #[test]
-fn nobody_is_locked_in_by_a_pause() {
+fn pause_drops_closed_clients_and_allows_unpause() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
-    assert_eq!(said(&mut client, "CONFIG SET requirepass secret"), "OK");
-    assert_eq!(said(&mut client, "AUTH secret"), "OK");
-    assert_eq!(said(&mut client, "CLIENT PAUSE 100000000"), "OK");
+    assert_eq!(query(&mut client, "CONFIG SET requirepass secret"), "OK");
+    assert_eq!(query(&mut client, "AUTH secret"), "OK");
+    assert_eq!(query(&mut client, "CLIENT PAUSE 100000000"), "OK");
     for _ in 0..20 {
-        let mut gone = Client::connect(node.port).expect("it listens");
-        gone.send_raw(b"AUTH secret\r\nINCR n\r\n").expect("it takes requests");
-        assert_eq!(heard(&mut gone), "OK");
-        gone.finish().expect("it can be shut");
-        assert!(gone.receive().is_err(), "nobody would hear the answer");
+        let mut closing = Client::connect(node.port).expect("connect to node");
+        closing.send_raw(b"AUTH secret\r\nINCR n\r\n").expect("send request");
+        assert_eq!(next_reply(&mut closing), "OK");
+        closing.shutdown_write().expect("shut down write half");
+        assert!(closing.receive().is_err(), "the connection closes without a reply");
     }
-    let mut other = Client::connect(node.port).expect("it listens");
+    let mut other = Client::connect(node.port).expect("connect to node");
     for line in ["AUTH secret", "CLIENT SETNAME x", "SELECT 0", "CLIENT UNPAUSE"] {
-        assert_eq!(said(&mut other, line), "OK");
+        assert_eq!(query(&mut other, line), "OK");
     }
-    assert_eq!(said(&mut client, "GET n"), "Nil");
+    assert_eq!(query(&mut client, "GET n"), "Nil");
 }
 
-/// CLIENT KILL ends its own connection in a transaction, too.
 #[test]
-fn a_client_ends_itself_in_a_transaction() {
+fn client_kills_itself_in_transaction() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
-    let id = said(&mut client, "CLIENT ID");
-    assert_eq!(said(&mut client, "MULTI"), "OK");
-    assert_eq!(said(&mut client, &format!("CLIENT KILL ID {id} SKIPME no")), "QUEUED");
-    assert_eq!(said(&mut client, "EXEC"), "[1]");
+    let id = query(&mut client, "CLIENT ID");
+    assert_eq!(query(&mut client, "MULTI"), "OK");
+    assert_eq!(query(&mut client, &format!("CLIENT KILL ID {id} SKIPME no")), "QUEUED");
+    assert_eq!(query(&mut client, "EXEC"), "[1]");
     assert!(client.call(&["PING"]).is_err());
 }

@@ -1,4 +1,5 @@
-//! What `COMMAND` says about keys and routing. Cluster clients, proxies and ACL tools act on it.
+//! The key and routing metadata in `COMMAND` replies. Cluster clients, proxies and ACL tools depend
+//! on it.
 
 use std::collections::BTreeMap;
 use steadfast_server::commands::FAMILIES;
@@ -6,12 +7,13 @@ use steadfast_server::commands::FAMILIES;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::spec::Flags;
 
-use crate::harness::{Client, TempDir, said, words};
+use crate::harness::{Client, TempDir, format_reply, query};
 use crate::reference::{Redis, Server, test_on_node_and_redis};
 
-test_on_node_and_redis!(key_flags_follow_the_arguments, tips_say_how_to_route);
+test_on_node_and_redis!(key_flags_follow_the_arguments, tips_describe_routing);
 
-/// Command flags that describe the inner workings of a server, and so differ (docs/differences-from-redis.md).
+/// Command flags that describe the inner workings of a server, and so differ
+/// (docs/differences-from-redis.md).
 const INTERNAL_FLAGS: [&str; 7] = [
     "loading",
     "stale",
@@ -40,13 +42,13 @@ fn key_flags_follow_the_arguments(server: Server) {
             ("EVAL_RO x 1 a", "[[a [RO access]]]"),
             ("SPUBLISH a b", "-ERR The command has no key arguments"),
         ] {
-            let reply = said(&mut client, &format!("COMMAND GETKEYSANDFLAGS {call}"));
+            let reply = query(&mut client, &format!("COMMAND GETKEYSANDFLAGS {call}"));
             assert_eq!(reply, expected, "{call}");
         }
     });
 }
 
-fn tips_say_how_to_route(server: Server) {
+fn tips_describe_routing(server: Server) {
     server.run("", |connect| {
         let all = descriptions(&mut connect());
         for (name, tips) in [
@@ -66,20 +68,21 @@ fn tips_say_how_to_route(server: Server) {
 fn write_permission_is_enough_to_replace_or_delete() {
     Server::Node.run("", |connect| {
         let mut client = connect();
-        assert_eq!(said(&mut client, "ACL SETUSER writer on nopass +@all %W~*"), "OK");
+        assert_eq!(query(&mut client, "ACL SETUSER writer on nopass +@all %W~*"), "OK");
         for call in ["MSETEX 1 k v", "DELEX k", "DELEX k IFEQ v", "DELIFEQ k v", "SET k v"] {
-            assert_eq!(said(&mut client, &format!("ACL DRYRUN writer {call}")), "OK", "{call}");
+            assert_eq!(query(&mut client, &format!("ACL DRYRUN writer {call}")), "OK", "{call}");
         }
-        let denied = said(&mut client, "ACL DRYRUN writer SET k v GET");
+        let denied = query(&mut client, "ACL DRYRUN writer SET k v GET");
         assert!(denied.contains("no permissions to access the 'k' key"), "{denied}");
     });
 }
 
-/// Each command is compared with the first of these servers that has it. Its ACL categories and key flags must also be those of Redis 8.8.
+/// Each command is compared with the first of these servers that has it. Its ACL categories and key
+/// flags must also be those of Redis 8.8.
 #[test]
 #[ignore = "needs a real Redis"]
-fn commands_are_described_as_redis_describes_them() {
-    let ours = Server::Node.run("", |connect| descriptions(&mut connect()));
+fn command_metadata_matches_redis() {
+    let steadfast = Server::Node.run("", |connect| descriptions(&mut connect()));
     let references =
         ["STEADFAST_REDIS", "STEADFAST_REDIS_8_8", "STEADFAST_VALKEY_9_1"].map(|variable| {
             let dir = TempDir::new();
@@ -87,14 +90,14 @@ fn commands_are_described_as_redis_describes_them() {
             descriptions(&mut server.client())
         });
     let mut compared = [0; 3];
-    for (name, own) in &ours {
-        if let Some(at) = references.iter().position(|all| all.contains_key(name)) {
-            assert_eq!(*own, references[at][name], "{name}");
-            compared[at] += 1;
+    for (name, description) in &steadfast {
+        if let Some(index) = references.iter().position(|all| all.contains_key(name)) {
+            assert_eq!(*description, references[index][name], "{name}");
+            compared[index] += 1;
         }
         if let Some(newer) = references[1].get(name) {
             assert_eq!(
-                (&own.categories, &own.key_flags),
+                (&description.categories, &description.key_flags),
                 (&newer.categories, &newer.key_flags),
                 "{name} in Redis 8.8"
             );
@@ -103,11 +106,12 @@ fn commands_are_described_as_redis_describes_them() {
     assert!(compared[0] > 300 && !compared.contains(&0), "{compared:?}");
 }
 
-/// Scripts cannot call a node-local command unless they have their own version of it, whatever Redis allows.
+/// Scripts cannot call a node-local command unless they have their own version of it, whatever
+/// Redis allows.
 fn is_always_noscript(name: &str) -> bool {
     let local = FAMILIES.iter().flat_map(|family| family.commands);
-    let mut own = local.filter(|spec| spec.name.eq_ignore_ascii_case(name));
-    own.any(|spec| !spec.flags.contains(Flags::IN_SCRIPTS))
+    let mut matching = local.filter(|spec| spec.name.eq_ignore_ascii_case(name));
+    matching.any(|spec| !spec.flags.contains(Flags::IN_SCRIPTS))
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -121,9 +125,9 @@ struct Description {
     key_flags: Vec<String>,
 }
 
-/// Every command and subcommand, by name.
+/// Returns the description of every command and subcommand, by name.
 fn descriptions(client: &mut Client) -> BTreeMap<String, Description> {
-    let reply = client.call(&["COMMAND"]).expect("the connection holds");
+    let reply = client.call(&["COMMAND"]).expect("connection is open");
     let commands = elements(&reply).iter();
     let subcommands = commands.clone().flat_map(|command| elements(&elements(command)[9]));
     commands.chain(subcommands).map(|command| describe(elements(command))).collect()
@@ -131,24 +135,24 @@ fn descriptions(client: &mut Client) -> BTreeMap<String, Description> {
 
 fn describe(fields: &[Reply<'_>]) -> (String, Description) {
     let sorted = |index: usize| {
-        let mut names: Vec<String> = elements(&fields[index]).iter().map(words).collect();
+        let mut names: Vec<String> = elements(&fields[index]).iter().map(format_reply).collect();
         names.sort();
         names
     };
     let without_notes = |spec: &Reply<'_>| {
-        let pairs = elements(spec).chunks(2).filter(|pair| words(&pair[0]) != "notes");
-        pairs.flatten().map(words).collect::<Vec<_>>().join(" ")
+        let pairs = elements(spec).chunks(2).filter(|pair| format_reply(&pair[0]) != "notes");
+        pairs.flatten().map(format_reply).collect::<Vec<_>>().join(" ")
     };
-    let name = words(&fields[0]);
+    let name = format_reply(&fields[0]);
     let is_compared = |flag: &String| {
         !(INTERNAL_FLAGS.contains(&&**flag) || flag == "noscript" && is_always_noscript(&name))
     };
     let key_flags = |spec: &Reply<'_>| {
-        let pair = elements(spec).chunks(2).find(|pair| words(&pair[0]) == "flags");
-        words(&pair.expect("a key specification has flags")[1])
+        let pair = elements(spec).chunks(2).find(|pair| format_reply(&pair[0]) == "flags");
+        format_reply(&pair.expect("a key specification has flags")[1])
     };
     let description = Description {
-        numbers: [1, 3, 4, 5].iter().map(|index| words(&fields[*index])).collect(),
+        numbers: [1, 3, 4, 5].iter().map(|index| format_reply(&fields[*index])).collect(),
         flags: sorted(2).into_iter().filter(is_compared).collect(),
         categories: sorted(6),
         tips: sorted(7),

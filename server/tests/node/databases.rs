@@ -1,13 +1,13 @@
 //! The setting `databases`, on real nodes.
 
-use crate::harness::{Client, Node, TempDir, said, steadfast};
+use crate::harness::{Client, Node, TempDir, query, steadfast};
 use crate::three_nodes::Cluster;
 
 const OUT_OF_RANGE: &str = "-ERR DB index is out of range";
 
 fn expect(client: &mut Client, steps: &[(&str, &str)]) {
     for (command, reply) in steps {
-        assert_eq!(said(client, command), *reply, "{command}");
+        assert_eq!(query(client, command), *reply, "{command}");
     }
 }
 
@@ -26,16 +26,16 @@ fn three_nodes_have_1024_databases() {
     for node in &cluster.nodes {
         let mut client = node.client();
         expect(&mut client, &[("DBSIZE", "0"), ("SELECT 1023", "OK"), ("GET k", "high")]);
-        assert!(said(&mut client, "INFO keyspace").contains("\r\ndb256:keys=1,"));
+        assert!(query(&mut client, "INFO keyspace").contains("\r\ndb256:keys=1,"));
     }
-    assert_eq!(said(&mut cluster.nodes[0].client(), "CONFIG SET databases 16"), "OK");
+    assert_eq!(query(&mut cluster.nodes[0].client(), "CONFIG SET databases 16"), "OK");
     cluster.assert_equal();
-    assert_eq!(said(&mut cluster.nodes[2].client(), "CONFIG GET databases"), "[databases 1024]");
+    assert_eq!(query(&mut cluster.nodes[2].client(), "CONFIG GET databases"), "[databases 1024]");
 }
 
-/// A start with fewer databases, or without the flag, hides no key.
+/// Restarting with fewer databases, or without the flag, hides no key.
 #[test]
-fn a_start_with_fewer_databases_hides_nothing() {
+fn restart_with_fewer_databases_hides_no_key() {
     let dir = TempDir::new();
     let first = Node::start(dir.path(), &["--databases", "64"]);
     expect(&mut first.client(), &[("SELECT 30", "OK"), ("SET k v", "OK")]);
@@ -46,20 +46,21 @@ fn a_start_with_fewer_databases_hides_nothing() {
     }
 }
 
-/// In a transaction, the reply to SELECT tells in which database the following commands ran.
+/// In a transaction, the reply to `SELECT` matches the database in which the following commands
+/// ran.
 #[test]
 fn select_in_a_transaction_agrees_with_its_writes() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--databases", "2"]);
     let mut client = node.client();
     for command in ["MULTI", "CONFIG SET databases 9", "SELECT 8", "SET k v"] {
-        said(&mut client, command);
+        query(&mut client, command);
     }
-    assert_eq!(said(&mut client, "EXEC"), format!("[OK {OUT_OF_RANGE} OK]"));
+    assert_eq!(query(&mut client, "EXEC"), format!("[OK {OUT_OF_RANGE} OK]"));
     expect(&mut client, &[("GET k", "v"), ("SELECT 8", "OK"), ("GET k", "Nil")]);
 }
 
-/// A backup brings its number of databases along.
+/// Restoring a backup raises the number of databases to that of the backup.
 #[test]
 fn a_backup_restores_high_databases() {
     let (from, to, files) = (TempDir::new(), TempDir::new(), TempDir::new());
@@ -70,7 +71,7 @@ fn a_backup_restores_high_databases() {
     let file = files.path().join("backup.rdb").display().to_string();
     for (action, node) in [("backup", &source), ("restore", &target)] {
         let output = steadfast(&[action, &file, "--port", &node.port.to_string()]).output();
-        let output = output.expect("the binary runs");
+        let output = output.expect("run steadfast");
         assert!(output.status.success(), "{output:?}");
     }
     expect(&mut target.client(), &[("SELECT 1000", "OK"), ("GET k", "v")]);

@@ -1,28 +1,30 @@
-//! What a node tells clients that ask for a cluster or for sentinels: itself, where they have reached it or where it was told to be,
-//! and the other nodes, the leader first.
+//! Discovery through the Cluster and Sentinel commands. A node reports itself at the address that
+//! the client connected to, or at its announced address. It also reports the other nodes, with the
+//! leader first.
 
 use redis::Commands as _;
 use redis::cluster::ClusterClient;
 use redis::sentinel::Sentinel;
 
-use crate::harness::{Client, Node, TempDir, free_port, refusal, wait_for, words};
+use crate::harness::{Client, Node, TempDir, format_reply, free_port, startup_error, wait_for};
 use crate::reference::{Server, test_on_node_and_redis};
 use crate::three_nodes::Cluster;
 
 const ENABLED: &str = "--cluster-enabled yes";
 
-/// A reply as words, arrays in brackets.
-fn said(client: &mut Client, argv: &[&str]) -> String {
-    words(&client.call(argv).expect("the connection holds"))
+/// Sends a command and returns the formatted reply.
+fn query_args(client: &mut Client, argv: &[&str]) -> String {
+    format_reply(&client.call(argv).expect("connection is open"))
 }
 
-/// A node on its own is where its client has reached it, or where it was told to be.
+/// A single node reports the address that the client connected to, unless it is configured to
+/// announce another.
 #[test]
-fn a_node_alone_is_a_whole_cluster() {
-    let (dir, told_dir) = (TempDir::new(), TempDir::new());
+fn single_node_reports_a_complete_cluster() {
+    let (dir, announcing_dir) = (TempDir::new(), TempDir::new());
     let node = Node::start(dir.path(), &[ENABLED]);
-    let told = Node::start(
-        told_dir.path(),
+    let announcing = Node::start(
+        announcing_dir.path(),
         &[
             ENABLED,
             "--cluster-announce-ip",
@@ -33,29 +35,36 @@ fn a_node_alone_is_a_whole_cluster() {
             "locks",
         ],
     );
-    let (mut client, mut other) = (node.client(), told.client());
+    let (mut client, mut other) = (node.client(), announcing.client());
     let port = node.port;
-    let name = said(&mut client, &["CLUSTER", "MYID"]);
+    let name = query_args(&mut client, &["CLUSTER", "MYID"]);
     assert!(name.len() == 40 && name.chars().all(|c| c.is_ascii_hexdigit()), "{name}");
     let slots = format!("[[0 16383 [127.0.0.1 {port} {name} []]]]");
-    assert_eq!(said(&mut client, &["CLUSTER", "SLOTS"]), slots);
-    let nodes = said(&mut client, &["RAFT", "NODES"]);
+    assert_eq!(query_args(&mut client, &["CLUSTER", "SLOTS"]), slots);
+    let nodes = query_args(&mut client, &["RAFT", "NODES"]);
     assert!(nodes.starts_with(&format!("{name} 127.0.0.1:{port}@")), "{nodes}");
     let address = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"];
-    assert_eq!(said(&mut client, &address), format!("[127.0.0.1 {port}]"));
-    assert_eq!(said(&mut other, &address), "NilArray", "it has another name there");
+    assert_eq!(query_args(&mut client, &address), format!("[127.0.0.1 {port}]"));
     assert_eq!(
-        said(&mut other, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "locks"]),
+        query_args(&mut other, &address),
+        "NilArray",
+        "this node has a different master name"
+    );
+    assert_eq!(
+        query_args(&mut other, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "locks"]),
         "[cache.example 7]"
     );
     assert!(
-        said(&mut other, &["CLUSTER", "NODES"]).contains(" cache.example:7@7 myself,master - ")
+        query_args(&mut other, &["CLUSTER", "NODES"])
+            .contains(" cache.example:7@7 myself,master - ")
     );
-    assert!(said(&mut client, &["ROLE"]).starts_with("[master "));
-    assert_eq!(said(&mut client, &["CONFIG", "SET", "cluster-announce-port", "8"]), "OK");
-    assert_eq!(said(&mut client, &address), "[127.0.0.1 8]", "the address is what it was");
-    assert!(said(&mut client, &["CLIENT", "INFO"]).contains(&format!(" laddr=127.0.0.1:{port} ")));
-    for (asked, found) in [
+    assert!(query_args(&mut client, &["ROLE"]).starts_with("[master "));
+    assert_eq!(query_args(&mut client, &["CONFIG", "SET", "cluster-announce-port", "8"]), "OK");
+    assert_eq!(query_args(&mut client, &address), "[127.0.0.1 8]", "the host is unchanged");
+    assert!(
+        query_args(&mut client, &["CLIENT", "INFO"]).contains(&format!(" laddr=127.0.0.1:{port} "))
+    );
+    for (argv, prefix) in [
         (["CLUSTER", "INFO"].as_slice(), "cluster_enabled:1\r\ncluster_state:ok\r\n"),
         (&["CLUSTER", "HELP"], "[CLUSTER <subcommand> "),
         (&["INFO", "cluster"], "# Cluster\r\ncluster_enabled:1\r\n"),
@@ -65,30 +74,30 @@ fn a_node_alone_is_a_whole_cluster() {
         (&["SENTINEL", "SENTINELS", "mymaster"], "[]"),
         (&["SENTINEL", "SLAVES", "mymaster"], "[]"),
     ] {
-        let reply = said(&mut client, asked);
-        assert!(reply.starts_with(found), "{asked:?}: {reply}");
+        let reply = query_args(&mut client, argv);
+        assert!(reply.starts_with(prefix), "{argv:?}: {reply}");
     }
-    assert!(said(&mut client, &["HELLO"]).contains(" mode cluster role master "));
-    for word in ["READONLY", "READWRITE", "ASKING"] {
-        assert_eq!(said(&mut client, &[word]), "OK");
+    assert!(query_args(&mut client, &["HELLO"]).contains(" mode cluster role master "));
+    for command in ["READONLY", "READWRITE", "ASKING"] {
+        assert_eq!(query_args(&mut client, &[command]), "OK");
     }
 }
 
 fn assert_standalone(client: &mut Client) {
     for command in ["CLUSTER NODES", "CLUSTER SLOTS", "CLUSTER INFO", "CLUSTER HELP", "READONLY"] {
         let argv: Vec<&str> = command.split(' ').collect();
-        assert_eq!(client.refused(&argv), "ERR This instance has cluster support disabled");
+        assert_eq!(client.call_error(&argv), "ERR This instance has cluster support disabled");
     }
-    let info = said(client, &["INFO"]);
-    let in_script = said(client, &["EVAL", "return redis.call('INFO')", "0"]);
+    let info = query_args(client, &["INFO"]);
+    let in_script = query_args(client, &["EVAL", "return redis.call('INFO')", "0"]);
     for line in ["cluster_enabled:0", "redis_mode:standalone", "role:master", "connected_slaves:0"]
     {
         assert!(info.contains(line) && in_script.contains(line), "{line}");
     }
-    let role = said(client, &["ROLE"]);
+    let role = query_args(client, &["ROLE"]);
     assert!(role.starts_with("[master ") && role.ends_with(" []]"), "{role}");
-    assert!(said(client, &["HELLO"]).contains(" mode standalone role master "));
-    assert_eq!(said(client, &["CONFIG", "GET", "cluster-enabled"]), "[cluster-enabled no]");
+    assert!(query_args(client, &["HELLO"]).contains(" mode standalone role master "));
+    assert_eq!(query_args(client, &["CONFIG", "GET", "cluster-enabled"]), "[cluster-enabled no]");
 }
 
 /// Without `cluster-enabled` a server is a standalone Redis.
@@ -98,22 +107,24 @@ fn standalone_by_default(server: Server) {
 
 test_on_node_and_redis!(standalone_by_default);
 
-/// So is each of three nodes, and Sentinel clients still find the leader.
+/// Each of three nodes also reports standalone mode, and Sentinel clients still find the leader.
 #[test]
 fn three_nodes_are_standalone_by_default() {
     let cluster = Cluster::start(&[]);
     for node in &cluster.nodes {
         let mut client = node.client();
         assert_standalone(&mut client);
-        wait_for("the leader is named", || {
-            let master = said(&mut client, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
+        wait_for("the leader is reported", || {
+            let master =
+                query_args(&mut client, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
             (master == format!("[127.0.0.1 {}]", cluster.nodes[cluster.leader()].port))
                 .then_some(())
         });
     }
 }
 
-/// With a sentinel port, followers are replicas in ROLE, INFO and HELLO, which redis-rs verifies before it reads from one.
+/// With a sentinel port, followers are replicas in ROLE, INFO and HELLO, which redis-rs verifies
+/// before it reads from one.
 #[test]
 fn redis_rs_finds_a_replica() {
     let mut cluster = Cluster::start(&[]);
@@ -129,7 +140,8 @@ fn redis_rs_finds_a_replica() {
     wait_for("a replica is found", || sentinel.replica_for("mymaster", None).ok());
     wait_for("ROLE, INFO and HELLO agree on one master and two replicas", || {
         let roles = clients.iter_mut().map(|client| {
-            let replies = [&["ROLE"][..], &["INFO"], &["HELLO"]].map(|argv| said(client, argv));
+            let replies =
+                [&["ROLE"][..], &["INFO"], &["HELLO"]].map(|argv| query_args(client, argv));
             let has =
                 |texts: [&str; 3]| replies.iter().zip(texts).all(|(it, text)| it.contains(text));
             let is_master = has(["[master ", "role:master\r\nconnected_slaves:2", "role master"]);
@@ -149,75 +161,76 @@ fn only_the_sentinel_port_reports_the_sentinel_mode() {
     let plain = node.client();
     let sentinel = wait_for("the Sentinel port is open", || Client::connect(port).ok());
     for (mut client, mode) in [(plain, "standalone"), (sentinel, "sentinel")] {
-        let info = said(&mut client, &["INFO", "server"]);
+        let info = query_args(&mut client, &["INFO", "server"]);
         assert!(info.contains(&format!("redis_mode:{mode}\r\n")), "{info}");
-        let hello = said(&mut client, &["HELLO"]);
+        let hello = query_args(&mut client, &["HELLO"]);
         assert!(hello.contains(&format!(" mode {mode} ")), "{hello}");
     }
 }
 
-/// Slots and their keys.
 #[test]
 fn slots_and_keys() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[ENABLED]);
     let mut client = node.client();
-    assert_eq!(said(&mut client, &["SET", "{foo}1", "x"]), "OK");
-    assert_eq!(said(&mut client, &["CLUSTER", "KEYSLOT", "{foo}1"]), "12182");
-    assert_eq!(said(&mut client, &["CLUSTER", "COUNTKEYSINSLOT", "12182"]), "1");
-    assert_eq!(said(&mut client, &["CLUSTER", "GETKEYSINSLOT", "12182", "9"]), "[{foo}1]");
-    for (words, text) in [
+    assert_eq!(query_args(&mut client, &["SET", "{foo}1", "x"]), "OK");
+    assert_eq!(query_args(&mut client, &["CLUSTER", "KEYSLOT", "{foo}1"]), "12182");
+    assert_eq!(query_args(&mut client, &["CLUSTER", "COUNTKEYSINSLOT", "12182"]), "1");
+    assert_eq!(query_args(&mut client, &["CLUSTER", "GETKEYSINSLOT", "12182", "9"]), "[{foo}1]");
+    for (argv, text) in [
         (&["CLUSTER", "COUNTKEYSINSLOT", "16384"][..], "ERR Invalid slot"),
         (&["CLUSTER", "COUNTKEYSINSLOT", "x"], "ERR value is not an integer or out of range"),
         (&["CLUSTER", "GETKEYSINSLOT", "-1", "1"], "ERR Invalid slot or number of keys"),
         (&["CLUSTER", "GETKEYSINSLOT", "0", "-1"], "ERR Invalid slot or number of keys"),
         (&["SENTINEL", "MASTER", "nobody"], "ERR No such master with that name"),
     ] {
-        assert_eq!(client.refused(words), text);
+        assert_eq!(client.call_error(argv), text);
     }
-    for words in [&["REPLICAOF", "a", "1"][..], &["SLAVEOF", "a", "1"], &["FAILOVER"]] {
-        let text = client.refused(words);
-        assert!(text.contains("changes nothing"), "{text}");
+    for argv in [&["REPLICAOF", "a", "1"][..], &["SLAVEOF", "a", "1"], &["FAILOVER"]] {
+        let text = client.call_error(argv);
+        assert!(text.contains("has no effect"), "{text}");
     }
 }
 
-/// Every node names all of them, where each has announced itself, and the same leader; one that is gone is said to be down.
+/// Every node reports all nodes at their announced addresses, and the same leader. A killed node is
+/// reported as down.
 #[test]
-fn three_nodes_name_each_other() {
+fn nodes_report_the_same_topology() {
     let mut cluster = Cluster::start(&[ENABLED]);
     cluster.nodes.iter().for_each(|node| drop(node.client()));
     let leader = cluster.leader();
-    let place = |node: &Node| format!("[127.0.0.1 {}]", node.port);
+    let address_of = |node: &Node| format!("[127.0.0.1 {}]", node.port);
     for node in &cluster.nodes {
-        wait_for("every node is up, and known by its own port", || {
+        wait_for("every node is reported as up, with its own port", || {
             let mut client = node.client();
-            let slots = said(&mut client, &["CLUSTER", "SLOTS"]);
+            let slots = query_args(&mut client, &["CLUSTER", "SLOTS"]);
             let all =
                 cluster.nodes.iter().all(|n| slots.contains(&format!("[127.0.0.1 {} ", n.port)));
-            let master = said(&mut client, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
-            let agreed = master == place(&cluster.nodes[leader]);
-            let quorum = said(&mut client, &["SENTINEL", "CKQUORUM", "mymaster"]);
+            let master =
+                query_args(&mut client, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
+            let agreed = master == address_of(&cluster.nodes[leader]);
+            let quorum = query_args(&mut client, &["SENTINEL", "CKQUORUM", "mymaster"]);
             (all && agreed && quorum.starts_with("OK 3 ")).then_some(())
         });
     }
     let follower = (leader + 1) % 3;
-    let role = said(&mut cluster.nodes[follower].client(), &["ROLE"]);
+    let role = query_args(&mut cluster.nodes[follower].client(), &["ROLE"]);
     let port = cluster.nodes[leader].port;
     assert!(role.starts_with(&format!("[slave 127.0.0.1 {port} connected ")), "{role}");
     cluster.nodes[follower].kill();
-    let gone = cluster.nodes[follower].port;
+    let killed_port = cluster.nodes[follower].port;
     let mut client = cluster.nodes[leader].client();
-    wait_for("the node that is gone is said to be down", || {
-        let nodes = said(&mut client, &["CLUSTER", "NODES"]);
-        let line = nodes.lines().find(|line| line.contains(&format!(":{gone}@")))?;
-        let replicas = said(&mut client, &["SENTINEL", "REPLICAS", "mymaster"]);
+    wait_for("the killed node is reported as down", || {
+        let nodes = query_args(&mut client, &["CLUSTER", "NODES"]);
+        let line = nodes.lines().find(|line| line.contains(&format!(":{killed_port}@")))?;
+        let replicas = query_args(&mut client, &["SENTINEL", "REPLICAS", "mymaster"]);
         (line.contains("slave,fail? ") && replicas.contains("s_down")).then_some(())
     });
 }
 
-/// A node that is told while it runs where clients find it tells the others.
+/// When a node's announced address changes at runtime, the other nodes report the new one.
 #[test]
-fn addresses_change_while_nodes_run() {
+fn announced_address_changes_at_runtime() {
     let cluster = Cluster::start(&[
         ENABLED,
         "--cluster-announce-port",
@@ -225,36 +238,39 @@ fn addresses_change_while_nodes_run() {
         "--cluster-announce-bus-port",
         "8",
     ]);
-    let [one, two] = [0, 1].map(|at| cluster.nodes[at].client());
+    let [one, two] = [0, 1].map(|index| cluster.nodes[index].client());
     let (mut one, mut two) = (one, two);
-    let names = |client: &mut Client, address: &str| {
-        wait_for("it is named", || {
-            said(client, &["CLUSTER", "NODES"]).contains(&format!(" {address}@")).then_some(())
+    let wait_for_address = |client: &mut Client, address: &str| {
+        wait_for("the address is reported", || {
+            query_args(client, &["CLUSTER", "NODES"])
+                .contains(&format!(" {address}@"))
+                .then_some(())
         });
     };
-    names(&mut two, "127.0.0.1:7");
+    wait_for_address(&mut two, "127.0.0.1:7");
     let set = ["CONFIG", "SET", "replica-announce-ip", "a.example", "cluster-announce-port", "9"];
-    assert_eq!(said(&mut one, &set), "OK");
-    assert!(said(&mut one, &["CLUSTER", "NODES"]).contains(" a.example:9@9 myself,"));
-    names(&mut two, "a.example:9");
-    let told = said(&mut one, &["CONFIG", "GET", "cluster-announce-ip"]);
-    assert_eq!(told, "[cluster-announce-ip a.example]");
-    // In a transaction each goes on from the one before it.
+    assert_eq!(query_args(&mut one, &set), "OK");
+    assert!(query_args(&mut one, &["CLUSTER", "NODES"]).contains(" a.example:9@9 myself,"));
+    wait_for_address(&mut two, "a.example:9");
+    let reply = query_args(&mut one, &["CONFIG", "GET", "cluster-announce-ip"]);
+    assert_eq!(reply, "[cluster-announce-ip a.example]");
+    // In a transaction, each `CONFIG SET` builds on the previous one.
     for set in [
         &["MULTI"][..],
         &["CONFIG", "SET", "cluster-announce-ip", "b.example"],
         &["CONFIG", "SET", "maxclients", "500"],
         &["CONFIG", "SET", "cluster-announce-port", "10"],
     ] {
-        said(&mut one, set);
+        query_args(&mut one, set);
     }
-    assert_eq!(said(&mut one, &["EXEC"]), "[OK OK OK]");
-    assert!(said(&mut one, &["CLUSTER", "NODES"]).contains(" b.example:10@10 myself,"));
-    names(&mut two, "b.example:10");
+    assert_eq!(query_args(&mut one, &["EXEC"]), "[OK OK OK]");
+    assert!(query_args(&mut one, &["CLUSTER", "NODES"]).contains(" b.example:10@10 myself,"));
+    wait_for_address(&mut two, "b.example:10");
     cluster.assert_equal();
 }
 
-/// redis-rs, as a cluster and by sentinels, over the death of the leader.
+/// The Cluster and Sentinel clients of redis-rs find the nodes, before and after the leader is
+/// killed.
 #[test]
 fn redis_rs_finds_the_nodes() {
     let mut cluster = Cluster::start(&[ENABLED]);
@@ -269,32 +285,34 @@ fn redis_rs_finds_the_nodes() {
     };
     let addresses = urls(&mut cluster.nodes.iter().map(|node| node.port));
     let client = ClusterClient::new(addresses).expect("the addresses are well formed");
-    let mut connection = client.get_connection().expect("a node answers");
+    let mut connection = client.get_connection().expect("connect to cluster");
     let set: () = connection.mset(&[("{t}a", 1), ("{t}b", 2)]).expect("all slots are served");
     let mut sentinel = Sentinel::build(urls(&mut sentinels.iter().copied()))
         .expect("the addresses are well formed");
     let mut master = || -> redis::RedisResult<redis::Connection> {
         sentinel.master_for("mymaster", None)?.get_connection()
     };
-    let sum: i64 = master().and_then(|mut master| master.incr("{t}a", 5)).expect("it leads");
+    let sum: i64 = master()
+        .and_then(|mut master| master.incr("{t}a", 5))
+        .expect("the leader accepts the write");
     assert_eq!((set, sum), ((), 6));
     let leader = cluster.leader();
     cluster.nodes[leader].kill();
-    wait_for("sentinels name another", || {
+    wait_for("the sentinels report a new leader", || {
         master().and_then(|mut m| m.incr("{t}b", 5)).ok() as Option<i64>
     });
-    // It never asks for other nodes while its own refuses it (nor does it with Redis): a new connection does.
-    wait_for("the cluster client goes on", || {
+    // redis-rs does not refresh the topology while its node refuses connections, with Redis either.
+    // A new connection does.
+    wait_for("the cluster client recovers", || {
         let values: Vec<i64> = client.get_connection().ok()?.mget(&["{t}a", "{t}b"]).ok()?;
         (values == [6, 7]).then_some(())
     });
 }
 
-/// An address that nobody could use is refused at the start.
 #[test]
-fn addresses_that_are_none_are_refused() {
+fn invalid_announce_address_fails_startup() {
     let dir = TempDir::new();
     let path = dir.path().display().to_string();
-    let text = refusal(&["server", "--dir", &path, "--announce", "nowhere"]);
+    let text = startup_error(&["server", "--dir", &path, "--announce", "nowhere"]);
     assert!(text.contains("--announce nowhere") && text.contains("host:port"), "{text}");
 }

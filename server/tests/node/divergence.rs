@@ -1,42 +1,47 @@
-//! What clients and monitoring see of nodes whose states differ. The difference comes from a log that is altered while its node is down.
+//! Diverged replicas, as clients and monitoring see them. The tests cause the divergence by
+//! altering a stopped node's log.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::harness::{Client, Node, free_port, heard, said, wait_for};
-use crate::metrics::{told, value};
+use crate::harness::{Client, Node, free_port, next_reply, query, wait_for};
+use crate::metrics::{status_and_body, value};
 use crate::three_nodes::Cluster;
 
-/// The generator polynomial of CRC-32. Flipping these bits anywhere in a record leaves its checksum valid.
+/// The generator polynomial of CRC-32. Flipping these bits anywhere in a record leaves its checksum
+/// valid.
 const CRC_POLYNOMIAL: [u8; 5] = [0x41, 0x06, 0x71, 0xDB, 0x01];
 
 /// Corrupts the last value `right` in the log of a stopped node.
 fn alter_log(dir: &Path) {
     let path = dir.join("log-0000000000000001");
     let log = fs::read(&path).expect("the node has a log");
-    let at = log.windows(5).rposition(|bytes| bytes == b"right").expect("the log holds the value");
+    let offset =
+        log.windows(5).rposition(|bytes| bytes == b"right").expect("the log holds the value");
     let wrong: Vec<u8> =
         b"right".iter().zip(CRC_POLYNOMIAL).map(|(byte, flip)| byte ^ flip).collect();
     let file = fs::OpenOptions::new().write(true).open(&path).expect("the log is writable");
-    file.write_all_at(&wrong, at as u64).expect("the log is writable");
+    file.write_all_at(&wrong, offset as u64).expect("the log is writable");
 }
 
 fn await_info(node: &Node, field: &str, expected: &str) {
     wait_for(field, || (node.info(field)? == expected).then_some(()));
 }
 
-/// Writes `right` to `key` on all nodes and kills the last two, before the first node has compared a state that includes the write.
+/// Writes `right` to `key` on all nodes and kills the last two, before the first node has compared
+/// a state that includes the write.
 ///
-/// A node that has seen a majority confirm the value would win at once, without a dispute. Checkpoints also depend on the time of day,
-/// so a test cannot rule one out. If one occurred, the write is repeated.
+/// A node that has seen a majority confirm the value would win at once, without a dispute.
+/// Checkpoints also depend on the time of day, so a test cannot rule one out. If one occurred, the
+/// write is repeated.
 fn write_unconfirmed_value(cluster: &mut Cluster) {
     let index = |node: &Node, field| -> u64 {
         node.info(field).and_then(|text| text.parse().ok()).expect("INFO has the index")
     };
     wait_for("a write without a checkpoint after it", || {
         let before = index(&cluster.nodes[0], "raft_applied_index");
-        assert_eq!(said(&mut cluster.nodes[0].client(), "SET key right"), "OK");
+        assert_eq!(query(&mut cluster.nodes[0].client(), "SET key right"), "OK");
         cluster.assert_equal();
         cluster.nodes[1..].iter_mut().for_each(Node::kill);
         for peer in ["raft_member_2", "raft_member_3"] {
@@ -54,7 +59,8 @@ fn is_closed(client: &mut Client) -> bool {
     client.receive().is_err_and(|error| error.kind() == std::io::ErrorKind::UnexpectedEof)
 }
 
-/// Two nodes that differ both stop serving while the third is down. When it is back, the wrong one is repaired and all give one answer.
+/// Two nodes that differ both stop serving while the third is down. When it returns, the diverged
+/// node is repaired and all nodes return the same value.
 #[test]
 fn nodes_that_differ_stop_serving_and_heal() {
     let mut cluster = Cluster::start(&["--request-timeout", "60000"]);
@@ -64,42 +70,45 @@ fn nodes_that_differ_stop_serving_and_heal() {
     cluster.nodes[0].restart_once_with(&["--metrics-port", &metrics_port.to_string()]);
     let [mut writer, mut stale, mut blocked, mut subscriber, mut caching, mut watcher] =
         [(); 6].map(|()| cluster.nodes[0].client());
-    assert_eq!(said(&mut stale, "CLIENT CONSISTENCY stale"), "OK");
-    assert_eq!(said(&mut subscriber, "SUBSCRIBE news"), "[subscribe news 1]");
-    said(&mut caching, "HELLO 3");
-    assert_eq!(said(&mut caching, "CLIENT TRACKING on"), "OK");
-    assert_eq!(said(&mut watcher, "WATCH other"), "OK");
-    blocked.send(&["BLPOP", "queue", "0"]).expect("the connection holds");
+    assert_eq!(query(&mut stale, "CLIENT CONSISTENCY stale"), "OK");
+    assert_eq!(query(&mut subscriber, "SUBSCRIBE news"), "[subscribe news 1]");
+    query(&mut caching, "HELLO 3");
+    assert_eq!(query(&mut caching, "CLIENT TRACKING on"), "OK");
+    assert_eq!(query(&mut watcher, "WATCH other"), "OK");
+    blocked.send(&["BLPOP", "queue", "0"]).expect("connection is open");
     await_info(&cluster.nodes[0], "blocked_clients", "1");
 
     write_unconfirmed_value(&mut cluster);
     alter_log(cluster.dirs[1].path());
     cluster.nodes[1].restart();
-    let refusal = wait_for("a write is refused", || {
-        Some(said(&mut writer, "INCR counter")).filter(|reply| reply.starts_with("-LOADING"))
+    let error = wait_for("a write is rejected", || {
+        Some(query(&mut writer, "INCR counter")).filter(|reply| reply.starts_with("-LOADING"))
     });
-    assert!(refusal.contains("data differs") && refusal.contains("was not applied"), "{refusal}");
-    assert_eq!(said(&mut stale, "GET key"), refusal);
-    assert_eq!(said(&mut writer, "ACL SETUSER somebody"), refusal);
-    assert!(heard(&mut blocked).starts_with("-UNKNOWN"));
+    assert!(error.contains("data differs") && error.contains("was not applied"), "{error}");
+    assert_eq!(query(&mut stale, "GET key"), error);
+    assert_eq!(query(&mut writer, "ACL SETUSER somebody"), error);
+    assert!(next_reply(&mut blocked).starts_with("-UNKNOWN"));
     assert!([&mut blocked, &mut subscriber, &mut caching].into_iter().all(is_closed));
     await_info(&cluster.nodes[1], "raft_disputed", "1");
     assert_eq!(cluster.nodes[0].info("loading").as_deref(), Some("1"));
-    let (status, reason) = told(metrics_port, "/readyz");
+    let (status, reason) = status_and_body(metrics_port, "/readyz");
     assert!(status == 503 && reason.contains("differs"), "{status} {reason}");
-    assert_eq!(value(&told(metrics_port, "/metrics").1, "steadfast_raft_disputed"), Some(1.0));
+    assert_eq!(
+        value(&status_and_body(metrics_port, "/metrics").1, "steadfast_raft_disputed"),
+        Some(1.0)
+    );
 
     cluster.nodes[2].restart();
     await_info(&cluster.nodes[1], "raft_repairs", "1");
     assert_eq!(cluster.nodes[1].info("raft_divergences").as_deref(), Some("1"));
     for node in &cluster.nodes {
-        assert_eq!(said(&mut node.client(), "GET key"), "right");
+        assert_eq!(query(&mut node.client(), "GET key"), "right");
     }
-    assert_eq!(said(&mut writer, "RPUSH queue job"), "1");
-    assert_eq!(said(&mut writer, "LLEN queue"), "1", "the closed connection no longer waits");
-    assert_eq!(said(&mut watcher, "MULTI"), "OK");
-    assert!(said(&mut watcher, "EXEC").starts_with("-EXECABORT"));
+    assert_eq!(query(&mut writer, "RPUSH queue job"), "1");
+    assert_eq!(query(&mut writer, "LLEN queue"), "1", "the closed connection no longer waits");
+    assert_eq!(query(&mut watcher, "MULTI"), "OK");
+    assert!(query(&mut watcher, "EXEC").starts_with("-EXECABORT"));
     cluster.nodes[1].kill();
     cluster.nodes[1].restart();
-    assert_eq!(said(&mut cluster.nodes[1].client(), "GET key"), "right");
+    assert_eq!(query(&mut cluster.nodes[1].client(), "GET key"), "right");
 }

@@ -1,90 +1,97 @@
-//! docs/commands.md is made from the two command tables and the notes below, docs/configuration.md from the table of settings; a page
-//! that says something else fails here. `UPDATE_GOLDENFILES=1 cargo test --test node docs::` regenerates them.
+//! Generates docs/commands.md from the two command tables and the notes below, and
+//! docs/configuration.md from the settings table. The tests fail if a page is out of date.
+//! `UPDATE_GOLDENFILES=1 cargo test --test node docs::` regenerates both.
 
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
 use steadfast_core::commands;
-use steadfast_core::spec::{Arity, CommandSpec, Group};
+use steadfast_core::spec::{Arity, CommandGroup, CommandSpec};
 use steadfast_core::state::settings::Settings;
 use steadfast_server::commands::{self as local, LocalHandler};
 use steadfast_server::config::{Config, Effect, directives};
 
-const HEAD: &str = "\
-# Commands
+const COMMANDS_INTRO: &str = "# Commands
 
-Made from the command tables; `server/tests/node/docs.rs` says how. \"Arguments\" is all that is supported. Arity counts the command's
-name; `-N` means N or more. \"Since\" is the Redis release whose form it is.
+<!-- Generated from the command tables by server/tests/node/docs.rs. Do not edit. -->
 
-What runs a command: a **read** is answered by the node that was asked, from state that a quorum confirmed
-after the read came, or the leader under its lease.
-A **write** goes through the log and is applied on every node. **Node** commands are about the connection or the node that was
-asked, never enter the log and can't be called from scripts, but for SELECT.
+This page lists every command that Steadfast supports. [Differences from Redis](differences-from-redis.md) describes where they differ
+from Redis 7.4, and which commands are missing.
 
-TTLs count in log time; dates and `TIME` are the cluster's wall time, which follows the clocks of a majority.
-Reads and writes can also answer `CLUSTERDOWN`, `TRYAGAIN`, `LOADING` or `UNKNOWN`: see [consistency.md](consistency.md).
-[differences-from-redis.md](differences-from-redis.md) lists how commands differ from Redis 7.4, and which are missing.
+**Arguments** shows all supported arguments. **Arity** is the number of arguments, including the command name; `-N` means at least N.
+**Since** is the Redis release whose syntax the command follows. **Runs as** is one of:
+
+* **read**: The client's node runs the command on its own state, after confirming with a majority or through the leader's lease that the
+  state is current.
+* **write**: The command goes through the log and is applied on every node.
+* **node**: The command concerns the connection or the client's node, and is not logged. Most of these cannot be called from scripts.
+
+Reads and writes can also fail with `CLUSTERDOWN`, `TRYAGAIN`, `LOADING` or `UNKNOWN`; see [Errors](errors.md).
+
+TTLs are measured in log time. Absolute timestamps and `TIME` use the cluster's wall time, which follows the clocks of a majority of the
+nodes; see [Consistency](consistency.md).
 ";
 
 /// Notes on commands and options that are not from Redis 7.4.
 const NOTES: &[(&str, &str)] = &[
-    ("CL.THROTTLE", "is of the module redis-cell"),
+    ("CL.THROTTLE", "From the redis-cell module."),
     (
         "CLIENT|CONSISTENCY",
-        "is of this server: STALE reads see what the asked node has applied, and ask nobody; RESET goes back to LINEARIZABLE",
+        "Steadfast extension. With `STALE`, reads use the node's local state without contacting \
+         other nodes. `RESET` restores `LINEARIZABLE`.",
     ),
-    ("DELIFEQ", "is of Valkey 9.0"),
-    ("FENCE", "is of this server (locks.md)"),
-    ("FENCED", "is of this server (locks.md)"),
-    ("FENCEFLOOR", "is of this server (locks.md)"),
-    ("RAFT|ADD", MEMBERS),
-    ("RAFT|PROMOTE", MEMBERS),
-    ("RAFT|REMOVE", MEMBERS),
-    ("RAFT|STEPDOWN", OWN),
-    ("RAFT|TRANSFER", OWN),
-    ("SET", "IFEQ, IFNE, IFDEQ and IFDNE are of Redis 8.4"),
+    ("DELIFEQ", "From Valkey 9.0."),
+    ("FENCE", "Steadfast extension; see [Locks](guides/locks.md)."),
+    ("FENCED", "Steadfast extension; see [Locks](guides/locks.md)."),
+    ("FENCEFLOOR", "Steadfast extension; see [Locks](guides/locks.md)."),
+    ("RAFT|ADD", MEMBERSHIP_NOTE),
+    ("RAFT|PROMOTE", MEMBERSHIP_NOTE),
+    ("RAFT|REMOVE", MEMBERSHIP_NOTE),
+    ("RAFT|STEPDOWN", LEADERSHIP_NOTE),
+    ("RAFT|TRANSFER", LEADERSHIP_NOTE),
+    ("SET", "`IFEQ`, `IFNE`, `IFDEQ` and `IFDNE` are from Redis 8.4."),
 ];
 
-const OWN: &str =
-    "is of this server; `steadfast cluster` finds the leader and waits until another leads";
+const LEADERSHIP_NOTE: &str =
+    "Steadfast extension. `steadfast cluster` finds the leader for you and waits for the new one.";
 
-const MEMBERS: &str = "is of this server; answers OK if it is so, or else a ticket; `steadfast cluster` finds the leader and waits until \
-    it is done";
+const MEMBERSHIP_NOTE: &str = "Steadfast extension. Returns `OK` if the change is already in effect, and otherwise a \
+     ticket. `steadfast cluster` finds the leader for you and waits for the change.";
 
-/// One row's facts.
-struct Row {
-    group: Group,
-    runs: &'static str,
+/// One row of the commands page.
+struct CommandRow {
+    group: CommandGroup,
+    runs_as: &'static str,
     spec: CommandSpec<()>,
 }
 
-fn row<H>(group: Group, spec: &CommandSpec<H>, runs: &'static str) -> Row {
-    Row { group, runs, spec: spec.with_handler(()) }
+fn row<H>(group: CommandGroup, spec: &CommandSpec<H>, runs_as: &'static str) -> CommandRow {
+    CommandRow { group, runs_as, spec: spec.with_handler(()) }
 }
 
-/// Both tables, in their order.
-fn rows() -> Vec<Row> {
+/// Returns the rows of both command tables, in table order.
+fn rows() -> Vec<CommandRow> {
     let mut rows = Vec::new();
     for family in commands::FAMILIES {
         rows.extend(family.commands.iter().map(|spec| {
-            let runs = if spec.handler.is_write() && !spec.name.ends_with("_RO") {
+            let runs_as = if spec.handler.is_write() && !spec.name.ends_with("_RO") {
                 "write"
             } else {
                 "read"
             };
-            row(family.group, spec, runs)
+            row(family.group, spec, runs_as)
         }));
     }
     for family in local::FAMILIES {
-        let own = family.commands.iter();
-        rows.extend(own.map(|spec: &CommandSpec<LocalHandler>| {
-            let runs = match spec.handler {
+        let specs = family.commands.iter();
+        rows.extend(specs.map(|spec: &CommandSpec<LocalHandler>| {
+            let runs_as = match spec.handler {
                 LocalHandler::Exec => "write",
                 LocalHandler::Watch => "read",
                 _ => "node",
             };
-            row(family.group, spec, runs)
+            row(family.group, spec, runs_as)
         }));
     }
     rows
@@ -92,34 +99,35 @@ fn rows() -> Vec<Row> {
 
 fn page() -> String {
     let groups = [
-        (Group::String, "Strings"),
-        (Group::Hash, "Hashes"),
-        (Group::List, "Lists"),
-        (Group::Set, "Sets"),
-        (Group::SortedSet, "Sorted sets"),
-        (Group::Stream, "Streams"),
-        (Group::Geo, "Places"),
-        (Group::Bitmap, "Bits of strings"),
-        (Group::HyperLogLog, "HyperLogLog"),
-        (Group::Generic, "Keys"),
-        (Group::PubSub, "Publish and subscribe"),
-        (Group::Scripting, "Scripts"),
-        (Group::Transactions, "Transactions"),
-        (Group::Connection, "Connections"),
-        (Group::Server, "Server"),
-        (Group::Cluster, "Cluster"),
-        (Group::Sentinel, "Sentinel"),
+        (CommandGroup::String, "Strings"),
+        (CommandGroup::Hash, "Hashes"),
+        (CommandGroup::List, "Lists"),
+        (CommandGroup::Set, "Sets"),
+        (CommandGroup::SortedSet, "Sorted sets"),
+        (CommandGroup::Stream, "Streams"),
+        (CommandGroup::Geo, "Geospatial indexes"),
+        (CommandGroup::Bitmap, "Bitmaps"),
+        (CommandGroup::HyperLogLog, "HyperLogLog"),
+        (CommandGroup::Generic, "Keys"),
+        (CommandGroup::PubSub, "Pub/Sub"),
+        (CommandGroup::Scripting, "Scripts"),
+        (CommandGroup::Transactions, "Transactions"),
+        (CommandGroup::Connection, "Connections"),
+        (CommandGroup::Server, "Server"),
+        (CommandGroup::Cluster, "Cluster"),
+        (CommandGroup::Sentinel, "Sentinel"),
     ];
-    let (rows, mut page) = (rows(), HEAD.to_owned());
+    let (rows, mut page) = (rows(), COMMANDS_INTRO.to_owned());
     let mut shown = 0;
     for (group, title) in groups {
         page += &["\n## ", title, "\n\n"].concat();
-        page += "| Command | Arguments | Arity | Since | Runs as | What it does | Note |\n";
+        page += "| Command | Arguments | Arity | Since | Runs as | Description | Note |\n";
         page += "|---|---|---|---|---|---|---|\n";
-        let mut own: Vec<&Row> = rows.iter().filter(|row| row.group == group).collect();
-        own.sort_by_key(|row| row.spec.name);
-        shown += own.len();
-        for row in own {
+        let mut group_rows: Vec<&CommandRow> =
+            rows.iter().filter(|row| row.group == group).collect();
+        group_rows.sort_by_key(|row| row.spec.name);
+        shown += group_rows.len();
+        for row in group_rows {
             let arity = match row.spec.arity {
                 Arity::Exactly(count) => count.to_string(),
                 Arity::AtLeast(count) => format!("-{count}"),
@@ -130,126 +138,140 @@ fn page() -> String {
             };
             let (name, spec) = (row.spec.name.replace('|', " "), row.spec);
             let note =
-                NOTES.iter().find(|(name, _)| *name == row.spec.name).map_or("", |(_, how)| how);
+                NOTES.iter().find(|(name, _)| *name == row.spec.name).map_or("", |(_, text)| text);
             writeln!(
                 page,
                 "| {name} | {syntax} | {arity} | {} | {} | {} | {note} |",
-                spec.since, row.runs, spec.summary
+                spec.since, row.runs_as, spec.summary
             )
-            .expect("a string takes everything");
+            .expect("writing to a string cannot fail");
         }
     }
-    assert_eq!(shown, rows.len(), "a group has no place on the page");
+    assert_eq!(shown, rows.len(), "a command group has no section on the page");
     page
 }
 
-const SETTINGS_HEAD: &str = "\
-# Configuration
+const SETTINGS_INTRO: &str = "# Configuration
 
-Made from the table of settings (`server/src/config`). A node takes them from a file in the form of redis.conf, named first, and from its
-command line; what is said later holds:
+<!-- Generated from the settings table in server/src/config by server/tests/node/docs.rs. Do not edit. -->
 
-    steadfast server /etc/redis.conf --port 6380 --save 900 1 --save 300 10
+This page lists every setting. A node reads its settings from an optional file in redis.conf format, given as the first argument, and then
+from the command line. A later value overrides an earlier one.
 
-A flag and its values may be one argument (`\"--save 900 1\"`). `include` takes wildcards, and `-` reads standard input. Relative paths start
-in `dir`, as in Redis; a file to read that is not there is looked for in the working directory.
+```sh
+steadfast server /etc/redis.conf --port 6380 --save 900 1 --save 300 10
+```
 
-Flags in the environment's `STEADFAST_SETTINGS` hold where neither says anything: the image has some there (docs/operating.md).
+* Values use Redis's syntax, such as `yes`, `no` and `256mb`.
+* A flag and its values can be passed as one argument: `\"--save 900 1\"`.
+* `include` accepts wildcards, and the file name `-` reads standard input.
+* Relative paths are resolved against `dir`, as in Redis. An input file that is not found there is looked up in the working directory.
+* Flags in the `STEADFAST_SETTINGS` environment variable apply unless the file or the command line overrides them. The container image sets
+  its defaults this way; see [Deployment](deployment.md).
 
-Values are Redis's: `yes` and `no`, and amounts of memory such as `256mb`. `CONFIG GET` tells what holds. `CONFIG SET` changes what is
-marked with **yes**, until the node ends or `CONFIG REWRITE` writes it into the file. What is marked with **all nodes** is a part of the
-replicated state: `CONFIG SET` on any node changes it on every one. [passwords-and-settings.md](passwords-and-settings.md) says when a start
-overrides it.
+`CONFIG GET` returns the current value of a setting. `CONFIG SET` can change the settings marked **yes**. The change lasts until the node
+stops, unless `CONFIG REWRITE` saves it to the file.
+
+Settings marked **all nodes** are part of the replicated state, so `CONFIG SET` on any node changes them on every node.
+[Security](security.md) explains when a value given at startup overrides the replicated one.
 ";
 
-/// A title, the head of a table, and what belongs there.
-type Section = (&'static str, &'static str, fn(Effect) -> bool);
+/// A section's title, its table header, and a filter that selects its settings.
+type SettingsSection = (&'static str, &'static str, fn(Effect) -> bool);
 
 fn settings_page() -> String {
-    let (config, shared) = (Config::default(), Settings::default());
-    let mut page = SETTINGS_HEAD.to_owned();
-    let sections: [Section; 3] = [
-        ("Settings", "| Setting | Value | Default | While it runs | What it does |", |effect| {
-            !matches!(effect, Effect::Idle(_) | Effect::Refused(_))
-        }),
+    let (config, replicated) = (Config::default(), Settings::default());
+    let mut page = SETTINGS_INTRO.to_owned();
+    let sections: [SettingsSection; 3] = [
         (
-            "Accepted, and without effect",
-            "| Setting of Redis | Value | It is | `CONFIG GET` tells | Why |",
-            |effect| matches!(effect, Effect::Idle(_)),
+            "Settings",
+            "| Setting | Value | Default | Changeable at runtime | Description |",
+            |effect| !matches!(effect, Effect::Ignored(_) | Effect::Unsupported(_)),
         ),
-        ("Refused", "| Setting of Redis | Value | But for | | Why |", |effect| {
-            matches!(effect, Effect::Refused(_))
-        }),
+        (
+            "Ignored settings",
+            "| Redis setting | Value | Default | `CONFIG GET` returns | Reason |",
+            |effect| matches!(effect, Effect::Ignored(_)),
+        ),
+        (
+            "Unsupported settings",
+            "| Redis setting | Value | Only accepted value | | Reason |",
+            |effect| matches!(effect, Effect::Unsupported(_)),
+        ),
     ];
-    for (title, head, belongs) in sections {
-        write!(page, "\n## {title}\n\n{head}\n|---|---|---|---|---|\n")
-            .expect("a string takes everything");
-        let mut own: Vec<_> = directives().filter(|it| belongs(it.effect)).collect();
-        own.sort_by_key(|directive| directive.name);
-        for directive in own {
+    for (title, header, includes) in sections {
+        write!(page, "\n## {title}\n\n{header}\n|---|---|---|---|---|\n")
+            .expect("writing to a string cannot fail");
+        let mut section_directives: Vec<_> =
+            directives().filter(|it| includes(it.effect)).collect();
+        section_directives.sort_by_key(|directive| directive.name);
+        for directive in section_directives {
             let names: Vec<_> = directive.names().collect();
-            let value = config.matching(&shared, &[directive.name.as_bytes()]);
+            let value = config.matching(&replicated, &[directive.name.as_bytes()]);
             let value = value.first().map(|(_, value)| &**value).filter(|value| !value.is_empty());
             let value = value.map(|value| format!("`{value}`")).unwrap_or_default();
             let changes = match directive.effect {
-                Effect::Live(_) => "**yes**",
-                Effect::Shared => "**yes**, all nodes",
-                Effect::Idle(_) => "what was set",
-                Effect::Start(_) | Effect::Lines(_) | Effect::Refused(_) => "",
+                Effect::Runtime(_) => "**yes**",
+                Effect::Replicated => "**yes**, all nodes",
+                Effect::Ignored(_) => "the configured value",
+                Effect::Startup(_) | Effect::Repeated(_) | Effect::Unsupported(_) => "",
             };
-            let form = directive.form.readable().replace('|', "\\|");
+            let syntax = directive.syntax.placeholder().replace('|', "\\|");
             writeln!(
                 page,
-                "| {} | `{form}` | {value} | {changes} | {} |",
+                "| {} | `{syntax}` | {value} | {changes} | {} |",
                 names.join(", "),
-                directive.about
+                directive.description
             )
-            .expect("a string takes everything");
+            .expect("writing to a string cannot fail");
         }
     }
     page
 }
 
-/// A page is what it is made from.
-fn agree(name: &str, page: &str) {
+/// Asserts that the file `name` in `docs` equals the generated `page`.
+fn assert_page_is_current(name: &str, page: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(name);
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(&path, page).expect("the repository is writable");
     }
     let file = fs::read_to_string(path).expect("the page is part of the repository");
-    for (line, (ours, theirs)) in file.lines().zip(page.lines()).enumerate() {
-        assert_eq!(ours, theirs, "line {}: UPDATE_GOLDENFILES=1 writes the page anew", line + 1);
+    for (line, (actual, expected)) in file.lines().zip(page.lines()).enumerate() {
+        assert_eq!(
+            actual,
+            expected,
+            "line {}: run with UPDATE_GOLDENFILES=1 to regenerate the page",
+            line + 1
+        );
     }
     assert_eq!(file.len(), page.len());
 }
 
-/// The pages are what the tables say.
 #[test]
-fn pages_say_what_the_tables_say() {
-    agree("commands.md", &page());
-    agree("configuration.md", &settings_page());
+fn generated_pages_are_current() {
+    assert_page_is_current("commands.md", &page());
+    assert_page_is_current("configuration.md", &settings_page());
 }
 
-/// No command stands in the tables twice.
 #[test]
-fn names_are_given_once() {
+fn command_names_are_unique() {
     let mut names: Vec<&str> = rows().iter().map(|row| row.spec.name).collect();
     names.sort_unstable();
-    let twice = names.windows(2).find(|pair| pair[0] == pair[1]);
-    assert_eq!(twice, None);
+    let duplicate = names.windows(2).find(|pair| pair[0] == pair[1]);
+    assert_eq!(duplicate, None);
 }
 
-/// Notes are about commands that exist, one text a command.
+/// Each note belongs to an existing command, and no command has two notes.
 #[test]
-fn notes_are_about_commands() {
+fn notes_refer_to_existing_commands() {
     let rows = rows();
-    for (at, (name, _)) in NOTES.iter().enumerate() {
-        assert!(rows.iter().any(|row| row.spec.name == *name), "{name} is in no table");
-        assert!(!NOTES[..at].iter().any(|(other, _)| other == name), "{name} has two texts");
+    for (index, (name, _)) in NOTES.iter().enumerate() {
+        assert!(rows.iter().any(|row| row.spec.name == *name), "{name} is not in a command table");
+        assert!(!NOTES[..index].iter().any(|(other, _)| other == name), "{name} has two notes");
     }
 }
 
-/// A command that the page of differences lists as missing does not exist.
+/// No command that docs/differences-from-redis.md lists as missing is implemented.
 #[test]
 fn missing_commands_are_missing() {
     let page = include_str!("../../../docs/differences-from-redis.md");

@@ -1,15 +1,17 @@
-//! One node: what was acknowledged is there after `kill -9`, and start-up needs no help.
+//! Durability of a single node: acknowledged writes survive `kill -9`, and the node restarts
+//! without intervention.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, thread};
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Node, TempDir, said, steadfast, wait_for};
+use crate::harness::{Node, TempDir, query, steadfast, wait_for};
 
 const WRITERS: usize = 4;
 
-/// Writes counters and keys until the connection breaks; answers how many of each were acknowledged.
+/// Writes keys and increments a counter until the connection breaks. Returns the last acknowledged
+/// number.
 fn write_until_killed(node: &Node, writer: usize, from: u64, total: &AtomicU64) -> u64 {
     let mut client = node.client();
     let mut acknowledged = from;
@@ -37,10 +39,11 @@ fn long_acknowledged_writes_survive_kill() {
     kill_node_under_load(50);
 }
 
-/// Every acknowledged SET is found and every counter stands between acknowledged and sent, after each of many kills.
+/// Kills the node repeatedly. After each kill, every acknowledged `SET` is present, and each
+/// counter is between the acknowledged and the sent count.
 fn kill_node_under_load(rounds: u32) {
     let dir = TempDir::new();
-    // Small segments and snapshots, so that kills fall into rolls and compactions too.
+    // Small segments and snapshots, so that some kills interrupt a segment roll or a compaction.
     let mut node =
         Node::start(dir.path(), &["--segment-bytes", "65536", "--snapshot-log-bytes", "262144"]);
     let mut acknowledged = [0_u64; WRITERS];
@@ -54,7 +57,9 @@ fn kill_node_under_load(rounds: u32) {
                     scope.spawn(move || write_until_killed(node, writer, from, total))
                 })
                 .collect();
-            wait_for("enough writes", || (total.load(Ordering::Relaxed) >= enough).then_some(()));
+            wait_for("enough writes are acknowledged", || {
+                (total.load(Ordering::Relaxed) >= enough).then_some(())
+            });
             node.signal("KILL");
             for (writer, thread) in writers.into_iter().enumerate() {
                 acknowledged[writer] = thread.join().expect("the writer does not panic");
@@ -64,13 +69,15 @@ fn kill_node_under_load(rounds: u32) {
         node.restart();
         let mut client = node.client();
         for (writer, count) in acknowledged.iter().enumerate() {
-            for at in 1..=*count {
-                let value = client.call(&["GET", &format!("w{writer}:{at}")]).expect("it serves");
-                let expected = Reply::bulk_owned(format!("value {at}"));
-                assert_eq!(value, expected, "round {round}: w{writer}:{at} is missing");
+            for number in 1..=*count {
+                let value = client
+                    .call(&["GET", &format!("w{writer}:{number}")])
+                    .expect("the node is ready");
+                let expected = Reply::bulk_owned(format!("value {number}"));
+                assert_eq!(value, expected, "round {round}: w{writer}:{number} is missing");
             }
             let Reply::Bulk(counter) =
-                client.call(&["GET", &format!("count{writer}")]).expect("it serves")
+                client.call(&["GET", &format!("count{writer}")]).expect("the node is ready")
             else {
                 panic!("round {round}: counter {writer} is missing")
             };
@@ -78,70 +85,72 @@ fn kill_node_under_load(rounds: u32) {
             let sent_at_most = count + u64::from(round) + 1;
             assert!(
                 (*count..=sent_at_most).contains(&counter),
-                "round {round}: {counter} against {count} acknowledged"
+                "round {round}: counter is {counter}, with {count} acknowledged"
             );
         }
     }
 }
 
-/// SIGTERM finishes what is under way, syncs and exits with 0; so does SHUTDOWN.
+/// SIGTERM and `SHUTDOWN` both finish the requests in flight, sync, and exit with 0.
 #[test]
-fn polite_ends_exit_with_zero() {
+fn graceful_shutdown_exits_with_zero() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &[]);
     let mut client = node.client();
-    assert_eq!(client.call(&["SET", "k", "v"]).expect("it serves"), Reply::Ok);
+    assert_eq!(client.call(&["SET", "k", "v"]).expect("the node is ready"), Reply::Ok);
     node.signal("TERM");
     assert_eq!(node.exit_code(), Some(0));
     node.restart();
     let mut client = node.client();
-    assert_eq!(client.call(&["GET", "k"]).expect("it serves"), Reply::bulk(b"v"));
-    client.send(&["SHUTDOWN"]).expect("it serves");
+    assert_eq!(client.call(&["GET", "k"]).expect("the node is ready"), Reply::bulk(b"v"));
+    client.send(&["SHUTDOWN"]).expect("the node is ready");
     assert_eq!(node.exit_code(), Some(0));
 }
 
-/// A node whose last segment was deleted refuses to start, after a clean stop and after a kill. The start and `steadfast check` name the
-/// missing entries and the command that salvages the rest.
+/// A node whose last segment was deleted refuses to start, both after a clean stop and after a
+/// kill. The startup error and `steadfast check` report the missing entries and the command that
+/// recovers the rest.
 #[test]
-fn lost_last_segment_is_noticed() {
+fn lost_last_segment_is_detected() {
     for signal in ["TERM", "KILL"] {
         let dir = TempDir::new();
         let path = dir.path().display().to_string();
         let mut node = Node::start(dir.path(), &["--segment-bytes", "64kb"]);
         let (mut client, value) = (node.client(), "v".repeat(1600));
         for number in 0..100 {
-            assert_eq!(said(&mut client, &format!("SET key:{number} {value}")), "OK");
+            assert_eq!(query(&mut client, &format!("SET key:{number} {value}")), "OK");
         }
         node.signal(signal);
         node.exit_code();
-        let files = fs::read_dir(dir.path()).expect("it is there").flatten();
+        let files = fs::read_dir(dir.path()).expect("path exists").flatten();
         let segments = files.filter(|file| file.file_name().to_string_lossy().starts_with("log-"));
         let (last, _) = segments
-            .map(|file| (file.path(), fs::read(file.path()).expect("it is a file")))
+            .map(|file| (file.path(), fs::read(file.path()).expect("path is a file")))
             .filter(|(_, bytes)| bytes.windows(4).any(|window| window == b"key:"))
             .max()
             .expect("the log holds the keys");
-        fs::remove_file(&last).expect("it is ours");
+        fs::remove_file(&last).expect("path is writable");
 
-        let check = steadfast(&["check", &path]).output().expect("it runs");
-        assert!(!check.status.success(), "{signal}: the loss was not noticed");
+        let check = steadfast(&["check", &path]).output().expect("run program");
+        assert!(!check.status.success(), "{signal}: the loss was not detected");
         let command = format!("steadfast recover --dir {path} --output NEW_DIR");
-        for text in [String::from_utf8_lossy(&check.stdout).into_owned(), node.refused()] {
+        for text in [String::from_utf8_lossy(&check.stdout).into_owned(), node.restart_error()] {
             assert!(text.contains(" are missing") && text.contains(&command), "{signal}: {text}");
         }
     }
 }
 
-/// A second process on the same data directory is told so and touches nothing.
+/// A second process on the same data directory fails with an error and modifies nothing.
 #[test]
-fn a_data_directory_serves_one_process() {
+fn data_directory_is_locked() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     node.client();
     let path = dir.path().display().to_string();
     let port = crate::harness::free_port().to_string();
-    let second = steadfast(&["server", "--dir", &path, "--port", &port]).output().expect("it runs");
-    let said = String::from_utf8_lossy(&second.stderr);
-    assert!(!second.status.success() && said.contains("another process"), "{said}");
-    assert_eq!(node.client().call(&["SET", "k", "v"]).expect("it serves"), Reply::Ok);
+    let second =
+        steadfast(&["server", "--dir", &path, "--port", &port]).output().expect("run program");
+    let stderr = String::from_utf8_lossy(&second.stderr);
+    assert!(!second.status.success() && stderr.contains("another process"), "{stderr}");
+    assert_eq!(node.client().call(&["SET", "k", "v"]).expect("the node is ready"), Reply::Ok);
 }

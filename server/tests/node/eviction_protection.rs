@@ -1,42 +1,45 @@
-//! A full cache keeps taking writes, on one node and on three, while its locks, queues and named keys stay.
+//! Eviction protection: a full cache keeps accepting writes, on one node and on three, without
+//! evicting locks, queues or keys that match a protected pattern.
 
 use std::fs;
 
-use crate::harness::{Client, Node, TempDir, heard, said, wait_for};
+use crate::harness::{Client, Node, TempDir, next_reply, query, wait_for};
 use crate::three_nodes::Cluster;
 
 const CACHE: [&str; 4] = ["--maxmemory", "2mb", "--maxmemory-policy", "allkeys-lru"];
 
 fn metric(node: &Node, name: &str) -> u64 {
-    node.info(name).and_then(|value| value.parse().ok()).expect("INFO has it")
+    node.info(name).and_then(|value| value.parse().ok()).expect("INFO has the field")
 }
 
-/// Pipelines the inline commands in `lines` for each number in the place of `#`. No reply may be an error.
+/// Pipelines the inline commands in `lines` `count` times, replacing `#` with the iteration number.
+/// Asserts that no reply is an error.
 fn flood(client: &mut Client, count: usize, lines: &str) {
     for first in (0..count).step_by(100) {
         let batch: String = (first..first + 100)
             .map(|number| lines.replace('#', &number.to_string()) + "\n")
             .collect();
-        client.send_raw(batch.as_bytes()).expect("it takes requests");
+        client.send_raw(batch.as_bytes()).expect("send request");
         for _ in batch.lines() {
-            let reply = heard(client);
+            let reply = next_reply(client);
             assert!(!reply.starts_with('-'), "{reply}");
         }
     }
 }
 
-/// Floods the cache with twice its size of entries set with `NX EX`, then of lists with a TTL. Expects `named:*` to be protected.
+/// Floods the cache with twice its size of entries set with `NX EX`, then of lists with a TTL.
+/// Expects `named:*` to be protected.
 fn assert_cache_takes_writes(client: &mut Client) {
     flood(client, 100, "SET lock:# token NX EX 600\nSET named:# value\nRPUSH queue job");
-    assert_eq!(said(client, "SET session busy EX 3600"), "OK");
+    assert_eq!(query(client, "SET session busy EX 3600"), "OK");
     let value = "x".repeat(1000);
     flood(client, 4000, &format!("SET page:# {value} NX EX 3600\nGET session"));
     flood(client, 4000, &format!("RPUSH window:# {value}\nEXPIRE window:# 3600\nGET session"));
     for prefix in ["lock", "named"] {
         let keys: Vec<String> = (0..100).map(|number| format!("{prefix}:{number}")).collect();
-        assert_eq!(said(client, &format!("EXISTS {}", keys.join(" "))), "100", "{prefix}");
+        assert_eq!(query(client, &format!("EXISTS {}", keys.join(" "))), "100", "{prefix}");
     }
-    assert_eq!(said(client, "LLEN queue"), "100");
+    assert_eq!(query(client, "LLEN queue"), "100");
 }
 
 /// The patterns come from the command line. The node reports that lock-like keys were evicted.
@@ -44,57 +47,62 @@ fn assert_cache_takes_writes(client: &mut Client) {
 fn a_single_node_keeps_taking_writes() {
     let dir = TempDir::new();
     let log = dir.path().join("log");
-    let more =
+    let args =
         ["--evict-protect-keys", "other", "named:*", "--logfile", &log.display().to_string()];
-    let node = Node::start(&dir.path().join("data"), &[&CACHE[..], &more].concat());
+    let node = Node::start(&dir.path().join("data"), &[&CACHE[..], &args].concat());
     assert_cache_takes_writes(&mut node.client());
-    assert_eq!(said(&mut node.client(), "GET session"), "busy");
+    assert_eq!(query(&mut node.client(), "GET session"), "busy");
     assert!(metric(&node, "evicted_lock_like_keys") > 2000);
     flood(&mut node.client(), 200, &format!("SET more:# {:0>1000} NX EX 60", 1));
     assert_eq!(metric(&node, "evict_protection_lifted"), 1);
-    let log = fs::read_to_string(log).expect("it is there");
+    let log = fs::read_to_string(log).expect("path exists");
     assert_eq!(log.matches("eviction protection is lifted").count(), 1, "{log}");
 }
 
-/// The patterns are set on one follower, and the client writes to the other. Followers report reads by a timer, which this flood can
-/// outrun, so `reads_on_other_nodes_count` of the core checks that hot keys stay.
+/// The patterns are set on one follower, and the client writes to the other. Followers report reads
+/// on a timer, which this flood can outrun, so the core's eviction tests check that hot keys are
+/// kept.
 #[test]
 fn three_nodes_keep_taking_writes() {
     let cluster = Cluster::start(&CACHE);
     let leader = cluster.leader();
     let follower = |step: usize| cluster.nodes[(leader + step) % 3].client();
-    assert_eq!(said(&mut follower(1), "CONFIG SET evict-protect-keys named:*"), "OK");
+    assert_eq!(query(&mut follower(1), "CONFIG SET evict-protect-keys named:*"), "OK");
     assert_cache_takes_writes(&mut follower(2));
     cluster.assert_equal();
 }
 
-/// A follower's writes wait while the leader evicts much, instead of being refused or exceeding the limit further.
+/// A follower's writes wait while the leader evicts many keys. They are not rejected, and do not
+/// exceed the limit further.
 #[test]
 fn a_follower_waits_for_eviction() {
     let cluster = Cluster::start(&["--maxmemory-policy", "allkeys-lru"]);
     let follower = &cluster.nodes[(cluster.leader() + 1) % 3];
     let mut client = follower.client();
     flood(&mut client, 4000, "SETRANGE key:# 4000 x");
-    assert_eq!(said(&mut client, "CONFIG SET maxmemory 1mb"), "OK");
-    assert_eq!(said(&mut client, "SET key 1"), "OK");
+    assert_eq!(query(&mut client, "CONFIG SET maxmemory 1mb"), "OK");
+    assert_eq!(query(&mut client, "SET key 1"), "OK");
     assert!(metric(follower, "used_memory") < 6 << 20);
 }
 
-/// When only protected keys are left, the log and the metrics say so, and writes resume once a key has a TTL.
+/// The log and the metrics report when only protected keys are left. Writes resume once a key has a
+/// TTL.
 #[test]
-fn refusals_for_protected_keys_are_reported() {
+fn rejections_due_to_protected_keys_are_reported() {
     let dir = TempDir::new();
     let log = dir.path().join("log");
-    let more = ["--logfile", &log.display().to_string()];
-    let node = Node::start(&dir.path().join("data"), &[&CACHE[..], &more].concat());
+    let args = ["--logfile", &log.display().to_string()];
+    let node = Node::start(&dir.path().join("data"), &[&CACHE[..], &args].concat());
     let mut client = node.client();
-    assert_eq!(said(&mut client, &format!("RPUSH queue {}", "x".repeat(3 << 20))), "1");
-    wait_for("the refusal", || (metric(&node, "evict_protection_refusing") == 1).then_some(()));
-    assert!(said(&mut client, "SET key 1").starts_with("-OOM"));
+    assert_eq!(query(&mut client, &format!("RPUSH queue {}", "x".repeat(3 << 20))), "1");
+    wait_for("writes are rejected", || {
+        (metric(&node, "evict_protection_refusing") == 1).then_some(())
+    });
+    assert!(query(&mut client, "SET key 1").starts_with("-OOM"));
     assert_eq!(metric(&node, "refused_by_evict_protection"), 1);
-    let log = fs::read_to_string(log).expect("it is there");
+    let log = fs::read_to_string(log).expect("path exists");
     assert_eq!(log.matches("only protected keys are left").count(), 1, "{log}");
-    assert_eq!(said(&mut client, "EXPIRE queue 3600"), "1");
-    wait_for("the eviction", || (said(&mut client, "SET key 1") == "OK").then_some(()));
+    assert_eq!(query(&mut client, "EXPIRE queue 3600"), "1");
+    wait_for("the key is evicted", || (query(&mut client, "SET key 1") == "OK").then_some(()));
     assert_eq!(metric(&node, "evict_protection_refusing"), 0);
 }

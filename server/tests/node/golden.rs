@@ -1,32 +1,36 @@
-//! Data directories that releases have written stay readable: `tests/golden/RELEASE` holds that of a node alone, and those of three nodes.
+//! Checks that the data directories of past releases stay readable. `tests/golden/RELEASE` holds
+//! the directories of a single node and of a three-node cluster.
 //!
-//! Before the first release they are made anew when a format changes, with `UPDATE_GOLDENFILES=1`; those of a release never are: a format
-//! that changes afterwards gets a new number, and the old one is still read.
+//! Until a release is published, regenerate its directories with `UPDATE_GOLDENFILES=1` when a
+//! format changes. Never regenerate them afterwards: a changed format gets a new version number,
+//! and the old format must remain readable.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::blocking::waits;
-use crate::harness::{Client, Node, TempDir, free_port, said, wait_for};
+use crate::blocking::blocked_client;
+use crate::harness::{Client, Node, TempDir, free_port, query, wait_for};
 
-/// The release that is being made.
-const PRESENT: &str = "0.1";
-/// Small files, so that there are several.
+/// The release under development.
+const CURRENT_RELEASE: &str = "0.1";
+/// Small segments, so that there are several.
 const FLAGS: [&str; 2] = ["--segment-bytes", "4096"];
 
-fn golden() -> PathBuf {
+fn golden_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
 }
 
-/// Fills a collection of each type until it is a large one. Tabs, for a line is split at its spaces.
+/// Grows a collection of each type into its large encoding. The script uses tabs because commands
+/// are split at spaces.
 const FILL: &str = "EVAL for\ti=1,130\tdo\tlocal\tcall=redis.call;call('rpush',KEYS[1],i..('x'):rep(70));call('sadd',KEYS[3],'m'..i);\
                     for\tn=4*i,4*i+3\tdo\tcall('hset',KEYS[2],'f'..n,i);call('sadd',KEYS[4],n)end;call('zadd',KEYS[5],i/4,'m'..i)end \
                     5 list:large hash:large set:large ints:large zset:large";
-/// Who waits and who listens while the snapshot is taken.
-const WAITING: &[&str] = &["BLPOP jobs 0", "BLMOVE served taken LEFT LEFT 0", "BZPOPMIN board 0"];
-const LISTENING: &[&str] = &["SUBSCRIBE news", "PSUBSCRIBE n*", "SSUBSCRIBE shard"];
-/// What was written before the snapshot, and after it; then what must be found.
-const BEFORE: &[&str] = &[
+/// Commands of the clients that are blocked or subscribed while the snapshot is taken.
+const BLOCKING_COMMANDS: &[&str] =
+    &["BLPOP jobs 0", "BLMOVE served taken LEFT LEFT 0", "BZPOPMIN board 0"];
+const SUBSCRIPTIONS: &[&str] = &["SUBSCRIBE news", "PSUBSCRIBE n*", "SSUBSCRIBE shard"];
+/// The writes before the snapshot. The writes after it and the expected results follow.
+const BEFORE_SNAPSHOT: &[&str] = &[
     "CONFIG SET notify-keyspace-events KEA",
     "SET kept before",
     "SET replaced before",
@@ -49,7 +53,7 @@ const BEFORE: &[&str] = &[
     "SET elsewhere:ends x EXAT 4102444802",
     "SELECT 0",
 ];
-const AFTER: &[&str] = &[
+const AFTER_SNAPSHOT: &[&str] = &[
     "SET replaced after",
     "DEL gone",
     "INCR count",
@@ -68,7 +72,7 @@ const AFTER: &[&str] = &[
     "SWAPDB 3 5",
     "CONFIG SET script-instructions-max 12345678 cluster-announce-port 7",
 ];
-const FOUND: &[(&str, &str)] = &[
+const EXPECTED: &[(&str, &str)] = &[
     ("DBSIZE", "20"),
     ("GET kept", "before,after"),
     ("GET replaced", "after"),
@@ -99,7 +103,7 @@ const FOUND: &[(&str, &str)] = &[
     ("OBJECT ENCODING zset:large", "skiplist"),
     ("ZRANGE zset:large -1 -1 WITHSCORES", "[m130 32.5]"),
     ("EXPIRETIME zset:large", "4102444801"),
-    // Who waited was served by what the log holds behind the snapshot; who still did is gone.
+    // The log after the snapshot serves one waiter. The remaining waiters are removed.
     ("LRANGE taken 0 -1", "[a]"),
     ("LRANGE served 0 -1", "[b]"),
     ("RPUSH jobs 1", "1"),
@@ -114,110 +118,110 @@ const FOUND: &[(&str, &str)] = &[
 ];
 
 fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("it is made");
-    for file in fs::read_dir(from).expect("it can be listed").flatten() {
+    fs::create_dir_all(to).expect("create directory");
+    for file in fs::read_dir(from).expect("list directory").flatten() {
         let is_state = !["lock", "spare", "reserve"].iter().any(|name| file.file_name() == *name);
         if is_state {
-            fs::copy(file.path(), to.join(file.file_name())).expect("it is copied");
+            fs::copy(file.path(), to.join(file.file_name())).expect("copy file");
         }
     }
 }
 
-/// Three nodes, or one alone, on these directories.
-fn start(dirs: &[&Path], more: &[&str]) -> Vec<Node> {
+/// Starts a single node or three nodes on these directories.
+fn start(dirs: &[&Path], extra_args: &[&str]) -> Vec<Node> {
     if let [dir] = dirs {
-        return vec![Node::start(dir, &[&FLAGS[..], more].concat())];
+        return vec![Node::start(dir, &[&FLAGS[..], extra_args].concat())];
     }
     let members: Vec<String> =
         (1..=3).map(|id| format!("{id}=127.0.0.1:{}", free_port())).collect();
     let members = members.join(",");
     let node = |(at, dir): (usize, &&Path)| {
         let id = (at + 1).to_string();
-        let own = ["--node-id", &id, "--cluster", &members];
-        Node::start(dir, &[&FLAGS[..], &own, more].concat())
+        let identity = ["--node-id", &id, "--cluster", &members];
+        Node::start(dir, &[&FLAGS[..], &identity, extra_args].concat())
     };
     dirs.iter().enumerate().map(node).collect()
 }
 
-/// Whether it has applied all that the others have.
-fn settle(nodes: &[Node]) {
-    wait_for("all nodes are equal", || {
+/// Waits until all nodes have applied the same entries.
+fn wait_until_in_sync(nodes: &[Node]) {
+    wait_for("all nodes have the same applied index", || {
         let mut indexes = nodes.iter().map(|node| node.info("raft_applied_index"));
         let first = indexes.next()??;
         indexes.all(|index| index.as_ref() == Some(&first)).then_some(())
     });
 }
 
-/// Makes the directories of the present release.
-fn make(kind: &str, count: usize) {
+/// Generates the golden directories of the current release.
+fn generate(kind: &str, count: usize) {
     let dirs: Vec<TempDir> = (0..count).map(|_| TempDir::new()).collect();
     let paths: Vec<&Path> = dirs.iter().map(TempDir::path).collect();
     let mut nodes = start(&paths, &[]);
     let write = |client: &mut Client, lines: &[&str]| {
         for line in lines {
-            let reply = said(client, line);
+            let reply = query(client, line);
             assert!(!reply.starts_with('-'), "{line}: {reply}");
         }
     };
     let mut client = nodes[0].client();
-    write(&mut client, BEFORE);
-    let there = |(at, line): (usize, &&str)| waits(&nodes[0], line, at + 1);
-    let waiting: Vec<Client> = WAITING.iter().enumerate().map(there).collect();
-    let mut listening: Vec<Client> = LISTENING.iter().map(|_| nodes[0].client()).collect();
-    listening.iter_mut().zip(LISTENING).for_each(|(client, line)| write(client, &[line]));
-    settle(&nodes);
+    write(&mut client, BEFORE_SNAPSHOT);
+    let block = |(at, line): (usize, &&str)| blocked_client(&nodes[0], line, at + 1);
+    let waiting: Vec<Client> = BLOCKING_COMMANDS.iter().enumerate().map(block).collect();
+    let mut subscribers: Vec<Client> = SUBSCRIPTIONS.iter().map(|_| nodes[0].client()).collect();
+    subscribers.iter_mut().zip(SUBSCRIPTIONS).for_each(|(client, line)| write(client, &[line]));
+    wait_until_in_sync(&nodes);
     for node in &nodes {
-        said(&mut node.client(), "BGSAVE");
-        wait_for("it has a snapshot", || (node.info("snapshot_index")? != "0").then_some(()));
+        query(&mut node.client(), "BGSAVE");
+        wait_for("the node has a snapshot", || (node.info("snapshot_index")? != "0").then_some(()));
     }
-    write(&mut client, AFTER);
-    settle(&nodes);
+    write(&mut client, AFTER_SNAPSHOT);
+    wait_until_in_sync(&nodes);
     for node in &mut nodes {
         node.signal("TERM");
         node.exit_code();
     }
-    drop((waiting, listening)); // not before: their ends would be in the log
-    let release = golden().join(PRESENT).join(kind);
-    let _ = fs::remove_dir_all(&release); // there is none the first time
+    drop((waiting, subscribers)); // only now, or the disconnects would be in the log
+    let release = golden_dir().join(CURRENT_RELEASE).join(kind);
+    let _ = fs::remove_dir_all(&release); // it does not exist on the first run
     for (at, path) in paths.iter().enumerate() {
         copy(path, &release.join((at + 1).to_string()));
     }
 }
 
-/// Starts on copies of what a release has written, and finds all.
+/// Starts nodes on copies of a release's directories and verifies the data.
 fn check(release: &Path) {
-    let mut kept: Vec<PathBuf> =
-        fs::read_dir(release).expect("it can be listed").flatten().map(|dir| dir.path()).collect();
-    kept.sort();
-    let dirs: Vec<TempDir> = kept.iter().map(|_| TempDir::new()).collect();
-    for (from, to) in kept.iter().zip(&dirs) {
+    let mut golden_dirs: Vec<PathBuf> =
+        fs::read_dir(release).expect("list directory").flatten().map(|dir| dir.path()).collect();
+    golden_dirs.sort();
+    let dirs: Vec<TempDir> = golden_dirs.iter().map(|_| TempDir::new()).collect();
+    for (from, to) in golden_dirs.iter().zip(&dirs) {
         copy(from, to.path());
     }
     let paths: Vec<&Path> = dirs.iter().map(TempDir::path).collect();
     let nodes = start(&paths, if paths.len() > 1 { &["--adopt-copy"] } else { &[] });
     let mut client = nodes[0].client();
-    let sha = said(&mut client, "SCRIPT LOAD return(redis.call('incr',KEYS[1]))");
-    for (line, found) in FOUND {
-        let reply = said(&mut client, &line.replace("{sha}", &sha));
-        assert_eq!(reply, *found, "{line} on {}", release.display());
+    let sha = query(&mut client, "SCRIPT LOAD return(redis.call('incr',KEYS[1]))");
+    for (line, expected) in EXPECTED {
+        let reply = query(&mut client, &line.replace("{sha}", &sha));
+        assert_eq!(reply, *expected, "{line} on {}", release.display());
     }
-    settle(&nodes);
-    assert!(nodes.iter().all(|node| said(&mut node.client(), "GET count") == "43"));
+    wait_until_in_sync(&nodes);
+    assert!(nodes.iter().all(|node| query(&mut node.client(), "GET count") == "43"));
 }
 
 #[test]
-fn what_releases_have_written_is_read() {
+fn data_directories_of_all_releases_are_readable() {
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        make("alone", 1);
-        make("three", 3);
+        generate("alone", 1);
+        generate("three", 3);
     }
-    let releases = fs::read_dir(golden()).expect("there are some").flatten();
+    let releases = fs::read_dir(golden_dir()).expect("list golden directory").flatten();
     let mut checked = 0;
     for release in releases {
-        for kind in fs::read_dir(release.path()).expect("it can be listed").flatten() {
+        for kind in fs::read_dir(release.path()).expect("list directory").flatten() {
             check(&kind.path());
             checked += 1;
         }
     }
-    assert!(checked >= 2, "only {checked} kinds");
+    assert!(checked >= 2, "only {checked} configurations were checked");
 }

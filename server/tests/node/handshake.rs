@@ -1,4 +1,5 @@
-//! Connection commands: HELLO, AUTH, CLIENT, RESET and SELECT, also inside transactions. The expected replies are those of Redis 7.4.
+//! Connection commands: HELLO, AUTH, CLIENT, RESET and SELECT, also inside transactions. The
+//! expected replies are those of Redis 7.4.
 
 use std::fs;
 use std::path::Path;
@@ -9,20 +10,21 @@ use steadfast_server::commands::FAMILIES;
 use crate::harness::{Client, Node, TempDir};
 use crate::reference::{Server, test_on_node_and_redis};
 
-/// A line of a conversation and its answer; `…` at an answer's end stands for the rest of it. Blanks part words, tabs don't.
+/// A command and its expected reply. A trailing `…` matches any remainder. Arguments are separated
+/// by spaces, but not by tabs.
 pub(crate) type Line = (&'static str, &'static str);
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// A reply in words; what differs between any two servers is `*`.
+/// Formats a reply with type prefixes. Values that differ between any two servers are shown as `*`.
 pub(crate) fn show(reply: &Reply<'_>) -> String {
     let all = |replies: &[Reply<'_>]| {
         let mut shown: Vec<String> = replies.iter().map(show).collect();
-        for at in 1..shown.len() {
-            if ["id", "version"].contains(&&*shown[at - 1]) {
-                "*".clone_into(&mut shown[at]);
+        for index in 1..shown.len() {
+            if ["id", "version"].contains(&&*shown[index - 1]) {
+                "*".clone_into(&mut shown[index]);
             }
         }
         shown.join(" ")
@@ -44,11 +46,11 @@ pub(crate) fn show(reply: &Reply<'_>) -> String {
     }
 }
 
-pub(crate) fn hold(client: &mut Client, conversation: &[Line]) {
-    for (line, expected) in conversation {
-        let words: Vec<&str> =
-            line.split(' ').map(|word| if word == "\"\"" { "" } else { word }).collect();
-        let reply = show(&client.call(&words).expect("the connection holds"));
+pub(crate) fn assert_replies(client: &mut Client, steps: &[Line]) {
+    for (line, expected) in steps {
+        let argv: Vec<&str> =
+            line.split(' ').map(|arg| if arg == "\"\"" { "" } else { arg }).collect();
+        let reply = show(&client.call(&argv).expect("connection is open"));
         match expected.strip_suffix('…') {
             Some(start) => assert!(reply.starts_with(start), "{line}: {reply}"),
             None => assert_eq!(&reply, expected, "{line}"),
@@ -65,13 +67,13 @@ const HELLO_NOAUTH: &str =
     "-NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO …";
 const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
 const BAD_NAME: &str = "-ERR Client names cannot contain spaces, newlines or special characters.";
-const NO_INTEGER: &str = "-ERR value is not an integer or out of range";
+const NOT_AN_INTEGER: &str = "-ERR value is not an integer or out of range";
 
-/// HELLO without a password: versions, options, and what a refused HELLO leaves as it was.
+/// `HELLO` without a password: protocol versions and options. A rejected `HELLO` changes nothing.
 fn hello(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
-        hold(
+        assert_replies(
             &mut client,
             &[
                 ("HELLO", HELLO_2),
@@ -102,28 +104,31 @@ fn hello(server: Server) {
     });
 }
 
-/// The null of each protocol, byte by byte.
-fn protocols_have_their_nulls(server: Server) {
+/// Checks the exact bytes of a null reply in RESP2 and RESP3.
+fn null_encoding_follows_protocol(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
         for (version, null) in [("3", "_\r\n"), ("2", "$-1\r\n"), ("3", "_\r\n")] {
-            hold(&mut client, &[(["HELLO 2", "HELLO 3"][usize::from(version == "3")], "…")]);
-            client.send(&["GET", "missing"]).expect("the connection holds");
-            let bytes = client.receive_raw(null.len()).expect("the connection holds");
+            assert_replies(
+                &mut client,
+                &[(["HELLO 2", "HELLO 3"][usize::from(version == "3")], "…")],
+            );
+            client.send(&["GET", "missing"]).expect("connection is open");
+            let bytes = client.receive_raw(null.len()).expect("connection is open");
             assert_eq!(String::from_utf8_lossy(&bytes), null);
         }
     });
 }
 
-/// AUTH where no password is set, and with arguments that do not fit.
+/// `AUTH` when no password is set, and with the wrong number of arguments.
 fn auth_without_a_password(server: Server) {
     server.run("", |connect| {
-        let none = "-ERR AUTH <password> called without any password configured for the default user. Are you sure your \
+        let no_password = "-ERR AUTH <password> called without any password configured for the default user. Are you sure your \
                     configuration is correct?";
-        hold(
+        assert_replies(
             &mut connect(),
             &[
-                ("AUTH x", none),
+                ("AUTH x", no_password),
                 ("AUTH default x", "+OK"),
                 ("AUTH nosuch x", WRONGPASS),
                 ("AUTH", "-ERR wrong number of arguments for 'auth' command"),
@@ -134,10 +139,11 @@ fn auth_without_a_password(server: Server) {
     });
 }
 
-/// With a password: what may be said before it, what lets in, and what does not.
+/// With a password set: the commands allowed before authentication, and the credentials that are
+/// accepted.
 fn auth_with_a_password(server: Server) {
     server.run("secret", |connect| {
-        hold(
+        assert_replies(
             &mut connect(),
             &[
                 ("PING", NOAUTH),
@@ -169,7 +175,7 @@ fn auth_with_a_password(server: Server) {
                 ("PING", "+PONG"),
             ],
         );
-        hold(
+        assert_replies(
             &mut connect(),
             &[
                 ("HELLO 3 AUTH default secret SETNAME me", HELLO_3),
@@ -177,12 +183,12 @@ fn auth_with_a_password(server: Server) {
                 ("HELLO", HELLO_3),
             ],
         );
-        let half =
+        let invalid_hello =
             [("HELLO 3 AUTH default secret WHAT", "-ERR Syntax error in HELLO option 'WHAT'")];
         let mut client = connect();
-        hold(&mut client, &half);
-        hold(&mut client, &[("PING", NOAUTH), ("HELLO", HELLO_NOAUTH)]);
-        hold(&mut connect(), &[("QUIT", "+OK")]);
+        assert_replies(&mut client, &invalid_hello);
+        assert_replies(&mut client, &[("PING", NOAUTH), ("HELLO", HELLO_NOAUTH)]);
+        assert_replies(&mut connect(), &[("QUIT", "+OK")]);
     });
 }
 
@@ -192,11 +198,11 @@ fn client_names(server: Server) {
         let (mut one, mut other) = (connect(), connect());
         let id = |client: &mut Client| match client.call(&["CLIENT", "ID"]) {
             Ok(Reply::Int(id)) => id,
-            reply => panic!("CLIENT ID answered {reply:?}"),
+            reply => panic!("CLIENT ID returned {reply:?}"),
         };
-        assert!(id(&mut one) < id(&mut other), "ids rise");
+        assert!(id(&mut one) < id(&mut other), "ids increase");
         assert_eq!(id(&mut one), id(&mut one));
-        hold(
+        assert_replies(
             &mut one,
             &[
                 ("CLIENT GETNAME", "nil"),
@@ -218,21 +224,25 @@ fn client_names(server: Server) {
     });
 }
 
-/// CLIENT INFO and LIST: the fields that clients read, of the right connections.
+/// `CLIENT INFO` and `CLIENT LIST` select the right connections and have the fields that client
+/// libraries read.
 fn client_info_and_list(server: Server) {
     server.run("", |connect| {
         let (mut one, mut other) = (connect(), connect());
-        hold(&mut other, &[("CLIENT SETNAME other", "+OK"), ("SELECT 3", "+OK"), ("MULTI", "+OK")]);
-        hold(&mut other, &[("GET a", "+QUEUED")]);
-        hold(&mut one, &[("CLIENT SETNAME one", "+OK"), ("HELLO 3", HELLO_3)]);
+        assert_replies(
+            &mut other,
+            &[("CLIENT SETNAME other", "+OK"), ("SELECT 3", "+OK"), ("MULTI", "+OK")],
+        );
+        assert_replies(&mut other, &[("GET a", "+QUEUED")]);
+        assert_replies(&mut one, &[("CLIENT SETNAME one", "+OK"), ("HELLO 3", HELLO_3)]);
         let mut lines = |argv: &[&str]| match one.call(argv) {
             Ok(Reply::Verbatim(text)) => String::from_utf8_lossy(&text).into_owned(),
-            reply => panic!("{argv:?} answered {reply:?}"),
+            reply => panic!("{argv:?} returned {reply:?}"),
         };
         let has = |line: &str, fields: &[&str]| {
             for field in fields {
                 assert!(
-                    line.trim_end().split(' ').any(|own| own == *field),
+                    line.trim_end().split(' ').any(|item| item == *field),
                     "{field} is not in {line}"
                 );
             }
@@ -252,14 +262,17 @@ fn client_info_and_list(server: Server) {
             ],
         );
         let list = lines(&["CLIENT", "LIST"]);
-        let line = list.lines().find(|line| line.contains("name=other")).expect("it is connected");
+        let line = list
+            .lines()
+            .find(|line| line.contains("name=other"))
+            .expect("the other client is listed");
         has(
             line,
             &["db=3", "flags=x", "multi=1", "resp=2", "cmd=get", "sub=0", "psub=0", "redir=-1"],
         );
         has(line, &["idle=0", "qbuf=0", "obl=0", "oll=0", "omem=0", "events=r"]);
         for name in ["qbuf-free", "argv-mem", "multi-mem", "tot-mem"] {
-            let value = line.split(' ').find_map(|own| own.strip_prefix(name)?.strip_prefix('='));
+            let value = line.split(' ').find_map(|item| item.strip_prefix(name)?.strip_prefix('='));
             let value = value.and_then(|value| value.parse::<u64>().ok());
             let is_empty = ["qbuf-free", "argv-mem"].contains(&name);
             assert!(value.is_some_and(|value| is_empty || value > 0), "{name} in {line}");
@@ -267,9 +280,9 @@ fn client_info_and_list(server: Server) {
         let id = line
             .split(' ')
             .next()
-            .expect("split answers one")
+            .expect("split returns at least one item")
             .strip_prefix("id=")
-            .expect("it comes first");
+            .expect("the id is the first field");
         assert_eq!(lines(&["CLIENT", "LIST", "ID", id]).lines().count(), 1);
         assert!(lines(&["CLIENT", "LIST", "ID", id]).contains("name=other"));
         assert_eq!(lines(&["CLIENT", "LIST", "ID", "999999"]), "");
@@ -278,7 +291,7 @@ fn client_info_and_list(server: Server) {
             list.lines().count()
         );
         assert_eq!(lines(&["CLIENT", "LIST", "TYPE", "pubsub"]), "");
-        hold(
+        assert_replies(
             &mut one,
             &[
                 ("CLIENT LIST WHAT", "-ERR syntax error"),
@@ -292,10 +305,10 @@ fn client_info_and_list(server: Server) {
     });
 }
 
-/// CLIENT NO-EVICT is taken, and has nothing to do here.
+/// Checks the arguments that `CLIENT NO-EVICT` accepts.
 fn client_no_evict(server: Server) {
     server.run("", |connect| {
-        hold(
+        assert_replies(
             &mut connect(),
             &[
                 ("CLIENT NO-EVICT on", "+OK"),
@@ -307,12 +320,13 @@ fn client_no_evict(server: Server) {
     });
 }
 
-/// CLIENT NO-TOUCH is of Redis 7.2, as CLIENT SETINFO.
+/// `CLIENT NO-TOUCH` was added in Redis 7.2, so this test does not run against the reference
+/// server.
 #[test]
 fn client_no_touch() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
-    hold(
+    assert_replies(
         &mut node.client(),
         &[
             ("CLIENT NO-TOUCH ON", "+OK"),
@@ -323,14 +337,15 @@ fn client_no_touch() {
     );
 }
 
-/// CLIENT SETINFO is of Redis 7.2, so that no 7.0.15 can judge it; redis-py 5 says it first thing.
+/// `CLIENT SETINFO` was added in Redis 7.2, so it cannot be compared with Redis 7.0.15. redis-py 5
+/// sends it on connect.
 #[test]
 fn client_setinfo() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
     let bad = "-ERR lib-name and lib-ver cannot contain spaces, newlines or special characters.";
-    hold(
+    assert_replies(
         &mut client,
         &[
             ("CLIENT SETINFO LIB-NAME redis-py", "+OK"),
@@ -343,32 +358,34 @@ fn client_setinfo() {
             ),
         ],
     );
-    let info = show(&client.call(&["CLIENT", "INFO"]).expect("the connection holds"));
+    let info = show(&client.call(&["CLIENT", "INFO"]).expect("connection is open"));
     assert!(info.contains(" lib-name=redis-py lib-ver=5.0.1"), "{info}");
 }
 
-/// CLIENT REPLY: what is answered and what is not, byte by byte. What a subscriber is told is no answer, and RESET speaks again.
+/// Checks the exact bytes sent under `CLIENT REPLY`. Subscription messages are not suppressed, and
+/// `RESET` turns replies back on.
 fn client_reply(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
-        let said = "CLIENT REPLY SKIP|PING a|PING b|CLIENT REPLY OFF|PING c|SUBSCRIBE z|CLIENT REPLY SKIP|UNSUBSCRIBE z|SET k v|GET k|\
+        let requests = "CLIENT REPLY SKIP|PING a|PING b|CLIENT REPLY OFF|PING c|SUBSCRIBE z|CLIENT REPLY SKIP|UNSUBSCRIBE z|SET k v|GET k|\
                     NOSUCH|CLIENT REPLY ON|GET k|CLIENT REPLY SKIP|CLIENT REPLY ON|CLIENT REPLY SKIP|CLIENT REPLY SKIP|PING d|PING e|\
                     CLIENT REPLY OFF|MULTI|INCR n|EXEC|RESET|GET n|CLIENT REPLY SKIP|HELLO 3|GET none|CLIENT REPLY foo|CLIENT REPLY";
-        client.send_raw((said.replace('|', "\r\n") + "\r\n").as_bytes()).expect("it holds");
-        let heard = "$1|b|*3|$9|subscribe|$1|z|:1|*3|$11|unsubscribe|$1|z|:0|+OK|$1|v|+OK|$1|e|+RESET|$1|1|_|-ERR syntax error|\
+        client.send_raw((requests.replace('|', "\r\n") + "\r\n").as_bytes()).expect("connection is open");
+        let expected = "$1|b|*3|$9|subscribe|$1|z|:1|*3|$11|unsubscribe|$1|z|:0|+OK|$1|v|+OK|$1|e|+RESET|$1|1|_|-ERR syntax error|\
                      -ERR wrong number of arguments for 'client|reply' command|";
-        let heard = heard.replace('|', "\r\n").replace("client\r\nreply", "client|reply");
-        let bytes = client.receive_raw(heard.len()).expect("the connection holds");
-        assert_eq!(String::from_utf8_lossy(&bytes), heard);
+        let expected_bytes = expected.replace('|', "\r\n").replace("client\r\nreply", "client|reply");
+        let bytes = client.receive_raw(expected_bytes.len()).expect("connection is open");
+        assert_eq!(String::from_utf8_lossy(&bytes), expected_bytes);
     });
 }
 
-/// What CLIENT KILL and PAUSE, WAIT and SAVE refuse, and what a server alone answers to WAIT.
-fn refusals_about_clients_and_disks(server: Server) {
+/// The errors of `CLIENT KILL`, `CLIENT PAUSE`, `WAIT` and `SAVE`, and the result of `WAIT` on a
+/// standalone server.
+fn kill_pause_wait_and_save_errors(server: Server) {
     server.run("", |connect| {
         let bad_id = "-ERR client-id should be greater than 0";
         let bad_timeout = "-ERR timeout is not an integer or out of range";
-        hold(
+        assert_replies(
             &mut connect(),
             &[
                 ("CLIENT KILL", "-ERR wrong number of arguments for 'client|kill' command"),
@@ -396,7 +413,7 @@ fn refusals_about_clients_and_disks(server: Server) {
                 ("WAIT 0 0", ":0"),
                 ("WAIT 1 10", ":0"),
                 ("WAIT -1 0", ":0"),
-                ("WAIT x 0", NO_INTEGER),
+                ("WAIT x 0", NOT_AN_INTEGER),
                 ("WAIT 0 x", bad_timeout),
                 ("WAIT 0 -1", "-ERR timeout is negative"),
                 ("SAVE", "+OK"),
@@ -414,10 +431,10 @@ fn refusals_about_clients_and_disks(server: Server) {
     });
 }
 
-/// RESET makes a connection new: database, name, protocol and transaction are gone.
+/// `RESET` clears the connection's database, name, protocol and transaction.
 fn reset(server: Server) {
     server.run("", |connect| {
-        hold(
+        assert_replies(
             &mut connect(),
             &[
                 ("SELECT 1", "+OK"),
@@ -440,11 +457,11 @@ fn reset(server: Server) {
     });
 }
 
-/// Commands of the connection inside transactions, and databases that there are not.
+/// Connection commands inside transactions, and `SELECT` of databases that do not exist.
 fn transactions_and_databases(server: Server) {
     server.run("", |connect| {
         let range = "-ERR value is out of range, value must between -2147483648 and 2147483647";
-        hold(
+        assert_replies(
             &mut connect(),
             &[
                 ("MULTI", "+OK"),
@@ -457,10 +474,10 @@ fn transactions_and_databases(server: Server) {
                 ("GET in-two", "1"),
                 ("SELECT 0", "+OK"),
                 ("EXISTS in-two", ":0"),
-                ("SELECT x", NO_INTEGER),
-                ("SELECT \"\"", NO_INTEGER),
-                ("SELECT 01", NO_INTEGER),
-                ("SELECT 99999999999999999999", NO_INTEGER),
+                ("SELECT x", NOT_AN_INTEGER),
+                ("SELECT \"\"", NOT_AN_INTEGER),
+                ("SELECT 01", NOT_AN_INTEGER),
+                ("SELECT 99999999999999999999", NOT_AN_INTEGER),
                 ("SELECT 4294967296", range),
                 ("SELECT 16", "-ERR DB index is out of range"),
                 ("SELECT -1", "-ERR DB index is out of range"),
@@ -484,10 +501,10 @@ fn transactions_and_databases(server: Server) {
     });
 }
 
-/// COMMAND tells about commands in Redis's shapes.
+/// The `COMMAND` subcommands reply in Redis's format.
 fn command(server: Server) {
     server.run("", |connect| {
-        hold(
+        assert_replies(
             &mut connect(),
             &[
                 ("COMMAND INFO nosuch", "[nil]"),
@@ -514,31 +531,37 @@ fn command(server: Server) {
     });
 }
 
-/// COMMAND DOCS tells of a container's subcommands, by their whole names: redis-cli hints by it.
+/// `COMMAND DOCS` lists a container's subcommands by their full names, which redis-cli uses for
+/// hints.
 fn subcommands_are_documented(server: Server) {
     server.run("", |connect| {
-        let docs = connect().call(&["COMMAND", "DOCS", "object"]).expect("the connection holds");
-        let Reply::Array(docs) = docs else { panic!("it answers an array: {docs:?}") };
-        let Some(Reply::Array(about)) = docs.get(1) else { panic!("it knows OBJECT: {docs:?}") };
-        let at = about.iter().position(|field| *field == Reply::bulk(b"subcommands"));
-        let found = at.and_then(|at| about.get(at + 1));
-        let Some(Reply::Array(subcommands)) = found else { panic!("there are some: {about:?}") };
+        let docs = connect().call(&["COMMAND", "DOCS", "object"]).expect("connection is open");
+        let Reply::Array(docs) = docs else { panic!("expected an array: {docs:?}") };
+        let Some(Reply::Array(fields)) = docs.get(1) else {
+            panic!("OBJECT is not documented: {docs:?}")
+        };
+        let index = fields.iter().position(|field| *field == Reply::bulk(b"subcommands"));
+        let value = index.and_then(|index| fields.get(index + 1));
+        let Some(Reply::Array(subcommands)) = value else { panic!("no subcommands: {fields:?}") };
         assert!(subcommands.contains(&Reply::bulk(b"object|encoding")), "{subcommands:?}");
     });
 }
 
-/// COMMAND COUNT tells how many COMMAND describes.
+/// `COMMAND COUNT` equals the number of entries that `COMMAND` returns.
 fn command_count(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
-        let mut ask = |line: &[&str]| client.call(line).expect("the connection holds");
-        let Reply::Array(entries) = ask(&["COMMAND"]) else { panic!("COMMAND answers an array") };
+        let mut call = |line: &[&str]| client.call(line).expect("connection is open");
+        let Reply::Array(entries) = call(&["COMMAND"]) else {
+            panic!("COMMAND did not return an array")
+        };
         assert!(entries.len() > 100, "{}", entries.len());
-        assert_eq!(ask(&["COMMAND", "COUNT"]), Reply::Int(entries.len() as i64));
+        assert_eq!(call(&["COMMAND", "COUNT"]), Reply::Int(entries.len() as i64));
     });
 }
 
-/// COMMAND INFO: arity, flags, key positions and ACL categories, of the commands where nothing is meant to differ.
+/// `COMMAND INFO` returns Redis's arity, flags, key positions and ACL categories, for commands that
+/// have no intended differences.
 fn command_info(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
@@ -573,29 +596,30 @@ fn command_info(server: Server) {
             ("pubsub|channels", ":-2 loading pubsub stale :0 :0 :0 @pubsub @slow"),
             ("pubsub|help", ":2 loading stale :0 :0 :0 @slow"),
         ] {
-            let reply = client.call(&["COMMAND", "INFO", name]).expect("the connection holds");
+            let reply = client.call(&["COMMAND", "INFO", name]).expect("connection is open");
             let Reply::Array(entries) = &reply else { panic!("{name}: {reply:?}") };
             let [Reply::Array(entry)] = &entries[..] else { panic!("{name}: {reply:?}") };
-            let words = |at: usize| match &entry[at] {
-                Reply::Array(words) => {
-                    let mut words: Vec<String> = words.iter().map(show).collect();
-                    words.sort();
-                    words.join(" ").replace('+', "")
+            let field = |index: usize| match &entry[index] {
+                Reply::Array(items) => {
+                    let mut sorted: Vec<String> = items.iter().map(show).collect();
+                    sorted.sort();
+                    sorted.join(" ").replace('+', "")
                 }
                 other => show(other),
             };
-            assert_eq!((1..7).map(words).collect::<Vec<_>>().join(" "), expected, "{name}");
-            assert_eq!(words(0), name.to_lowercase());
+            assert_eq!((1..7).map(field).collect::<Vec<_>>().join(" "), expected, "{name}");
+            assert_eq!(field(0), name.to_lowercase());
         }
     });
 }
 
-/// COMMAND INFO: where keys are, for clients that find a command's node by them, also those of subcommands.
+/// `COMMAND INFO` returns key specifications, including those of subcommands. Cluster clients route
+/// commands by them.
 fn command_info_of_keys(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
         let mut entry = |name: &str| -> Vec<Reply<'static>> {
-            let reply = client.call(&["COMMAND", "INFO", name]).expect("the connection holds");
+            let reply = client.call(&["COMMAND", "INFO", name]).expect("connection is open");
             match reply {
                 Reply::Array(mut entries) => match entries.pop() {
                     Some(Reply::Array(entry)) => entry,
@@ -623,21 +647,21 @@ fn command_info_of_keys(server: Server) {
             assert_eq!(show(&entry(name)[8]), format!("[{}]", expected.join(" ")), "{name}");
         }
         let object = entry("object");
-        let Some(Reply::Array(inside)) = object.get(9) else { panic!("{object:?}") };
-        let mut inside: Vec<String> = inside.iter().map(show).collect();
-        inside.sort();
-        assert!(inside[0].starts_with("[object|encoding :3 [+readonly] :2 :2 :1 "), "{inside:?}");
-        assert_eq!(inside.len(), 5);
+        let Some(Reply::Array(subcommands)) = object.get(9) else { panic!("{object:?}") };
+        let mut formatted: Vec<String> = subcommands.iter().map(show).collect();
+        formatted.sort();
+        assert!(formatted[0].starts_with("[object|encoding :3 [+readonly] :2 :2 :1 "), "{formatted:?}");
+        assert_eq!(formatted.len(), 5);
     });
 }
 
-/// COMMAND LIST, whole and by its filters; subcommands are in it.
+/// `COMMAND LIST`, with and without filters. It includes subcommands.
 fn command_list(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
         let mut listed = |line: &str| {
-            let words: Vec<&str> = line.split_ascii_whitespace().collect();
-            match client.call(&words).expect("the connection holds") {
+            let argv: Vec<&str> = line.split_ascii_whitespace().collect();
+            match client.call(&argv).expect("connection is open") {
                 Reply::Array(names) => {
                     let mut names: Vec<String> = names.iter().map(show).collect();
                     names.sort();
@@ -663,12 +687,12 @@ fn command_list(server: Server) {
     });
 }
 
-/// Commands of Redis that are not here say so in the words of Redis for what it has not.
+/// Redis commands that Steadfast does not implement get Redis's error for an unknown command.
 #[test]
-fn absent_commands() {
+fn missing_commands_are_unknown() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
-    hold(
+    assert_replies(
         &mut node.client(),
         &[
             ("MIGRATE f 0", "-ERR unknown command 'MIGRATE', with args beginning with: 'f' '0' "),
@@ -678,12 +702,13 @@ fn absent_commands() {
     );
 }
 
-/// Containers that Redis does not have, or not alone, tell about themselves; and counters begin anew.
+/// `HELP` of the containers that need a special Redis mode or are specific to Steadfast,
+/// `CONFIG RESETSTAT`, and the errors of `RAFT`.
 #[test]
-fn help_and_counters() {
+fn help_resetstat_and_raft_errors() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
-    hold(
+    assert_replies(
         &mut node.client(),
         &[
             ("CONFIG HELP", "[+CONFIG <subcommand> …"),
@@ -699,36 +724,37 @@ fn help_and_counters() {
     );
 }
 
-/// A command of the gateway that no test of this folder says to a node does not land, as none of the core does without a script.
+/// Every node-local command must appear in a test in this directory, just as every core command
+/// needs a test script.
 #[test]
-fn every_own_command_is_talked_to() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/node");
-    let files = fs::read_dir(folder).expect("it is part of the repository");
-    let texts = files.map(|file| fs::read_to_string(file.expect("it is listed").path()));
-    let texts: String = texts.map(|text| text.expect("it is text")).collect();
+fn every_local_command_is_tested() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/node");
+    let files = fs::read_dir(dir).expect("list test directory");
+    let texts = files.map(|file| fs::read_to_string(file.expect("read directory entry").path()));
+    let texts: String = texts.map(|text| text.expect("read test file")).collect();
     let texts = (texts.replace("\", \"", " ") + &texts).to_ascii_uppercase();
-    let is_said = |name: &str| {
-        let words = format!("\"{}", name.replace('|', " "));
-        texts.match_indices(&words).any(|(at, _)| {
-            let next = texts.as_bytes().get(at + words.len());
+    let is_tested = |name: &str| {
+        let needle = format!("\"{}", name.replace('|', " "));
+        texts.match_indices(&needle).any(|(index, _)| {
+            let next = texts.as_bytes().get(index + needle.len());
             next.is_some_and(|byte| b" \"|".contains(byte))
         })
     };
     let specs = FAMILIES.iter().flat_map(|family| family.commands);
-    let missing: Vec<&str> = specs.map(|spec| spec.name).filter(|name| !is_said(name)).collect();
-    assert!(missing.is_empty(), "commands that no conversation has: {missing:?}");
+    let missing: Vec<&str> = specs.map(|spec| spec.name).filter(|name| !is_tested(name)).collect();
+    assert!(missing.is_empty(), "commands without a test: {missing:?}");
 }
 
 test_on_node_and_redis!(
     hello,
-    protocols_have_their_nulls,
+    null_encoding_follows_protocol,
     auth_without_a_password,
     auth_with_a_password,
     client_names,
     client_info_and_list,
     client_no_evict,
     client_reply,
-    refusals_about_clients_and_disks,
+    kill_pause_wait_and_save_errors,
     reset,
     transactions_and_databases,
     command,

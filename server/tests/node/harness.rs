@@ -1,4 +1,4 @@
-//! Starts nodes and talks to them. Waiting here is always for a condition, never for a time.
+//! Starts nodes and sends commands to them. Tests wait for a condition, never for a fixed time.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, UdpSocket};
@@ -13,41 +13,43 @@ use steadfast_core::base::reply::Reply;
 use steadfast_server::resp::read_reply;
 use tokio::net::TcpSocket;
 
-/// How long a condition may take before the test says that it never came true.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a test waits for a condition before it fails.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits until `condition` answers something.
-pub(crate) fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
+/// Polls `condition` until it returns a value. Panics after `WAIT_TIMEOUT`.
+pub(crate) fn wait_for<T>(description: &str, mut condition: impl FnMut() -> Option<T>) -> T {
+    let started = Instant::now();
     loop {
         if let Some(value) = condition() {
             return value;
         }
-        assert!(began.elapsed() < PATIENCE, "waited in vain: {what}");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting until: {description}");
         thread::sleep(Duration::from_millis(5));
     }
 }
 
-/// A port that was free a moment ago, and that no other test is given, in this process or in another one: its node may be down for a
-/// while, and come back. Nobody listens there to find out: a process that another test starts just then would have the listener too until
-/// it runs its own program, and would cut off who connects. Ports are below those that the system gives to whoever connects. The sign that
-/// one is given away is its UDP port, which nobody uses.
+/// Returns a free port and reserves it against all other tests, in any process, so that a node can
+/// restart on it.
+///
+/// The reservation is a UDP socket with the same port number. The probe binds but does not listen:
+/// a child process forked by another test would inherit the listener until its `exec`, and then
+/// reset the connections to it. The ports are below the ephemeral range.
 pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    static GIVEN: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
+    static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
     loop {
         let port = 10_000 + NEXT.fetch_add(1, Ordering::Relaxed) % 20_000;
-        let Ok(sign) = UdpSocket::bind(("127.0.0.1", port)) else { continue };
-        let probe = TcpSocket::new_v4().expect("the system has TCP");
-        probe.set_reuseaddr(true).expect("as servers do");
+        let Ok(reservation) = UdpSocket::bind(("127.0.0.1", port)) else { continue };
+        let probe = TcpSocket::new_v4().expect("create TCP socket");
+        probe.set_reuseaddr(true).expect("set SO_REUSEADDR");
         if probe.bind(([127, 0, 0, 1], port).into()).is_ok() {
-            GIVEN.lock().expect("nobody panics with it").push(sign);
+            RESERVED.lock().expect("lock is not poisoned").push(reservation);
             return port;
         }
     }
 }
 
-/// A directory of its own that goes with the test.
+/// A temporary directory that is removed on drop.
 pub(crate) struct TempDir(PathBuf);
 
 impl TempDir {
@@ -59,7 +61,7 @@ impl TempDir {
             COUNT.fetch_add(1, Ordering::Relaxed)
         );
         let path = std::env::temp_dir().join(name);
-        fs::create_dir_all(&path).expect("the temporary directory is writable");
+        fs::create_dir_all(&path).expect("create temporary directory");
         Self(path)
     }
 
@@ -74,20 +76,20 @@ impl Drop for TempDir {
     }
 }
 
-/// The binary with these arguments, not yet started.
+/// Returns a command that runs the `steadfast` binary with `arguments`.
 pub(crate) fn steadfast(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_steadfast"));
     command.args(arguments).stdin(Stdio::null());
     command
 }
 
-/// What the binary says on standard error when it must refuse to start.
-pub(crate) fn refusal(arguments: &[&str]) -> String {
-    let output = steadfast(arguments).output().expect("the binary runs");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success(), "{arguments:?} started: {said}");
-    assert!(!said.contains("panicked"), "{said}");
-    said
+/// Runs the binary, asserts that it fails without a panic, and returns its standard error.
+pub(crate) fn startup_error(arguments: &[&str]) -> String {
+    let output = steadfast(arguments).output().expect("run steadfast");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(!output.status.success(), "{arguments:?} started: {stderr}");
+    assert!(!stderr.contains("panicked"), "{stderr}");
+    stderr
 }
 
 /// A running node.
@@ -99,96 +101,96 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts a node on a port of its own; `more` are further arguments.
-    pub(crate) fn start(dir: &Path, more: &[&str]) -> Self {
-        Self::launch(None, Vec::new(), dir, more)
+    /// Starts a node on a free port.
+    pub(crate) fn start(dir: &Path, extra_args: &[&str]) -> Self {
+        Self::launch(None, Vec::new(), dir, extra_args)
     }
 
-    /// Starts a node with these environment variables, which it keeps across restarts.
-    pub(crate) fn start_in(
+    /// Starts a node with environment variables, which also apply after restarts.
+    pub(crate) fn start_with_env(
         environment: Vec<(&'static str, PathBuf)>,
         dir: &Path,
-        more: &[&str],
+        extra_args: &[&str],
     ) -> Self {
-        Self::launch(None, environment, dir, more)
+        Self::launch(None, environment, dir, extra_args)
     }
 
-    /// Starts a node on a port of its own, with a config file if one is given.
-    pub(crate) fn start_with_file(file: Option<&PathBuf>, dir: &Path, more: &[&str]) -> Self {
-        Self::launch(file, Vec::new(), dir, more)
+    /// Starts a node on a free port, with an optional config file.
+    pub(crate) fn start_with_file(file: Option<&PathBuf>, dir: &Path, extra_args: &[&str]) -> Self {
+        Self::launch(file, Vec::new(), dir, extra_args)
     }
 
     fn launch(
         file: Option<&PathBuf>,
         environment: Vec<(&'static str, PathBuf)>,
         dir: &Path,
-        more: &[&str],
+        extra_args: &[&str],
     ) -> Self {
         let port = free_port();
         let mut arguments = vec!["server".to_owned()];
         arguments.extend(file.map(|file| file.display().to_string()));
         arguments.extend(["--port".to_owned(), port.to_string(), "--dir".to_owned()]);
         arguments.push(dir.display().to_string());
-        arguments.extend(more.iter().map(|&word| word.to_owned()));
+        arguments.extend(extra_args.iter().map(|&arg| arg.to_owned()));
         let child = Self::spawn(&arguments, &environment);
         Self { port, arguments, environment, child }
     }
 
     fn spawn(arguments: &[String], environment: &[(&str, PathBuf)]) -> Child {
-        let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        steadfast(&words)
+        let args: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        steadfast(&args)
             .envs(environment.iter().cloned())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .expect("the binary was built by cargo")
+            .expect("spawn steadfast")
     }
 
-    /// Ends the process as a power switch would, as far as a process can tell.
+    /// Kills the process with SIGKILL and waits for it to exit.
     pub(crate) fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Starts it again with the same arguments.
+    /// Starts the node again with the same arguments.
     pub(crate) fn restart(&mut self) {
         self.restart_once_with(&[]);
     }
 
-    /// Starts it again with the same arguments, and this time more of them.
-    pub(crate) fn restart_once_with(&mut self, more: &[&str]) {
-        let more = more.iter().map(|&word| word.to_owned());
+    /// Starts the node again, with extra arguments for this run only.
+    pub(crate) fn restart_once_with(&mut self, extra_args: &[&str]) {
+        let more = extra_args.iter().map(|&arg| arg.to_owned());
         let arguments: Vec<String> = self.arguments.iter().cloned().chain(more).collect();
         self.child = Self::spawn(&arguments, &self.environment);
     }
 
-    /// Kills it, and starts it with the same arguments and these.
-    pub(crate) fn kill_and_restart_with(&mut self, more: &[&str]) {
+    /// Kills the node and restarts it, with extra arguments for this run only.
+    pub(crate) fn kill_and_restart_with(&mut self, extra_args: &[&str]) {
         self.kill();
-        self.restart_once_with(more);
+        self.restart_once_with(extra_args);
     }
 
-    /// The id of its process.
     pub(crate) fn process_id(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it says on standard error when it must refuse to start again.
-    pub(crate) fn refused(&self) -> String {
-        refusal(&self.arguments.iter().map(String::as_str).collect::<Vec<_>>())
+    /// Starts the node again, asserts that startup fails, and returns its standard error.
+    pub(crate) fn restart_error(&self) -> String {
+        startup_error(&self.arguments.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
-    /// Stops or continues the process, or asks it to end: `STOP`, `CONT`, `TERM`.
+    /// Sends the process a signal, such as `STOP`, `CONT` or `TERM`.
     pub(crate) fn signal(&self, name: &str) {
         let status = Command::new("kill")
             .arg(format!("-{name}"))
             .arg(self.child.id().to_string())
             .status()
-            .expect("kill is part of every POSIX system");
+            .expect("run kill");
         assert!(status.success());
     }
 
-    /// Stops the process. The signal alone does not: a thread may go on until its core gets to it, so Linux is asked.
+    /// Sends SIGSTOP and waits until `/proc` shows all threads as stopped. A thread can run for a
+    /// short time after the signal is sent.
     pub(crate) fn pause(&self) {
         self.signal("STOP");
         let tasks = format!("/proc/{}/task", self.child.id());
@@ -197,33 +199,33 @@ impl Node {
             stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T'))
         };
         if Path::new(&tasks).exists() {
-            wait_for("all threads stand still", || {
-                let mut all = fs::read_dir(&tasks).ok()?.flatten();
-                all.all(|task| is_stopped(&task.path())).then_some(())
+            wait_for("all threads have stopped", || {
+                let mut entries = fs::read_dir(&tasks).ok()?.flatten();
+                entries.all(|task| is_stopped(&task.path())).then_some(())
             });
         }
     }
 
-    /// Waits until it has no lease any more: then it answers no read without a quorum.
-    pub(crate) fn outlive_lease(&self) {
-        wait_for("the lease ends", || (self.info("raft_lease")? == "none").then_some(()));
+    /// Waits until the node has no lease, so that a read needs a quorum.
+    pub(crate) fn wait_for_lease_expiry(&self) {
+        wait_for("the lease expires", || (self.info("raft_lease")? == "none").then_some(()));
     }
 
-    /// Waits for the process to end; answers its exit code.
+    /// Waits for the process to exit and returns its exit code.
     pub(crate) fn exit_code(&mut self) -> Option<i32> {
-        wait_for("the process ends", || self.child.try_wait().expect("it is our child")).code()
+        wait_for("the process exits", || self.child.try_wait().expect("poll child process")).code()
     }
 
-    /// A client, as soon as the node serves.
+    /// Waits until the node is ready and returns a connected client.
     pub(crate) fn client(&self) -> Client {
-        wait_for("the node serves", || {
+        wait_for("the node is ready", || {
             let mut client = Client::connect(self.port).ok()?;
             let reply = client.call(&["PING"]).ok()?;
             (reply == Reply::status("PONG")).then_some(client)
         })
     }
 
-    /// One field of INFO.
+    /// Returns the value of one INFO field.
     pub(crate) fn info(&self, field: &str) -> Option<String> {
         let mut client = Client::connect(self.port).ok()?;
         let Reply::Bulk(text) = client.call(&["INFO", "everything"]).ok()? else { return None };
@@ -250,16 +252,17 @@ impl Client {
     pub(crate) fn connect(port: u16) -> io::Result<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+        stream.set_write_timeout(Some(WAIT_TIMEOUT))?;
         Ok(Self { stream, input: Vec::new() })
     }
 
     pub(crate) fn send(&mut self, argv: &[&str]) -> io::Result<()> {
         use std::fmt::Write as _;
         let mut request = format!("*{}\r\n", argv.len());
-        for word in argv {
-            write!(request, "${}\r\n{word}\r\n", word.len()).expect("a string takes everything");
+        for arg in argv {
+            write!(request, "${}\r\n{arg}\r\n", arg.len())
+                .expect("writing to a string cannot fail");
         }
         self.send_raw(request.as_bytes())
     }
@@ -268,13 +271,13 @@ impl Client {
         self.stream.write_all(bytes)
     }
 
-    /// Whether to fail instead of waiting for room.
-    pub(crate) fn set_nonblocking(&self, is_so: bool) {
-        self.stream.set_nonblocking(is_so).expect("it is a socket");
+    /// In non-blocking mode, I/O fails instead of waiting for the socket.
+    pub(crate) fn set_nonblocking(&self, nonblocking: bool) {
+        self.stream.set_nonblocking(nonblocking).expect("set non-blocking mode");
     }
 
-    /// Sends nothing more, and still listens.
-    pub(crate) fn finish(&self) -> io::Result<()> {
+    /// Closes the write half of the connection. Replies can still be received.
+    pub(crate) fn shutdown_write(&self) -> io::Result<()> {
         self.stream.shutdown(std::net::Shutdown::Write)
     }
 
@@ -286,7 +289,8 @@ impl Client {
             }
             let mut buffer = [0; 4096];
             let read = match self.stream.read(&mut buffer) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue, // nothing was read: the process was paused
+                // the process was paused, and nothing was read
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 read => read?,
             };
             if read == 0 {
@@ -296,13 +300,13 @@ impl Client {
         }
     }
 
-    /// The next bytes, as they come.
+    /// Reads the next `length` bytes without parsing them.
     pub(crate) fn receive_raw(&mut self, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = std::mem::take(&mut self.input);
-        let had = bytes.len().min(length);
-        self.input = bytes.split_off(had);
+        let buffered = bytes.len().min(length);
+        self.input = bytes.split_off(buffered);
         bytes.resize(length, 0);
-        self.stream.read_exact(&mut bytes[had..])?;
+        self.stream.read_exact(&mut bytes[buffered..])?;
         Ok(bytes)
     }
 
@@ -311,39 +315,39 @@ impl Client {
         self.receive()
     }
 
-    /// The text of the error that a command must answer.
-    pub(crate) fn refused(&mut self, argv: &[&str]) -> String {
-        match self.call(argv).expect("the connection holds") {
+    /// Sends a command that must fail, and returns the error text.
+    pub(crate) fn call_error(&mut self, argv: &[&str]) -> String {
+        match self.call(argv).expect("connection is open") {
             Reply::Error(error) => String::from_utf8_lossy(error.text()).into_owned(),
-            other => panic!("{argv:?} answered {other:?}"),
+            other => panic!("{argv:?} returned {other:?}"),
         }
     }
 }
 
-/// A reply as words, arrays in brackets.
-pub(crate) fn words(reply: &Reply<'_>) -> String {
+/// Formats a reply as text, with arrays in brackets.
+pub(crate) fn format_reply(reply: &Reply<'_>) -> String {
     match reply {
         Reply::Ok => "OK".to_owned(),
         Reply::Bulk(text) | Reply::Status(text) => String::from_utf8_lossy(text).into_owned(),
         Reply::Int(number) => number.to_string(),
         Reply::Push(items) => {
-            format!(">[{}]", items.iter().map(words).collect::<Vec<_>>().join(" "))
+            format!(">[{}]", items.iter().map(format_reply).collect::<Vec<_>>().join(" "))
         }
         Reply::Error(error) => format!("-{}", String::from_utf8_lossy(error.text())),
         Reply::Array(items) => {
-            format!("[{}]", items.iter().map(words).collect::<Vec<_>>().join(" "))
+            format!("[{}]", items.iter().map(format_reply).collect::<Vec<_>>().join(" "))
         }
         other => format!("{other:?}"),
     }
 }
 
-/// What a client is answered to a line, in words.
-pub(crate) fn said(client: &mut Client, line: &str) -> String {
+/// Sends a command whose arguments are separated by spaces, and returns the formatted reply.
+pub(crate) fn query(client: &mut Client, line: &str) -> String {
     let argv: Vec<&str> = line.split(' ').collect();
-    words(&client.call(&argv).expect("the connection holds"))
+    format_reply(&client.call(&argv).expect("connection is open"))
 }
 
-/// The next thing that comes, in words.
-pub(crate) fn heard(client: &mut Client) -> String {
-    words(&client.receive().expect("the connection holds"))
+/// Receives the next reply or push message and formats it.
+pub(crate) fn next_reply(client: &mut Client) -> String {
+    format_reply(&client.receive().expect("connection is open"))
 }

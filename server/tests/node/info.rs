@@ -8,7 +8,7 @@ use crate::harness::{Client, Node, TempDir, wait_for};
 use crate::reference::{Server, test_on_node_and_redis};
 
 /// Sections and fields of Redis 7.0.15, in order.
-const OF_REDIS: [(&str, &str); 13] = [
+const REDIS_SECTIONS: [(&str, &str); 13] = [
     (
         "Server",
         "redis_version redis_git_sha1 redis_git_dirty redis_build_id redis_mode os arch_bits monotonic_clock multiplexing_api \
@@ -75,86 +75,90 @@ const OF_REDIS: [(&str, &str); 13] = [
     ("Keyspace", ""),
 ];
 
-/// Fields of Redis that are not here, and why.
-const LEFT_OUT: [(&str, &str); 2] = [
-    ("atomicvar_api", "says how Redis was compiled"),
-    ("gcc_version", "says how Redis was compiled"),
+/// The Redis fields that Steadfast omits, each with the reason.
+const OMITTED_FIELDS: [(&str, &str); 2] = [
+    ("atomicvar_api", "describes how Redis was compiled"),
+    ("gcc_version", "describes how Redis was compiled"),
 ];
 
-/// Sections with their fields, as a server tells them.
-fn told(client: &mut Client, words: &[&str]) -> Vec<(String, Vec<(String, String)>)> {
-    let argv = [&["INFO"], words].concat();
-    let text = match client.call(&argv).expect("the connection holds") {
+/// Runs `INFO` and returns its sections with their fields.
+fn info_sections(client: &mut Client, args: &[&str]) -> Vec<(String, Vec<(String, String)>)> {
+    let argv = [&["INFO"], args].concat();
+    let text = match client.call(&argv).expect("connection is open") {
         Reply::Bulk(text) | Reply::Verbatim(text) => {
-            String::from_utf8(text.into_owned()).expect("it is text")
+            String::from_utf8(text.into_owned()).expect("INFO is UTF-8")
         }
-        other => panic!("{argv:?} answered {other:?}"),
+        other => panic!("{argv:?} returned {other:?}"),
     };
     let mut sections: Vec<(String, Vec<(String, String)>)> = Vec::new();
     for line in text.split("\r\n").filter(|line| !line.is_empty()) {
         match (line.strip_prefix("# "), line.split_once(':')) {
             (Some(name), _) => sections.push((name.to_owned(), Vec::new())),
             (None, Some((name, value))) => {
-                let (_, fields) = sections.last_mut().expect("a section has a name");
+                let (_, fields) =
+                    sections.last_mut().expect("a section header precedes the fields");
                 fields.push((name.to_owned(), value.to_owned()));
             }
-            _ => panic!("`{line}` is no line of INFO"),
+            _ => panic!("invalid INFO line `{line}`"),
         }
     }
     sections
 }
 
 fn fields(client: &mut Client, section: &str) -> BTreeMap<String, String> {
-    told(client, &[section]).into_iter().flat_map(|(_, fields)| fields).collect()
+    info_sections(client, &[section]).into_iter().flat_map(|(_, fields)| fields).collect()
 }
 
-fn say(client: &mut Client, line: &str) {
-    let words: Vec<&str> = line.split(' ').collect();
-    client.call(&words).expect("the connection holds");
+fn execute(client: &mut Client, line: &str) {
+    let argv: Vec<&str> = line.split(' ').collect();
+    client.call(&argv).expect("connection is open");
 }
 
-/// Every section of Redis is there, in its order, with each of its fields but those for which there is a reason.
-fn every_field_of_redis_is_there(server: Server) {
+/// All of Redis's sections are present and in order, with all fields except the omitted ones.
+fn all_redis_fields_are_present(server: Server) {
     server.run("", |connect| {
-        let sections = told(&mut connect(), &["everything"]);
-        let is_ours = sections[0].1.iter().any(|(name, _)| name == "steadfast_version");
+        let sections = info_sections(&mut connect(), &["everything"]);
+        let is_steadfast = sections[0].1.iter().any(|(name, _)| name == "steadfast_version");
         let names = sections.iter().map(|(name, _)| &**name).filter(|name| *name != "Raft");
-        assert_eq!(names.collect::<Vec<_>>(), OF_REDIS.map(|(name, _)| name));
-        for (section, expected) in OF_REDIS {
-            let (_, fields) = sections.iter().find(|(name, _)| name == section).expect("see above");
-            let has = |name: &str| fields.iter().any(|(own, _)| own == name);
+        assert_eq!(names.collect::<Vec<_>>(), REDIS_SECTIONS.map(|(name, _)| name));
+        for (section, expected) in REDIS_SECTIONS {
+            let (_, fields) =
+                sections.iter().find(|(name, _)| name == section).expect("the section exists");
+            let has = |name: &str| fields.iter().any(|(field, _)| field == name);
             for name in expected.split_ascii_whitespace() {
-                let is_left_out = is_ours && LEFT_OUT.iter().any(|(own, _)| *own == name);
-                assert_eq!(has(name), !is_left_out, "{name} of {section}");
+                let is_omitted =
+                    is_steadfast && OMITTED_FIELDS.iter().any(|(field, _)| *field == name);
+                assert_eq!(has(name), !is_omitted, "{name} of {section}");
             }
         }
     });
 }
 
-/// What is told without asking, and by name; a section that nobody knows is none.
-fn sections_are_asked_for(server: Server) {
+/// Covers the default sections and selection by name. Unknown section names are ignored.
+fn arguments_select_sections(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
-        let mut names = |words: &[&str]| -> Vec<String> {
-            let sections = told(&mut client, words).into_iter().map(|(name, _)| name);
+        let mut names = |args: &[&str]| -> Vec<String> {
+            let sections = info_sections(&mut client, args).into_iter().map(|(name, _)| name);
             sections.filter(|name| name != "Raft").collect()
         };
-        let usual = names(&[]);
-        assert!(usual.contains(&"Errorstats".to_owned()), "{usual:?}");
-        assert!(!usual.contains(&"Commandstats".to_owned()), "{usual:?}");
-        assert_eq!(names(&["default"]), usual);
-        assert_eq!(names(&["all"]).len(), OF_REDIS.len());
+        let defaults = names(&[]);
+        assert!(defaults.contains(&"Errorstats".to_owned()), "{defaults:?}");
+        assert!(!defaults.contains(&"Commandstats".to_owned()), "{defaults:?}");
+        assert_eq!(names(&["default"]), defaults);
+        assert_eq!(names(&["all"]).len(), REDIS_SECTIONS.len());
         assert_eq!(names(&["cpu", "nosuch", "SERVER"]), ["Server", "CPU"]);
-        assert_eq!(names(&["latencystats", "default"]).len(), usual.len() + 1);
+        assert_eq!(names(&["latencystats", "default"]).len(), defaults.len() + 1);
         assert!(names(&["nosuch"]).is_empty());
     });
 }
 
-/// Lookups, calls, refusals and errors are counted as Redis counts them, and begin anew.
+/// Lookups, calls, rejections and errors are counted as in Redis, and `CONFIG RESETSTAT` resets
+/// them.
 fn commands_are_counted(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
-        say(&mut client, "CONFIG RESETSTAT");
+        execute(&mut client, "CONFIG RESETSTAT");
         for line in [
             "SET k 1",
             "GET k",
@@ -179,18 +183,18 @@ fn commands_are_counted(server: Server) {
             "GET",
             "EXEC",
         ] {
-            say(&mut client, line);
+            execute(&mut client, line);
         }
         let stats = fields(&mut client, "stats");
         let counted = ["keyspace_hits", "keyspace_misses", "total_error_replies"];
         assert_eq!(counted.map(|name| &*stats[name]), ["8", "4", "7"]);
         let commands = fields(&mut client, "commandstats");
         let count = |name: &str| {
-            let about = commands.get(&format!("cmdstat_{name}")).map_or("", String::as_str);
+            let line = commands.get(&format!("cmdstat_{name}")).map_or("", String::as_str);
             let number = |name: &str| {
-                let found =
-                    about.split(',').find_map(|one| one.strip_prefix(name)?.strip_prefix('='));
-                found.and_then(|number| number.parse::<u64>().ok()).unwrap_or(u64::MAX)
+                let value =
+                    line.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+                value.and_then(|number| number.parse::<u64>().ok()).unwrap_or(u64::MAX)
             };
             (number("calls"), number("rejected_calls"), number("failed_calls"))
         };
@@ -209,23 +213,26 @@ fn commands_are_counted(server: Server) {
         assert_eq!(errors["errorstat_WRONGTYPE"], "count=3");
         assert_eq!(errors["errorstat_EXECABORT"], "count=1");
         let times = fields(&mut client, "latencystats");
-        let of_get = &times["latency_percentiles_usec_get"];
-        assert!(of_get.starts_with("p50=") && of_get.contains(",p99.9="), "{of_get}");
-        say(&mut client, "CONFIG RESETSTAT");
+        let get_latency = &times["latency_percentiles_usec_get"];
+        assert!(
+            get_latency.starts_with("p50=") && get_latency.contains(",p99.9="),
+            "{get_latency}"
+        );
+        execute(&mut client, "CONFIG RESETSTAT");
         assert_eq!(fields(&mut client, "stats")["keyspace_hits"], "0");
     });
 }
 
-/// What is told of the process, its memory and what goes over connections is what there is.
+/// The process, memory and network statistics have realistic values.
 #[test]
-fn figures_are_true() {
+fn values_reflect_the_process() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--hz", "20"]);
     let mut client = node.client();
     let number = |fields: &BTreeMap<String, String>, name: &str| -> f64 {
         fields[name].parse().unwrap_or_else(|_| panic!("{name} is {}", fields[name]))
     };
-    say(&mut client, &format!("SET k {}", "x".repeat(1 << 20)));
+    execute(&mut client, &format!("SET k {}", "x".repeat(1 << 20)));
     let memory = fields(&mut client, "memory");
     let used = number(&memory, "used_memory");
     assert!((1_048_576.0..2_000_000.0).contains(&used), "{used}");
@@ -241,10 +248,10 @@ fn figures_are_true() {
     assert_eq!((server["run_id"].len(), &*server["hz"]), (40, "20"));
     assert!(server["os"].starts_with("Linux ") && !server["executable"].is_empty());
     assert_eq!(server["listener0"], format!("name=tcp,bind=127.0.0.1,port={}", node.port));
-    wait_for("the clock of the processor goes on", || {
+    wait_for("CPU time increases", || {
         (number(&fields(&mut client, "cpu"), "used_cpu_user_main_thread") > 0.0).then_some(())
     });
-    wait_for("commands are in the rate", || {
+    wait_for("the command rate is positive", || {
         let rate = number(&fields(&mut client, "stats"), "instantaneous_ops_per_sec");
         (rate > 0.0).then_some(())
     });
@@ -252,7 +259,7 @@ fn figures_are_true() {
     let before = fields(&mut client, "persistence");
     assert!(number(&before, "rdb_changes_since_last_save") >= 1.0);
     assert_eq!((&*before["rdb_saves"], &*before["rdb_last_bgsave_time_sec"]), ("0", "-1"));
-    say(&mut client, "SAVE");
+    execute(&mut client, "SAVE");
     wait_for("the snapshot is counted", || {
         let after = fields(&mut client, "persistence");
         (after["rdb_saves"] == "1" && after["rdb_changes_since_last_save"] == "0").then_some(())
@@ -260,7 +267,7 @@ fn figures_are_true() {
 }
 
 test_on_node_and_redis!(
-    every_field_of_redis_is_there,
-    sections_are_asked_for,
+    all_redis_fields_are_present,
+    arguments_select_sections,
     commands_are_counted,
 );

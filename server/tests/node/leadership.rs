@@ -1,4 +1,4 @@
-//! `steadfast cluster`: who leads is told, and handed on while clients write, without an error for any of them.
+//! `steadfast cluster`: reporting the leader, and transferring leadership while clients write.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -8,181 +8,209 @@ use std::thread;
 use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Node, TempDir, steadfast, wait_for};
-use crate::three_nodes::{Cluster, count};
+use crate::three_nodes::{Cluster, increment_until_stopped};
 
-/// Runs the tool; answers whether it succeeded, and what it said.
-fn tool(port: u16, words: &[&str]) -> (bool, String) {
+/// Runs `steadfast cluster`. Returns whether it succeeded, and its output.
+fn run_cluster_tool(port: u16, args: &[&str]) -> (bool, String) {
     let port = port.to_string();
-    let arguments = [&["cluster", "--port", &port], words].concat();
-    let output = steadfast(&arguments).output().expect("the binary runs");
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+    let arguments = [&["cluster", "--port", &port], args].concat();
+    let output = steadfast(&arguments).output().expect("run steadfast");
+    let bytes = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Leadership goes round while clients of all nodes, the old leader's too, count: none of them sees an error, and every count is exact.
+/// Leadership moves between nodes while clients of all nodes increment counters. No client gets an
+/// error, and every counter is exact.
 #[test]
-fn leadership_is_handed_on_without_an_error() {
+fn leadership_transfer_causes_no_client_errors() {
     let cluster = Cluster::start(&[]);
     cluster.nodes.iter().for_each(|node| drop(node.client()));
     let stop = AtomicBool::new(false);
-    let counted: Vec<AtomicU64> = (0..3).map(|_| AtomicU64::new(0)).collect();
-    let keys: Vec<String> = (0..3).map(|at| format!("counter:{at}")).collect();
+    let acknowledged: Vec<AtomicU64> = (0..3).map(|_| AtomicU64::new(0)).collect();
+    let keys: Vec<String> = (0..3).map(|index| format!("counter:{index}")).collect();
     thread::scope(|scope| {
-        for ((node, key), counted) in cluster.nodes.iter().zip(&keys).zip(&counted) {
+        for ((node, key), counter) in cluster.nodes.iter().zip(&keys).zip(&acknowledged) {
             let stop = &stop;
             scope.spawn(move || {
-                let unknown = count(node, key, stop, counted);
+                let unknown = increment_until_stopped(node, key, stop, counter);
                 assert_eq!(unknown, 0, "a connection broke");
             });
         }
-        let sum = || counted.iter().map(|count| count.load(Ordering::Relaxed)).collect::<Vec<_>>();
-        let all_count_on = || {
+        let sum =
+            || acknowledged.iter().map(|count| count.load(Ordering::Relaxed)).collect::<Vec<_>>();
+        let wait_for_progress = || {
             let before = sum();
-            wait_for("all count on", || {
+            wait_for("all clients make progress", || {
                 sum().iter().zip(&before).all(|(now, then)| *now > then + 20).then_some(())
             });
         };
-        all_count_on();
+        wait_for_progress();
         for round in 0..3 {
             let (leader, port) = (cluster.leader(), cluster.nodes[round % 3].port);
             let next = (leader + 1) % 3 + 1;
-            let words: &[&str] =
+            let args: &[&str] =
                 if round == 2 { &["stepdown"] } else { &["transfer", &next.to_string()] };
-            let (done, said) = tool(port, words);
-            assert!(done && said.contains(" leads in term "), "{said}");
-            assert!(round == 2 || said.starts_with(&format!("node {next} leads")), "{said}");
-            all_count_on();
+            let (success, message) = run_cluster_tool(port, args);
+            assert!(success && message.contains(" is the leader in term "), "{message}");
+            assert!(
+                round == 2 || message.starts_with(&format!("node {next} is the leader")),
+                "{message}"
+            );
+            wait_for_progress();
             assert_ne!(cluster.leader(), leader);
         }
         stop.store(true, Ordering::Relaxed);
     });
     cluster.assert_equal();
-    for (key, counted) in keys.iter().zip(&counted) {
-        let value = cluster.nodes[0].client().call(&["GET", key]).expect("it serves");
-        assert_eq!(value, Reply::bulk_owned(counted.load(Ordering::Relaxed).to_string()));
+    for (key, counter) in keys.iter().zip(&acknowledged) {
+        let value = cluster.nodes[0].client().call(&["GET", key]).expect("the node is ready");
+        assert_eq!(value, Reply::bulk_owned(counter.load(Ordering::Relaxed).to_string()));
     }
-    let again = (cluster.leader() + 1).to_string();
-    let (done, said) = tool(cluster.nodes[0].port, &["transfer", &again]);
-    assert!(done && said.contains("leads already"), "{said}");
+    let current_leader = (cluster.leader() + 1).to_string();
+    let (success, message) =
+        run_cluster_tool(cluster.nodes[0].port, &["transfer", &current_leader]);
+    assert!(success && message.contains("already the leader"), "{message}");
 }
 
-/// What is seen of the nodes, and what can't be asked of them.
 #[test]
-fn status_tells_who_is_there() {
+fn status_reports_nodes_and_invalid_transfers_fail() {
     let mut cluster = Cluster::start(&[]);
     cluster.nodes.iter().for_each(|node| drop(node.client()));
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
     let port = cluster.nodes[leader].port;
-    wait_for("all are up and equal", || {
-        let (done, said) = tool(port, &["status"]);
-        let rows = said.lines().skip(1).take_while(|line| !line.starts_with("health:"));
+    wait_for("all nodes are up and have the same digest", || {
+        let (success, message) = run_cluster_tool(port, &["status"]);
+        let rows = message.lines().skip(1).take_while(|line| !line.starts_with("health:"));
         let digests: Vec<&str> = rows.filter_map(|line| line.split_whitespace().last()).collect();
         let equal = digests.len() == 3 && digests.iter().all(|digest| *digest == digests[0]);
-        (done && equal && said.contains("leader") && said.contains("follower")).then_some(())
-    });
-    let (done, said) = tool(port, &["transfer", "9"]);
-    assert!(!done && said.contains("no node 9") && said.contains("Nothing was changed"), "{said}");
-    let refused = cluster.nodes[follower].client().refused(&["RAFT", "STEPDOWN"]);
-    assert!(refused.contains(&format!("node {} does", leader + 1)), "{refused}");
-    let gone = (follower + 1).to_string();
-    cluster.nodes[follower].kill();
-    wait_for("the one that is gone does not answer, and can't lead", || {
-        let (is_healthy, status) = tool(port, &["status"]);
-        let (done, said) = tool(port, &["transfer", &gone]);
-        (!is_healthy && status.contains("does not answer") && !done && said.contains("no link"))
+        (success && equal && message.contains("leader") && message.contains("follower"))
             .then_some(())
+    });
+    let (success, message) = run_cluster_tool(port, &["transfer", "9"]);
+    assert!(
+        !success && message.contains("no node 9") && message.contains("Nothing was changed"),
+        "{message}"
+    );
+    let error = cluster.nodes[follower].client().call_error(&["RAFT", "STEPDOWN"]);
+    assert!(error.contains(&format!("send the command to node {}", leader + 1)), "{error}");
+    let killed_id = (follower + 1).to_string();
+    cluster.nodes[follower].kill();
+    wait_for("the killed node is reported as down and rejected as a transfer target", || {
+        let (is_healthy, status) = run_cluster_tool(port, &["status"]);
+        let (success, message) = run_cluster_tool(port, &["transfer", &killed_id]);
+        (!is_healthy
+            && status.contains("not responding")
+            && !success
+            && message.contains("not connected"))
+        .then_some(())
     });
     cluster.nodes[(leader + 2) % 3].kill();
-    wait_for("nobody leads", || {
-        let (done, said) = tool(port, &["status"]);
-        (!done && said.contains("no node leads")).then_some(())
+    wait_for("there is no leader", || {
+        let (success, message) = run_cluster_tool(port, &["status"]);
+        (!success && message.contains("there is no leader")).then_some(())
     });
 }
 
-/// From outside of the nodes' network, where none of the addresses that they announce leads to them: one published port tells who leads,
-/// and the leader's own is enough to have another lead.
+/// The tool runs outside the nodes' network, where their announced addresses are unreachable. Any
+/// published port is enough to identify the leader, and the leader's port is enough to transfer
+/// leadership.
 #[test]
-fn one_port_that_can_be_reached_is_enough() {
-    let nowhere = ["--cluster-announce-ip", "127.0.0.1", "--cluster-announce-port", "1"];
-    let cluster = Cluster::start(&nowhere);
+fn one_reachable_port_is_enough() {
+    let unreachable_args = ["--cluster-announce-ip", "127.0.0.1", "--cluster-announce-port", "1"];
+    let cluster = Cluster::start(&unreachable_args);
     cluster.nodes.iter().for_each(|node| drop(node.client()));
-    let asked = |at: usize, words: &[&str]| tool(cluster.nodes[at % 3].port, words);
-    wait_for("a follower tells who leads, and that it can't be reached", || {
+    let run_on =
+        |index: usize, args: &[&str]| run_cluster_tool(cluster.nodes[index % 3].port, args);
+    wait_for("a follower reports the leader and that it is unreachable", || {
         let (leader, port) = (cluster.leader(), cluster.nodes[(cluster.leader() + 1) % 3].port);
-        let leads = format!("node {} leads, by what the others say", leader + 1);
-        let (done, status) = asked(leader + 1, &["status"]);
-        let (changed, said) = asked(leader + 1, &["stepdown"]);
-        let is_told = [&status, &said]
+        let leader_text = format!("node {} is reported to be the leader", leader + 1);
+        let (success, status) = run_on(leader + 1, &["status"]);
+        let (changed, message) = run_on(leader + 1, &["stepdown"]);
+        let names_leader = [&status, &message]
             .iter()
-            .all(|it| it.contains(&leads) && it.contains("at 127.0.0.1:1: "));
-        let is_where_asked = status.contains(&format!("127.0.0.1:{port} "));
-        (done && !changed && is_told && is_where_asked && said.contains("Nothing was changed"))
-            .then_some(())
+            .all(|it| it.contains(&leader_text) && it.contains("at 127.0.0.1:1: "));
+        let shows_contacted_address = status.contains(&format!("127.0.0.1:{port} "));
+        (success
+            && !changed
+            && names_leader
+            && shows_contacted_address
+            && message.contains("Nothing was changed"))
+        .then_some(())
     });
-    wait_for("the leader hands over", || {
-        let (done, said) = asked(cluster.leader(), &["stepdown"]);
-        (done && said.contains(" leads in term ")).then_some(())
+    wait_for("the leader steps down", || {
+        let (success, message) = run_on(cluster.leader(), &["stepdown"]);
+        (success && message.contains(" is the leader in term ")).then_some(())
     });
 }
 
-/// Answers as a node would that leads in this term, of a cluster whose nodes answer at these ports, to as many connections as are made.
-fn lead_in_words(listener: TcpListener, own: usize, term: u64, ports: [u16; 2]) {
-    let line = |(at, port): (usize, &u16)| {
-        let (id, flags) = (at + 1, if at == own { "myself,master" } else { "slave" });
+/// Spawns a thread that imitates the leader of `term`, in a cluster whose nodes listen on `ports`.
+/// It serves any number of connections.
+fn spawn_fake_leader(listener: TcpListener, own_index: usize, term: u64, ports: [u16; 2]) {
+    let line = |(index, port): (usize, &u16)| {
+        let (id, flags) = (index + 1, if index == own_index { "myself,master" } else { "slave" });
         format!("{id:040x} 127.0.0.1:{port}@{port} {flags} - 0 0 {term} connected\n")
     };
     let nodes: String = ports.iter().enumerate().map(line).collect();
-    let id = own + 1;
+    let id = own_index + 1;
     let info = format!(
         "steadfast_version:0.1\r\nraft_node_id:{id}\r\nraft_role:leader\r\nraft_leader_id:{id}\r\nraft_term:{term}\r\n\
          raft_applied_index:9\r\nraft_state_digest:0a\r\nraft_member_{id}:peer=a:1,link=up,votes=yes\r\n"
     );
-    let answer = move |stream: TcpStream| {
+    let serve = move |stream: TcpStream| {
         let (mut lines, mut output) = (BufReader::new(&stream).lines(), &stream);
         while let Some(Ok(line)) = lines.next() {
             let text = match &*line {
                 "NODES" => &nodes,
-                "raft" => &info, // the last word of what is asked
+                "raft" => &info, // the last argument of the request
                 _ => continue,
             };
-            write!(output, "${}\r\n{text}\r\n", text.len()).expect("it is read");
+            write!(output, "${}\r\n{text}\r\n", text.len()).expect("write reply");
         }
     };
-    thread::spawn(move || listener.incoming().flatten().for_each(answer));
+    thread::spawn(move || listener.incoming().flatten().for_each(serve));
 }
 
-/// Two nodes say that they lead: the one of the later term is named, whichever was asked, and a script hears that something is wrong.
+/// If two nodes claim to be the leader, the tool reports the one with the later term, whichever
+/// node it contacts, and exits with an error.
 #[test]
 fn status_names_the_later_of_two_leaders() {
-    let listeners = [0; 2].map(|port| TcpListener::bind(("127.0.0.1", port)).expect("one is free"));
-    let ports = listeners.each_ref().map(|it| it.local_addr().expect("it has one").port());
-    for (own, (listener, term)) in listeners.into_iter().zip([8, 7]).enumerate() {
-        lead_in_words(listener, own, term, ports);
+    let listeners =
+        [0; 2].map(|port| TcpListener::bind(("127.0.0.1", port)).expect("bind to a free port"));
+    let ports = listeners.each_ref().map(|it| it.local_addr().expect("get local address").port());
+    for (own_index, (listener, term)) in listeners.into_iter().zip([8, 7]).enumerate() {
+        spawn_fake_leader(listener, own_index, term, ports);
     }
     for port in ports {
-        let (done, said) = tool(port, &["status"]);
-        assert!(!done && said.contains("Node 1 does: its term 8 is later than 7"), "{said}");
-        assert_eq!(said.matches(" leader ").count(), 2, "both stand in the table: {said}");
+        let (success, message) = run_cluster_tool(port, &["status"]);
+        assert!(
+            !success
+                && message.contains("Node 1 is the current leader: its term 8 is later than 7"),
+            "{message}"
+        );
+        assert_eq!(
+            message.matches(" leader ").count(),
+            2,
+            "both nodes are listed as leaders: {message}"
+        );
     }
 }
 
-/// A node on its own has nobody to hand over to, and says so.
 #[test]
-fn a_node_alone_leads() {
+fn single_node_cannot_step_down() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--requirepass", "secret"]);
-    wait_for("it asks for its password", || {
-        let (done, said) = tool(node.port, &["status"]);
-        (!done && said.contains("NOAUTH")).then_some(())
+    wait_for("the node requires a password", || {
+        let (success, message) = run_cluster_tool(node.port, &["status"]);
+        (!success && message.contains("NOAUTH")).then_some(())
     });
-    let said = wait_for("it is healthy", || {
-        let (done, said) = tool(node.port, &["status", "--pass", "secret"]);
-        done.then_some(said)
+    let message = wait_for("the node is healthy", || {
+        let (success, status) = run_cluster_tool(node.port, &["status", "--pass", "secret"]);
+        success.then_some(status)
     });
-    assert!(said.lines().count() == 3 && said.contains("leader"), "{said}");
-    let (done, said) = tool(node.port, &["stepdown", "-a", "secret"]);
-    assert!(!done && said.contains("on its own"), "{said}");
-    let (done, said) = tool(1, &["status"]);
-    assert!(!done && said.contains("127.0.0.1:1 does not say who the nodes are"), "{said}");
+    assert!(message.lines().count() == 3 && message.contains("leader"), "{message}");
+    let (success, message) = run_cluster_tool(node.port, &["stepdown", "-a", "secret"]);
+    assert!(!success && message.contains("no other node"), "{message}");
+    let (success, message) = run_cluster_tool(1, &["status"]);
+    assert!(!success && message.contains("cannot get the node list from 127.0.0.1:1"), "{message}");
 }

@@ -1,105 +1,110 @@
-//! What clients may take of a node: strangers next to nothing, the others what the settings say.
+//! Limits on the memory that clients can use: almost none before authentication, and the configured
+//! amounts afterwards.
 
-use crate::harness::{Client, Node, TempDir, said, wait_for};
+use crate::harness::{Client, Node, TempDir, query, wait_for};
 
-/// A field of a client's line in CLIENT LIST, which `asks` reads.
-fn field(asks: &mut Client, id: &str, name: &str) -> Option<u64> {
-    let lines = said(asks, "CLIENT LIST");
+/// Returns a numeric field from the `CLIENT LIST` line of client `id`.
+fn client_list_field(admin: &mut Client, id: &str, name: &str) -> Option<u64> {
+    let lines = query(admin, "CLIENT LIST");
     let line = lines.lines().find(|line| line.starts_with(&format!("id={id} ")))?;
-    let value = line.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='))?;
+    let value = line.split(' ').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
     value.parse().ok()
 }
 
-fn figure(node: &mut Client, name: &str) -> String {
-    let all = said(node, "INFO everything");
+fn info_field(node: &mut Client, name: &str) -> String {
+    let all = query(node, "INFO everything");
     let line = all.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    line.expect("INFO has it").trim_end().to_owned()
+    line.expect("INFO has the field").trim_end().to_owned()
 }
 
-/// A client of a node with a password, once it serves.
-fn ops(node: &Node) -> Client {
-    wait_for("it serves", || {
+/// Waits until a password-protected node is ready, and returns an authenticated client.
+fn admin_client(node: &Node) -> Client {
+    wait_for("the node is ready", || {
         let mut client = Client::connect(node.port).ok()?;
-        (said(&mut client, "AUTH secret") == "OK" && said(&mut client, "PING") == "PONG")
+        (query(&mut client, "AUTH secret") == "OK" && query(&mut client, "PING") == "PONG")
             .then_some(client)
     })
 }
 
-/// Somebody who has said no password, asks without end and takes no answer has the node keep a thousand bytes, and not a million.
+/// An unauthenticated client that keeps sending and never reads makes the node buffer about a
+/// kilobyte of output, not a megabyte.
 #[test]
-fn strangers_leave_little_untaken() {
+fn unauthenticated_output_buffer_is_small() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--requirepass", "secret"]);
-    let mut ops = ops(&node);
-    let mut stranger = Client::connect(node.port).expect("it listens");
-    assert!(said(&mut stranger, "PING").contains("NOAUTH"));
-    let lines = said(&mut ops, "CLIENT LIST");
+    let mut admin = admin_client(&node);
+    let mut unauthenticated = Client::connect(node.port).expect("connect to node");
+    assert!(query(&mut unauthenticated, "PING").contains("NOAUTH"));
+    let lines = query(&mut admin, "CLIENT LIST");
     let last = lines.lines().last().and_then(|line| line.strip_prefix("id="));
-    let id = last.and_then(|line| line.split(' ').next()).expect("it is there").to_owned();
-    stranger.set_nonblocking(true);
-    let questions = b"PING\r\n".repeat(1000);
-    wait_for("it is asked no more", || {
-        while stranger.send_raw(&questions).is_ok() {}
-        // Whole commands lie unread for one reason only: enough output waits.
-        (field(&mut ops, &id, "qbuf")? > 100).then_some(())
+    let id = last.and_then(|line| line.split(' ').next()).expect("the client is listed").to_owned();
+    unauthenticated.set_nonblocking(true);
+    let requests = b"PING\r\n".repeat(1000);
+    wait_for("the node stops running the client's commands", || {
+        while unauthenticated.send_raw(&requests).is_ok() {}
+        // Complete commands stay in the input buffer only when the output limit is reached.
+        (client_list_field(&mut admin, &id, "qbuf")? > 100).then_some(())
     });
-    let untaken = field(&mut ops, &id, "obl").expect("it is there");
-    assert!((1024..2048).contains(&untaken), "{untaken}");
+    let unsent = client_list_field(&mut admin, &id, "obl").expect("the client is listed");
+    assert!((1024..2048).contains(&unsent), "{unsent}");
 }
 
-/// Nobody keeps a stranger's commands for the end of a pause: they are refused at once.
 #[test]
-fn strangers_do_not_wait_for_a_pause() {
+fn unauthenticated_commands_are_rejected_during_pause() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--requirepass", "secret"]);
-    let mut ops = ops(&node);
-    assert_eq!(said(&mut ops, "CLIENT PAUSE 1000000"), "OK");
-    let mut stranger = Client::connect(node.port).expect("it listens");
-    assert!(said(&mut stranger, "GET a").contains("NOAUTH"));
+    let mut admin = admin_client(&node);
+    assert_eq!(query(&mut admin, "CLIENT PAUSE 1000000"), "OK");
+    let mut unauthenticated = Client::connect(node.port).expect("connect to node");
+    assert!(query(&mut unauthenticated, "GET a").contains("NOAUTH"));
 }
 
-/// A client that sends more than it may without its being run is cut off, whether it is one command or a transaction; others go on.
+/// A client whose pending input exceeds the limit is disconnected, whether the input is one command
+/// or a transaction. Other clients are not affected.
 #[test]
 fn input_is_bounded() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--client-query-buffer-limit", "1mb"]);
-    let mut ops = node.client();
+    let mut admin = node.client();
     let mut one = node.client();
     let _ = one.send_raw(b"*2\r\n$4\r\nECHO\r\n$4000000\r\n");
-    let _ = one.send_raw(&vec![b'x'; 3_000_000]); // it may be cut off before the end
+    // the node may close the connection before all is sent
+    let _ = one.send_raw(&vec![b'x'; 3_000_000]);
     assert!(one.receive().is_err());
     let mut other = node.client();
-    assert_eq!(said(&mut other, "MULTI"), "OK");
+    assert_eq!(query(&mut other, "MULTI"), "OK");
     let value = "x".repeat(600_000);
-    assert_eq!(said(&mut other, &format!("SET a {value}")), "QUEUED");
+    assert_eq!(query(&mut other, &format!("SET a {value}")), "QUEUED");
     let _ = other.send(&["SET", "b", &value]);
     assert!(other.receive().is_err());
-    wait_for("both are counted", || {
-        (figure(&mut ops, "client_query_buffer_limit_disconnections") == "2").then_some(())
+    wait_for("both disconnections are counted", || {
+        (info_field(&mut admin, "client_query_buffer_limit_disconnections") == "2").then_some(())
     });
-    assert_eq!(said(&mut ops, &format!("SET a {value}")), "OK");
+    assert_eq!(query(&mut admin, &format!("SET a {value}")), "OK");
 }
 
-/// When all clients together take too much, the one that takes most goes, and not one that is spared.
+/// When all clients together exceed `maxmemory-clients`, the largest one without `NO-EVICT` is
+/// disconnected.
 #[test]
 fn the_largest_clients_are_evicted() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--maxmemory-clients", "24mb"]);
-    let (mut small, mut spared, mut large) = (node.client(), node.client(), node.client());
-    assert_eq!(said(&mut spared, "CLIENT NO-EVICT ON"), "OK");
-    let begin = |client: &mut Client, bytes: usize, sent: usize| {
-        let head = format!("*2\r\n$4\r\nECHO\r\n${bytes}\r\n");
-        let _ = client.send_raw(head.as_bytes());
-        let _ = client.send_raw(&vec![b'x'; sent]); // it may be cut off before the end
+    let (mut small, mut exempt, mut large) = (node.client(), node.client(), node.client());
+    assert_eq!(query(&mut exempt, "CLIENT NO-EVICT ON"), "OK");
+    let start_upload = |client: &mut Client, bytes: usize, sent: usize| {
+        let header = format!("*2\r\n$4\r\nECHO\r\n${bytes}\r\n");
+        let _ = client.send_raw(header.as_bytes());
+        // the node may close the connection before all is sent
+        let _ = client.send_raw(&vec![b'x'; sent]);
     };
-    begin(&mut small, 100_000, 50_000);
-    begin(&mut spared, 8_000_000, 7_999_999);
-    begin(&mut large, 100_000_000, 50_000_000);
+    start_upload(&mut small, 100_000, 50_000);
+    start_upload(&mut exempt, 8_000_000, 7_999_999);
+    start_upload(&mut large, 100_000_000, 50_000_000);
     assert!(large.receive().is_err());
-    assert_eq!(figure(&mut node.client(), "evicted_clients"), "1");
-    for (client, left) in [(&mut small, 50_000), (&mut spared, 1)] {
-        client.send_raw(&vec![b'x'; left]).expect("it is still there");
-        client.send_raw(b"\r\n").expect("it is still there");
+    assert_eq!(info_field(&mut node.client(), "evicted_clients"), "1");
+    for (client, remaining) in [(&mut small, 50_000), (&mut exempt, 1)] {
+        client.send_raw(&vec![b'x'; remaining]).expect("connection is open");
+        client.send_raw(b"\r\n").expect("connection is open");
         assert!(client.receive().is_ok());
     }
 }

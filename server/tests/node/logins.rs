@@ -2,14 +2,15 @@
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Client, Node, wait_for, words};
+use crate::harness::{Client, Node, format_reply, wait_for};
 
-/// Waits until the node has decided on a login. Returns a client that has read a key if the node accepts it.
+/// Waits until the node can check logins. If it accepts `login`, returns a client that has already
+/// read a key.
 fn try_login(node: &Node, login: &str) -> Option<Client> {
     wait_for("the node has started", || {
         let mut client = Client::connect(node.port).ok()?;
-        let mut call = |argv: &[&str]| client.call(argv).ok().map(|reply| words(&reply));
-        // Only a node that has started can say that a user does not exist.
+        let mut call = |argv: &[&str]| client.call(argv).ok().map(|reply| format_reply(&reply));
+        // A node returns WRONGPASS for an unknown user only after it has finished starting.
         call(&["AUTH", "no-such-user", "x"])?.starts_with("-WRONGPASS").then_some(())?;
         let auth: Vec<&str> = ["AUTH"].into_iter().chain(login.split(' ')).collect();
         if !login.is_empty() && call(&auth)? != "OK" {
@@ -20,29 +21,30 @@ fn try_login(node: &Node, login: &str) -> Option<Client> {
     })
 }
 
-/// Whether the node accepts a login, once it has started.
-pub(crate) fn admits(node: &Node, login: &str) -> bool {
+/// Waits until the node has started, and returns whether it accepts `login`.
+pub(crate) fn accepts_login(node: &Node, login: &str) -> bool {
     try_login(node, login).is_some()
 }
 
-/// A client with this login, as soon as the node accepts it.
+/// Waits until the node accepts `login`, and returns the client.
 pub(crate) fn log_in(node: &Node, login: &str) -> Client {
     wait_for(&format!("the node accepts `{login}`"), || try_login(node, login))
 }
 
-/// Checks that every node accepts the first logins and refuses the others. The read of an accepted login brings the node up to date.
-pub(crate) fn assert_logins(nodes: &[Node], accepted: &[&str], refused: &[&str]) {
-    for (at, node) in nodes.iter().enumerate() {
+/// Asserts that every node accepts the `accepted` logins and no `rejected` one. The read after an
+/// accepted login brings the node up to date.
+pub(crate) fn assert_logins(nodes: &[Node], accepted: &[&str], rejected: &[&str]) {
+    for (index, node) in nodes.iter().enumerate() {
         for login in accepted {
             log_in(node, login);
         }
-        for login in refused {
-            assert!(!admits(node, login), "node {} accepts `{login}`", at + 1);
+        for login in rejected {
+            assert!(!accepts_login(node, login), "node {} accepts `{login}`", index + 1);
         }
     }
 }
 
 /// Sends a command that must succeed.
 pub(crate) fn run(client: &mut Client, line: &str) {
-    assert_eq!(crate::harness::said(client, line), "OK", "{line}");
+    assert_eq!(crate::harness::query(client, line), "OK", "{line}");
 }

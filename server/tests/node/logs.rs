@@ -1,98 +1,100 @@
-//! The log of a node: its lines, its file, its level, and what must never be in it. Also the file with the process's id.
+//! A node's logging: the format, the file, the level and the redaction of secrets. Also covers the
+//! pid file.
 
 use std::fs;
 use std::path::Path;
 
-use crate::harness::{Client, Node, TempDir, refusal, said, wait_for};
+use crate::harness::{Client, Node, TempDir, query, startup_error, wait_for};
 
-/// What a file holds, once this is in it.
-fn holding(path: &Path, text: &str) -> String {
-    wait_for(text, || fs::read_to_string(path).ok().filter(|whole| whole.contains(text)))
+/// Waits until the file contains `text`, and returns its contents.
+fn wait_for_log(path: &Path, text: &str) -> String {
+    wait_for(text, || fs::read_to_string(path).ok().filter(|contents| contents.contains(text)))
 }
 
-/// A file that is moved away is left alone from then on, and the next line begins a new one. Lines look like Redis's.
+/// After the log file is renamed, the node leaves it unchanged and creates a new file for the next
+/// line. The line format is Redis's.
 #[test]
-fn log_files_can_be_moved_away() {
+fn log_file_can_be_rotated() {
     let dir = TempDir::new();
     let (log, moved) = (dir.path().join("log"), dir.path().join("log.1"));
     let node = Node::start(&dir.path().join("data"), &["--logfile", &log.display().to_string()]);
-    let first = holding(&log, "Ready to accept connections tcp\n");
+    let first = wait_for_log(&log, "Ready to accept connections tcp\n");
     for line in first.lines() {
-        let words: Vec<&str> = line.splitn(7, ' ').collect();
-        let [process, _day, month, _year, time, sign, _message] = words[..] else {
+        let fields: Vec<&str> = line.splitn(7, ' ').collect();
+        let [process, _day, month, _year, time, level, _message] = fields[..] else {
             panic!("{line}");
         };
         assert!(process.ends_with(":M") && month.len() == 3 && time.len() == 12, "{line}");
-        assert!(["*", "#"].contains(&sign), "{line}");
+        assert!(["*", "#"].contains(&level), "{line}");
     }
-    fs::rename(&log, &moved).expect("the folder is ours");
-    let mut browser = Client::connect(node.port).expect("it listens");
-    browser.send_raw(b"POST / HTTP/1.1\r\n").expect("it takes requests");
-    holding(&log, "# possible security attack");
-    assert_eq!(fs::read_to_string(&moved).expect("it is there"), first);
+    fs::rename(&log, &moved).expect("rename log file");
+    let mut browser = Client::connect(node.port).expect("connect to node");
+    browser.send_raw(b"POST / HTTP/1.1\r\n").expect("send request");
+    wait_for_log(&log, "# possible security attack");
+    assert_eq!(fs::read_to_string(&moved).expect("path exists"), first);
 }
 
-/// Lines of JSON are objects, all of them. No password gets into one, whatever is logged: neither the own one, nor one that is tried, nor
-/// one that was meant for Redis.
+/// Every line is a JSON object. No password is logged at any level: not the node's own, not a
+/// failed attempt, and not one in an ignored Redis setting.
 #[test]
-fn json_without_secrets() {
+fn json_log_contains_no_secrets() {
     let dir = TempDir::new();
     let log = dir.path().join("log");
     let path = log.display().to_string();
-    let more = ["--logfile", &path, "--log-format", "json", "--loglevel", "debug"];
+    let args = ["--logfile", &path, "--log-format", "json", "--loglevel", "debug"];
     let secrets = ["--requirepass", "hunter2", "--masterauth", "hunter3"];
-    let mut node = Node::start(&dir.path().join("data"), &[&more[..], &secrets].concat());
-    holding(&log, "Ready to accept connections tcp");
-    let mut client = Client::connect(node.port).expect("it listens");
-    assert!(said(&mut client, "AUTH hunter4").contains("WRONGPASS"));
-    assert_eq!(said(&mut client, "AUTH hunter2"), "OK");
-    assert_eq!(said(&mut client, "CONFIG SET requirepass hunter5"), "OK");
+    let mut node = Node::start(&dir.path().join("data"), &[&args[..], &secrets].concat());
+    wait_for_log(&log, "Ready to accept connections tcp");
+    let mut client = Client::connect(node.port).expect("connect to node");
+    assert!(query(&mut client, "AUTH hunter4").contains("WRONGPASS"));
+    assert_eq!(query(&mut client, "AUTH hunter2"), "OK");
+    assert_eq!(query(&mut client, "CONFIG SET requirepass hunter5"), "OK");
     node.signal("TERM");
     assert_eq!(node.exit_code(), Some(0));
-    let text = holding(&log, "asked to stop");
+    let text = wait_for_log(&log, "shutdown requested");
     for line in text.lines() {
-        let told: serde_json::Value = serde_json::from_str(line).expect(line);
+        let record: serde_json::Value = serde_json::from_str(line).expect(line);
         for field in ["timestamp", "level", "message"] {
-            assert!(told.get(field).is_some_and(serde_json::Value::is_string), "{field}: {line}");
+            assert!(record.get(field).is_some_and(serde_json::Value::is_string), "{field}: {line}");
         }
     }
     assert!(text.contains("masterauth (hidden) has no effect"), "{text}");
     assert!(!text.contains("hunter"), "{text}");
 }
 
-/// The level holds as soon as it is set. The file with the process's id is there while the node runs.
+/// A new level takes effect immediately. The pid file exists while the node runs.
 #[test]
-fn the_level_changes_while_it_runs() {
+fn log_level_changes_at_runtime() {
     let dir = TempDir::new();
     let (log, pid) = (dir.path().join("log"), dir.path().join("pid"));
     let (path, pid_path) = (log.display().to_string(), pid.display().to_string());
-    let more = ["--logfile", &path, "--loglevel", "warning", "--pidfile", &pid_path];
-    for (level, is_told) in [("notice", true), ("nothing", false)] {
+    let args = ["--logfile", &path, "--loglevel", "warning", "--pidfile", &pid_path];
+    for (level, is_logged) in [("notice", true), ("nothing", false)] {
         let _ = fs::remove_file(&log);
-        let mut node = Node::start(&dir.path().join("data"), &more);
+        let mut node = Node::start(&dir.path().join("data"), &args);
         let mut client = node.client();
-        let process = fs::read_to_string(&pid).expect("it is there").replace('\n', "\r\n");
-        assert!(said(&mut client, "INFO server").contains(&format!("process_id:{process}")));
-        assert_eq!(said(&mut client, &format!("CONFIG SET loglevel {level}")), "OK");
+        let process = fs::read_to_string(&pid).expect("path exists").replace('\n', "\r\n");
+        assert!(query(&mut client, "INFO server").contains(&format!("process_id:{process}")));
+        assert_eq!(query(&mut client, &format!("CONFIG SET loglevel {level}")), "OK");
         node.signal("TERM");
         assert_eq!(node.exit_code(), Some(0));
         let text = fs::read_to_string(&log).unwrap_or_default();
         assert!(!text.contains("Ready to accept"), "{text}");
-        assert_eq!(text.contains("asked to stop"), is_told, "{level}: {text}");
-        assert!(!pid.exists(), "it goes with the process");
+        assert_eq!(text.contains("shutdown requested"), is_logged, "{level}: {text}");
+        assert!(!pid.exists(), "the pid file is removed on exit");
     }
 }
 
-/// Whoever starts a node reads why it does not, also where the log is a file; and the log says it, too.
+/// A startup error goes to standard error even if a log file is configured, and is also logged.
 #[test]
-fn a_refusal_is_said_and_logged() {
+fn startup_error_is_printed_and_logged() {
     let dir = TempDir::new();
     let log = dir.path().join("log");
     let path = log.display().to_string();
-    let nowhere = dir.path().join("nowhere/log").display().to_string();
-    let said = refusal(&["server", "--logfile", &nowhere]);
-    assert!(said.contains("--logfile") && said.contains(&nowhere), "{said}");
-    let said = refusal(&["server", "--logfile", &path, "--dir", "/dev/null"]);
-    assert!(said.contains("cannot use the data directory"), "{said}");
-    assert!(holding(&log, "# cannot use the data directory").lines().count() == 1);
+    let missing_path = dir.path().join("nowhere/log").display().to_string();
+    let stderr = startup_error(&["server", "--logfile", &missing_path]);
+    assert!(stderr.contains("--logfile") && stderr.contains(&missing_path), "{stderr}");
+    let stderr = startup_error(&["server", "--logfile", &path, "--dir", "/dev/null"]);
+    assert!(stderr.contains("cannot use the data directory"), "{stderr}");
+    assert!(wait_for_log(&log, "# cannot use the data directory").lines().count() == 1);
 }

@@ -1,4 +1,5 @@
-//! Tests that run the `steadfast` binary as real processes on loopback, and tests of the generated documentation and the launch script.
+//! Tests that run the `steadfast` binary as real processes on loopback, and tests of the generated
+//! documentation and the launch script.
 
 mod acl;
 mod backpressure;
@@ -12,8 +13,8 @@ mod clocks;
 mod cluster;
 mod command_info;
 mod databases;
+mod diagnostics;
 mod discovery;
-mod disks;
 mod divergence;
 mod docs;
 mod dumps;
@@ -59,4 +60,4 @@ mod tls_clients;
 mod tool_replies;
 mod tracking;
 mod unix_socket;
-mod watching;
+mod wait_and_save;

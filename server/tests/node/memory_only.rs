@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Node, TempDir, said, steadfast, wait_for};
-use crate::rdb_saves::{contains, expect};
+use crate::harness::{Node, TempDir, query, steadfast, wait_for};
+use crate::rdb_saves::{assert_replies, contains};
 use crate::rdb_starts::next_token;
 use crate::three_nodes::Cluster;
 
@@ -16,12 +16,15 @@ const OFF: [&str; 4] = ["--save", "", "--appendonly", "no"];
 
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let entries = fs::read_dir(dir).expect("the directory exists").flatten();
-    entries.map(|file| (file.path(), fs::read(file.path()).expect("it is a file"))).collect()
+    entries
+        .map(|file| (file.path(), fs::read(file.path()).expect("the file is readable")))
+        .collect()
 }
 
-/// The node runs in a directory that not even root could create, says so, and restarts empty with higher fencing tokens.
+/// The node runs with a directory that even root cannot create, logs that persistence is off, and
+/// restarts empty with higher fencing tokens.
 #[test]
-fn it_needs_no_directory_and_restarts_empty() {
+fn node_needs_no_directory_and_restarts_empty() {
     let logs = TempDir::new();
     let log = logs.path().join("log");
     let mut node = Node::start(
@@ -31,7 +34,7 @@ fn it_needs_no_directory_and_restarts_empty() {
     let mut highest = 0;
     for signal in ["TERM", "KILL", "TERM"] {
         let mut client = node.client();
-        expect(&mut client, &[("DBSIZE", "0"), ("SET key 1", "OK")]);
+        assert_replies(&mut client, &[("DBSIZE", "0"), ("SET key 1", "OK")]);
         let token = next_token(&mut client);
         assert!(token > highest);
         highest = token;
@@ -40,42 +43,43 @@ fn it_needs_no_directory_and_restarts_empty() {
         node.restart();
     }
     assert!(contains(&log, "persistence is off") && !contains(&log, "cannot"));
-    assert!(node.client().refused(&["SAVE"]).starts_with("ERR cannot write"));
+    assert!(node.client().call_error(&["SAVE"]).starts_with("ERR cannot write"));
 }
 
-/// Only SAVE creates a missing directory, and makes it private.
+/// Only SAVE creates a missing directory, and only the owner can access it.
 #[test]
 fn only_a_save_creates_the_directory() {
     let parent = TempDir::new();
     let dir = parent.path().join("data");
     let node = Node::start(&dir, &OFF);
     let mut client = node.client();
-    expect(&mut client, &[("SET key 1", "OK")]);
+    assert_replies(&mut client, &[("SET key 1", "OK")]);
     assert!(!dir.exists());
-    expect(&mut client, &[("SAVE", "OK")]);
+    assert_replies(&mut client, &[("SAVE", "OK")]);
     let mode = fs::metadata(&dir).expect("SAVE has created it").permissions().mode();
     assert_eq!(mode & 0o077, 0);
 }
 
-/// A durable node's `dump.rdb` is loaded with a warning, its log is not, and no file changes. Either flag alone leaves a node durable.
+/// A durable node's `dump.rdb` is loaded with a warning, its log is ignored, and no file changes.
+/// With only one of the two flags, the node stays durable.
 #[test]
-fn it_leaves_existing_files_alone() {
+fn existing_files_are_not_modified() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &[]);
-    expect(
+    assert_replies(
         &mut node.client(),
         &[("SET key saved", "OK"), ("SAVE", "OK"), ("SET key durable", "OK")],
     );
     node.kill();
     let before = files(dir.path());
     node.restart_once_with(&[&OFF[..], &["--import-redis", "no"]].concat());
-    expect(&mut node.client(), &[("DBSIZE", "0")]);
+    assert_replies(&mut node.client(), &[("DBSIZE", "0")]);
     node.kill();
     let logs = TempDir::new();
     let log = logs.path().join("log");
     node.restart_once_with(&[&OFF[..], &["--logfile", &log.display().to_string()]].concat());
-    expect(&mut node.client(), &[("GET key", "saved"), ("SET key volatile", "OK")]);
-    wait_for("it warns", || {
+    assert_replies(&mut node.client(), &[("GET key", "saved"), ("SET key volatile", "OK")]);
+    wait_for("the warning is logged", || {
         contains(&log, "may be older than the durable node's log").then_some(())
     });
     node.signal("TERM");
@@ -83,51 +87,59 @@ fn it_leaves_existing_files_alone() {
     assert!(files(dir.path()) == before);
     for flags in [&OFF[..2], &OFF[2..]] {
         node.restart_once_with(flags);
-        expect(&mut node.client(), &[("GET key", "durable")]);
+        assert_replies(&mut node.client(), &[("GET key", "durable")]);
         node.kill();
     }
 }
 
-/// With `save` rules, FLUSHALL is saved although no rule is due, so a restart does not bring the keys back.
+/// With `save` rules, FLUSHALL triggers a save even if no rule is due, so a restart does not
+/// restore the keys.
 #[test]
-fn flushed_keys_do_not_return() {
+fn flushed_keys_stay_deleted_after_restart() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &OFF);
     let mut client = node.client();
     assert_eq!(
-        client.call(&["CONFIG", "SET", "save", "900 1"]).expect("the node serves"),
+        client.call(&["CONFIG", "SET", "save", "900 1"]).expect("the node replies"),
         Reply::Ok
     );
-    expect(&mut client, &[("SET key flushed", "OK"), ("SAVE", "OK"), ("FLUSHALL", "OK")]);
-    wait_for("it saves", || (!contains(&dir.path().join("dump.rdb"), "flushed")).then_some(()));
+    assert_replies(&mut client, &[("SET key flushed", "OK"), ("SAVE", "OK"), ("FLUSHALL", "OK")]);
+    wait_for("the file is saved", || {
+        (!contains(&dir.path().join("dump.rdb"), "flushed")).then_some(())
+    });
     node.kill();
     node.restart();
-    expect(&mut node.client(), &[("DBSIZE", "0")]);
+    assert_replies(&mut node.client(), &[("DBSIZE", "0")]);
 }
 
-/// SAVE keeps the `dump.rdb` of a durable node, and later saves and restarts leave that copy alone.
+/// SAVE keeps a copy of a durable node's `dump.rdb`. Later saves and restarts do not modify that
+/// copy.
 #[test]
 fn a_save_keeps_the_file_of_a_durable_node() {
     let dir = TempDir::new();
     let read = |name: &str| fs::read(dir.path().join(name)).expect("the file exists");
     let mut node = Node::start(dir.path(), &[]);
-    expect(&mut node.client(), &[("SET key durable", "OK"), ("SAVE", "OK")]);
+    assert_replies(&mut node.client(), &[("SET key durable", "OK"), ("SAVE", "OK")]);
     let durable = read("dump.rdb");
     for _ in 0..2 {
         node.kill();
         node.restart_once_with(&OFF);
-        expect(&mut node.client(), &[("SET key volatile", "OK"), ("SAVE", "OK"), ("SAVE", "OK")]);
+        assert_replies(
+            &mut node.client(),
+            &[("SET key volatile", "OK"), ("SAVE", "OK"), ("SAVE", "OK")],
+        );
         assert!(read("dump.rdb") != durable && read("dump.rdb.durable") == durable);
     }
 }
 
-/// Commands that promise a disk are refused. SAVE and backups work, and a start loads the saved file as Redis does.
+/// Commands that require durability are rejected. SAVE and backups work, and the saved file is
+/// loaded at startup, as in Redis.
 #[test]
-fn commands_do_not_pretend_that_there_is_a_log() {
+fn commands_that_require_a_log_are_rejected() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &OFF);
     let mut client = node.client();
-    expect(
+    assert_replies(
         &mut client,
         &[
             ("SET key saved", "OK"),
@@ -136,36 +148,37 @@ fn commands_do_not_pretend_that_there_is_a_log() {
         ],
     );
     assert_eq!(node.info("aof_enabled").as_deref(), Some("0"));
-    assert!(said(&mut client, "WAITAOF 1 0 0").contains("appendonly is disabled"));
+    assert!(query(&mut client, "WAITAOF 1 0 0").contains("appendonly is disabled"));
     assert!(
-        said(&mut client, "CONFIG SET appendonly yes").contains("restart it with --appendonly yes")
+        query(&mut client, "CONFIG SET appendonly yes")
+            .contains("restart it with --appendonly yes")
     );
-    assert!(said(&mut client, "RAFT ADD 2 127.0.0.1:1").contains("without persistence"));
+    assert!(query(&mut client, "RAFT ADD 2 127.0.0.1:1").contains("without persistence"));
 
     let other = TempDir::new();
     let (backup, port) =
         (other.path().join("backup.rdb").display().to_string(), node.port.to_string());
-    for words in [
+    for args in [
         &["backup", &backup, "--port", &port][..],
         &["restore", &backup, "--port", &port, "--empty-first"],
     ] {
-        let output = steadfast(words).output();
+        let output = steadfast(args).output();
         assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
     }
     assert!(files(dir.path()).is_empty());
-    expect(&mut client, &[("GET key", "saved"), ("SAVE", "OK"), ("SET key lost", "OK")]);
+    assert_replies(&mut client, &[("GET key", "saved"), ("SAVE", "OK"), ("SET key lost", "OK")]);
     let saved = files(dir.path());
     assert_eq!(saved.keys().collect::<Vec<_>>(), [&dir.path().join("dump.rdb")]);
     node.kill();
     node.restart();
-    expect(&mut node.client(), &[("GET key", "saved")]);
+    assert_replies(&mut node.client(), &[("GET key", "saved")]);
     assert!(files(dir.path()) == saved);
     node.kill();
     node.restart_once_with(&["--appendonly", "yes"]);
-    expect(&mut node.client(), &[("GET key", "saved")]);
+    assert_replies(&mut node.client(), &[("GET key", "saved")]);
 }
 
-/// Memory holds neither the log nor snapshots, however much is written.
+/// Neither the log nor snapshots accumulate in memory.
 #[test]
 fn memory_stays_bounded_under_writes() {
     let dir = TempDir::new();
@@ -179,9 +192,9 @@ fn memory_stays_bounded_under_writes() {
     };
     let (before, command) = (number("used_memory_rss"), format!("SET key {}", "v".repeat(100_000)));
     for _ in 0..1000 {
-        assert_eq!(said(&mut client, &command), "OK");
+        assert_eq!(query(&mut client, &command), "OK");
     }
-    assert!(number("snapshot_index") > 0, "the log was never cut short");
+    assert!(number("snapshot_index") > 0, "the log was never compacted");
     assert!(
         number("used_memory_rss") < before + (30 << 20),
         "{before} grew to {}",
@@ -189,16 +202,16 @@ fn memory_stays_bounded_under_writes() {
     );
 }
 
-/// A cluster warns about the flags, and keeps its data through the loss of all nodes.
+/// A cluster warns about the flags, and keeps its data when all nodes crash.
 #[test]
 fn a_cluster_stays_durable() {
     let logs = TempDir::new();
     let log = logs.path().join("log");
     let mut cluster =
         Cluster::start(&[&OFF[..], &["--logfile", &log.display().to_string()]].concat());
-    expect(&mut cluster.nodes[0].client(), &[("SET key durable", "OK")]);
+    assert_replies(&mut cluster.nodes[0].client(), &[("SET key durable", "OK")]);
     cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.nodes.iter_mut().for_each(Node::restart);
-    expect(&mut cluster.nodes[1].client(), &[("GET key", "durable")]);
+    assert_replies(&mut cluster.nodes[1].client(), &[("GET key", "durable")]);
     assert!(contains(&log, "this node stays durable"));
 }

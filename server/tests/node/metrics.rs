@@ -1,48 +1,48 @@
-//! Figures and health by HTTP: what each address says while all is well, and while it is not.
+//! The HTTP endpoints for metrics and health checks, on healthy and unhealthy nodes.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::harness::{Client, Node, TempDir, free_port, refusal, said, wait_for};
+use crate::harness::{Client, Node, TempDir, free_port, query, startup_error, wait_for};
 use crate::three_nodes::Cluster;
 
-/// What came back: status, head and body.
-struct Answer {
+struct HttpResponse {
     status: u16,
     head: String,
     body: String,
 }
 
-/// Sends these lines, and reads until the other end closes.
-fn ask(port: u16, request: &str) -> Option<Answer> {
+/// Sends a raw HTTP request and reads the response until the server closes the connection.
+fn send_request(port: u16, request: &str) -> Option<HttpResponse> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream.write_all(request.as_bytes()).ok()?;
     let mut text = String::new();
     stream.read_to_string(&mut text).ok()?;
     let (head, body) = text.split_once("\r\n\r\n")?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
-    Some(Answer { status, head: head.to_lowercase(), body: body.to_owned() })
+    Some(HttpResponse { status, head: head.to_lowercase(), body: body.to_owned() })
 }
 
-fn get(port: u16, path: &str) -> Answer {
+fn get(port: u16, path: &str) -> HttpResponse {
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
-    wait_for("the port answers", || ask(port, &request))
+    wait_for("the metrics port responds", || send_request(port, &request))
 }
 
-/// Status and body.
-pub(crate) fn told(port: u16, path: &str) -> (u16, String) {
-    let answer = get(port, path);
-    (answer.status, answer.body.trim_end().to_owned())
+/// Sends a GET request and returns the status code and the trimmed body.
+pub(crate) fn status_and_body(port: u16, path: &str) -> (u16, String) {
+    let response = get(port, path);
+    (response.status, response.body.trim_end().to_owned())
 }
 
-/// The value of a series; none if it is not there.
+/// Returns the value of a series, or `None` if the series is missing.
 pub(crate) fn value(text: &str, series: &str) -> Option<f64> {
     text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }
 
-/// `name` and what is in the braces of `name{label="value",...}`, whose labels must be well-formed.
-fn series_of(text: &str) -> (&str, &str) {
+/// Splits `name{label="value",...}` into the name and the labels. Panics if the labels are
+/// malformed.
+fn parse_series(text: &str) -> (&str, &str) {
     let Some((name, labels)) = text.split_once('{') else { return (text, "") };
     let labels = labels.strip_suffix('}').expect(text);
     let mut rest = labels;
@@ -50,59 +50,66 @@ fn series_of(text: &str) -> (&str, &str) {
         let (label, value) = rest.split_once("=\"").expect(text);
         assert!(label.chars().all(|c| c.is_ascii_lowercase() || c == '_'), "{text}");
         let end = value.replace("\\\\", "__").replace("\\\"", "__").find('"').expect(text);
-        let behind = value.get(end + 1..).expect(text);
-        assert!(behind.is_empty() || behind.starts_with(','), "{text}");
-        rest = behind.strip_prefix(',').unwrap_or(behind);
+        let after = value.get(end + 1..).expect(text);
+        assert!(after.is_empty() || after.starts_with(','), "{text}");
+        rest = after.strip_prefix(',').unwrap_or(after);
     }
     (name, labels)
 }
 
-/// Reads all of an exposition: each family is told once, with HELP and TYPE in front of its series, and no series comes twice.
-fn check_exposition(text: &str, is_open: bool) {
-    let text = if is_open { text.strip_suffix("# EOF\n").expect("it has an end") } else { text };
+/// Checks the exposition format: each family appears once, HELP and TYPE precede its series, and no
+/// series is repeated.
+fn check_exposition(text: &str, is_openmetrics: bool) {
+    let text = if is_openmetrics {
+        text.strip_suffix("# EOF\n").expect("the exposition ends with EOF")
+    } else {
+        text
+    };
     let (mut families, mut series) = (BTreeSet::new(), BTreeSet::new());
-    let (mut helped, mut family, mut kind) = ("", "", "");
+    let (mut help_family, mut family, mut kind) = ("", "", "");
     for line in text.lines() {
         if let Some(help) = line.strip_prefix("# HELP ") {
-            helped = help.split_once(' ').expect(line).0;
-            assert!(families.insert(helped), "{helped} is told twice");
+            help_family = help.split_once(' ').expect(line).0;
+            assert!(families.insert(help_family), "{help_family} is declared twice");
             continue;
         }
-        if let Some(told) = line.strip_prefix("# TYPE ") {
-            (family, kind) = told.split_once(' ').expect(line);
-            assert_eq!(family, helped, "HELP comes first");
+        if let Some(declaration) = line.strip_prefix("# TYPE ") {
+            (family, kind) = declaration.split_once(' ').expect(line);
+            assert_eq!(family, help_family, "HELP comes first");
             assert!(["gauge", "counter", "histogram", "unknown"].contains(&kind), "{line}");
             continue;
         }
-        let (own, value) = line.rsplit_once(' ').expect(line);
+        let (name_and_labels, value) = line.rsplit_once(' ').expect(line);
         assert!(value == "+Inf" || value.parse::<f64>().is_ok(), "{line}");
-        let (name, _) = series_of(own);
+        let (name, _) = parse_series(name_and_labels);
         assert!(name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'), "{line}");
-        let endings: &[&str] = match kind {
+        let suffixes: &[&str] = match kind {
             "histogram" => &["_bucket", "_count", "_sum"],
-            "counter" if is_open => &["_total"],
+            "counter" if is_openmetrics => &["_total"],
             _ => &[""],
         };
-        assert!(endings.iter().any(|end| name.strip_suffix(end) == Some(family)), "{line}");
-        assert!(series.insert(own), "{own} comes twice");
+        assert!(suffixes.iter().any(|end| name.strip_suffix(end) == Some(family)), "{line}");
+        assert!(series.insert(name_and_labels), "{name_and_labels} appears twice");
     }
     assert!(families.len() > 50, "{text}");
 }
 
-/// A node on its own, with a password that nobody is told.
+/// The endpoints need no password and do not reveal it.
 #[test]
-fn a_node_that_serves_says_so() {
+fn healthy_node_reports_metrics_and_readiness() {
     let (dir, port) = (TempDir::new(), free_port());
-    let more = ["--metrics-port", &port.to_string(), "--requirepass", "hunter2"];
-    let node = Node::start(dir.path(), &more);
-    let mut client = wait_for("it takes clients", || {
+    let flags = ["--metrics-port", &port.to_string(), "--requirepass", "hunter2"];
+    let node = Node::start(dir.path(), &flags);
+    let mut client = wait_for("the node accepts clients", || {
         let mut client = Client::connect(node.port).ok()?;
-        (said(&mut client, "AUTH hunter2") == "OK").then_some(client)
+        (query(&mut client, "AUTH hunter2") == "OK").then_some(client)
     });
-    wait_for("it is ready", || (told(port, "/readyz") == (200, "ok".to_owned())).then_some(()));
-    assert_eq!(told(port, "/healthz"), (200, "ok".to_owned()));
+    wait_for("the node is ready", || {
+        (status_and_body(port, "/readyz") == (200, "ok".to_owned())).then_some(())
+    });
+    assert_eq!(status_and_body(port, "/healthz"), (200, "ok".to_owned()));
     for line in ["SET a 1", "SET b 1 EX 1000", "GET a"] {
-        said(&mut client, line);
+        query(&mut client, line);
     }
 
     let classic = get(port, "/metrics");
@@ -120,7 +127,7 @@ fn a_node_that_serves_says_so() {
         ("steadfast_raft_leader_known", 1.0),
         ("steadfast_raft_lag_entries", 0.0),
         ("steadfast_disk_full", 0.0),
-        ("steadfast_requests_unknown_total", 0.0),
+        ("steadfast_requests_unknown_outcome_total", 0.0),
     ] {
         assert_eq!(value(&classic.body, series), Some(expected), "{series}\n{}", classic.body);
     }
@@ -137,51 +144,55 @@ fn a_node_that_serves_says_so() {
     assert!(!classic.body.contains("hunter2"));
 
     let request = "GET /metrics HTTP/1.0\r\nAccept: application/openmetrics-text;version=1.0.0,*/*;q=0.1\r\n\r\n";
-    let open = ask(port, request).expect("it answers");
+    let open = send_request(port, request).expect("the node responds");
     assert!(open.head.contains("content-type: application/openmetrics-text"), "{}", open.head);
     check_exposition(&open.body, true);
 
     assert_eq!(get(port, "/").status, 404);
-    let head = ask(port, "HEAD /readyz HTTP/1.1\r\nHost: x\r\n\r\n").expect("it answers");
+    let head =
+        send_request(port, "HEAD /readyz HTTP/1.1\r\nHost: x\r\n\r\n").expect("the node responds");
     assert_eq!((head.status, head.body.as_str()), (200, ""));
-    let posted = ask(port, "POST /metrics HTTP/1.1\r\nHost: x\r\n\r\n").expect("it answers");
+    let posted =
+        send_request(port, "POST /metrics HTTP/1.1\r\nHost: x\r\n\r\n").expect("the node responds");
     assert_eq!(posted.status, 405);
 }
 
-/// Whoever connects and says nothing keeps nobody else from an answer.
 #[test]
-fn silent_connections_hold_nobody_up() {
+fn idle_connections_do_not_block_requests() {
     let (dir, port) = (TempDir::new(), free_port());
     let _node = Node::start(dir.path(), &["--metrics-port", &port.to_string()]);
-    wait_for("it is ready", || (told(port, "/readyz").0 == 200).then_some(()));
-    let silent: Vec<TcpStream> =
-        (0..20).map(|_| TcpStream::connect(("127.0.0.1", port)).expect("it listens")).collect();
-    assert_eq!(told(port, "/healthz").0, 200);
+    wait_for("the node is ready", || (status_and_body(port, "/readyz").0 == 200).then_some(()));
+    let silent: Vec<TcpStream> = (0..20)
+        .map(|_| TcpStream::connect(("127.0.0.1", port)).expect("the node is listening"))
+        .collect();
+    assert_eq!(status_and_body(port, "/healthz").0, 200);
     drop(silent);
 }
 
-/// While a script keeps the event loop, the port answers, and says so; the figures of replication are there all the same.
+/// While a script blocks the event loop, the health checks report that, and the replication metrics
+/// remain available.
 #[test]
-fn a_long_script_shows() {
+fn long_script_fails_health_checks() {
     let (dir, port) = (TempDir::new(), free_port());
-    let more = ["--metrics-port", &port.to_string(), "--script-instructions-max", "20000000000"];
-    let mut node = Node::start(dir.path(), &more);
+    let flags = ["--metrics-port", &port.to_string(), "--script-instructions-max", "20000000000"];
+    let mut node = Node::start(dir.path(), &flags);
     let mut client = node.client();
-    wait_for("it is ready", || (told(port, "/readyz").0 == 200).then_some(()));
-    client.send(&["EVAL", "while true do end", "0"]).expect("it takes requests");
-    wait_for("it shows", || {
-        let (status, why) = told(port, "/healthz");
-        (status == 503 && why.contains("the event loop has not answered")).then_some(())
+    wait_for("the node is ready", || (status_and_body(port, "/readyz").0 == 200).then_some(()));
+    client.send(&["EVAL", "while true do end", "0"]).expect("the request is sent");
+    wait_for("the health check fails", || {
+        let (status, body_text) = status_and_body(port, "/healthz");
+        (status == 503 && body_text.contains("the event loop has not responded")).then_some(())
     });
-    let (status, why) = told(port, "/readyz");
-    assert!(status == 503 && why.contains("a long command"), "{why}");
+    let (status, body_text) = status_and_body(port, "/readyz");
+    assert!(status == 503 && body_text.contains("a long command"), "{body_text}");
     let body = get(port, "/metrics").body;
     assert_eq!(value(&body, "redis_up"), Some(0.0), "{body}");
     assert!(value(&body, "steadfast_raft_term").is_some_and(|term| term >= 1.0), "{body}");
     node.kill();
 }
 
-/// A node that is cut off from the others is alive and not ready, says why, and counts whom it has refused. With them it is ready again.
+/// A node without a quorum is alive but not ready. It reports the reason and counts rejected
+/// requests, and becomes ready again when a peer returns.
 #[test]
 fn a_node_without_a_quorum_is_not_ready() {
     let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
@@ -190,51 +201,52 @@ fn a_node_without_a_quorum_is_not_ready() {
         node.kill();
         node.restart_once_with(&["--metrics-port", &port.to_string()]);
     }
-    let ready =
-        |port: u16| wait_for("it is ready", || (told(port, "/readyz").0 == 200).then_some(()));
+    let ready = |port: u16| {
+        wait_for("the node is ready", || (status_and_body(port, "/readyz").0 == 200).then_some(()))
+    };
     ports.iter().for_each(|port| ready(*port));
     let port = ports[0];
-    wait_for("all are linked", || {
+    wait_for("all peers are connected", || {
         let body = get(port, "/metrics").body;
         let up = |id| {
-            value(&body, &format!("steadfast_raft_member_connected{{id=\"{id}\",votes=\"yes\"}}"))
+            value(&body, &format!("steadfast_raft_member_connected{{id=\"{id}\",voter=\"yes\"}}"))
         };
-        assert_eq!(up(1), None, "it needs no link to itself");
+        assert_eq!(up(1), None, "a node has no connection to itself");
         (up(2) == Some(1.0) && up(3) == Some(1.0)).then_some(())
     });
 
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
-    let why = wait_for("it knows that nobody leads", || {
-        let (status, why) = told(port, "/readyz");
-        (status == 503).then_some(why)
+    let body_text = wait_for("the node is no longer ready", || {
+        let (status, reason) = status_and_body(port, "/readyz");
+        (status == 503).then_some(reason)
     });
-    assert!(why.starts_with("nobody leads: "), "{why}");
-    assert_eq!(told(port, "/healthz"), (200, "ok".to_owned()));
-    let mut client = Client::connect(cluster.nodes[0].port).expect("it listens");
-    let refused = client.refused(&["SET", "k", "v"]);
-    assert!(refused.starts_with("CLUSTERDOWN"), "{refused}");
+    assert!(body_text.starts_with("no leader: "), "{body_text}");
+    assert_eq!(status_and_body(port, "/healthz"), (200, "ok".to_owned()));
+    let mut client = Client::connect(cluster.nodes[0].port).expect("the node is listening");
+    let error = client.call_error(&["SET", "k", "v"]);
+    assert!(error.starts_with("CLUSTERDOWN"), "{error}");
     let body = get(port, "/metrics").body;
     for (series, expected) in
         [("redis_up", 1.0), ("steadfast_ready", 0.0), ("steadfast_raft_leader_known", 0.0)]
     {
         assert_eq!(value(&body, series), Some(expected), "{series}\n{body}");
     }
-    assert!(value(&body, "steadfast_requests_refused_total") >= Some(1.0), "{body}");
+    assert!(value(&body, "steadfast_requests_rejected_total") >= Some(1.0), "{body}");
 
     cluster.nodes[1].restart();
     ready(port);
 }
 
-/// A port that is taken keeps the node from starting, and is named.
+/// The node fails to start, and the error names the port and the flag.
 #[test]
-fn a_port_that_is_taken_is_named() {
+fn port_in_use_is_reported() {
     let dir = TempDir::new();
-    let taken = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("there is a port");
-    let port = taken.local_addr().expect("it has one").port().to_string();
-    let own = free_port().to_string();
+    let taken = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("a port is free");
+    let port = taken.local_addr().expect("the listener is bound").port().to_string();
+    let client_port = free_port().to_string();
     let path = dir.path().display().to_string();
-    let arguments = ["server", "--dir", &path, "--port", &own, "--metrics-port", &port];
-    let said = refusal(&arguments);
-    assert!(said.contains(&port) && said.contains("--metrics-port"), "{said}");
+    let arguments = ["server", "--dir", &path, "--port", &client_port, "--metrics-port", &port];
+    let stderr = startup_error(&arguments);
+    assert!(stderr.contains(&port) && stderr.contains("--metrics-port"), "{stderr}");
 }

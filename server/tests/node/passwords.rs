@@ -1,39 +1,41 @@
-//! One password for all nodes: setting, rotating and revoking it (docs/passwords-and-settings.md).
+//! One password for all nodes: setting, rotating and revoking it (docs/security.md).
 
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
 
-use steadfast_core::acl::{hash_of_password, hex};
+use steadfast_core::acl::{hash_password, hex};
 
-use crate::harness::{Client, Node, TempDir, said, steadfast, words};
+use crate::harness::{Client, Node, TempDir, format_reply, query, steadfast};
 use crate::logins::{assert_logins, log_in, run};
 use crate::three_nodes::Cluster;
 
-/// CONFIG SET at one node closes all of them. Only that node can show the password, and what the others show can be written back.
+/// CONFIG SET on one node protects all nodes. Only that node can show the password. Setting the
+/// placeholder that the other nodes show has no effect.
 #[test]
-fn config_set_requirepass_holds_on_all_nodes() {
+fn config_set_requirepass_applies_to_all_nodes() {
     let cluster = Cluster::start(&[]);
     let mut clients: Vec<Client> = cluster.nodes.iter().map(|node| log_in(node, "")).collect();
     run(&mut clients[0], "CONFIG SET requirepass secret");
     assert_logins(&cluster.nodes, &["secret"], &[""]);
     clients.iter_mut().for_each(|client| run(client, "SET connection stays"));
-    assert_eq!(said(&mut clients[0], "CONFIG GET requirepass"), "[requirepass secret]");
-    assert_eq!(said(&mut clients[1], "CONFIG GET requirepass"), "[requirepass (redacted)]");
+    assert_eq!(query(&mut clients[0], "CONFIG GET requirepass"), "[requirepass secret]");
+    assert_eq!(query(&mut clients[1], "CONFIG GET requirepass"), "[requirepass (redacted)]");
     run(&mut clients[1], "CONFIG SET requirepass (redacted)");
     assert_logins(&cluster.nodes, &["secret"], &["", "(redacted)"]);
     run(&mut clients[2], "CONFIG SET requirepass ");
     assert_logins(&cluster.nodes, &[""], &[]);
-    assert_eq!(said(&mut clients[0], "CONFIG GET requirepass"), "[requirepass ]");
+    assert_eq!(query(&mut clients[0], "CONFIG GET requirepass"), "[requirepass ]");
 }
 
-/// Each command that revokes a password in Redis revokes the one in the flags, on all nodes. The connection that sent it stays.
+/// Each command that revokes a password in Redis also revokes a password from the flags, on all
+/// nodes. The sender stays connected.
 #[test]
-fn every_revocation_holds_on_all_nodes() {
+fn every_revocation_applies_to_all_nodes() {
     let cluster = Cluster::start(&["--requirepass", "old"]);
     run(&mut log_in(&cluster.nodes[0], "old"), "ACL SETUSER admin on >a ~* +@all");
-    let hash = String::from_utf8(hex(&hash_of_password(b"old"))).expect("it is hexadecimal");
+    let hash = String::from_utf8(hex(&hash_password(b"old"))).expect("hex digits are ASCII");
     let by_hash = format!("ACL SETUSER default !{hash}");
     let revocations = [
         "CONFIG SET requirepass new",
@@ -58,18 +60,18 @@ fn client_kill_user_reaches_all_nodes() {
     let mut killed: Vec<Client> = cluster.nodes.iter().map(|node| log_in(node, "bob b")).collect();
     let (mut killer, mut other) =
         (log_in(&cluster.nodes[0], "bob b"), log_in(&cluster.nodes[1], ""));
-    assert_eq!(said(&mut killer, "CLIENT KILL USER bob"), "1");
+    assert_eq!(query(&mut killer, "CLIENT KILL USER bob"), "1");
     killed.iter_mut().for_each(|client| assert!(client.call(&["GET", "key"]).is_err()));
     run(&mut killer, "SET key 1");
     run(&mut other, "SET key 2");
 }
 
-/// ACL LOAD at a node that has never heard the password does not open the cluster.
+/// ACL LOAD on a node that never saw the plaintext password does not disable authentication.
 #[test]
 fn acl_load_keeps_a_password_that_was_set_elsewhere() {
-    let folder = TempDir::new();
-    let file = folder.path().join("users.acl").display().to_string();
-    fs::write(&file, "user bob on >b ~* +@all\n").expect("the directory is ours");
+    let dir = TempDir::new();
+    let file = dir.path().join("users.acl").display().to_string();
+    fs::write(&file, "user bob on >b ~* +@all\n").expect("the directory is writable");
     let cluster = Cluster::start(&["--aclfile", &file]);
     run(&mut log_in(&cluster.nodes[0], ""), "CONFIG SET requirepass new");
     assert_logins(&cluster.nodes, &["new"], &[""]);
@@ -77,7 +79,8 @@ fn acl_load_keeps_a_password_that_was_set_elsewhere() {
     assert_logins(&cluster.nodes, &["new", "bob b"], &[""]);
 }
 
-/// The password on the command line lets an operator back in, even if a `user` line gives `default` another one.
+/// The password on the command line lets an operator back in, even if a `user` line gives `default`
+/// another one.
 #[test]
 fn reapply_config_forces_the_password_of_the_flag() {
     let dir = TempDir::new();
@@ -87,35 +90,39 @@ fn reapply_config_forces_the_password_of_the_flag() {
     assert_logins(&[node], &["new"], &["", "forgotten"]);
 }
 
-/// A password that is not UTF-8 stops the start instead of leaving the server open.
+/// A password that is not UTF-8 prevents startup instead of leaving the server unprotected.
 #[test]
 fn a_binary_password_in_the_environment_is_refused() {
     let dir = TempDir::new();
     let mut server = Command::new(env!("CARGO_BIN_EXE_steadfast"));
     // The directory cannot be created, so the server also exits if it ignores the password.
-    fs::write(dir.path().join("file"), "").expect("the directory is ours");
+    fs::write(dir.path().join("file"), "").expect("the directory is writable");
     server.args(["server", "--dir"]).arg(dir.path().join("file/data"));
-    let output =
-        server.env("REDIS_PASSWORD", OsStr::from_bytes(b"caf\xe9")).output().expect("it runs");
+    let output = server
+        .env("REDIS_PASSWORD", OsStr::from_bytes(b"caf\xe9"))
+        .output()
+        .expect("the binary runs");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(text.contains("REDIS_PASSWORD is not UTF-8"), "{text}");
 }
 
-/// ACL LOAD of a file without `default` neither removes `requirepass` nor brings back the one in this node's flags.
+/// ACL LOAD of a file without `default` neither removes `requirepass` nor brings back the one in
+/// this node's flags.
 #[test]
 fn acl_load_leaves_requirepass_alone() {
-    let folder = TempDir::new();
-    let file = folder.path().join("users.acl").display().to_string();
-    fs::write(&file, "user bob on >b ~* +@all\n").expect("the directory is ours");
+    let dir = TempDir::new();
+    let file = dir.path().join("users.acl").display().to_string();
+    fs::write(&file, "user bob on >b ~* +@all\n").expect("the directory is writable");
     let cluster = Cluster::start(&["--aclfile", &file, "--requirepass", "old"]);
     assert_logins(&cluster.nodes, &["old", "bob b"], &[""]);
     run(&mut log_in(&cluster.nodes[0], "old"), "CONFIG SET requirepass new");
-    fs::write(&file, "").expect("the directory is ours");
+    fs::write(&file, "").expect("the directory is writable");
     run(&mut log_in(&cluster.nodes[1], "new"), "ACL LOAD");
     assert_logins(&cluster.nodes, &["new"], &["", "old", "bob b"]);
 }
 
-/// A node that has missed a revocation may accept the old password, but the client neither reads, writes nor stays connected.
+/// A node that has missed a revocation may accept the old password, but the client cannot read or
+/// write and is disconnected.
 #[test]
 fn a_lagging_node_does_not_serve_a_revoked_password() {
     let cluster =
@@ -124,10 +131,11 @@ fn a_lagging_node_does_not_serve_a_revoked_password() {
     run(&mut admin, "SET key confidential");
     assert_logins(&cluster.nodes, &["old"], &[]);
     revoke_without_third_node(&cluster, &mut admin, "CONFIG SET requirepass new");
-    let mut late = Client::connect(cluster.nodes[2].port).expect("it listens");
+    let mut late = Client::connect(cluster.nodes[2].port).expect("the node is listening");
     run(&mut late, "AUTH old");
-    late.send(&["SET", "forbidden", "1"]).expect("the node reads");
-    // What follows a read in its pipeline must not hide the login under which it was sent.
+    late.send(&["SET", "forbidden", "1"]).expect("the request is sent");
+    // A read is checked against the login under which it was sent, regardless of later commands in
+    // the pipeline.
     let readers = [
         "GET key\r\n",
         "GET key\r\nRESET\r\n",
@@ -137,14 +145,14 @@ fn a_lagging_node_does_not_serve_a_revoked_password() {
         "MULTI\r\nGET key\r\nAUTH weak w\r\nEXEC\r\n",
     ]
     .map(|pipeline| {
-        let mut reader = Client::connect(cluster.nodes[2].port).expect("it listens");
-        reader.send_raw(format!("AUTH old\r\n{pipeline}").as_bytes()).expect("the node reads");
-        assert_eq!(words(&reader.receive().expect("AUTH needs no majority")), "OK");
+        let mut reader = Client::connect(cluster.nodes[2].port).expect("the node is listening");
+        reader.send_raw(format!("AUTH old\r\n{pipeline}").as_bytes()).expect("the request is sent");
+        assert_eq!(format_reply(&reader.receive().expect("AUTH needs no majority")), "OK");
         (pipeline, reader)
     });
-    // Nor must a later login hide the one under which a client began to observe others.
+    // Likewise, MONITOR and tracking are checked against the login under which they started.
     let observers = ["MONITOR", "CLIENT TRACKING ON BCAST"].map(|command| {
-        let mut observer = Client::connect(cluster.nodes[2].port).expect("it listens");
+        let mut observer = Client::connect(cluster.nodes[2].port).expect("the node is listening");
         run(&mut observer, "AUTH old");
         run(&mut observer, command);
         assert!(logs_in_as_weak(&mut observer), "{command}");
@@ -153,23 +161,24 @@ fn a_lagging_node_does_not_serve_a_revoked_password() {
     cluster.nodes[..2].iter().for_each(|node| node.signal("CONT"));
     for (pipeline, mut reader) in readers {
         for reply in pipeline.lines().map_while(|_| reader.receive().ok()) {
-            assert!(!words(&reply).contains("confidential"), "{pipeline}");
+            assert!(!format_reply(&reply).contains("confidential"), "{pipeline}");
         }
     }
-    let reply = late.receive().map(|reply| words(&reply));
+    let reply = late.receive().map(|reply| format_reply(&reply));
     assert!(!reply.as_ref().is_ok_and(|reply| reply == "OK"), "{reply:?}");
     let mut client = log_in(&cluster.nodes[2], "new");
     run(&mut client, "SET later 1");
-    assert_eq!(said(&mut client, "EXISTS forbidden"), "0");
+    assert_eq!(query(&mut client, "EXISTS forbidden"), "0");
     assert!(late.call(&["GET", "later"]).is_err());
     for (command, mut observer) in observers {
         assert!(!logs_in_as_weak(&mut observer), "still connected after {command}");
     }
 }
 
-/// A lagging node ends what a user began after losing the permission for it. What the user began before goes on, as in Redis.
+/// A lagging node disconnects a client that started MONITOR or tracking after losing the
+/// permission. A client that started earlier stays connected, as in Redis.
 #[test]
-fn a_lagging_node_ends_a_monitor_that_began_without_permission() {
+fn lagging_node_closes_monitor_started_without_permission() {
     let cluster =
         Cluster::start(&["--requirepass", "old", "--user", "weak", "on", ">w", "~*", "+set"]);
     let mut admin = log_in(&cluster.nodes[0], "old");
@@ -180,24 +189,28 @@ fn a_lagging_node_ends_a_monitor_that_began_without_permission() {
         run(&mut early, command);
         (command, early, late)
     });
-    // If the node catches up by a snapshot, it dates the revocation at the last entry that it applied.
+    // If the node catches up from a snapshot, it assumes that the revocation happened right after
+    // its last applied entry.
     run(&mut log_in(&cluster.nodes[2], "old"), "SET earlier 1");
     revoke_without_third_node(&cluster, &mut admin, "ACL SETUSER bob -monitor -client|tracking");
     for (command, _, late) in &mut observers {
         run(late, command);
     }
     cluster.nodes[..2].iter().for_each(|node| node.signal("CONT"));
-    run(&mut log_in(&cluster.nodes[2], "old"), "SET later 1"); // the node has now applied the revocation
+    // the node has now applied the revocation
+    run(&mut log_in(&cluster.nodes[2], "old"), "SET later 1");
     for (command, mut early, mut late) in observers {
         assert!(logs_in_as_weak(&mut early), "closed after a permitted {command}");
         assert!(!logs_in_as_weak(&mut late), "still connected after {command}");
     }
 }
 
-/// Commits `revocation` while the third node is paused. Then pauses the other nodes and resumes the third, which cannot catch up.
+/// Commits `revocation` while the third node is paused. Then pauses the other nodes and resumes the
+/// third, which cannot catch up.
 fn revoke_without_third_node(cluster: &Cluster, admin: &mut Client, revocation: &str) {
     cluster.nodes[2].pause();
-    // More than a socket holds, so the paused node has not received the revocation when the other nodes are paused.
+    // This overflows the socket buffers, so the paused node has not received the revocation when
+    // the other nodes are paused.
     let filler = format!("SET filler {}", "v".repeat(1 << 20));
     (0..16).for_each(|_| run(admin, &filler));
     run(admin, revocation);
@@ -209,15 +222,16 @@ fn revoke_without_third_node(cluster: &Cluster, admin: &mut Client, revocation: 
 /// Whether the connection is open and `AUTH` succeeds. Skips the lines that a monitor receives.
 fn logs_in_as_weak(client: &mut Client) -> bool {
     client.send(&["AUTH", "weak", "w"]).is_ok()
-        && std::iter::from_fn(|| client.receive().ok()).any(|reply| words(&reply) == "OK")
+        && std::iter::from_fn(|| client.receive().ok()).any(|reply| format_reply(&reply) == "OK")
 }
 
-/// The documented rotation. After each step, the password that clients use then works on every node, and so does a health check.
+/// Follows the documented rotation. After each step, the clients' current password and a health
+/// check work on every node.
 #[test]
 fn a_password_is_rotated_without_downtime() {
     let mut cluster = Cluster::start(&["--requirepass", "old"]);
-    let check = |nodes: &[Node], accepted: &[&str], refused: &[&str]| {
-        assert_logins(nodes, accepted, refused);
+    let check = |nodes: &[Node], accepted: &[&str], rejected: &[&str]| {
+        assert_logins(nodes, accepted, rejected);
         let mut ping = steadfast(&["cli", "-p", &nodes[0].port.to_string(), "-e", "ping"]);
         let output = ping.env("REDIS_PASSWORD", "old").env("REDISCLI_AUTH", accepted[0]).output();
         assert_eq!(output.expect("the tool runs").stdout, b"PONG\n");

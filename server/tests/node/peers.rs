@@ -1,4 +1,5 @@
-//! Real processes and the cluster secret: an impostor, a node that joins, a wrong `--cluster` list, and what `cluster status` says.
+//! Peer authentication and cluster formation: impostors, joining nodes, a wrong `--cluster` list,
+//! and the output of `cluster status`.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -12,24 +13,28 @@ use steadfast_replication::transport::frame;
 use steadfast_server::config::Config;
 use steadfast_server::os::FileDisk;
 
-use crate::harness::{Client, Node, TempDir, free_port, refusal, said, steadfast, wait_for};
+use crate::harness::{Client, Node, TempDir, free_port, query, startup_error, steadfast, wait_for};
 use crate::logins::log_in;
 use crate::three_nodes::Cluster;
 
 /// Runs `steadfast cluster`, and returns its exit code, standard output and standard error.
-fn tool(port: u16, words: &[&str]) -> (i32, String, String) {
-    let output = steadfast(&["cluster", "--port", &port.to_string()]).args(words).output();
+fn run_cluster_tool(port: u16, args: &[&str]) -> (i32, String, String) {
+    let output = steadfast(&["cluster", "--port", &port.to_string()]).args(args).output();
     let output = output.expect("the binary runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    (output.status.code().expect("it exits"), text(&output.stdout), text(&output.stderr))
+    (
+        output.status.code().expect("the process exits normally"),
+        text(&output.stdout),
+        text(&output.stderr),
+    )
 }
 
-/// Waits until `cluster status --json` has this exit code and `holds`.
-fn wait_for_status(port: u16, code: i32, holds: impl Fn(&Value) -> bool) -> Value {
+/// Waits until `cluster status --json` exits with `code` and its output satisfies `condition`.
+fn wait_for_status(port: u16, code: i32, condition: impl Fn(&Value) -> bool) -> Value {
     wait_for("the status is as expected", || {
-        let (found, json, _) = tool(port, &["status", "--json"]);
-        let status = serde_json::from_str(&json).expect("the output is JSON, whatever the verdict");
-        (found == code && holds(&status)).then_some(status)
+        let (found, json, _) = run_cluster_tool(port, &["status", "--json"]);
+        let status = serde_json::from_str(&json).expect("the output is JSON for every exit code");
+        (found == code && condition(&status)).then_some(status)
     })
 }
 
@@ -38,42 +43,44 @@ fn path(dir: &TempDir, name: &str) -> String {
 }
 
 fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
-    let mut head = [0; 8];
-    stream.read_exact(&mut head).ok()?;
-    let mut body = vec![0; u32::from_le_bytes(*head.first_chunk()?) as usize];
+    let mut header = [0; 8];
+    stream.read_exact(&mut header).ok()?;
+    let mut body = vec![0; u32::from_le_bytes(*header.first_chunk()?) as usize];
     stream.read_exact(&mut body).ok().map(|()| body)
 }
 
-/// A process at a stopped member's address answers in its name, and returns each proof as its own. It is told no storage id.
+/// A process at a stopped member's address impersonates that member and echoes each proof. It never
+/// receives a storage id.
 #[test]
 fn an_impostor_at_a_stopped_members_address_is_refused() {
     let mut cluster = Cluster::start(&[]);
     cluster.nodes.iter().for_each(|node| drop(node.client()));
     let storage_id = |dir: &TempDir| {
-        let disk = FileDisk::unlocked(&path(dir, "")).expect("it is there");
-        storage::identity(&disk)
-            .expect("it is whole")
-            .expect("it is there")
+        let disk = FileDisk::unlocked(&path(dir, "")).expect("the directory exists");
+        storage::read_meta(&disk)
+            .expect("the metadata is intact")
+            .expect("the metadata exists")
             .storage_id
             .to_le_bytes()
     };
     let storage_ids: Vec<_> = cluster.dirs.iter().map(storage_id).collect();
-    let member = cluster.nodes[0].info("raft_member_3").expect("it is listed");
-    let address = member.split(['=', ',']).nth(1).expect("it has an address");
+    let member = cluster.nodes[0].info("raft_member_3").expect("the member is listed");
+    let address = member.split(['=', ',']).nth(1).expect("the member has an address");
     cluster.nodes[2].kill();
 
     let listener = TcpListener::bind(address).expect("the member has stopped");
     let mut proofs = 0;
     while proofs < 2 {
-        let (mut stream, _) = listener.accept().expect("the members call");
+        let (mut stream, _) = listener.accept().expect("a member connects");
         let mut frames = 0;
         while let Some(mut body) = read_frame(&mut stream) {
             frames += 1;
-            assert!(frames <= 2, "a member went on after the proof");
+            assert!(frames <= 2, "a member sent data after the invalid proof");
             assert!(!body.windows(16).any(|bytes| storage_ids.iter().any(|id| id == bytes)));
             if frames == 1 {
-                let theirs = Challenge::from_bytes(body.into()).expect("a challenge");
-                body = Challenge { from: 3, to: theirs.from, ..theirs }.to_bytes();
+                let received =
+                    Challenge::from_bytes(body.into()).expect("the first frame is a challenge");
+                body = Challenge { from: 3, to: received.from, ..received }.to_bytes();
             }
             let mut framed = Vec::new();
             frame::encode(&mut framed, &body);
@@ -87,7 +94,8 @@ fn an_impostor_at_a_stopped_members_address_is_refused() {
     wait_for_status(cluster.nodes[0].port, 0, |status| status["health"] == "healthy");
 }
 
-/// `cluster add` says how a new node gets the secret, and that works. No log shows the secret, and only its owner can read it.
+/// The instructions that `cluster add` prints for copying the secret work. The secret is not
+/// logged, and only the owner can read its file.
 #[test]
 fn a_new_node_is_added_with_the_generated_secret() {
     let dir = TempDir::new();
@@ -101,35 +109,39 @@ fn a_new_node_is_added_with_the_generated_secret() {
     };
     let one = start("one", &["--node-id", "1", "--cluster", &first]);
     let mut two = start("two", &["--node-id", "2", "--cluster", &second, "--join"]);
-    assert_eq!(said(&mut one.client(), "SET key value"), "OK");
+    assert_eq!(query(&mut one.client(), "SET key value"), "OK");
     let advice = wait_for("the new node is refused", || {
-        let (code, _, error) = tool(one.port, &["add", &second]);
+        let (code, _, error) = run_cluster_tool(one.port, &["add", &second]);
         assert_eq!(code, 1);
         error.contains("does not have this cluster's secret").then_some(error)
     });
     assert!(
         advice.contains("steadfast cluster secret DIR") && advice.contains("--cluster-secret-file")
     );
-    assert_eq!(tool(0, &["secret", &path(&dir, "two")]).0, 1);
+    assert_eq!(run_cluster_tool(0, &["secret", &path(&dir, "two")]).0, 1);
 
-    let (code, secret, _) = tool(0, &["secret", &path(&dir, "one")]);
+    let (code, secret, _) = run_cluster_tool(0, &["secret", &path(&dir, "one")]);
     assert_eq!((code, secret.trim().len()), (0, 64));
-    fs::write(&file, &secret).expect("there is room");
+    fs::write(&file, &secret).expect("the directory is writable");
     two.kill();
     two.restart_once_with(&["--cluster-secret-file", &file]);
-    wait_for("the new node is added", || (tool(one.port, &["add", &second]).0 == 0).then_some(()));
-    assert_eq!(said(&mut two.client(), "GET key"), "value");
+    wait_for("the new node is added", || {
+        (run_cluster_tool(one.port, &["add", &second]).0 == 0).then_some(())
+    });
+    assert_eq!(query(&mut two.client(), "GET key"), "value");
 
-    let shown =
-        ["CONFIG GET *", "INFO everything"].map(|line| said(&mut two.client(), line)).concat();
+    let output =
+        ["CONFIG GET *", "INFO everything"].map(|line| query(&mut two.client(), line)).concat();
     let log = fs::read_to_string(&log).expect("the nodes have logged");
-    assert!(log.contains("cluster secret") && shown.contains(&file));
-    assert!(![log, shown, advice].concat().contains(secret.trim()));
-    let mode = fs::metadata(dir.path().join("one/meta")).expect("it is there").permissions().mode();
+    assert!(log.contains("cluster secret") && output.contains(&file));
+    assert!(![log, output, advice].concat().contains(secret.trim()));
+    let mode =
+        fs::metadata(dir.path().join("one/meta")).expect("the file exists").permissions().mode();
     assert_eq!(mode & 0o077, 0);
 }
 
-/// The file wins over the environment, and a secret that cannot be used stops the start without being quoted.
+/// The file takes precedence over the environment. An unusable secret prevents startup and is not
+/// quoted in the error.
 #[test]
 fn the_secret_comes_from_a_file_or_the_environment() {
     let dir = TempDir::new();
@@ -139,35 +151,39 @@ fn the_secret_comes_from_a_file_or_the_environment() {
         "STEADFAST_CLUSTER_SECRET_OLD" => Some("hunter2".to_owned()),
         _ => None,
     };
-    let started = Config::start(&[], &environment).expect("it starts");
-    let keys = started.config.cluster_secret.reveal();
+    let started = Config::load(&[], &environment).expect("the configuration is valid");
+    let keys = started.config.cluster_secret.to_hex();
     assert!(keys.starts_with(&"ab".repeat(32)) && keys.lines().count() == 2);
-    let shown = format!("{started:?}");
-    assert!(shown.contains("short enough to be guessed") && !shown.contains("hunter2"));
+    let output = format!("{started:?}");
+    assert!(output.contains("short enough to be guessed") && !output.contains("hunter2"));
 
-    fs::write(&file, "hunter2\r\n\r\n").expect("there is room");
+    fs::write(&file, "hunter2\r\n\r\n").expect("the directory is writable");
     let flags = ["--cluster-secret-file".to_owned(), file.clone()];
-    let from_file = Config::start(&flags, &environment).expect("it starts").config.cluster_secret;
+    let from_file = Config::load(&flags, &environment)
+        .expect("the configuration is valid")
+        .config
+        .cluster_secret;
     assert_eq!(
-        from_file.reveal().lines().collect::<Vec<_>>(),
+        from_file.to_hex().lines().collect::<Vec<_>>(),
         keys.lines().skip(1).collect::<Vec<_>>()
     );
 
-    for (text, why) in [("\n", "it is empty"), ("hunter2\nb\nc", "more than two lines")] {
-        fs::write(&file, text).expect("there is room");
-        let error = refusal(&["server", "--dir", &path(&dir, "data"), &flags[0], &file]);
+    for (text, reason) in [("\n", "it is empty"), ("hunter2\nb\nc", "more than two lines")] {
+        fs::write(&file, text).expect("the directory is writable");
+        let error = startup_error(&["server", "--dir", &path(&dir, "data"), &flags[0], &file]);
         assert!(
-            error.contains(why) && error.contains(&file) && !error.contains("hunter2"),
+            error.contains(reason) && error.contains(&file) && !error.contains("hunter2"),
             "{error}"
         );
     }
-    let error = refusal(&["server", "--dir", &path(&dir, "data"), &flags[0], "/nowhere"]);
+    let error = startup_error(&["server", "--dir", &path(&dir, "data"), &flags[0], "/nowhere"]);
     assert!(error.contains("cannot use the cluster secret"), "{error}");
 }
 
-/// A node with a short list shows both lists, and forms the cluster from the same directory once its list is right.
+/// Nodes with different member lists report both lists. Once the list is corrected, the cluster
+/// forms from the same directories.
 #[test]
-fn a_wrong_list_at_the_first_start_is_forgiven() {
+fn wrong_initial_member_list_can_be_corrected() {
     let dir = TempDir::new();
     let members = [1, 2, 3].map(|id| format!("{id}=127.0.0.1:{}", free_port()));
     let (short, full) = (members[..2].join(","), members.join(","));
@@ -177,9 +193,9 @@ fn a_wrong_list_at_the_first_start_is_forgiven() {
     let mut nodes = [start("1", &short), start("2", &full), start("3", &full)];
     for node in &nodes {
         wait_for("the node shows both lists", || {
-            let error = said(&mut Client::connect(node.port).ok()?, "PING");
-            let lists = error.split(' ').map(|word| word.trim_end_matches([',', '.']));
-            (lists.filter(|word| [&short, &full].iter().any(|list| list == word)).count() == 2)
+            let error = query(&mut Client::connect(node.port).ok()?, "PING");
+            let lists = error.split(' ').map(|token| token.trim_end_matches([',', '.']));
+            (lists.filter(|token| [&short, &full].iter().any(|list| list == token)).count() == 2)
                 .then_some(())
         });
     }
@@ -188,7 +204,7 @@ fn a_wrong_list_at_the_first_start_is_forgiven() {
     nodes.iter().for_each(|node| drop(node.client()));
 }
 
-/// A node that lost its disk is no healthy follower, whichever node is asked.
+/// A node that lost its disk is not reported as a healthy follower by any node.
 #[test]
 fn status_reports_a_node_that_lost_its_disk() {
     let mut cluster = Cluster::start(&[]);
@@ -202,22 +218,22 @@ fn status_reports_a_node_that_lost_its_disk() {
     assert!(status["leader"].is_u64());
 
     cluster.nodes[2].kill();
-    fs::remove_dir_all(cluster.dirs[2].path()).expect("it is there");
+    fs::remove_dir_all(cluster.dirs[2].path()).expect("the directory exists");
     cluster.nodes[2].restart();
-    let says_why =
+    let has_advice =
         |status: &Value| status["problems"].to_string().contains("steadfast cluster replace");
-    let status = wait_for_status(port, 1, says_why);
+    let status = wait_for_status(port, 1, has_advice);
     assert_eq!(
         (&status["health"], &status["nodes"][2]["state"]),
         (&"degraded".into(), &"not-joined".into())
     );
     assert_eq!(status["nodes"][2]["role"], "none");
-    wait_for("the table says so too", || {
-        let (code, table, _) = tool(port, &["status"]);
+    wait_for("the table reports the same state", || {
+        let (code, table, _) = run_cluster_tool(port, &["status"]);
         (code == 1 && table.contains("not-joined") && table.contains("health: degraded"))
             .then_some(())
     });
-    wait_for_status(cluster.nodes[2].port, 3, says_why);
+    wait_for_status(cluster.nodes[2].port, 3, has_advice);
 
     cluster.nodes[1].kill();
     wait_for_status(port, 2, |status| status["health"] == "critical" && status["leader"].is_null());
@@ -225,25 +241,27 @@ fn status_reports_a_node_that_lost_its_disk() {
     wait_for_status(port, 3, |status| status["health"] == "unknown");
 }
 
-/// A member that answers AUTH with LOADING does not serve, and the status gives its reason.
+/// A member that replies to AUTH with LOADING is not serving, and the status includes the reason.
 #[test]
 fn status_with_a_password_reports_a_member_that_does_not_serve() {
     let mut cluster = Cluster::start(&["--requirepass", "secret"]);
     cluster.nodes.iter().for_each(|node| drop(log_in(node, "secret")));
     cluster.nodes[2].kill();
-    fs::remove_dir_all(cluster.dirs[2].path()).expect("it is there");
+    fs::remove_dir_all(cluster.dirs[2].path()).expect("the directory exists");
     cluster.nodes[2].restart();
-    wait_for("the status says what the node waits for", || {
-        let (code, json, _) = tool(cluster.nodes[0].port, &["status", "--json", "-a", "secret"]);
+    wait_for("the status explains why the node is not serving", || {
+        let (code, json, _) =
+            run_cluster_tool(cluster.nodes[0].port, &["status", "--json", "-a", "secret"]);
         let status: Value = serde_json::from_str(&json).expect("the output is JSON");
-        let says_why = status["problems"].to_string().contains("steadfast cluster replace");
-        (code == 1 && status["nodes"][2]["state"] == "not-joined" && says_why).then_some(())
+        let has_advice = status["problems"].to_string().contains("steadfast cluster replace");
+        (code == 1 && status["nodes"][2]["state"] == "not-joined" && has_advice).then_some(())
     });
-    for (asked, expected) in [(0, 1), (2, 3)] {
+    for (queried, expected) in [(0, 1), (2, 3)] {
         wait_for("the text gives the reason once, and not as an error reply", || {
-            let (code, text, _) = tool(cluster.nodes[asked].port, &["status", "-a", "secret"]);
-            let says_why = text.matches("steadfast cluster replace").count() == 1;
-            (code == expected && says_why && !text.contains("LOADING")).then_some(())
+            let (code, text, _) =
+                run_cluster_tool(cluster.nodes[queried].port, &["status", "-a", "secret"]);
+            let has_advice = text.matches("steadfast cluster replace").count() == 1;
+            (code == expected && has_advice && !text.contains("LOADING")).then_some(())
         });
     }
 }

@@ -1,31 +1,33 @@
-//! What one connection sends at once: answered in order and to the end, whatever the size of replies and however it ends.
+//! Pipelining: every command gets a reply, in order, regardless of reply sizes and of how the
+//! connection ends.
 
 use std::process::{Command, Stdio};
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, free_port, said, wait_for};
+use crate::harness::{Client, Node, TempDir, free_port, query, wait_for};
 
 /// Sends commands in one write.
 fn send(client: &mut Client, commands: &[&str]) {
     let lines: Vec<String> = commands.iter().map(|command| format!("{command}\r\n")).collect();
-    client.send_raw(lines.concat().as_bytes()).expect("it takes requests");
+    client.send_raw(lines.concat().as_bytes()).expect("the request is sent");
 }
 
-/// Sends commands in one write; answers their replies.
+/// Sends commands in one write and returns their replies.
 fn call(client: &mut Client, commands: &[&str]) -> Vec<Reply<'static>> {
     send(client, commands);
     commands.iter().map(|command| client.receive().expect(command)).collect()
 }
 
-/// Commands behind large replies are run once those have left; nothing has to be sent for that.
+/// Commands queued after large replies run once those replies are sent, without further input from
+/// the client.
 #[test]
-fn large_replies_do_not_hold_up_what_follows() {
+fn large_replies_do_not_stall_later_commands() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
     let large = "0123456789".repeat(200_000);
-    assert_eq!(client.call(&["SET", "large", &large]).expect("it serves"), Reply::Ok);
+    assert_eq!(client.call(&["SET", "large", &large]).expect("the node is serving"), Reply::Ok);
     let mut commands = vec!["GET large"; 20];
     commands.push("PING");
     let replies = call(&mut client, &commands);
@@ -33,34 +35,35 @@ fn large_replies_do_not_hold_up_what_follows() {
     assert_eq!(replies.last(), Some(&Reply::status("PONG")));
 }
 
-/// What was sent before the end of a connection is answered before it ends: a QUIT, a protocol error, a closed sending side.
+/// Commands sent before a QUIT, a protocol error or a half-close get their replies before the
+/// connection closes.
 #[test]
-fn everything_owed_leaves_before_the_end() {
+fn pending_replies_are_sent_before_close() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     drop(node.client());
-    let mut client = Client::connect(node.port).expect("it serves");
+    let mut client = Client::connect(node.port).expect("the node is serving");
     assert_eq!(call(&mut client, &["SET k v", "QUIT"]), [Reply::Ok, Reply::Ok]);
     assert!(client.receive().is_err(), "the connection is closed");
 
-    let mut client = Client::connect(node.port).expect("it serves");
+    let mut client = Client::connect(node.port).expect("the node is serving");
     send(&mut client, &["SET k w", "GET k", "*1\r\n+x"]);
-    assert_eq!(client.receive().expect("the write is answered"), Reply::Ok);
-    assert_eq!(client.receive().expect("the read is answered"), Reply::bulk(b"w"));
+    assert_eq!(client.receive().expect("the write gets a reply"), Reply::Ok);
+    assert_eq!(client.receive().expect("the read gets a reply"), Reply::bulk(b"w"));
     assert!(matches!(client.receive(), Ok(Reply::Error(_))));
     assert!(client.receive().is_err(), "the connection is closed");
 
-    let mut client = Client::connect(node.port).expect("it serves");
+    let mut client = Client::connect(node.port).expect("the node is serving");
     send(&mut client, &["SET k x", "GET k"]);
-    client.finish().expect("the connection holds");
-    assert_eq!(client.receive().expect("the write is answered"), Reply::Ok);
-    assert_eq!(client.receive().expect("the read is answered"), Reply::bulk(b"x"));
+    client.shutdown_write().expect("the connection is open");
+    assert_eq!(client.receive().expect("the write gets a reply"), Reply::Ok);
+    assert_eq!(client.receive().expect("the read gets a reply"), Reply::bulk(b"x"));
     assert!(client.receive().is_err(), "the connection is closed");
 }
 
-/// A transaction that selects no database changes none: what is selected behind it stays.
+/// A transaction without SELECT does not undo a SELECT that follows it in the pipeline.
 #[test]
-fn a_transaction_leaves_the_selected_database() {
+fn transaction_preserves_selected_database() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
@@ -73,14 +76,14 @@ fn a_transaction_leaves_the_selected_database() {
     assert_eq!(
         replies[4],
         Reply::bulk(b"1"),
-        "the database that EXEC selects is that of what follows"
+        "a SELECT inside a transaction applies to later commands"
     );
     assert_eq!(replies[6], Reply::Nil);
 }
 
-/// More clients than there are files to open are refused; the log goes on finding those that it needs.
+/// Clients beyond the open file limit are rejected, so the log can still open new segments.
 #[test]
-fn clients_do_not_take_the_files_of_the_log() {
+fn clients_cannot_exhaust_file_descriptors() {
     let dir = TempDir::new();
     let port = free_port();
     let (port_text, path) = (port.to_string(), dir.path().display().to_string());
@@ -97,23 +100,23 @@ fn clients_do_not_take_the_files_of_the_log() {
         .stdout(Stdio::null())
         .spawn()
         .expect("every POSIX system has sh");
-    let mut client = wait_for("it serves", || {
+    let mut client = wait_for("the node is serving", || {
         let mut client = Client::connect(port).ok()?;
         (client.call(&["PING"]).ok()? == Reply::status("PONG")).then_some(client)
     });
     let mut clients: Vec<Client> = (0..150).filter_map(|_| Client::connect(port).ok()).collect();
-    let refused = clients.iter_mut().skip(100).filter_map(|client| client.call(&["PING"]).ok());
-    assert!(refused.into_iter().any(|reply| matches!(reply, Reply::Error(_))));
+    let replies = clients.iter_mut().skip(100).filter_map(|client| client.call(&["PING"]).ok());
+    assert!(replies.into_iter().any(|reply| matches!(reply, Reply::Error(_))));
     let value = "x".repeat(20_000);
     for _ in 0..30 {
-        assert_eq!(client.call(&["SET", "k", &value]).expect("the node lives"), Reply::Ok);
+        assert_eq!(client.call(&["SET", "k", &value]).expect("the node is running"), Reply::Ok);
     }
-    child.kill().expect("it runs");
-    child.wait().expect("it is our child");
+    child.kill().expect("the child is running");
+    child.wait().expect("the child exits");
 }
 
-/// What this node answers itself inside a transaction happens with it: in order when it runs, not at all when a watched key
-/// has changed. What follows in the pipeline sees the one or the other.
+/// Node-local commands in a transaction run in order with the other commands, or not at all if a
+/// watched key has changed. Later commands in the pipeline see the result.
 #[test]
 fn local_commands_run_with_their_transaction() {
     let dir = TempDir::new();
@@ -136,30 +139,34 @@ fn local_commands_run_with_their_transaction() {
         "GET k",
         "SELECT 0",
     ];
-    let behind = |replies: Vec<Reply<'static>>| replies[6..10].to_vec();
+    let from_exec = |replies: Vec<Reply<'static>>| replies[6..10].to_vec();
 
     assert_eq!(call(&mut client, &["WATCH watched"]), [Reply::Ok]);
     assert_eq!(call(&mut other, &["SET watched changed"]), [Reply::Ok]);
-    let aborted = behind(call(&mut client, &transaction));
+    let aborted = from_exec(call(&mut client, &transaction));
     assert_eq!(aborted, [Reply::NilArray, Reply::Nil, limit("500"), Reply::Nil]);
 
     let exec =
         Reply::Array(vec![Reply::Ok, Reply::Ok, Reply::bulk(b"renamed"), Reply::Ok, Reply::Ok]);
-    let ran = behind(call(&mut client, &transaction));
-    assert_eq!(ran, [exec, Reply::bulk(b"renamed"), limit("77"), Reply::bulk(b"v")]);
-    assert_eq!(call(&mut client, &["EXISTS k"]), [Reply::Int(0)], "it was written to database 3");
+    let executed = from_exec(call(&mut client, &transaction));
+    assert_eq!(executed, [exec, Reply::bulk(b"renamed"), limit("77"), Reply::bulk(b"v")]);
+    assert_eq!(
+        call(&mut client, &["EXISTS k"]),
+        [Reply::Int(0)],
+        "the key was written to database 3"
+    );
 }
 
-/// Who asks for a lock that is taken, or looks into an empty queue, adds nothing to the log, and is counted as any other. Behind a write of
-/// its own connection such a command waits for its turn.
+/// A SET NX on a held lock or a pop from an empty list adds nothing to the log, but is counted in
+/// the statistics. It still waits for earlier writes on the same connection.
 #[test]
-fn no_ops_need_no_log_and_overtake_nothing() {
+fn no_op_writes_skip_the_log_and_stay_in_order() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
     assert_eq!(call(&mut client, &["SET lock mine NX"]), [Reply::Ok]);
     let mut calls = 1;
-    wait_for("the node has no entry of its own under way", || {
+    wait_for("the node has no internal request in flight", || {
         let applied = node.info("total_requests_applied");
         let replies = call(&mut client, &["SET lock yours NX PX 5000", "RPOP queue", "DEL queue"]);
         assert_eq!(replies, [Reply::Nil, Reply::Nil, Reply::Int(0)]);
@@ -167,7 +174,7 @@ fn no_ops_need_no_log_and_overtake_nothing() {
         (node.info("total_requests_applied") == applied).then_some(())
     });
     assert!(
-        said(&mut client, "INFO commandstats").contains(&format!("cmdstat_set:calls={calls},"))
+        query(&mut client, "INFO commandstats").contains(&format!("cmdstat_set:calls={calls},"))
     );
 
     let replies =

@@ -1,70 +1,78 @@
-//! Publish and subscribe: what subscribers hear, on whatever node, in which order, and when they are counted no more.
+//! Pub/sub: message delivery and ordering across nodes, and subscriber counts.
 
 use std::io;
 use std::thread;
 
-use crate::harness::{Client, Node, TempDir, free_port, heard, said, wait_for, words};
+use crate::harness::{Client, Node, TempDir, format_reply, free_port, next_reply, query, wait_for};
 use crate::three_nodes::Cluster;
 
 /// Sends lines in one write.
 fn send(client: &mut Client, lines: &[&str]) {
     let lines: Vec<String> = lines.iter().map(|line| format!("{line}\r\n")).collect();
-    client.send_raw(lines.concat().as_bytes()).expect("it takes requests");
+    client.send_raw(lines.concat().as_bytes()).expect("the request is sent");
 }
 
-/// How many the cluster counts on a channel.
+/// Waits until the cluster reports `count` subscribers for `channel`.
 fn wait_for_count(client: &mut Client, channel: &str, count: u32) {
     let line = format!("PUBSUB NUMSUB {channel}");
-    let wanted = format!("[{channel} {count}]");
-    wait_for("the count", || (said(client, &line) == wanted).then_some(()));
+    let expected = format!("[{channel} {count}]");
+    wait_for("the subscriber count matches", || (query(client, &line) == expected).then_some(()));
 }
 
-/// RESP2 gets arrays and may run little else meanwhile; RESP3 gets pushes and may go on.
+/// A RESP2 subscriber receives arrays and may run only a few commands. A RESP3 subscriber receives
+/// pushes and may run any command.
 #[test]
-fn both_protocols_are_told() {
+fn subscriptions_work_in_resp2_and_resp3() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
-    let (mut old, mut new, mut publisher) = (node.client(), node.client(), node.client());
-    assert!(said(&mut new, "HELLO 3").starts_with("Map"));
-    send(&mut old, &["SUBSCRIBE a b", "GET k", "PING", "PING x", "PSUBSCRIBE c*", "UNSUBSCRIBE b"]);
-    assert_eq!(heard(&mut old), "[subscribe a 1]");
-    assert_eq!(heard(&mut old), "[subscribe b 2]");
-    let refused = heard(&mut old);
-    assert!(refused.starts_with("-ERR Can't execute 'get': only (P|S)SUBSCRIBE / "), "{refused}");
-    for told in ["[pong ]", "[pong x]", "[psubscribe c* 3]", "[unsubscribe b 2]"] {
-        assert_eq!(heard(&mut old), told);
+    let (mut resp2, mut resp3, mut publisher) = (node.client(), node.client(), node.client());
+    assert!(query(&mut resp3, "HELLO 3").starts_with("Map"));
+    send(
+        &mut resp2,
+        &["SUBSCRIBE a b", "GET k", "PING", "PING x", "PSUBSCRIBE c*", "UNSUBSCRIBE b"],
+    );
+    assert_eq!(next_reply(&mut resp2), "[subscribe a 1]");
+    assert_eq!(next_reply(&mut resp2), "[subscribe b 2]");
+    let error = next_reply(&mut resp2);
+    assert!(error.starts_with("-ERR Can't execute 'get': only (P|S)SUBSCRIBE / "), "{error}");
+    for expected in ["[pong ]", "[pong x]", "[psubscribe c* 3]", "[unsubscribe b 2]"] {
+        assert_eq!(next_reply(&mut resp2), expected);
     }
-    send(&mut new, &["SUBSCRIBE a", "SET k v", "GET k", "PUBLISH a 1", "PING"]);
-    for told in [">[subscribe a 1]", "OK", "v", "2", ">[message a 1]", "PONG"] {
-        assert_eq!(heard(&mut new), told, "its own message comes behind its reply");
+    send(&mut resp3, &["SUBSCRIBE a", "SET k v", "GET k", "PUBLISH a 1", "PING"]);
+    for expected in [">[subscribe a 1]", "OK", "v", "2", ">[message a 1]", "PONG"] {
+        assert_eq!(
+            next_reply(&mut resp3),
+            expected,
+            "a client's own message follows the reply to PUBLISH"
+        );
     }
-    assert_eq!(heard(&mut old), "[message a 1]");
-    assert_eq!(said(&mut publisher, "PUBLISH cc 2"), "1");
-    assert_eq!(heard(&mut old), "[pmessage c* cc 2]");
-    let list = said(&mut publisher, "CLIENT LIST TYPE pubsub");
+    assert_eq!(next_reply(&mut resp2), "[message a 1]");
+    assert_eq!(query(&mut publisher, "PUBLISH cc 2"), "1");
+    assert_eq!(next_reply(&mut resp2), "[pmessage c* cc 2]");
+    let list = query(&mut publisher, "CLIENT LIST TYPE pubsub");
     assert_eq!(list.lines().count(), 2, "{list}");
     assert!(list.contains(" flags=P db=0 sub=1 psub=1 ssub=0 "), "{list}");
     assert_eq!(node.info("pubsub_channels").as_deref(), Some("1"));
     assert_eq!(node.info("pubsub_patterns").as_deref(), Some("1"));
-    send(&mut old, &["UNSUBSCRIBE", "PUNSUBSCRIBE", "GET k"]);
-    for told in ["[unsubscribe a 1]", "[punsubscribe c* 0]", "v"] {
-        assert_eq!(heard(&mut old), told);
+    send(&mut resp2, &["UNSUBSCRIBE", "PUNSUBSCRIBE", "GET k"]);
+    for expected in ["[unsubscribe a 1]", "[punsubscribe c* 0]", "v"] {
+        assert_eq!(next_reply(&mut resp2), expected);
     }
-    send(&mut old, &["SUBSCRIBE a", "SSUBSCRIBE s", "MULTI", "RESET", "GET k", "UNSUBSCRIBE"]);
+    send(&mut resp2, &["SUBSCRIBE a", "SSUBSCRIBE s", "MULTI", "RESET", "GET k", "UNSUBSCRIBE"]);
     assert_eq!(
-        (heard(&mut old), heard(&mut old)),
+        (next_reply(&mut resp2), next_reply(&mut resp2)),
         ("[subscribe a 1]".into(), "[ssubscribe s 1]".into())
     );
-    assert!(heard(&mut old).starts_with("-ERR Can't execute 'multi'"));
-    for told in ["RESET", "v", "[unsubscribe Nil 0]"] {
-        assert_eq!(heard(&mut old), told);
+    assert!(next_reply(&mut resp2).starts_with("-ERR Can't execute 'multi'"));
+    for expected in ["RESET", "v", "[unsubscribe Nil 0]"] {
+        assert_eq!(next_reply(&mut resp2), expected);
     }
-    assert_eq!(said(&mut publisher, "PUBSUB SHARDCHANNELS"), "[]");
-    assert_eq!(said(&mut publisher, "PUBLISH a 3"), "1", "the other one still listens");
+    assert_eq!(query(&mut publisher, "PUBSUB SHARDCHANNELS"), "[]");
+    assert_eq!(query(&mut publisher, "PUBLISH a 3"), "1", "the RESP3 client is still subscribed");
 }
 
-/// A transaction subscribes and publishes only if it runs, and what it tells comes behind its reply; so with commands that the
-/// node answers itself.
+/// A transaction subscribes and publishes only if it runs. Its messages follow the reply to EXEC,
+/// even if it contains node-local commands.
 #[test]
 fn transactions_subscribe_and_publish() {
     let dir = TempDir::new();
@@ -72,107 +80,119 @@ fn transactions_subscribe_and_publish() {
     let (mut client, mut other) = (node.client(), node.client());
     let begin = ["MULTI", "SUBSCRIBE a", "PUBLISH a 1", "CLIENT SETNAME me", "EXEC", "PING"];
     send(&mut client, &begin);
-    for told in
+    for expected in
         ["OK", "QUEUED", "QUEUED", "QUEUED", "[[subscribe a 1] 1 OK]", "[message a 1]", "[pong ]"]
     {
-        assert_eq!(heard(&mut client), told);
+        assert_eq!(next_reply(&mut client), expected);
     }
-    assert_eq!(said(&mut other, "WATCH k"), "OK");
-    assert_eq!(said(&mut node.client(), "SET k v"), "OK");
+    assert_eq!(query(&mut other, "WATCH k"), "OK");
+    assert_eq!(query(&mut node.client(), "SET k v"), "OK");
     send(&mut other, &["MULTI", "SUBSCRIBE b", "PUBLISH a 2", "EXEC", "GET k"]);
-    for told in ["OK", "QUEUED", "QUEUED", "NilArray", "v"] {
-        assert_eq!(heard(&mut other), told);
+    for expected in ["OK", "QUEUED", "QUEUED", "NilArray", "v"] {
+        assert_eq!(next_reply(&mut other), expected);
     }
-    assert_eq!(said(&mut other, "EVAL return(redis.call('publish','a','3')) 0"), "1");
-    assert_eq!(heard(&mut client), "[message a 3]");
+    assert_eq!(query(&mut other, "EVAL return(redis.call('publish','a','3')) 0"), "1");
+    assert_eq!(next_reply(&mut client), "[message a 3]");
 }
 
-/// Everybody hears everything, wherever it is published, in one order; PUBLISH counts the whole cluster.
+/// Every subscriber receives every message in the same order, whichever node it was published on.
+/// PUBLISH counts the subscribers of the whole cluster.
 #[test]
-fn three_nodes_tell_in_one_order() {
+fn all_nodes_deliver_messages_in_the_same_order() {
     let cluster = Cluster::start(&[]);
-    let mut listeners: Vec<Client> = cluster.nodes.iter().map(Node::client).collect();
-    for (at, listener) in listeners.iter_mut().enumerate() {
+    let mut subscribers: Vec<Client> = cluster.nodes.iter().map(Node::client).collect();
+    for (at, subscriber) in subscribers.iter_mut().enumerate() {
         if at == 1 {
-            said(listener, "HELLO 3");
+            query(subscriber, "HELLO 3");
         }
-        assert!(said(listener, "SUBSCRIBE news").contains("subscribe news 1"));
+        assert!(query(subscriber, "SUBSCRIBE news").contains("subscribe news 1"));
     }
-    let heard_by = thread::scope(|scope| {
+    let received = thread::scope(|scope| {
         for (at, node) in cluster.nodes.iter().enumerate() {
             scope.spawn(move || {
                 let mut publisher = node.client();
                 for number in 0..200 {
-                    assert_eq!(said(&mut publisher, &format!("PUBLISH news {at}:{number}")), "3");
+                    assert_eq!(query(&mut publisher, &format!("PUBLISH news {at}:{number}")), "3");
                 }
             });
         }
-        let each = listeners.iter_mut().map(|listener| {
-            let all: Vec<String> =
-                (0..600).map(|_| heard(listener).trim_start_matches('>').to_owned()).collect();
+        let each = subscribers.iter_mut().map(|subscriber| {
+            let all: Vec<String> = (0..600)
+                .map(|_| next_reply(subscriber).trim_start_matches('>').to_owned())
+                .collect();
             all
         });
         each.collect::<Vec<_>>()
     });
-    assert!(heard_by[0] == heard_by[1] && heard_by[1] == heard_by[2], "orders differ");
+    assert!(
+        received[0] == received[1] && received[1] == received[2],
+        "subscribers saw different orders"
+    );
     for at in 0..3 {
-        let own: Vec<&String> =
-            heard_by[0].iter().filter(|m| m.contains(&format!(" {at}:"))).collect();
-        let wanted: Vec<String> = (0..200).map(|n| format!("[message news {at}:{n}]")).collect();
-        assert_eq!(own, wanted.iter().collect::<Vec<_>>(), "publishers' orders hold");
+        let from_publisher: Vec<&String> =
+            received[0].iter().filter(|m| m.contains(&format!(" {at}:"))).collect();
+        let expected: Vec<String> = (0..200).map(|n| format!("[message news {at}:{n}]")).collect();
+        assert_eq!(
+            from_publisher,
+            expected.iter().collect::<Vec<_>>(),
+            "each publisher's order is preserved"
+        );
     }
     cluster.assert_equal();
 }
 
-/// A connection that ends is counted no more, on any node, however it ends; nor are those of a node that ends or begins again.
+/// Subscriptions are removed on all nodes when their connection closes, or when their node stops or
+/// restarts.
 #[test]
-fn who_is_gone_is_not_counted() {
+fn disconnected_subscribers_are_not_counted() {
     let mut cluster = Cluster::start(&[]);
-    let mut asks = cluster.nodes[0].client();
-    let listen = |node: &Node| {
+    let mut observer = cluster.nodes[0].client();
+    let subscribe = |node: &Node| {
         let mut client = node.client();
-        said(&mut client, "SUBSCRIBE a");
-        assert_eq!(said(&mut client, "PSUBSCRIBE p*"), "[psubscribe p* 2]");
+        query(&mut client, "SUBSCRIBE a");
+        assert_eq!(query(&mut client, "PSUBSCRIBE p*"), "[psubscribe p* 2]");
         client
     };
     let (one, mut two, three) =
-        (listen(&cluster.nodes[1]), listen(&cluster.nodes[2]), listen(&cluster.nodes[2]));
-    wait_for_count(&mut asks, "a", 3);
+        (subscribe(&cluster.nodes[1]), subscribe(&cluster.nodes[2]), subscribe(&cluster.nodes[2]));
+    wait_for_count(&mut observer, "a", 3);
     drop(one);
-    wait_for_count(&mut asks, "a", 2);
-    assert_eq!(said(&mut two, "QUIT"), "OK");
-    wait_for_count(&mut asks, "a", 1);
-    assert_eq!(said(&mut asks, "PUBLISH a x"), "1");
-    // Snapshots hold the counts: a node that begins from one knows them, and only what its own clients had goes.
-    let other = listen(&cluster.nodes[1]);
+    wait_for_count(&mut observer, "a", 2);
+    assert_eq!(query(&mut two, "QUIT"), "OK");
+    wait_for_count(&mut observer, "a", 1);
+    assert_eq!(query(&mut observer, "PUBLISH a x"), "1");
+    // Snapshots include the counts. A node that restarts from a snapshot removes only the
+    // subscriptions of its own former clients.
+    let other = subscribe(&cluster.nodes[1]);
     for at in [1, 2] {
         let mut client = cluster.nodes[at].client();
-        said(&mut client, "BGSAVE");
+        query(&mut client, "BGSAVE");
         let node = &cluster.nodes[at];
-        wait_for("it has a snapshot", || (node.info("snapshot_index")? != "0").then_some(()));
+        wait_for("the node has a snapshot", || (node.info("snapshot_index")? != "0").then_some(()));
     }
     cluster.nodes[2].kill();
-    assert_eq!(said(&mut asks, "PUBSUB NUMSUB a"), "[a 2]", "nobody has said so yet");
+    assert_eq!(query(&mut observer, "PUBSUB NUMSUB a"), "[a 2]", "the crash is not yet in the log");
     cluster.nodes[2].restart();
     drop(cluster.nodes[2].client());
-    wait_for_count(&mut asks, "a", 1);
-    assert_eq!(said(&mut cluster.nodes[2].client(), "PUBSUB NUMSUB a"), "[a 1]");
+    wait_for_count(&mut observer, "a", 1);
+    assert_eq!(query(&mut cluster.nodes[2].client(), "PUBSUB NUMSUB a"), "[a 1]");
     cluster.nodes[1].signal("TERM");
     cluster.nodes[1].exit_code();
-    wait_for_count(&mut asks, "a", 0);
-    assert_eq!(said(&mut asks, "PUBSUB NUMPAT"), "0");
+    wait_for_count(&mut observer, "a", 0);
+    assert_eq!(query(&mut observer, "PUBSUB NUMPAT"), "0");
     drop((other, three));
     cluster.nodes[1].restart();
     drop(cluster.nodes[1].client());
     cluster.assert_equal();
 }
 
-/// Publishes until a slow listener has been cut off; answers how many messages that took.
-fn publish_until_cut_off(publisher: &mut Client, payload: &str) -> usize {
+/// Publishes until one of the two subscribers is disconnected. Returns the number of messages sent
+/// in the last round.
+fn publish_until_disconnect(publisher: &mut Client, payload: &str) -> usize {
     let line = format!("PUBLISH a {payload}");
-    wait_for("the slow one is cut off", || {
+    wait_for("the slow subscriber is disconnected", || {
         let mut sent = 0;
-        while said(publisher, &line) == "2" {
+        while query(publisher, &line) == "2" {
             sent += 1;
             if sent == 200 {
                 return None;
@@ -182,95 +202,96 @@ fn publish_until_cut_off(publisher: &mut Client, payload: &str) -> usize {
     })
 }
 
-/// A subscriber that takes nothing is cut off beyond the hard limit, or after its time beyond the soft one; others hear everything.
+/// A subscriber that does not read is disconnected at the hard limit, or after staying above the
+/// soft limit for the configured time. Other subscribers receive every message.
 #[test]
-fn slow_subscribers_are_cut_off() {
+fn slow_subscribers_are_disconnected() {
     let dir = TempDir::new();
     let limit = ["--client-output-buffer-limit", "pubsub", "4mb", "0", "0"];
     let node = Node::start(dir.path(), &limit);
     let mut publisher = node.client();
-    let settings = said(&mut publisher, "CONFIG GET client-output-buffer-limit");
+    let settings = query(&mut publisher, "CONFIG GET client-output-buffer-limit");
     assert!(settings.contains("pubsub 4194304 0 0"), "{settings}");
     let payload = "x".repeat(64 << 10);
     for soft in [false, true] {
         if soft {
             let set = ["CONFIG", "SET", "client-output-buffer-limit", "pubsub 0 4mb 1"];
-            assert_eq!(words(&publisher.call(&set).expect("it serves")), "OK");
+            assert_eq!(format_reply(&publisher.call(&set).expect("the node is serving")), "OK");
         }
-        let (mut slow, mut quick) = (node.client(), node.client());
-        assert_eq!(said(&mut slow, "SUBSCRIBE a"), "[subscribe a 1]");
-        assert_eq!(said(&mut quick, "SUBSCRIBE a"), "[subscribe a 1]");
+        let (mut slow, mut fast) = (node.client(), node.client());
+        assert_eq!(query(&mut slow, "SUBSCRIBE a"), "[subscribe a 1]");
+        assert_eq!(query(&mut fast, "SUBSCRIBE a"), "[subscribe a 1]");
         thread::scope(|scope| {
-            let listens = scope.spawn(move || {
+            let reader = scope.spawn(move || {
                 let mut count = 0_u64;
-                while heard(&mut quick) != "[message a end]" {
+                while next_reply(&mut fast) != "[message a end]" {
                     count += 1;
                 }
                 count
             });
-            publish_until_cut_off(&mut publisher, &payload);
-            assert_eq!(said(&mut publisher, "PUBLISH a end"), "1");
-            assert!(listens.join().expect("it hears everything") > 64);
+            publish_until_disconnect(&mut publisher, &payload);
+            assert_eq!(query(&mut publisher, "PUBLISH a end"), "1");
+            assert!(reader.join().expect("the fast subscriber receives every message") > 64);
         });
         let end = loop {
             if let Err(error) = slow.receive() {
                 break error;
             }
         };
-        let ends = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
-        assert!(ends.contains(&end.kind()), "{end}");
+        let close_kinds = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
+        assert!(close_kinds.contains(&end.kind()), "{end}");
         wait_for_count(&mut publisher, "a", 0);
     }
 }
 
-/// Clients that take no replies have a limit if it is set.
 #[test]
-fn slow_clients_are_cut_off_if_that_is_set() {
+fn slow_clients_are_disconnected_if_a_limit_is_set() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
-    let (mut own, mut slow) = (node.client(), node.client());
-    // More than sockets hold, and more than the limit beside that.
-    assert_eq!(said(&mut own, &format!("SET large {}", "x".repeat(64 << 20))), "OK");
-    slow.send(&["GET", "large"]).expect("it takes requests");
-    wait_for("its output is full", || {
-        said(&mut own, "CLIENT LIST").contains(" events=rw ").then_some(())
+    let (mut admin, mut slow) = (node.client(), node.client());
+    // This exceeds the socket buffers plus the limit.
+    assert_eq!(query(&mut admin, &format!("SET large {}", "x".repeat(64 << 20))), "OK");
+    slow.send(&["GET", "large"]).expect("the request is sent");
+    wait_for("the slow client's socket is full", || {
+        query(&mut admin, "CLIENT LIST").contains(" events=rw ").then_some(())
     });
     let set = ["CONFIG", "SET", "client-output-buffer-limit", "normal 4mb 0 0"];
-    assert_eq!(words(&own.call(&set).expect("it serves")), "OK");
-    wait_for("it is cut off", || {
-        (said(&mut own, "CLIENT LIST").lines().count() == 1).then_some(())
+    assert_eq!(format_reply(&admin.call(&set).expect("the node is serving")), "OK");
+    wait_for("the slow client is disconnected", || {
+        (query(&mut admin, "CLIENT LIST").lines().count() == 1).then_some(())
     });
 }
 
-/// A node that catches up by a snapshot has skipped messages: its subscribers are told by the end of their connections.
+/// A node that catches up from a snapshot has skipped messages, so it closes the connections of its
+/// subscribers.
 #[test]
 fn subscribers_of_a_node_that_skipped_messages_are_closed() {
     let cluster = Cluster::start(&["--snapshot-log-bytes", "65536", "--segment-bytes", "16384"]);
     let leader = cluster.leader();
-    let (behind, mut publisher) =
+    let (lagging, mut publisher) =
         (&cluster.nodes[(leader + 1) % 3], cluster.nodes[leader].client());
-    let mut listener = behind.client();
-    assert_eq!(said(&mut listener, "SUBSCRIBE a"), "[subscribe a 1]");
-    behind.pause();
-    // More than sockets and queues between the nodes hold, so that it must be given a snapshot.
+    let mut subscriber = lagging.client();
+    assert_eq!(query(&mut subscriber, "SUBSCRIBE a"), "[subscribe a 1]");
+    lagging.pause();
+    // This overflows the sockets and queues between the nodes, so the follower needs a snapshot.
     let large = "x".repeat(1 << 20);
     for _ in 0..64 {
-        assert_eq!(said(&mut publisher, "PUBLISH a skipped"), "1");
-        assert_eq!(said(&mut publisher, &format!("SET large {large}")), "OK");
+        assert_eq!(query(&mut publisher, "PUBLISH a skipped"), "1");
+        assert_eq!(query(&mut publisher, &format!("SET large {large}")), "OK");
     }
-    behind.signal("CONT");
-    let ended = wait_for("its connection ends", || listener.receive().err());
+    lagging.signal("CONT");
+    let error = wait_for("the subscriber is disconnected", || subscriber.receive().err());
     assert!(
-        ended.kind() == io::ErrorKind::UnexpectedEof
-            || ended.kind() == io::ErrorKind::ConnectionReset
+        error.kind() == io::ErrorKind::UnexpectedEof
+            || error.kind() == io::ErrorKind::ConnectionReset
     );
     wait_for_count(&mut publisher, "a", 0);
     cluster.assert_equal();
 }
 
-/// Sentinel clients hear of a new leader, by name and address.
+/// Sentinel clients receive `+switch-master` with the master's name and the new leader's address.
 #[test]
-fn sentinels_tell_of_a_new_leader() {
+fn sentinel_port_announces_new_leader() {
     let mut cluster = Cluster::start(&[]);
     let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
     for (node, port) in cluster.nodes.iter_mut().zip(&ports) {
@@ -279,22 +300,26 @@ fn sentinels_tell_of_a_new_leader() {
     }
     cluster.nodes.iter().for_each(|node| drop(node.client()));
     let leader = cluster.leader();
-    let asks = (leader + 1) % 3;
-    let mut listener = Client::connect(ports[asks]).expect("it serves");
-    assert_eq!(said(&mut listener, "SUBSCRIBE +switch-master"), "[subscribe +switch-master 1]");
-    assert_eq!(said(&mut listener, "PSUBSCRIBE +switch*"), "[psubscribe +switch* 2]");
-    assert_eq!(said(&mut listener, "PING"), "[pong ]");
-    assert!(said(&mut listener, "SSUBSCRIBE x").starts_with("-ERR at this port"));
-    assert!(said(&mut listener, "GET x").starts_with("-ERR Can't execute 'get'"));
-    let mut client = cluster.nodes[asks].client();
-    assert_eq!(said(&mut client, "PUBSUB CHANNELS"), "[]", "it is known to this node alone");
-    assert_eq!(said(&mut client, "PUBLISH +switch-master x"), "0");
+    let follower = (leader + 1) % 3;
+    let mut subscriber = Client::connect(ports[follower]).expect("the node is serving");
+    assert_eq!(query(&mut subscriber, "SUBSCRIBE +switch-master"), "[subscribe +switch-master 1]");
+    assert_eq!(query(&mut subscriber, "PSUBSCRIBE +switch*"), "[psubscribe +switch* 2]");
+    assert_eq!(query(&mut subscriber, "PING"), "[pong ]");
+    assert!(query(&mut subscriber, "SSUBSCRIBE x").starts_with("-ERR at this port"));
+    assert!(query(&mut subscriber, "GET x").starts_with("-ERR Can't execute 'get'"));
+    let mut client = cluster.nodes[follower].client();
+    assert_eq!(
+        query(&mut client, "PUBSUB CHANNELS"),
+        "[]",
+        "Sentinel subscriptions are not replicated"
+    );
+    assert_eq!(query(&mut client, "PUBLISH +switch-master x"), "0");
     cluster.nodes[leader].kill();
-    let told = heard(&mut listener);
+    let message = next_reply(&mut subscriber);
     let old = cluster.nodes[leader].port;
     let start = format!("[message +switch-master mymaster 127.0.0.1 {old} 127.0.0.1 ");
-    let new = told.strip_prefix(&start).unwrap_or_else(|| panic!("{told}"));
-    assert!(cluster.nodes.iter().any(|node| new == format!("{}]", node.port)), "{told}");
-    assert!(heard(&mut listener).starts_with("[pmessage +switch* +switch-master mymaster "));
+    let new = message.strip_prefix(&start).unwrap_or_else(|| panic!("{message}"));
+    assert!(cluster.nodes.iter().any(|node| new == format!("{}]", node.port)), "{message}");
+    assert!(next_reply(&mut subscriber).starts_with("[pmessage +switch* +switch-master mymaster "));
     cluster.nodes[leader].restart();
 }

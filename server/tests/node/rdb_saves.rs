@@ -5,7 +5,7 @@ use std::path::Path;
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, heard, said, steadfast, wait_for};
+use crate::harness::{Client, Node, TempDir, next_reply, query, steadfast, wait_for};
 use crate::migration::rdb;
 use crate::reference::Redis;
 use crate::three_nodes::Cluster;
@@ -16,7 +16,7 @@ pub(crate) fn contains(path: &Path, text: &str) -> bool {
     bytes.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
-/// A new directory whose `dump.rdb` is a copy of `file`.
+/// Creates a directory whose `dump.rdb` is a copy of `file`.
 pub(crate) fn directory_with(file: &Path) -> TempDir {
     let dir = TempDir::new();
     fs::copy(file, dir.path().join("dump.rdb")).expect("the file exists");
@@ -24,9 +24,9 @@ pub(crate) fn directory_with(file: &Path) -> TempDir {
 }
 
 /// Sends each command and compares its reply.
-pub(crate) fn expect(client: &mut Client, exchanges: &[(&str, &str)]) {
+pub(crate) fn assert_replies(client: &mut Client, exchanges: &[(&str, &str)]) {
     for (command, expected) in exchanges {
-        assert_eq!(said(client, command), *expected, "{command}");
+        assert_eq!(query(client, command), *expected, "{command}");
     }
 }
 
@@ -35,21 +35,22 @@ fn field(node: &Node, name: &str) -> String {
 }
 
 fn wait_until_saved(node: &Node) {
-    wait_for("the save ends", || (field(node, "rdb_bgsave_in_progress") == "0").then_some(()));
+    wait_for("the save finishes", || (field(node, "rdb_bgsave_in_progress") == "0").then_some(()));
 }
 
-/// On a volume that Redis has left, SAVE replaces `dump.rdb` with current data and keeps Redis's file. A backup script finds the file by
-/// CONFIG GET. The copy has no users, so it can't bring back a revoked password.
+/// On a former Redis volume, SAVE replaces `dump.rdb` with current data and keeps a copy of Redis's
+/// file. A backup script can locate the file with CONFIG GET. The file contains no users, so it
+/// cannot restore a revoked password.
 #[test]
 fn save_then_copy_is_a_backup() {
     let dir = TempDir::new();
     let dump = dir.path().join("dump.rdb");
-    let of_redis = rdb(&[], &[("balance", "at-the-migration")]);
-    fs::write(&dump, &of_redis).expect("the directory is writable");
+    let redis_dump = rdb(&[], &[("balance", "at-the-migration")]);
+    fs::write(&dump, &redis_dump).expect("the directory is writable");
     let mut node = Node::start(dir.path(), &[]);
     let mut client = node.client();
     assert_eq!(field(&node, "rdb_last_load_keys_loaded"), "1");
-    expect(
+    assert_replies(
         &mut client,
         &[
             ("SET balance today", "OK"),
@@ -58,21 +59,25 @@ fn save_then_copy_is_a_backup() {
             ("SAVE", "OK"),
         ],
     );
-    assert_eq!(said(&mut client, "CONFIG GET dir"), format!("[dir {}]", dir.path().display()));
-    assert_eq!(said(&mut client, "CONFIG GET dbfilename"), "[dbfilename dump.rdb]");
-    assert_eq!(fs::read(dir.path().join("dump.rdb.replaced")).expect("it was kept"), of_redis);
+    assert_eq!(query(&mut client, "CONFIG GET dir"), format!("[dir {}]", dir.path().display()));
+    assert_eq!(query(&mut client, "CONFIG GET dbfilename"), "[dbfilename dump.rdb]");
+    assert_eq!(
+        fs::read(dir.path().join("dump.rdb.replaced")).expect("Redis's file was kept"),
+        redis_dump
+    );
 
     let copy = directory_with(&dump);
     let restored = Node::start(copy.path(), &[]);
-    expect(&mut restored.client(), &[("GET balance", "today"), ("ACL USERS", "[default]")]);
+    assert_replies(&mut restored.client(), &[("GET balance", "today"), ("ACL USERS", "[default]")]);
 
-    expect(&mut client, &[("SET balance later", "OK")]);
+    assert_replies(&mut client, &[("SET balance later", "OK")]);
     node.kill();
     node.restart();
-    expect(&mut node.client(), &[("GET balance", "later")]);
+    assert_replies(&mut node.client(), &[("GET balance", "later")]);
 }
 
-/// The counter of changes starts at zero, also after a restart, and counts keys. BGSAVE is complete when INFO says so.
+/// The change counter counts keys and starts at zero, even after a restart. When INFO reports that
+/// BGSAVE has finished, the file is complete.
 #[test]
 fn info_follows_changes_and_saves() {
     let dir = TempDir::new();
@@ -91,31 +96,31 @@ fn info_follows_changes_and_saves() {
         ("FLUSHALL", "12"),
         ("SET a marker", "13"),
     ] {
-        said(&mut client, command);
+        query(&mut client, command);
         assert_eq!(changes(&node), expected, "{command}");
     }
-    let started = said(&mut client, "LASTSAVE");
-    client.send_raw(b"BGSAVE\r\nBGSAVE SCHEDULE\r\n").expect("the node serves");
-    assert_eq!(heard(&mut client), "Background saving started");
-    assert_eq!(heard(&mut client), "-ERR Background save already in progress");
+    let started = query(&mut client, "LASTSAVE");
+    client.send_raw(b"BGSAVE\r\nBGSAVE SCHEDULE\r\n").expect("the node is serving");
+    assert_eq!(next_reply(&mut client), "Background saving started");
+    assert_eq!(next_reply(&mut client), "-ERR Background save already in progress");
     wait_until_saved(&node);
     assert!(contains(&dir.path().join("dump.rdb"), "marker"));
     assert_eq!(
         [changes(&node), field(&node, "rdb_saves"), field(&node, "rdb_last_bgsave_status")],
         ["0", "1", "ok"]
     );
-    wait_for("LASTSAVE moves", || {
-        expect(&mut client, &[("SAVE", "OK")]);
-        (said(&mut client, "LASTSAVE") > started).then_some(())
+    wait_for("LASTSAVE advances", || {
+        assert_replies(&mut client, &[("SAVE", "OK")]);
+        (query(&mut client, "LASTSAVE") > started).then_some(())
     });
 
-    // A snapshot alone is no save.
+    // A snapshot does not count as a save.
     let saves = field(&node, "rdb_saves");
-    expect(
+    assert_replies(
         &mut client,
         &[("SET a 3", "OK"), ("BGREWRITEAOF", "Background append only file rewriting started")],
     );
-    wait_for("the snapshot ends", || {
+    wait_for("the snapshot finishes", || {
         (field(&node, "aof_rewrite_in_progress") == "0").then_some(())
     });
     assert_eq!((changes(&node), field(&node, "rdb_saves")), ("1".to_owned(), saves));
@@ -125,7 +130,8 @@ fn info_follows_changes_and_saves() {
     assert_eq!(changes(&node), "0");
 }
 
-/// Rules add up on the command line, and CONFIG SET replaces them. After a crash they also save changes from before the start.
+/// Rules accumulate on the command line, and CONFIG SET replaces them. After a crash, rules also
+/// save changes made before the restart.
 #[test]
 fn save_rules_write_the_file() {
     let dir = TempDir::new();
@@ -146,20 +152,34 @@ fn save_rules_write_the_file() {
     ];
     let mut node = Node::start(dir.path(), &flags);
     let mut client = node.client();
-    expect(&mut client, &[("CONFIG GET save", "[save 900 1 300 10]"), ("SET key first", "OK")]);
-    assert!(client.refused(&["CONFIG", "SET", "save", "1"]).ends_with("Invalid save parameters"));
+    assert_replies(
+        &mut client,
+        &[("CONFIG GET save", "[save 900 1 300 10]"), ("SET key first", "OK")],
+    );
+    assert!(
+        client.call_error(&["CONFIG", "SET", "save", "1"]).ends_with("Invalid save parameters")
+    );
     assert!(!file.exists());
-    assert_eq!(client.call(&["CONFIG", "SET", "save", "1 1"]).expect("the node serves"), Reply::Ok);
-    expect(&mut client, &[("CONFIG GET save", "[save 1 1]")]);
-    wait_for("the rule saves", || contains(&file, "first").then_some(()));
-    assert_eq!(client.call(&["CONFIG", "SET", "save", ""]).expect("the node serves"), Reply::Ok);
-    expect(&mut client, &[("SET key second", "OK")]);
+    assert_eq!(
+        client.call(&["CONFIG", "SET", "save", "1 1"]).expect("the node is serving"),
+        Reply::Ok
+    );
+    assert_replies(&mut client, &[("CONFIG GET save", "[save 1 1]")]);
+    wait_for("the rule triggers a save", || contains(&file, "first").then_some(()));
+    assert_eq!(
+        client.call(&["CONFIG", "SET", "save", ""]).expect("the node is serving"),
+        Reply::Ok
+    );
+    assert_replies(&mut client, &[("SET key second", "OK")]);
     node.kill();
     node.restart_once_with(&["--save", "1", "1"]);
-    wait_for("the rule saves after the crash", || contains(&file, "second").then_some(()));
+    wait_for("the rule triggers a save after the crash", || {
+        contains(&file, "second").then_some(())
+    });
 }
 
-/// With a rule, FLUSHALL saves at once, also from a script. A SAVE is not refused because of that save, and has the later writes.
+/// With a rule, FLUSHALL saves immediately, even from a script. That save does not make a later
+/// SAVE fail or miss writes.
 #[test]
 fn flushall_saves_if_there_are_rules() {
     let dir = TempDir::new();
@@ -167,12 +187,12 @@ fn flushall_saves_if_there_are_rules() {
     let node = Node::start(dir.path(), &["--save", "900", "1000000"]);
     let mut client = node.client();
     for flush in [&["FLUSHALL"][..], &["EVAL", "return redis.call('FLUSHALL')", "0"]] {
-        expect(&mut client, &[("SET key flushed", "OK"), ("SAVE", "OK")]);
+        assert_replies(&mut client, &[("SET key flushed", "OK"), ("SAVE", "OK")]);
         assert!(contains(&file, "flushed"));
-        client.call(flush).expect("the node serves");
-        wait_for("it saves", || (!contains(&file, "flushed")).then_some(()));
+        client.call(flush).expect("the node is serving");
+        wait_for("the file is saved", || (!contains(&file, "flushed")).then_some(()));
     }
-    expect(&mut client, &[("SET key later", "OK"), ("SAVE", "OK")]);
+    assert_replies(&mut client, &[("SET key later", "OK"), ("SAVE", "OK")]);
     assert!(contains(&file, "later"));
 }
 
@@ -182,14 +202,14 @@ fn a_restore_does_not_overwrite_its_own_file() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--save", "900", "1000000"]);
     let mut client = node.client();
-    expect(
+    assert_replies(
         &mut client,
         &[("SET key saved", "OK"), ("SAVE", "OK"), ("SELECT 3", "OK"), ("SET other 1", "OK")],
     );
     let (file, port) = (dir.path().join("dump.rdb").display().to_string(), node.port.to_string());
     let output = steadfast(&["restore", &file, "--port", &port, "--empty-first"]).output();
     assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
-    expect(&mut client, &[("DBSIZE", "0"), ("SELECT 0", "OK"), ("GET key", "saved")]);
+    assert_replies(&mut client, &[("DBSIZE", "0"), ("SELECT 0", "OK"), ("GET key", "saved")]);
     assert_eq!((node.info("cmdstat_flushall"), field(&node, "rdb_saves")), (None, "1".to_owned()));
 }
 
@@ -209,9 +229,9 @@ fn shutdowns_save_as_in_redis() {
         let dir = TempDir::new();
         let mut node = Node::start(dir.path(), flags);
         let mut client = node.client();
-        expect(&mut client, &[("SET key marker", "OK")]);
+        assert_replies(&mut client, &[("SET key marker", "OK")]);
         if stop.starts_with("SHUTDOWN") {
-            client.send(&stop.split(' ').collect::<Vec<_>>()).expect("the node serves");
+            client.send(&stop.split(' ').collect::<Vec<_>>()).expect("the node is serving");
         } else {
             node.signal(stop);
         }
@@ -228,27 +248,28 @@ fn a_failed_save_is_reported() {
     let mut client = node.client();
     let dump = dir.path().join("dump.rdb");
     fs::create_dir(&dump).expect("the directory is writable");
-    expect(&mut client, &[("SET key 1", "OK")]);
-    let refused = client.refused(&["SAVE"]);
-    assert!(refused.starts_with("ERR cannot write") && refused.contains("dump.rdb"), "{refused}");
+    assert_replies(&mut client, &[("SET key 1", "OK")]);
+    let error = client.call_error(&["SAVE"]);
+    assert!(error.starts_with("ERR cannot write") && error.contains("dump.rdb"), "{error}");
     assert_eq!(
         [field(&node, "rdb_last_bgsave_status"), field(&node, "rdb_changes_since_last_save")],
         ["err", "1"]
     );
-    let mut names = fs::read_dir(dir.path()).expect("it exists").flatten();
+    let mut names = fs::read_dir(dir.path()).expect("the directory exists").flatten();
     assert!(names.all(|file| !file.file_name().to_string_lossy().starts_with("temp-")));
-    fs::remove_dir(&dump).expect("it is empty");
-    expect(&mut client, &[("SET key 2", "OK"), ("SAVE", "OK")]);
+    fs::remove_dir(&dump).expect("the directory is empty");
+    assert_replies(&mut client, &[("SET key 2", "OK"), ("SAVE", "OK")]);
     assert_eq!(field(&node, "rdb_last_bgsave_status"), "ok");
 }
 
-/// `dbfilename` is protected as in Redis, and never names a file of the node or another file that is no RDB file.
+/// `dbfilename` is protected as in Redis. It cannot be used to overwrite the node's own files or
+/// any other non-RDB file.
 #[test]
 fn dbfilename_changes_only_when_allowed() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &[]);
-    let refused = node.client().refused(&["CONFIG", "SET", "dbfilename", "other.rdb"]);
-    assert!(refused.ends_with("can't set protected config"), "{refused}");
+    let error = node.client().call_error(&["CONFIG", "SET", "dbfilename", "other.rdb"]);
+    assert!(error.ends_with("can't set protected config"), "{error}");
     node.kill();
     node.restart_once_with(&["--enable-protected-configs", "local"]);
     let mut client = node.client();
@@ -260,24 +281,25 @@ fn dbfilename_changes_only_when_allowed() {
         "adopted-1.rdb",
         "damaged-1.rdb",
     ] {
-        client.refused(&["CONFIG", "SET", "dbfilename", name]);
+        client.call_error(&["CONFIG", "SET", "dbfilename", name]);
     }
     fs::write(dir.path().join("users.acl"), "user default on").expect("the directory is writable");
-    expect(
+    assert_replies(
         &mut client,
         &[("SET key marker", "OK"), ("SAVE", "OK"), ("CONFIG SET dbfilename users.acl", "OK")],
     );
-    client.refused(&["SAVE"]);
-    expect(&mut client, &[("CONFIG SET dbfilename other.rdb", "OK"), ("SAVE", "OK")]);
+    client.call_error(&["SAVE"]);
+    assert_replies(&mut client, &[("CONFIG SET dbfilename other.rdb", "OK"), ("SAVE", "OK")]);
     assert!(contains(&dir.path().join("other.rdb"), "marker"));
     for flags in [&["--dbfilename", "other.rdb"][..], &[]] {
         node.kill();
         node.restart_once_with(flags);
-        expect(&mut node.client(), &[("GET key", "marker")]);
+        assert_replies(&mut node.client(), &[("GET key", "marker")]);
     }
 }
 
-/// The file of a follower has the writes that the leader had acknowledged, also if the follower was behind when SAVE arrived.
+/// A follower's file contains all writes that the leader has acknowledged, even if the follower was
+/// lagging when SAVE arrived.
 #[test]
 fn a_follower_saves_all_acknowledged_writes() {
     let cluster = Cluster::start(&["--request-timeout", "50s"]);
@@ -288,17 +310,17 @@ fn a_follower_saves_all_acknowledged_writes() {
     cluster.nodes[follower].pause();
     let large = "v".repeat(1 << 20);
     for key in 0..8 {
-        assert_eq!(said(&mut writer, &format!("SET {key} {large}")), "OK");
+        assert_eq!(query(&mut writer, &format!("SET {key} {large}")), "OK");
     }
-    expect(&mut writer, &[("SET key marker", "OK")]);
+    assert_replies(&mut writer, &[("SET key marker", "OK")]);
     saver.send(&["SAVE"]).expect("the socket has a buffer");
     cluster.nodes[follower].signal("CONT");
-    assert_eq!(heard(&mut saver), "OK");
+    assert_eq!(next_reply(&mut saver), "OK");
     assert!(contains(&cluster.dirs[follower].path().join("dump.rdb"), "marker"));
     assert!(!cluster.dirs[leader].path().join("dump.rdb").exists());
 }
 
-/// Fills one key of each type with far more than a section of a snapshot holds.
+/// Fills one key of each type with much more data than fits in a snapshot section.
 const FILL: &str = "local pad = string.rep('x', 100) \
     for i = 1, 4000 do \
         redis.call('RPUSH', 'list', i, pad .. i) redis.call('HSET', 'hash', i, pad .. i) redis.call('SADD', 'set', i, pad .. i) \
@@ -322,23 +344,22 @@ fn save_large_values() -> (TempDir, Reply<'static>) {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
-    assert_eq!(client.call(&["EVAL", FILL, "0"]).expect("the node serves"), Reply::Nil);
-    wait_for("the key expires", || (said(&mut client, "DBSIZE") == "4007").then_some(()));
-    expect(&mut client, &[("SAVE", "OK")]);
-    let summary = client.call(&["EVAL", SUMMARY, "0"]).expect("the node serves");
+    assert_eq!(client.call(&["EVAL", FILL, "0"]).expect("the node is serving"), Reply::Nil);
+    wait_for("the key expires", || (query(&mut client, "DBSIZE") == "4007").then_some(()));
+    assert_replies(&mut client, &[("SAVE", "OK")]);
+    let summary = client.call(&["EVAL", SUMMARY, "0"]).expect("the node is serving");
     assert!(matches!(summary, Reply::Array(_)), "{summary:?}");
     (directory_with(&dir.path().join("dump.rdb")), summary)
 }
 
-/// Values that are written in parts are loaded as they were.
+/// Values that are written in chunks are loaded unchanged.
 #[test]
-fn large_values_are_saved_whole() {
+fn large_values_survive_save_and_load() {
     let (dir, summary) = save_large_values();
     let node = Node::start(dir.path(), &[]);
-    assert_eq!(node.client().call(&["EVAL", SUMMARY, "0"]).expect("the node serves"), summary);
+    assert_eq!(node.client().call(&["EVAL", SUMMARY, "0"]).expect("the node is serving"), summary);
 }
 
-/// Redis loads the file.
 #[test]
 #[ignore = "needs a real Redis"]
 fn redis_loads_a_saved_file() {
@@ -346,17 +367,17 @@ fn redis_loads_a_saved_file() {
     for variable in ["STEADFAST_REDIS", "STEADFAST_REDIS_8_8"] {
         let redis = Redis::start(variable, &dir, &[]);
         assert_eq!(
-            redis.client().call(&["EVAL", SUMMARY, "0"]).expect("it serves"),
+            redis.client().call(&["EVAL", SUMMARY, "0"]).expect("Redis is serving"),
             summary,
             "{variable}"
         );
     }
 }
 
-/// A save needs little memory, however large one value is.
+/// A save needs little memory, regardless of value sizes.
 #[test]
 #[ignore = "writes 200 MB"]
-fn long_a_save_holds_no_large_value() {
+fn long_save_does_not_buffer_large_values() {
     let fill = "local pad = string.rep('x', 1000) for i = ARGV[1] * 1000, ARGV[1] * 1000 + 999 do \
         redis.call('XADD', 'stream', '*', 'f', pad) redis.call('RPUSH', 'list', pad) redis.call('APPEND', 'string', pad) \
         redis.call('HSET', 'timed', i, pad) redis.call('HEXPIRE', 'timed', 1000, 'FIELDS', 1, i) end";
@@ -365,17 +386,18 @@ fn long_a_save_holds_no_large_value() {
     let mut client = node.client();
     for round in 0..50 {
         let reply = client.call(&["EVAL", fill, "0", &round.to_string()]);
-        assert_eq!(reply.expect("the node serves"), Reply::Nil);
+        assert_eq!(reply.expect("the node is serving"), Reply::Nil);
     }
     let process = Path::new("/proc").join(field(&node, "process_id"));
     let peak_kib = || -> u64 {
-        let status = fs::read_to_string(process.join("status")).expect("this is Linux");
+        let status = fs::read_to_string(process.join("status")).expect("/proc is available");
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        line.and_then(|line| line.trim_end_matches("kB").trim().parse().ok()).expect("it is there")
+        line.and_then(|line| line.trim_end_matches("kB").trim().parse().ok())
+            .expect("the status includes VmHWM")
     };
     fs::write(process.join("clear_refs"), "5").expect("Linux resets the peak");
     let before = peak_kib();
-    expect(&mut client, &[("SAVE", "OK")]);
+    assert_replies(&mut client, &[("SAVE", "OK")]);
     assert!(peak_kib() < before + (20 << 10), "{before} KiB grew to {}", peak_kib());
     assert!(fs::metadata(dir.path().join("dump.rdb")).is_ok_and(|file| file.len() > 200_000_000));
 }

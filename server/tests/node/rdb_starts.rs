@@ -1,19 +1,19 @@
-//! What a start does about the `dump.rdb` that it finds, and the fencing token that such a file carries.
+//! How startup handles an existing `dump.rdb`, and the fencing token stored in that file.
 
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use crate::harness::{Client, Node, TempDir, refusal, said, steadfast};
-use crate::migration::{put, rdb};
-use crate::rdb_saves::{contains, directory_with, expect};
+use crate::harness::{Client, Node, TempDir, query, startup_error, steadfast};
+use crate::migration::{rdb, write_with_mtime};
+use crate::rdb_saves::{assert_replies, contains, directory_with};
 use crate::three_nodes::Cluster;
 
 fn yesterday() -> SystemTime {
     SystemTime::now() - Duration::from_secs(86_400)
 }
 
-/// An RDB file with one string, without auxiliary fields and without a checksum.
+/// Builds an RDB file with one string, no auxiliary fields and no checksum.
 fn bare_rdb(value: &str) -> Vec<u8> {
     let mut file = rdb(&[], &[("key", value)]);
     let checksum_at = file.len() - 8;
@@ -25,35 +25,37 @@ fn read(path: &Path) -> Vec<u8> {
     fs::read(path).expect("the file exists")
 }
 
-/// Any file but the last one that the node wrote is refused with advice, whatever its date and whoever wrote it. The advice works.
+/// Any file other than the last one that the node wrote prevents startup, regardless of its date
+/// and origin. The advice in the error works.
 #[test]
-fn a_dump_that_was_put_back_is_refused_until_the_operator_decides() {
+fn restored_dump_requires_operator_decision() {
     let dir = TempDir::new();
     let dump = dir.path().join("dump.rdb");
     let mut node = Node::start(dir.path(), &[]);
     let mut client = node.client();
-    expect(&mut client, &[("SET key earlier", "OK"), ("SAVE", "OK")]);
+    assert_replies(&mut client, &[("SET key earlier", "OK"), ("SAVE", "OK")]);
     let earlier = read(&dump);
-    expect(&mut client, &[("SET key damaged", "OK"), ("SAVE", "OK")]);
+    assert_replies(&mut client, &[("SET key damaged", "OK"), ("SAVE", "OK")]);
     // The last two differ only in the middle.
     let padded = |middle: &str| format!("{0}{middle}{0}", "x".repeat(5000));
     let (one, two) = (padded("1"), padded("2"));
     for (file, value) in [(earlier, "earlier"), (bare_rdb(&one), &*one), (bare_rdb(&two), &*two)] {
         node.kill();
-        put(&dump, &file, yesterday());
-        let refused = node.refused();
+        write_with_mtime(&dump, &file, yesterday());
+        let error = node.restart_error();
         for part in ["dump.rdb", "--import-redis newer", "--import-redis no"] {
-            assert!(refused.contains(part), "{refused}");
+            assert!(error.contains(part), "{error}");
         }
         node.restart_once_with(&["--import-redis", "newer"]);
-        expect(&mut node.client(), &[("GET key", value), ("SET key changed", "OK")]);
+        assert_replies(&mut node.client(), &[("GET key", value), ("SET key changed", "OK")]);
         node.kill();
         node.restart_once_with(&["--import-redis", "newer"]);
-        expect(&mut node.client(), &[("GET key", "changed")]);
+        assert_replies(&mut node.client(), &[("GET key", "changed")]);
     }
 }
 
-/// The file that was put back is loaded, not a newer append-only file that was imported long ago. A damaged file deletes nothing.
+/// A restored `dump.rdb` takes precedence over a newer append-only file that was already imported.
+/// A damaged file deletes nothing.
 #[test]
 fn only_an_intact_unknown_file_replaces_the_data() {
     let dir = TempDir::new();
@@ -62,32 +64,32 @@ fn only_an_intact_unknown_file_replaces_the_data() {
     fs::write(dir.path().join("appendonly.aof"), aof).expect("the directory is writable");
     let mut node =
         Node::start(dir.path(), &["--import-redis", "newer", "--rename-command", "FLUSHALL", ""]);
-    expect(&mut node.client(), &[("GET key", "aof"), ("SET other 1", "OK")]);
+    assert_replies(&mut node.client(), &[("GET key", "aof"), ("SET other 1", "OK")]);
     node.kill();
     let backup = rdb(&[], &[("key", "backup")]);
-    put(&dump, &backup[..backup.len() - 3], yesterday());
-    assert!(node.refused().contains("ends too early"));
+    write_with_mtime(&dump, &backup[..backup.len() - 3], yesterday());
+    assert!(node.restart_error().contains("is truncated"));
     fs::remove_file(&dump).expect("the file exists");
     node.restart();
-    expect(&mut node.client(), &[("MGET key other", "[aof 1]")]);
+    assert_replies(&mut node.client(), &[("MGET key other", "[aof 1]")]);
     node.kill();
-    put(&dump, &backup, yesterday());
+    write_with_mtime(&dump, &backup, yesterday());
     node.restart();
-    expect(&mut node.client(), &[("GET key", "backup"), ("DBSIZE", "1")]);
+    assert_replies(&mut node.client(), &[("GET key", "backup"), ("DBSIZE", "1")]);
 }
 
-/// A backup that is copied in before the node is stopped survives the save at the shutdown.
+/// A backup that is copied in before the node is stopped survives the save at shutdown.
 #[test]
 fn a_shutdown_does_not_overwrite_a_backup() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &["--save", "900", "1"]);
-    expect(&mut node.client(), &[("SET key damaged", "OK"), ("SAVE", "OK")]);
-    put(&dir.path().join("dump.rdb"), &bare_rdb("backup"), yesterday());
+    assert_replies(&mut node.client(), &[("SET key damaged", "OK"), ("SAVE", "OK")]);
+    write_with_mtime(&dir.path().join("dump.rdb"), &bare_rdb("backup"), yesterday());
     node.signal("TERM");
     assert_eq!(node.exit_code(), Some(0));
-    assert!(node.refused().contains("dump.rdb"));
+    assert!(node.restart_error().contains("dump.rdb"));
     node.restart_once_with(&["--import-redis", "newer"]);
-    expect(&mut node.client(), &[("GET key", "backup")]);
+    assert_replies(&mut node.client(), &[("GET key", "backup")]);
 }
 
 /// A crash just before or just after the rename leaves a list that names both files.
@@ -98,7 +100,7 @@ fn a_crash_during_the_rename_does_not_stop_the_next_start() {
     let mut node = Node::start(dir.path(), &[]);
     let mut client = node.client();
     let saved = ["SET key 1", "SET key 2"].map(|write| {
-        expect(&mut client, &[(write, "OK"), ("SAVE", "OK")]);
+        assert_replies(&mut client, &[(write, "OK"), ("SAVE", "OK")]);
         (read(&dump), fs::read_to_string(&list).expect("the list exists"))
     });
     let both = format!("{}{}", saved[0].1, saved[1].1.replace("saved", "pending"));
@@ -107,73 +109,81 @@ fn a_crash_during_the_rename_does_not_stop_the_next_start() {
         fs::write(&list, &both).expect("the directory is writable");
         fs::write(&dump, file).expect("the directory is writable");
         node.restart();
-        expect(&mut node.client(), &[("GET key", "2")]);
+        assert_replies(&mut node.client(), &[("GET key", "2")]);
     }
 }
 
-/// `tar` reads `dump.rdb` and the list of known files at different times. Every such pair starts, but a foreign file in a copy does not.
+/// `tar` reads `dump.rdb` and the list of known files at different times. A copy starts with any
+/// such pair, but not with a foreign `dump.rdb`.
 #[test]
-fn a_copy_starts_whenever_its_dump_was_read() {
+fn copy_starts_regardless_of_when_its_dump_was_read() {
     let dir = TempDir::new();
     let (dump, list) = (dir.path().join("dump.rdb"), dir.path().join("redis-files"));
     fs::write(&dump, bare_rdb("imported")).expect("the directory is writable");
     let mut node = Node::start(dir.path(), &[]);
     let mut client = node.client();
-    let mut moments = vec![(read(&dump), read(&list))];
+    let mut versions = vec![(read(&dump), read(&list))];
     for write in ["SET key 1", "SET key 2"] {
-        expect(&mut client, &[(write, "OK"), ("SAVE", "OK")]);
-        moments.push((read(&dump), read(&list)));
+        assert_replies(&mut client, &[(write, "OK"), ("SAVE", "OK")]);
+        versions.push((read(&dump), read(&list)));
     }
-    expect(&mut client, &[("SET key 3", "OK")]);
+    assert_replies(&mut client, &[("SET key 3", "OK")]);
     node.kill();
     let copy_with = |dump: &[u8], list: &[u8]| {
         let copy = TempDir::new();
-        for file in fs::read_dir(dir.path()).expect("it exists").flatten() {
-            fs::copy(file.path(), copy.path().join(file.file_name())).expect("it is a file");
+        for file in fs::read_dir(dir.path()).expect("the directory exists").flatten() {
+            fs::copy(file.path(), copy.path().join(file.file_name()))
+                .expect("the file is readable");
         }
         fs::write(copy.path().join("dump.rdb"), dump).expect("the directory is writable");
         fs::write(copy.path().join("redis-files"), list).expect("the directory is writable");
         copy
     };
     for (dump_at, list_at) in [(0, 2), (1, 2), (2, 0), (2, 1)] {
-        let copy = copy_with(&moments[dump_at].0, &moments[list_at].1);
+        let copy = copy_with(&versions[dump_at].0, &versions[list_at].1);
         let mut node = Node::start(copy.path(), &[]);
-        expect(&mut node.client(), &[("GET key", "3")]);
+        assert_replies(&mut node.client(), &[("GET key", "3")]);
         node.kill();
         node.restart();
-        expect(&mut node.client(), &[("GET key", "3")]);
+        assert_replies(&mut node.client(), &[("GET key", "3")]);
     }
-    let copy = copy_with(&bare_rdb("foreign"), &moments[2].1);
-    assert!(refusal(&["server", "--dir", &copy.path().display().to_string()]).contains("dump.rdb"));
+    let copy = copy_with(&bare_rdb("foreign"), &versions[2].1);
+    assert!(
+        startup_error(&["server", "--dir", &copy.path().display().to_string()])
+            .contains("dump.rdb")
+    );
 }
 
-/// A member starts with its own file. It refuses another one, at its first start too, and says how to load it.
+/// A member starts with its own file. It rejects any other file, even on its first startup, and
+/// explains how to load it.
 #[test]
 fn a_member_refuses_a_foreign_dump() {
     let mut cluster = Cluster::start(&[]);
     let (node, dump) = (&mut cluster.nodes[0], cluster.dirs[0].path().join("dump.rdb"));
-    expect(&mut node.client(), &[("SET key ours", "OK"), ("SAVE", "OK")]);
+    assert_replies(&mut node.client(), &[("SET key ours", "OK"), ("SAVE", "OK")]);
     node.kill();
     node.restart();
-    expect(&mut node.client(), &[("GET key", "ours")]);
+    assert_replies(&mut node.client(), &[("GET key", "ours")]);
     node.kill();
-    put(&dump, &bare_rdb("foreign"), yesterday());
-    assert!(node.refused().contains("steadfast restore"));
+    write_with_mtime(&dump, &bare_rdb("foreign"), yesterday());
+    assert!(node.restart_error().contains("steadfast restore"));
     node.restart_once_with(&["--import-redis", "no"]);
-    expect(&mut node.client(), &[("GET key", "ours")]);
+    assert_replies(&mut node.client(), &[("GET key", "ours")]);
 
     let new = directory_with(&dump);
     let flags = ["server", "--node-id", "4", "--cluster", "4=127.0.0.1:1", "--join", "--dir"];
-    let refused = refusal(&[&flags[..], &[&new.path().display().to_string()]].concat());
-    assert!(refused.contains("steadfast restore"), "{refused}");
+    let error = startup_error(&[&flags[..], &[&new.path().display().to_string()]].concat());
+    assert!(error.contains("steadfast restore"), "{error}");
 }
 
-/// Redis would load a file in the working directory, so a node with the default `dir` says that it does not.
+/// Redis would load a file in the working directory, so a node with the default `dir` warns that it
+/// ignores the file.
 #[test]
 fn a_dump_in_the_working_directory_is_reported() {
     let dir = TempDir::new();
-    put(&dir.path().join("dump.rdb"), &bare_rdb("value"), yesterday());
-    fs::write(dir.path().join("data"), "").expect("the directory is writable"); // ends the start after the warning
+    write_with_mtime(&dir.path().join("dump.rdb"), &bare_rdb("value"), yesterday());
+    // makes startup fail after the warning
+    fs::write(dir.path().join("data"), "").expect("the directory is writable");
     let output = steadfast(&["server", "--logfile", "log"]).current_dir(dir.path()).output();
     assert!(output.as_ref().is_ok_and(|output| !output.status.success()), "{output:?}");
     assert!(contains(&dir.path().join("log"), "./dump.rdb is not loaded"));
@@ -181,23 +191,24 @@ fn a_dump_in_the_working_directory_is_reported() {
 
 /// Takes a new lock and returns its fencing token.
 pub(crate) fn next_token(client: &mut Client) -> u64 {
-    said(client, "DEL lock");
-    expect(client, &[("SET lock me NX PX 600000", "OK")]);
-    said(client, "FENCE lock me").parse().expect("a token is a number")
+    query(client, "DEL lock");
+    assert_replies(client, &[("SET lock me NX PX 600000", "OK")]);
+    query(client, "FENCE lock me").parse().expect("a token is a number")
 }
 
-/// Tokens go on above those of a saved file or a backup, even if those are far ahead of the clock. Checked on one node and on three.
+/// New tokens exceed those in a saved file or a backup, even if those are far ahead of the clock.
+/// Checked on a single node and on a cluster.
 #[test]
 fn a_restore_never_lowers_the_fencing_token() {
     const AHEAD: u64 = 1 << 52;
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
-    expect(&mut client, &[(&format!("FENCEFLOOR {AHEAD}"), "OK"), ("FENCEFLOOR 5", "OK")]);
-    client.refused(&["FENCEFLOOR", &i64::MAX.to_string()]);
+    assert_replies(&mut client, &[(&format!("FENCEFLOOR {AHEAD}"), "OK"), ("FENCEFLOOR 5", "OK")]);
+    client.call_error(&["FENCEFLOOR", &i64::MAX.to_string()]);
     let highest = next_token(&mut client);
     assert!(highest > AHEAD);
-    expect(&mut client, &[("DEL lock", "1"), ("SAVE", "OK")]);
+    assert_replies(&mut client, &[("DEL lock", "1"), ("SAVE", "OK")]);
 
     let copy = directory_with(&dir.path().join("dump.rdb"));
     assert!(next_token(&mut Node::start(copy.path(), &[]).client()) > highest);

@@ -1,14 +1,15 @@
-//! RDB files of Redis 8 and Valkey 9, and the odd files that Redis loads.
+//! RDB files of Redis 8 and Valkey 9, and unusual files that Redis accepts.
 
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::harness::{Client, Node, TempDir, refusal, said, steadfast, wait_for};
-use crate::rdb_saves::{directory_with, expect};
+use crate::harness::{Client, Node, TempDir, query, startup_error, steadfast, wait_for};
+use crate::rdb_saves::{assert_replies, directory_with};
 use crate::reference::Redis;
 
-/// The commands that have made `tests/redis-8.8/all.rdb`, which also has an array `array`, and what they result in.
+/// The commands that created `tests/redis-8.8/all.rdb`, followed by reads and their expected
+/// replies. The file also has a key `array` of the array type.
 const REDIS_WRITES: [&str; 10] = [
     "XADD stream 1-1 f v",
     "XADD stream 1-2 f v",
@@ -28,7 +29,8 @@ const REDIS_READS: [(&str, &str); 5] = [
     ("HPEXPIRETIME hash FIELDS 2 a b", "[4102444800000 -1]"),
     ("PEXPIRETIME text", "4102444800000"),
 ];
-/// The commands that have made `tests/valkey-9.1/all.rdb`, and what they result in.
+/// The commands that created `tests/valkey-9.1/all.rdb`, followed by reads and their expected
+/// replies.
 const VALKEY_WRITES: [&str; 4] = [
     "HSET hash a 1 b 2",
     "HPEXPIREAT hash 4102444800000 FIELDS 1 a",
@@ -48,69 +50,76 @@ fn fixture(release: &str) -> TempDir {
     )
 }
 
-/// A directory with a `dump.rdb` of these parts, followed by the end mark, no checksum, and `trailer`.
-fn crafted(parts: &[&[u8]], trailer: &[u8]) -> TempDir {
+/// Creates a directory with a `dump.rdb` that consists of `parts`, the EOF opcode, a zero checksum
+/// and `trailer`.
+fn crafted_dump(parts: &[&[u8]], trailer: &[u8]) -> TempDir {
     let dir = TempDir::new();
     let file = [&parts.concat(), &b"\xff\0\0\0\0\0\0\0\0"[..], trailer].concat();
     fs::write(dir.path().join("dump.rdb"), file).expect("the directory is writable");
     dir
 }
 
-fn refusal_in(dir: &TempDir) -> String {
+fn startup_error_in(dir: &TempDir) -> String {
     let port = crate::harness::free_port().to_string();
-    refusal(&["server", "--port", &port, "--dir", &dir.path().display().to_string()])
+    startup_error(&["server", "--port", &port, "--dir", &dir.path().display().to_string()])
 }
 
-/// A file of Redis 8.8 is loaded. Its array is named, and left out only on request.
+/// The unsupported array in a Redis 8.8 file is reported, and is skipped only on request.
 #[test]
-fn a_file_of_redis_8_is_loaded() {
+fn redis_8_file_is_loaded() {
     let dir = fixture("redis-8.8");
-    let refused = refusal_in(&dir);
-    assert!(refused.contains("the type array") && !refused.contains("damaged"), "{refused}");
-    expect(&mut Node::start(dir.path(), &["--import-redis", "supported"]).client(), &REDIS_READS);
+    let error = startup_error_in(&dir);
+    assert!(error.contains("the type array") && !error.contains("damaged"), "{error}");
+    assert_replies(
+        &mut Node::start(dir.path(), &["--import-redis", "supported"]).client(),
+        &REDIS_READS,
+    );
 }
 
-/// A file of Valkey 9 is loaded, also as the base of an append-only file.
+/// The file is accepted both as `dump.rdb` and as the preamble of an append-only file.
 #[test]
-fn a_file_of_valkey_9_is_loaded() {
+fn valkey_9_file_is_loaded() {
     for name in ["dump.rdb", "appendonly.aof"] {
         let dir = fixture("valkey-9.1");
         fs::rename(dir.path().join("dump.rdb"), dir.path().join(name)).expect("the file exists");
-        expect(&mut Node::start(dir.path(), &[]).client(), &VALKEY_READS);
+        assert_replies(&mut Node::start(dir.path(), &[]).client(), &VALKEY_READS);
     }
 }
 
-/// A type of a later release is named with its key, and the file is not called damaged.
+/// The error for a type from a later release names the type and the key, and does not call the file
+/// damaged.
 #[test]
 fn an_unknown_type_is_named() {
-    for (head, kind, expected) in [
+    for (magic, kind, expected) in [
         (b"REDIS0019", 99, "type 99 of Redis's RDB version 19"),
         (b"VALKEY081", 23, "a path hash"),
         (b"REDIS0015", 30, "hash templates"),
     ] {
-        let refused = refusal_in(&crafted(&[head, &[kind], b"\x05mykey"], b""));
+        let error = startup_error_in(&crafted_dump(&[magic, &[kind], b"\x05mykey"], b""));
         assert!(
-            refused.contains(expected) && refused.contains("mykey") && !refused.contains("damaged"),
-            "{refused}"
+            error.contains(expected) && error.contains("mykey") && !error.contains("damaged"),
+            "{error}"
         );
     }
 }
 
-/// Empty and expired keys, metadata of modules, rare encodings of hashes, and bytes after the end do not stop a start.
+/// Empty and expired keys, module metadata, rare hash encodings and trailing bytes do not prevent
+/// startup.
 #[test]
-fn what_redis_loads_is_loaded() {
+fn unusual_files_that_redis_accepts_are_loaded() {
     let parts: [&[u8]; 7] = [
         b"REDIS0015",
-        b"\xf7\x81\0\0\0\0\0\0\x04\x03\x02\x01\x05\x01x\0", // data of a module
-        b"\xfc\0\xd8\xc3\x2c\xbb\x03\0\0\xf3\x01meta\x02\x05\0\0\x04text\x01v", // a deadline, then metadata of the key
+        b"\xf7\x81\0\0\0\0\0\0\x04\x03\x02\x01\x05\x01x\0", // module data
+        // an expiry time, then key metadata
+        b"\xfc\0\xd8\xc3\x2c\xbb\x03\0\0\xf3\x01meta\x02\x05\0\0\x04text\x01v",
         b"\xfc\x01\0\0\0\0\0\0\0\0\x07expired\x01v",
-        b"\xfc\x01\0\0\0\0\0\0\0\x02\x05empty\0", // its deadline is not the next key's
+        b"\xfc\x01\0\0\0\0\0\0\0\x02\x05empty\0", // this expiry time must not apply to the next key
         b"\x16\x09candidate\x01\x81\0\0\x03\xbb\x2c\xc3\xd8\0\x01f\x01v",
         b"\x10\x06empty2\x07\x07\0\0\0\0\0\xff",
     ];
-    let dir = crafted(&parts, b"0123456789");
+    let dir = crafted_dump(&parts, b"0123456789");
     let node = Node::start(dir.path(), &[]);
-    expect(
+    assert_replies(
         &mut node.client(),
         &[
             ("DBSIZE", "2"),
@@ -121,28 +130,33 @@ fn what_redis_loads_is_loaded() {
     assert_eq!(node.info("rdb_last_load_keys_expired").as_deref(), Some("1"));
 }
 
-/// A start that lacks a database says to raise `databases`. That works although the refused start has stored the old number.
+/// If the file uses a database that is out of range, the error suggests raising `databases`. That
+/// works even though the failed startup has stored the old value.
 #[test]
-fn an_import_uses_the_databases_of_its_own_start() {
+fn import_uses_current_databases_setting() {
     let flags = ["--databases", "1024"];
-    let dir = crafted(&[b"REDIS0011", b"\xfe\x41\x2c", b"\0\x03key\x01v"], b"");
-    let refused = refusal_in(&dir);
-    assert!(refused.contains("raise the setting `databases`"), "{refused}");
+    let dir = crafted_dump(&[b"REDIS0011", b"\xfe\x41\x2c", b"\0\x03key\x01v"], b"");
+    let error = startup_error_in(&dir);
+    assert!(error.contains("raise the setting `databases`"), "{error}");
     let node = Node::start(dir.path(), &flags);
-    expect(&mut node.client(), &[("SELECT 300", "OK"), ("APPEND key 2", "2"), ("SAVE", "OK")]);
+    assert_replies(
+        &mut node.client(),
+        &[("SELECT 300", "OK"), ("APPEND key 2", "2"), ("SAVE", "OK")],
+    );
     let copy = directory_with(&dir.path().join("dump.rdb"));
     let restored = Node::start(copy.path(), &flags);
-    expect(&mut restored.client(), &[("SELECT 300", "OK"), ("GET key", "v2")]);
+    assert_replies(&mut restored.client(), &[("SELECT 300", "OK"), ("GET key", "v2")]);
 }
 
 fn write_all(client: &mut Client, writes: &[&str]) {
     for write in writes {
-        let reply = said(client, write);
+        let reply = query(client, write);
         assert!(!reply.starts_with('-'), "{write}: {reply}");
     }
 }
 
-/// A running Redis 8 or Valkey 9 is copied, including the payloads of RESTORE commands that it replicates afterwards.
+/// A running Redis 8 or Valkey 9 is copied, including the payloads of RESTORE commands that it
+/// replicates afterwards.
 #[test]
 #[ignore = "needs a real Redis"]
 fn running_servers_are_copied() {
@@ -165,22 +179,22 @@ fn running_servers_are_copied() {
         let mut wait_for_key = |key: &str| {
             wait_for(key, || {
                 assert!(
-                    tool.try_wait().expect("it is our child").is_none(),
+                    tool.try_wait().expect("the tool's status is available").is_none(),
                     "{variable}: the import has failed"
                 );
-                (said(&mut to, &format!("EXISTS {key}")) == "1").then_some(())
+                (query(&mut to, &format!("EXISTS {key}")) == "1").then_some(())
             });
         };
         wait_for_key("text");
-        from.call(&["EVAL", copy_by_restore, "0"]).expect("the source serves");
+        from.call(&["EVAL", copy_by_restore, "0"]).expect("the source is serving");
         wait_for_key("done");
         let interrupted =
             std::process::Command::new("kill").args(["-INT", &tool.id().to_string()]).status();
         assert!(interrupted.is_ok_and(|status| status.success()));
-        let output = tool.wait_with_output().expect("the tool ends");
+        let output = tool.wait_with_output().expect("the tool exits");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        expect(&mut to, reads);
-        expect(&mut to, &[("HPEXPIRETIME copy:hash FIELDS 1 a", "[4102444800000]")]);
-        assert_eq!(said(&mut to, "DBSIZE"), said(&mut from, "DBSIZE"));
+        assert_replies(&mut to, reads);
+        assert_replies(&mut to, &[("HPEXPIRETIME copy:hash FIELDS 1 a", "[4102444800000]")]);
+        assert_eq!(query(&mut to, "DBSIZE"), query(&mut from, "DBSIZE"));
     }
 }

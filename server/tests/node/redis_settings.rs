@@ -9,30 +9,33 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::state::settings::Settings;
 use steadfast_server::config::Config;
 
-use crate::harness::{Client, Node, TempDir, free_port, refusal, said, steadfast, wait_for, words};
+use crate::harness::{
+    Client, Node, TempDir, format_reply, free_port, query, startup_error, steadfast, wait_for,
+};
 use crate::reference::{Server, test_on_node_and_redis};
 use crate::three_nodes::Cluster;
 
 const DEFAULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis-7.4/defaults.conf");
 
 fn parse(arguments: &[&str]) -> Result<Config, String> {
-    let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).collect();
-    Config::start(&arguments, &|_| None)
+    let arguments: Vec<String> = arguments.iter().map(|arg| (*arg).to_owned()).collect();
+    Config::load(&arguments, &|_| None)
         .map(|started| started.config)
         .map_err(|error| error.to_string())
 }
 
-/// The value of a setting after a start with these arguments.
+/// Returns the value of a setting after parsing `arguments`.
 fn value(arguments: &[&str], name: &str) -> String {
-    let config = parse(arguments).unwrap_or_else(|why| panic!("{arguments:?}: {why}"));
-    let found = config.matching(&config.shared_settings(), &[name.as_bytes()]);
+    let config = parse(arguments).unwrap_or_else(|error| panic!("{arguments:?}: {error}"));
+    let found = config.matching(&config.replicated_settings(), &[name.as_bytes()]);
     found.into_iter().next().expect("the setting exists").1
 }
 
 fn write(dir: &TempDir, name: &str, content: impl AsRef<[u8]>) -> String {
     let path = dir.path().join(name);
-    fs::create_dir_all(path.parent().expect("it is in the directory")).expect("it is writable");
-    fs::write(&path, content).expect("it is writable");
+    fs::create_dir_all(path.parent().expect("the path has a parent"))
+        .expect("the directory is writable");
+    fs::write(&path, content).expect("the directory is writable");
     path.display().to_string()
 }
 
@@ -64,7 +67,8 @@ fn flags_are_parsed_as_by_redis() {
     assert!(error.contains("--requirepass") && !error.contains("secret"), "{error}");
 }
 
-/// Only the last value of a setting counts, under any of its names, but lines that add up are all kept.
+/// The last value of a setting wins, under any of its aliases. Cumulative settings keep all their
+/// values.
 #[test]
 fn later_settings_override_earlier_ones() {
     for (line, name, expected) in [
@@ -83,24 +87,25 @@ fn later_settings_override_earlier_ones() {
     }
 }
 
-/// Settings are refused if the server would silently do something else than it was asked for.
+/// A setting is rejected if ignoring it would silently change the requested behavior.
 #[test]
 fn unsafe_settings_are_refused() {
-    for (line, why) in [
-        ("--replicaof no one --replicaof redis 6379", "follows no Redis"),
+    for (line, expected) in [
+        ("--replicaof no one --replicaof redis 6379", "cannot replicate from Redis"),
         ("--loadmodule /auth.so --loadmodule /libredis_cell.so", "modules cannot be loaded"),
         ("--sentinel", "cannot run as a Sentinel"),
         ("--node-id 1 --cluster 1=a:1 --tls-replication yes", "needs --tls-cert-file"),
     ] {
         let error = parse(&line.split(' ').collect::<Vec<_>>()).expect_err(line);
-        assert!(error.contains(why), "{line}: {error}");
+        assert!(error.contains(expected), "{line}: {error}");
     }
     assert!(parse(&["--loadmodule", "/libredis_cell.so", "--tls-replication", "yes"]).is_ok());
 }
 
-/// Wildcards include files in alphabetical order, without hidden ones; no match is no error.
+/// Wildcards include files in alphabetical order and skip hidden files. A pattern without matches
+/// is not an error.
 #[test]
-fn include_takes_wildcards() {
+fn include_supports_wildcards() {
     let dir = TempDir::new();
     write(&dir, "conf.d/b.conf", "timeout 77\n");
     write(&dir, "conf.d/a.conf", b"# Latin-1: \xe4\ntimeout 1\nmaxclients 7\n");
@@ -111,13 +116,14 @@ fn include_takes_wildcards() {
     let main = write(&dir, "redis.conf", text);
     assert_eq!([value(&[&main], "timeout"), value(&[&main], "maxclients")], ["77", "7"]);
     assert_eq!(value(&["--include", &format!("{root}/conf.d/[a].conf")], "timeout"), "1");
-    let error = parse(&["--include", &format!("{root}/missing.conf")]).expect_err("it is missing");
+    let error =
+        parse(&["--include", &format!("{root}/missing.conf")]).expect_err("the file is missing");
     assert!(error.contains("missing.conf"), "{error}");
 }
 
-/// Relative paths start in `dir`, which is Redis's working directory.
+/// Redis uses `dir` as its working directory.
 #[test]
-fn relative_paths_start_in_dir() {
+fn relative_paths_are_resolved_against_dir() {
     let dir = TempDir::new();
     let root = dir.path().display().to_string();
     write(&dir, "conf.d/a.conf", "timeout 77\n");
@@ -132,17 +138,22 @@ fn relative_paths_start_in_dir() {
     assert!(Path::new(&value(&[], "dir")).is_absolute());
 }
 
-/// A file with every setting of Redis starts three nodes, which still sync every write.
+/// Three nodes start from a file with every Redis setting, and still sync every write.
 #[test]
-fn a_cluster_starts_with_every_setting_of_redis() {
+fn cluster_starts_with_every_redis_setting() {
     let cluster = Cluster::start(&["--include", DEFAULTS]);
-    assert_eq!(said(&mut cluster.nodes[0].client(), "SET k v"), "OK");
-    let member = parse(&[DEFAULTS, "--node-id", "1", "--cluster", "1=a:1"]).expect("it starts");
+    assert_eq!(query(&mut cluster.nodes[0].client(), "SET k v"), "OK");
+    let member = parse(&[DEFAULTS, "--node-id", "1", "--cluster", "1=a:1"])
+        .expect("the configuration is valid");
     assert_eq!(member.appendfsync, Config::default().appendfsync);
-    assert_ne!(parse(&[DEFAULTS]).expect("it starts").appendfsync, member.appendfsync);
+    assert_ne!(
+        parse(&[DEFAULTS]).expect("the configuration is valid").appendfsync,
+        member.appendfsync
+    );
 }
 
-/// What Bitnami's image and charts, Argo CD, Debian and the test suites of clients set.
+/// These settings are used by Bitnami's image and charts, Argo CD, Debian and the test suites of
+/// client libraries.
 #[test]
 fn settings_of_common_deployments_are_accepted() {
     let dir = TempDir::new();
@@ -159,32 +170,37 @@ fn settings_of_common_deployments_are_accepted() {
     }
     let names = ["--cluster-announce-ip 10.0.0.1", "--cluster-announce-hostname a.example"];
     let by_name = [&names[..], &["--cluster-preferred-endpoint-type hostname"]].concat();
-    assert_eq!(parse(&names).expect("it starts").announced(), "10.0.0.1:6379");
-    assert_eq!(parse(&by_name).expect("it starts").announced(), "a.example:6379");
+    assert_eq!(parse(&names).expect("the configuration is valid").announced(), "10.0.0.1:6379");
+    assert_eq!(parse(&by_name).expect("the configuration is valid").announced(), "a.example:6379");
 }
 
-/// The list of settings is complete: CONFIG GET knows each one, and `CONFIG GET *` has no other one that this server lacks.
+/// CONFIG GET returns every setting in the list, and Steadfast knows every setting that
+/// `CONFIG GET *` returns.
 fn every_setting_is_known(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
-        let text = fs::read_to_string(DEFAULTS).expect("it is part of the repository");
+        let text = fs::read_to_string(DEFAULTS).expect("the fixture exists");
         for name in text.lines().skip(1).filter_map(|line| line.split(' ').next()) {
-            let reply = said(&mut client, &format!("CONFIG GET {name}"));
+            let reply = query(&mut client, &format!("CONFIG GET {name}"));
             assert!(reply.starts_with(&format!("[{name} ")), "{name}: {reply}");
         }
         let Ok(Reply::Array(all)) = client.call(&["CONFIG", "GET", "*"]) else {
-            panic!("no array")
+            panic!("expected an array")
         };
-        for name in all.iter().step_by(2).map(words) {
+        for name in all.iter().step_by(2).map(format_reply) {
             let known = Config::default().matching(&Settings::default(), &[name.as_bytes()]);
             assert_eq!(known.len(), 1, "{name}");
         }
-        assert_eq!(said(&mut client, "CONFIG GET key-load-*"), "[]", "it is hidden");
-        assert_eq!(said(&mut client, "CONFIG GET TimeOut"), "[TimeOut 0]");
+        assert_eq!(
+            query(&mut client, "CONFIG GET key-load-*"),
+            "[]",
+            "hidden settings do not match patterns"
+        );
+        assert_eq!(query(&mut client, "CONFIG GET TimeOut"), "[TimeOut 0]");
     });
 }
 
-/// CONFIG GET returns what CONFIG SET has set, also for settings without an effect.
+/// CONFIG GET returns the value from CONFIG SET, even for ignored settings.
 fn settings_round_trip(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
@@ -202,36 +218,37 @@ fn settings_round_trip(server: Server) {
             ("shutdown-on-sigterm", "nosave now"),
             ("tls-key-file-pass", "secret"),
         ] {
-            let reply = client.call(&["CONFIG", "SET", name, value]).expect("it is connected");
-            assert_eq!(words(&reply), "OK", "{name}");
+            let reply =
+                client.call(&["CONFIG", "SET", name, value]).expect("the connection is open");
+            assert_eq!(format_reply(&reply), "OK", "{name}");
             assert_eq!(
-                said(&mut client, &format!("CONFIG GET {name}")),
+                query(&mut client, &format!("CONFIG GET {name}")),
                 format!("[{name} {value}]")
             );
         }
-        for (setting, why) in [
+        for (setting, expected) in [
             ("cluster-enabled yes", "can't set immutable config"),
             ("enable-debug-command yes", "can't set immutable config"),
             ("maxmemory 1gb DBFILENAME other.rdb", "can't set protected config"),
             ("dir /", "can't set protected config"),
         ] {
-            let reply = said(&mut client, &format!("CONFIG SET {setting}"));
-            assert!(reply.ends_with(why), "{setting}: {reply}");
+            let reply = query(&mut client, &format!("CONFIG SET {setting}"));
+            assert!(reply.ends_with(expected), "{setting}: {reply}");
         }
-        assert_eq!(said(&mut client, "CONFIG GET maxmemory"), "[maxmemory 0]");
+        assert_eq!(query(&mut client, "CONFIG GET maxmemory"), "[maxmemory 0]");
     });
 }
 
 test_on_node_and_redis!(every_setting_is_known, settings_round_trip);
 
-/// A node that answers before it syncs does not claim to have changed that.
+/// A node that replies before syncing rejects a switch to `always`, which requires a restart.
 #[test]
 fn appendfsync_cannot_become_stronger() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--appendfsync", "everysec"]);
     let mut client = node.client();
-    assert!(said(&mut client, "CONFIG SET appendfsync always").contains("restart the node"));
-    assert_eq!(said(&mut client, "CONFIG GET appendfsync"), "[appendfsync everysec]");
+    assert!(query(&mut client, "CONFIG SET appendfsync always").contains("restart the node"));
+    assert_eq!(query(&mut client, "CONFIG GET appendfsync"), "[appendfsync everysec]");
 }
 
 /// DEBUG and protected settings work once they are enabled. The replies are those of Redis.
@@ -256,7 +273,7 @@ fn protected_commands_can_be_enabled() {
         ("DEBUG PROTOCOL push", "-ERR RESP2 is not supported"),
         ("DEBUG SEGFAULT", "-ERR unknown subcommand or wrong number of arguments for 'SEGFAULT'"),
     ] {
-        let found = said(&mut client, command);
+        let found = query(&mut client, command);
         assert!(found.starts_with(reply), "{command}: {found}");
     }
 }
@@ -270,7 +287,8 @@ impl Drop for Daemon {
     }
 }
 
-/// With `daemonize yes` the command returns when the server is ready, or fails with its error. Settings may come from standard input.
+/// With `daemonize yes` the command returns when the server is ready, or fails with its error.
+/// Settings may come from standard input.
 #[test]
 fn daemonize_starts_a_background_server() {
     let (dir, port) = (TempDir::new(), free_port());
@@ -280,49 +298,50 @@ fn daemonize_starts_a_background_server() {
         data.display()
     );
     let file = write(&dir, "redis.conf", text);
-    let stdin = fs::File::open(write(&dir, "stdin", "timeout 77\n")).expect("it was just written");
+    let stdin = fs::File::open(write(&dir, "stdin", "timeout 77\n")).expect("the file exists");
     let daemon = Daemon(port);
     let output = steadfast(&["server", &file, "--daemonize", "yes", "-"]).stdin(stdin).output();
     let output = output.expect("the binary runs");
     assert!(output.status.success(), "{output:?}");
     let mut client = Client::connect(port).expect("the server is ready");
-    assert_eq!(said(&mut client, "SET k v"), "OK");
-    assert_eq!(said(&mut client, "CONFIG GET timeout"), "[timeout 77]");
-    let pid = fs::read_to_string(data.join("pid")).expect("it is in `dir`");
-    assert!(said(&mut client, "INFO server").contains(&format!("process_id:{}\r", pid.trim())));
+    assert_eq!(query(&mut client, "SET k v"), "OK");
+    assert_eq!(query(&mut client, "CONFIG GET timeout"), "[timeout 77]");
+    let pid = fs::read_to_string(data.join("pid")).expect("the pid file is in `dir`");
+    assert!(query(&mut client, "INFO server").contains(&format!("process_id:{}\r", pid.trim())));
     assert!(data.join("log").exists() && UnixStream::connect(data.join("socket")).is_ok());
 
     let other = dir.path().join("other").display().to_string();
-    let error = refusal(&["server", &file, "--dir", &other, "--daemonize", "yes"]);
+    let error = startup_error(&["server", &file, "--dir", &other, "--daemonize", "yes"]);
     assert!(error.contains("cannot listen for clients"), "{error}");
     drop(daemon);
     wait_for("the server removes its pid file", || (!data.join("pid").exists()).then_some(()));
 }
 
-/// The daemon also starts if the program's file has the name `redis-server`.
+/// The daemon also starts if the executable is named `redis-server`.
 #[test]
 fn daemonize_works_under_the_name_redis_server() {
     let (dir, port) = (TempDir::new(), free_port());
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("daemon-{port}"));
-    let program = folder.join("redis-server");
-    fs::create_dir_all(&folder).expect("the directory is ours");
+    let program_dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("daemon-{port}"));
+    let program = program_dir.join("redis-server");
+    fs::create_dir_all(&program_dir).expect("the directory is writable");
     fs::hard_link(env!("CARGO_BIN_EXE_steadfast"), &program)
         .expect("both are in the target directory");
     let _daemon = Daemon(port);
     let flags = ["--daemonize", "yes", "--port", &port.to_string(), "--pidfile", "pid", "--dir"];
     let output = std::process::Command::new(&program).args(flags).arg(dir.path()).output();
-    fs::remove_dir_all(&folder).expect("it is there");
+    fs::remove_dir_all(&program_dir).expect("the directory exists");
     let output = output.expect("the binary runs");
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Under systemd the server stays in the foreground and reports readiness, which `Type=notify` waits for.
+/// Under systemd the server stays in the foreground and reports readiness, which `Type=notify`
+/// waits for.
 #[test]
 fn systemd_is_notified() {
     let (dir, port) = (TempDir::new(), free_port());
     let (path, data) = (dir.path().join("notify"), dir.path().join("data").display().to_string());
     let socket = UnixDatagram::bind(&path).expect("the directory is writable");
-    socket.set_nonblocking(true).expect("it is a socket");
+    socket.set_nonblocking(true).expect("the socket is open");
     let daemon = Daemon(port);
     let flags =
         ["--supervised systemd", "--daemonize yes", "--dir", &data, "--port", &port.to_string()];
@@ -331,8 +350,8 @@ fn systemd_is_notified() {
     let mut message = [0; 8];
     wait_for("the notification arrives", || socket.recv(&mut message).ok());
     assert_eq!(&message, b"READY=1\n");
-    let info = said(&mut Client::connect(port).expect("the server is ready"), "INFO server");
+    let info = query(&mut Client::connect(port).expect("the server is ready"), "INFO server");
     drop(daemon);
-    assert!(child.wait().expect("it is our child").success());
+    assert!(child.wait().expect("the child exits").success());
     assert!(info.contains(&format!("process_id:{}\r", child.id())), "{info}");
 }

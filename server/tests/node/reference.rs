@@ -1,4 +1,5 @@
-//! Runs the same test against a Steadfast node and against a real Redis, which shows that the expected replies are those of Redis.
+//! Runs the same test against a Steadfast node and against a real Redis, which shows that the
+//! expected replies are those of Redis.
 
 use std::process::{Child, Command, Stdio};
 
@@ -14,7 +15,8 @@ pub(crate) enum Server {
 }
 
 impl Server {
-    /// Starts the server and calls `test` with a function that opens a connection to it. An empty `password` disables authentication.
+    /// Starts the server and calls `test` with a function that opens a connection to it. An empty
+    /// `password` disables authentication.
     pub(crate) fn run<T>(self, password: &str, test: impl Fn(&dyn Fn() -> Client) -> T) -> T {
         let dir = TempDir::new();
         let test_at = |port| {
@@ -59,7 +61,7 @@ impl Redis {
         Self { child: child.expect("the variable names an executable"), port }
     }
 
-    /// A client, as soon as the server has loaded its data.
+    /// Waits until the server has loaded its data, and returns a client.
     pub(crate) fn client(&self) -> Client {
         wait_for("the server replies to PING", || {
             let mut client = Client::connect(self.port).ok()?;

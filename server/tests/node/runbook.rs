@@ -1,15 +1,16 @@
-//! Runs the commands of docs/disaster-recovery.md, each section on the disaster that it describes.
+//! Runs the commands in each section of docs/disaster-recovery.md against the failure that the
+//! section describes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::harness::{Node, TempDir, free_port, said, steadfast, wait_for};
+use crate::harness::{Node, TempDir, free_port, query, steadfast, wait_for};
 use crate::recover::{SMALL_SEGMENTS, corrupt, locate, write};
 use crate::three_nodes::Cluster;
 
 const RUNBOOK: &str = include_str!("../../../docs/disaster-recovery.md");
 
-/// The commands under each heading that has any.
+/// Returns the runbook's commands, grouped by heading.
 fn sections() -> BTreeMap<&'static str, Vec<&'static str>> {
     let (mut sections, mut heading) = (BTreeMap::<_, Vec<_>>::new(), "");
     for line in RUNBOOK.lines() {
@@ -22,7 +23,7 @@ fn sections() -> BTreeMap<&'static str, Vec<&'static str>> {
     sections
 }
 
-/// An operator who follows the runbook in a directory of their own.
+/// Follows the runbook in a temporary directory.
 struct Operator {
     /// The sections that have not been run.
     sections: BTreeMap<&'static str, Vec<&'static str>>,
@@ -35,7 +36,8 @@ impl Operator {
         self.dir.path().join(name)
     }
 
-    /// Runs a section, with the examples in it replaced by real values. A command with the comment `# fails` must fail.
+    /// Runs a section, with the examples in it replaced by real values. A command with the comment
+    /// `# fails` must fail.
     fn follow(&mut self, heading: &str, replacements: &[(&str, String)]) {
         self.nodes.clear();
         for line in self.sections.remove(heading).expect("the runbook has this section") {
@@ -58,7 +60,7 @@ impl Operator {
                     wait_for("the cluster is healthy", || {
                         steadfast(arguments)
                             .output()
-                            .expect("it runs")
+                            .expect("the tool runs")
                             .status
                             .success()
                             .then_some(())
@@ -66,11 +68,12 @@ impl Operator {
                 }
                 ["steadfast", arguments @ ..] => {
                     let output = steadfast(arguments).current_dir(self.dir.path()).output();
-                    let output = output.expect("it runs");
+                    let output = output.expect("the tool runs");
                     let fails = comment.starts_with(" fails");
                     assert_eq!(output.status.success(), !fails, "{command}: {output:?}");
                     if !redirect.is_empty() {
-                        std::fs::write(self.path(redirect), output.stdout).expect("there is room");
+                        std::fs::write(self.path(redirect), output.stdout)
+                            .expect("the directory is writable");
                     }
                 }
                 _ => panic!("the test cannot run {command}"),
@@ -78,11 +81,11 @@ impl Operator {
         }
     }
 
-    /// Starts the recovered node to read `list`, and removes it.
+    /// Starts the recovered node, reads the key `list`, and removes the node's directory.
     fn recovered_list(&self) -> String {
         let list =
-            said(&mut Node::start(&self.path("recovered"), &[]).client(), "LRANGE list 0 -1");
-        std::fs::remove_dir_all(self.path("recovered")).expect("it is there");
+            query(&mut Node::start(&self.path("recovered"), &[]).client(), "LRANGE list 0 -1");
+        std::fs::remove_dir_all(self.path("recovered")).expect("the directory exists");
         list
     }
 }
@@ -135,15 +138,16 @@ fn cluster_disasters(operator: &mut Operator) {
     // The two new nodes are a majority without the recovered one.
     operator.nodes[0].kill();
     wait_for("the new nodes serve the data", || {
-        (said(&mut operator.nodes[2].client(), "LRANGE list 0 -1") == "[a b c]").then_some(())
+        (query(&mut operator.nodes[2].client(), "LRANGE list 0 -1") == "[a b c]").then_some(())
     });
 
-    // The grown cluster can be recovered in turn: its voters are those of the membership changes in its log.
+    // The grown cluster can be recovered too. Its voters come from the membership changes in its
+    // log.
     operator.nodes.clear();
     let recover = |dirs: &str| {
         let mut command = steadfast(&["recover", "--output", "again"]);
         command.args(dirs.split(' ').flat_map(|dir| ["--dir", dir]));
-        command.current_dir(operator.dir.path()).output().expect("it runs").status.success()
+        command.current_dir(operator.dir.path()).output().expect("the tool runs").status.success()
     };
     assert!(!recover("recovered") && recover("new2 new3"));
 }

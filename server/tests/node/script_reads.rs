@@ -1,10 +1,11 @@
-//! Read-only scripts as reads, and what scripts see of and report to their node.
+//! Read-only scripts served as reads, and how scripts interact with ACLs, statistics, monitors and
+//! the server log.
 
 use std::fs;
 
 use steadfast_core::script::sha1_hex;
 
-use crate::harness::{Client, Node, TempDir, heard, said, wait_for, words};
+use crate::harness::{Client, Node, TempDir, format_reply, next_reply, query, wait_for};
 use crate::three_nodes::Cluster;
 
 const GET: &str = "return redis.call('GET', 'key')";
@@ -15,7 +16,7 @@ const WRITING_LIBRARY: &str =
     "#!lua name=lib\nredis.register_function('f', function() return redis.call('INCR', 'key') end)";
 
 fn call(client: &mut Client, argv: &[&str]) -> String {
-    words(&client.call(argv).expect("the connection holds"))
+    format_reply(&client.call(argv).expect("the connection is open"))
 }
 
 fn sha(body: &str) -> String {
@@ -30,11 +31,12 @@ fn pipeline(client: &mut Client, commands: &[&[&str]]) -> Vec<String> {
         request
             .extend(argv.iter().map(|argument| format!("${}\r\n{argument}\r\n", argument.len())));
     }
-    client.send_raw(request.concat().as_bytes()).expect("the connection holds");
-    commands.iter().map(|_| heard(client)).collect()
+    client.send_raw(request.concat().as_bytes()).expect("the connection is open");
+    commands.iter().map(|_| next_reply(client)).collect()
 }
 
-/// Every node runs read-only scripts without a log entry, during a pause of writes too, and they see the last acknowledged write.
+/// Every node runs read-only scripts without a log entry, even while writes are paused. The scripts
+/// see the last acknowledged write.
 #[test]
 fn read_only_scripts_do_not_enter_the_log() {
     let cluster = Cluster::start(&[]);
@@ -42,9 +44,9 @@ fn read_only_scripts_do_not_enter_the_log() {
     assert_eq!(call(&mut writer, &["FUNCTION", "LOAD", READING_LIBRARY]), "lib");
     for (number, node) in cluster.nodes.iter().enumerate() {
         let mut client = node.client();
-        assert_eq!(said(&mut writer, &format!("SET key {number}")), "OK");
+        assert_eq!(query(&mut writer, &format!("SET key {number}")), "OK");
         assert_eq!(call(&mut client, &["EVAL_RO", GET, "0"]), number.to_string());
-        assert_eq!(said(&mut client, "CLIENT PAUSE 1000000 WRITE"), "OK");
+        assert_eq!(query(&mut client, "CLIENT PAUSE 1000000 WRITE"), "OK");
         for (name, script) in [
             ("EVAL_RO", GET),
             ("EVALSHA_RO", &sha(GET)),
@@ -55,7 +57,7 @@ fn read_only_scripts_do_not_enter_the_log() {
         ] {
             assert_eq!(call(&mut client, &[name, script, "0"]), number.to_string(), "{name}");
         }
-        assert_eq!(said(&mut client, "CLIENT UNPAUSE"), "OK");
+        assert_eq!(query(&mut client, "CLIENT UNPAUSE"), "OK");
         // The node's own requests, such as its memory limit, may arrive at any time.
         let applied = || node.info("total_requests_applied");
         wait_for("a script runs without a request in the log", || {
@@ -67,7 +69,8 @@ fn read_only_scripts_do_not_enter_the_log() {
     cluster.assert_equal();
 }
 
-/// A script keeps its position among the writes of its connection, even if its function starts to write while it waits.
+/// A script keeps its position among the writes of its connection, even if its function is replaced
+/// by one that writes while the call is queued.
 #[test]
 fn pipelines_keep_scripts_in_order() {
     let dir = TempDir::new();
@@ -89,22 +92,23 @@ fn pipelines_keep_scripts_in_order() {
     assert_eq!(pipeline(&mut client, &[replace, fcall, fcall, by_sha]), ["lib", "4", "5", "5"]);
     assert!(pipeline(&mut client, &[&["SCRIPT", "FLUSH"], by_sha])[1].starts_with("-NOSCRIPT"));
 
-    assert_eq!(said(&mut client, "SET key 6 PX 20"), "OK");
+    assert_eq!(query(&mut client, "SET key 6 PX 20"), "OK");
     wait_for("the key expires", || {
         (call(&mut client, &["EVAL_RO", GET, "0"]) == "Nil").then_some(())
     });
 }
 
-/// ACL rules and renamed commands apply to the calls of a read-only script, and denials reach the ACL log.
+/// ACL rules and renamed commands apply to the calls of a read-only script, and denials reach the
+/// ACL log.
 #[test]
 fn script_reads_obey_acls_and_renamed_commands() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--rename-command", "STRLEN", "LENGTH"]);
     let (mut admin, mut client) = (node.client(), node.client());
-    assert_eq!(said(&mut admin, "ACL SETUSER reader on nopass ~allowed +@all -@dangerous"), "OK");
-    assert_eq!(said(&mut client, "AUTH reader any"), "OK");
+    assert_eq!(query(&mut admin, "ACL SETUSER reader on nopass ~allowed +@all -@dangerous"), "OK");
+    assert_eq!(query(&mut client, "AUTH reader any"), "OK");
     let mut run = |call: &str| {
-        said(&mut client, &format!("EVAL_RO return(redis.call(unpack(ARGV))) 0 {call}"))
+        query(&mut client, &format!("EVAL_RO return(redis.call(unpack(ARGV))) 0 {call}"))
     };
     assert_eq!(run("LENGTH allowed"), "0");
     assert!(run("STRLEN allowed").contains("Unknown Redis command"));
@@ -112,7 +116,7 @@ fn script_reads_obey_acls_and_renamed_commands() {
     for denied in ["GET secret", "INFO", "LASTSAVE"] {
         assert!(run(denied).contains("ACL failure in script"), "{denied}");
     }
-    let log = said(&mut admin, "ACL LOG");
+    let log = query(&mut admin, "ACL LOG");
     assert!(log.contains("context lua object secret username reader"), "{log}");
 }
 
@@ -122,14 +126,14 @@ fn script_calls_are_counted_and_monitored() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let (mut client, mut monitor) = (node.client(), node.client());
-    assert_eq!(said(&mut client, "SET key value"), "OK");
-    assert_eq!(said(&mut monitor, "MONITOR"), "OK");
+    assert_eq!(query(&mut client, "SET key value"), "OK");
+    assert_eq!(query(&mut monitor, "MONITOR"), "OK");
     let script = "redis.call('GET', 'key') redis.call('GET', 'none') redis.pcall('GET') redis.pcall('LLEN', 'key')";
     for name in ["EVAL_RO", "EVAL"] {
         assert_eq!(call(&mut client, &[name, script, "0"]), "Nil");
-        assert!(heard(&mut monitor).contains(&format!("\"{name}\"")));
-        assert!(heard(&mut monitor).ends_with("[0 lua] \"GET\" \"key\""));
-        (0..3).for_each(|_| assert!(heard(&mut monitor).contains("[0 lua]")));
+        assert!(next_reply(&mut monitor).contains(&format!("\"{name}\"")));
+        assert!(next_reply(&mut monitor).ends_with("[0 lua] \"GET\" \"key\""));
+        (0..3).for_each(|_| assert!(next_reply(&mut monitor).contains("[0 lua]")));
     }
     for (name, calls, rest) in [
         ("get", "calls=4,", "rejected_calls=2,failed_calls=0"),
@@ -148,7 +152,7 @@ fn script_calls_are_counted_and_monitored() {
 fn server_commands_in_scripts_are_equal_on_all_replicas() {
     let cluster = Cluster::start(&[]);
     let mut client = cluster.nodes[cluster.leader()].client();
-    assert_eq!(said(&mut client, "SET key value EX 1000"), "OK");
+    assert_eq!(query(&mut client, "SET key value EX 1000"), "OK");
     let script = "redis.call('MSET', 'info', redis.call('INFO', 'everything'), 'saved', redis.call('LASTSAVE'), \
         'replicas', redis.call('WAIT', 2, 0)) return redis.call('INFO', 'replication', 'keyspace')";
     let info = call(&mut client, &["EVAL", script, "0"]);
@@ -157,7 +161,8 @@ fn server_commands_in_scripts_are_equal_on_all_replicas() {
     cluster.assert_equal();
 }
 
-/// `redis.log` writes once, on the client's node, by its log level, and a bounded amount.
+/// `redis.log` writes each line once, on the client's node. It respects the log level, and its
+/// output is limited.
 #[test]
 fn redis_log_writes_bounded_lines_once() {
     let dir = TempDir::new();
@@ -183,7 +188,7 @@ fn redis_log_writes_bounded_lines_once() {
     }
     node.kill();
     node.restart();
-    assert_eq!(said(&mut node.client(), "GET key"), "1");
+    assert_eq!(query(&mut node.client(), "GET key"), "1");
     let log = fs::read_to_string(&path).expect("the node has written its log");
     let lines =
         ["# from a logged script\n", "* from a read\n", "hidden", "* flood", "dropped 400 more"];

@@ -1,11 +1,12 @@
-//! Other users of the machine find no password in the process list, in errors or on disk, and cannot read the data.
+//! Other users of the machine find no password in the process list, in errors or on disk, and
+//! cannot read the data.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::harness::{Node, TempDir, refusal, steadfast, wait_for};
+use crate::harness::{Node, TempDir, startup_error, steadfast, wait_for};
 use crate::logins::{log_in, run};
 
 fn mode(path: &Path) -> u32 {
@@ -13,13 +14,13 @@ fn mode(path: &Path) -> u32 {
 }
 
 fn set_mode(path: &Path, mode: u32) {
-    fs::set_permissions(path, Permissions::from_mode(mode)).expect("the file is ours");
+    fs::set_permissions(path, Permissions::from_mode(mode)).expect("the test owns the file");
 }
 
-/// The server's title is its address, and a tool hides arguments that hold a password.
+/// The server's title shows only its address, and a tool hides arguments that contain a password.
 #[cfg(target_os = "linux")]
 #[test]
-fn the_process_title_holds_no_password() {
+fn process_title_contains_no_password() {
     let title =
         |id: u32| fs::read_to_string(format!("/proc/{id}/cmdline")).expect("the process runs");
     let dir = TempDir::new();
@@ -34,12 +35,12 @@ fn the_process_title_holds_no_password() {
     wait_for("the tool hides its arguments", || title(tool.id()).contains("hidden").then_some(()));
     assert!(!title(tool.id()).contains("hunter"));
     drop(node);
-    tool.wait().expect("it ends with its connection");
+    tool.wait().expect("the tool exits when its connection closes");
 }
 
-/// A mistake near a password is reported without the password.
+/// A configuration error near a password is reported without the password.
 #[test]
-fn errors_at_the_start_quote_no_password() {
+fn startup_errors_contain_no_password() {
     let dir = TempDir::new();
     let file = dir.path().join("redis.conf").display().to_string();
     for text in [
@@ -51,13 +52,14 @@ fn errors_at_the_start_quote_no_password() {
         "user bob (>hunter2)",
         "rename-command nope hunter2",
     ] {
-        fs::write(&file, text).expect("the directory is ours");
-        let error = refusal(&["server", &file]);
+        fs::write(&file, text).expect("the directory is writable");
+        let error = startup_error(&["server", &file]);
         assert!(!error.contains("hunter2"), "{error}");
     }
 }
 
-/// New and existing data directories become private. A shared one keeps its mode. The files are private in all, and hold no password.
+/// New and existing data directories become private, but a shared directory keeps its mode. The
+/// files are always private and contain no password.
 #[test]
 fn the_data_directory_is_private() {
     for (before, has_socket, expected) in [
@@ -66,10 +68,10 @@ fn the_data_directory_is_private() {
         (Some(0o755), true, 0o711),
         (Some(0o1777), false, 0o1777),
     ] {
-        let folder = TempDir::new();
-        let dir = folder.path().join("data");
+        let parent = TempDir::new();
+        let dir = parent.path().join("data");
         if let Some(before) = before {
-            fs::create_dir(&dir).expect("the directory is ours");
+            fs::create_dir(&dir).expect("the directory is writable");
             set_mode(&dir, before);
         }
         let socket =
@@ -80,22 +82,24 @@ fn the_data_directory_is_private() {
         run(&mut client, "SAVE");
         node.kill();
         assert_eq!(mode(&dir), expected);
-        let paths = fs::read_dir(&dir).expect("it exists").flatten().map(|entry| entry.path());
+        let paths =
+            fs::read_dir(&dir).expect("the directory exists").flatten().map(|entry| entry.path());
         for path in paths.filter(|path| path.is_file()) {
             assert_eq!(mode(&path), 0o600, "{}", path.display());
-            let bytes = fs::read(&path).expect("the file is ours");
+            let bytes = fs::read(&path).expect("the file is readable");
             assert!(!bytes.windows(6).any(|part| part == b"hunter"), "{}", path.display());
         }
     }
 }
 
-/// CONFIG REWRITE and ACL SAVE keep the permissions of their files, and the former does not make the flag `--reapply-config` permanent.
+/// CONFIG REWRITE and ACL SAVE keep the permissions of their files. CONFIG REWRITE does not persist
+/// `--reapply-config`.
 #[test]
 fn saved_files_keep_their_permissions() {
     let dir = TempDir::new();
     let (config, users) = (dir.path().join("redis.conf"), dir.path().join("users.acl"));
     for (path, mode) in [(&config, 0o600), (&users, 0o640)] {
-        fs::write(path, "").expect("the directory is ours");
+        fs::write(path, "").expect("the directory is writable");
         set_mode(path, mode);
     }
     let flags = ["--aclfile", "users.acl", "--reapply-config"];
@@ -105,17 +109,18 @@ fn saved_files_keep_their_permissions() {
         run(&mut client, line);
     }
     assert_eq!((mode(&config), mode(&users)), (0o600, 0o640));
-    let text = fs::read_to_string(&config).expect("it was rewritten");
+    let text = fs::read_to_string(&config).expect("the file was rewritten");
     assert!(text.contains("requirepass secret") && !text.contains("reapply-config"), "{text}");
 }
 
-/// The tools that write an RDB file make it private, even if an interrupted run has left a world-readable temporary file.
+/// The tools that write an RDB file make it private, even if an interrupted run has left a
+/// world-readable temporary file.
 #[test]
 fn backups_and_exports_are_private() {
     let (dir, out) = (TempDir::new(), TempDir::new());
     let check = |name: &str, before: &[&str], after: &[&str]| {
         let (file, part) = (out.path().join(name), out.path().join(format!("{name}.part")));
-        fs::write(&part, "").expect("the directory is ours");
+        fs::write(&part, "").expect("the directory is writable");
         set_mode(&part, 0o666);
         let output = steadfast(before).arg(&file).args(after).output().expect("the tool runs");
         assert!(output.status.success(), "{output:?}");

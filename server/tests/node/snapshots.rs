@@ -1,4 +1,5 @@
-//! BGSAVE and LASTSAVE: a snapshot on demand, while commands go on.
+//! Snapshots on demand (BGSAVE and LASTSAVE) and automatic snapshots, while the node serves
+//! commands.
 
 use steadfast_core::base::reply::Reply;
 
@@ -10,43 +11,46 @@ fn fill(client: &mut Client, value: &str) {
         let keys: Vec<String> =
             (first..first + 100).map(|number| format!("key:{number}")).collect();
         let pairs = keys.iter().flat_map(|key| [key.as_str(), value]);
-        let words: Vec<&str> = std::iter::once("MSET").chain(pairs).collect();
-        assert_eq!(client.call(&words).expect("it serves"), Reply::Ok);
+        let args: Vec<&str> = std::iter::once("MSET").chain(pairs).collect();
+        assert_eq!(client.call(&args).expect("the node is serving"), Reply::Ok);
     }
 }
 
 fn wait_until_saved(node: &Node) {
-    wait_for("it is saved", || {
+    wait_for("the save finishes", || {
         (node.info("rdb_bgsave_in_progress").as_deref() == Some("0")).then_some(())
     });
 }
 
-/// Changes made while a snapshot is written are in the log and not in it; what a start finds is both.
+/// Changes made during a snapshot are only in the log. A restart recovers both the snapshot and
+/// those changes.
 #[test]
-fn a_snapshot_is_taken_on_demand_while_writes_go_on() {
+fn bgsave_runs_concurrently_with_writes() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &[]);
     let mut client = node.client();
     let value = "v".repeat(1000);
     fill(&mut client, &value);
     for round in 1..=3 {
-        let before = node.info("snapshot_index").expect("it is told");
-        let started = client.call(&["BGSAVE"]).expect("it serves");
+        let before = node.info("snapshot_index").expect("INFO has the field");
+        let started = client.call(&["BGSAVE"]).expect("the node is serving");
         assert_eq!(started, Reply::Status(b"Background saving started".as_slice().into()));
         let mut written = 0;
-        wait_for("it is saved", || {
+        wait_for("the save finishes", || {
             let key = format!("key:{}", written * 7 % 5000);
             assert_eq!(
-                client.call(&["SET", &key, &format!("round {round}")]).expect("it serves"),
+                client
+                    .call(&["SET", &key, &format!("round {round}")])
+                    .expect("the node is serving"),
                 Reply::Ok
             );
             written += 1;
             (node.info("rdb_bgsave_in_progress").as_deref() == Some("0")).then_some(())
         });
         assert_ne!(node.info("snapshot_index"), Some(before));
-        let saved = node.info("rdb_last_save_time").expect("it is told");
-        let Reply::Int(last) = client.call(&["LASTSAVE"]).expect("it serves") else {
-            panic!("LASTSAVE answers a number")
+        let saved = node.info("rdb_last_save_time").expect("INFO has the field");
+        let Reply::Int(last) = client.call(&["LASTSAVE"]).expect("the node is serving") else {
+            panic!("LASTSAVE must return an integer")
         };
         assert_eq!(saved, last.to_string());
         node.kill();
@@ -54,7 +58,8 @@ fn a_snapshot_is_taken_on_demand_while_writes_go_on() {
         client = node.client();
         for number in 0..5000 {
             let times = (0..written).filter(|at| at * 7 % 5000 == number).count();
-            let found = client.call(&["GET", &format!("key:{number}")]).expect("it serves");
+            let found =
+                client.call(&["GET", &format!("key:{number}")]).expect("the node is serving");
             if times > 0 {
                 assert_eq!(found, Reply::bulk_owned(format!("round {round}")), "key:{number}");
             } else {
@@ -63,15 +68,16 @@ fn a_snapshot_is_taken_on_demand_while_writes_go_on() {
             }
         }
     }
-    let refused = client.refused(&["BGSAVE", "NOW"]);
-    assert_eq!(refused, "ERR syntax error");
-    let scheduled = client.call(&["BGSAVE", "SCHEDULE"]).expect("it serves");
+    let error = client.call_error(&["BGSAVE", "NOW"]);
+    assert_eq!(error, "ERR syntax error");
+    let scheduled = client.call(&["BGSAVE", "SCHEDULE"]).expect("the node is serving");
     assert_eq!(scheduled, Reply::Status(b"Background saving started".as_slice().into()));
 }
 
-/// What a snapshot has kept of a large value is freed behind it, also where nobody writes any more.
+/// Parts of a large value that a snapshot retained are freed afterwards, even without further
+/// writes.
 #[test]
-fn what_a_snapshot_kept_is_freed() {
+fn memory_retained_by_snapshot_is_freed() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
@@ -79,54 +85,56 @@ fn what_a_snapshot_kept_is_freed() {
     for first in (0..20_000).step_by(100) {
         let fields: Vec<String> = (first..first + 100).map(|number| number.to_string()).collect();
         let pairs = fields.iter().flat_map(|field| [field.as_str(), &value]);
-        let words: Vec<&str> = ["HSET", "hash"].into_iter().chain(pairs).collect();
-        assert_eq!(client.call(&words).expect("it serves"), Reply::Int(100));
+        let args: Vec<&str> = ["HSET", "hash"].into_iter().chain(pairs).collect();
+        assert_eq!(client.call(&args).expect("the node is serving"), Reply::Int(100));
     }
-    wait_for("a snapshot has kept something", || {
-        client.call(&["BGSAVE"]).expect("it serves");
-        client.call(&["HSET", "hash", "0", "new"]).expect("it serves");
+    wait_for("a snapshot has retained memory", || {
+        client.call(&["BGSAVE"]).expect("the node is serving");
+        client.call(&["HSET", "hash", "0", "new"]).expect("the node is serving");
         wait_until_saved(&node);
         (node.info("rdb_last_cow_size").as_deref() != Some("0")).then_some(())
     });
-    wait_for("it is freed", || {
+    wait_for("the retained memory is freed", || {
         (node.info("lazyfree_pending_objects").as_deref() == Some("0")).then_some(())
     });
 }
 
-/// A node that is told to end while it reads its state ends well: nothing is wrong with what it reads.
+/// A node that receives SIGTERM while loading its state exits successfully and does not treat the
+/// data as damaged.
 #[test]
-fn a_start_can_be_broken_off() {
+fn startup_can_be_interrupted() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &[]);
     let mut client = node.client();
     let value = "v".repeat(10_000);
     fill(&mut client, &value);
-    client.call(&["BGSAVE"]).expect("it serves");
+    client.call(&["BGSAVE"]).expect("the node is serving");
     wait_until_saved(&node);
     node.kill();
-    let (mut ends, mut broken_off) = (0, 0);
-    while ends < 5 || broken_off == 0 {
-        assert!(ends < 100, "it has always read all");
+    let (mut stops, mut interrupted) = (0, 0);
+    while stops < 5 || interrupted == 0 {
+        assert!(stops < 100, "loading always finished before the signal");
         node.restart();
-        let answer = wait_for("it listens", || {
+        let reply = wait_for("the node is listening", || {
             let mut client = Client::connect(node.port).ok()?;
             client.call(&["PING"]).ok()
         });
-        broken_off += u32::from(matches!(answer, Reply::Error(_)));
+        interrupted += u32::from(matches!(reply, Reply::Error(_)));
         node.signal("TERM");
         assert_eq!(node.exit_code(), Some(0));
-        ends += 1;
+        stops += 1;
     }
     node.restart();
-    assert_eq!(node.client().call(&["DBSIZE"]).expect("it serves"), Reply::Int(5000));
+    assert_eq!(node.client().call(&["DBSIZE"]).expect("the node is serving"), Reply::Int(5000));
 }
 
-/// Runs a logged script that costs about `seconds` by the work count. SCAN is charged for all hash slots, but it returns at once here.
+/// Runs a logged script whose estimated cost is about `seconds`. SCAN is charged for all hash
+/// slots, but returns immediately here.
 fn run_expensive_script(client: &mut Client, seconds: u32) {
     let script =
         "redis.call('SELECT', 1) for i = 1, 12000 * ARGV[1] do redis.call('SCAN', 0) end return 1";
     let reply = client.call(&["EVAL", script, "0", &seconds.to_string()]);
-    assert_eq!(reply.expect("the node serves"), Reply::Int(1));
+    assert_eq!(reply.expect("the node is serving"), Reply::Int(1));
 }
 
 fn index(node: &Node, field: &str) -> u64 {
@@ -135,7 +143,7 @@ fn index(node: &Node, field: &str) -> u64 {
 
 /// A log of a few hundred bytes gets a snapshot if it is expensive to apply.
 #[test]
-fn an_expensive_log_makes_a_snapshot_due() {
+fn expensive_log_triggers_snapshot() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
@@ -148,12 +156,15 @@ fn an_expensive_log_makes_a_snapshot_due() {
     }
 }
 
-/// A shutdown takes a snapshot if that shortens the next start, and otherwise does not.
+/// A shutdown takes a snapshot only if that shortens the next startup.
 #[test]
 fn clean_restart_does_not_run_old_scripts() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &[]);
-    assert_eq!(node.client().call(&["SET", "key", "value"]).expect("the node serves"), Reply::Ok);
+    assert_eq!(
+        node.client().call(&["SET", "key", "value"]).expect("the node is serving"),
+        Reply::Ok
+    );
     for (seconds, has_snapshot) in [(0, false), (1, true)] {
         run_expensive_script(&mut node.client(), seconds);
         let script_index = index(&node, "raft_commit_index");
@@ -162,7 +173,7 @@ fn clean_restart_does_not_run_old_scripts() {
         assert_eq!(node.exit_code(), Some(0));
         node.restart();
         assert_eq!(
-            node.client().call(&["GET", "key"]).expect("the node serves"),
+            node.client().call(&["GET", "key"]).expect("the node is serving"),
             Reply::bulk(b"value")
         );
         assert_eq!(index(&node, "snapshot_index") >= script_index, has_snapshot);

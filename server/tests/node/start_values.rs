@@ -1,12 +1,13 @@
-//! What a start does with the replicated values of its flags and files (docs/passwords-and-settings.md), on one node and on three.
+//! How startup applies the replicated settings from flags and files
+//! (docs/security.md), on a single node and on a cluster.
 
 use std::fs;
 
-use crate::harness::{Client, Node, TempDir, free_port, said, steadfast, wait_for};
-use crate::logins::{admits, assert_logins, log_in, run};
+use crate::harness::{Client, Node, TempDir, free_port, query, steadfast, wait_for};
+use crate::logins::{accepts_login, assert_logins, log_in, run};
 use crate::three_nodes::Cluster;
 
-/// Runs a test on a single node and on three, which have started without further flags.
+/// Runs a test on a single node and on a three-node cluster, both started without extra flags.
 fn on_one_and_three(test: impl Fn(&mut [Node])) {
     let (dir, mut cluster) = (TempDir::new(), Cluster::start(&[]));
     for nodes in [&mut [Node::start(dir.path(), &[])][..], &mut cluster.nodes] {
@@ -18,19 +19,20 @@ fn on_one_and_three(test: impl Fn(&mut [Node])) {
 /// Restarts the first node with these flags, and waits until it has started.
 fn restart_first(nodes: &mut [Node], flags: &[&str]) {
     nodes[0].kill_and_restart_with(flags);
-    admits(&nodes[0], "");
+    accepts_login(&nodes[0], "");
 }
 
 fn assert_setting(nodes: &[Node], name: &str, value: &str) {
     for node in nodes {
-        let shown = said(&mut log_in(node, ""), &format!("CONFIG GET {name}"));
-        assert_eq!(shown, format!("[{name} {value}]"));
+        let reply = query(&mut log_in(node, ""), &format!("CONFIG GET {name}"));
+        assert_eq!(reply, format!("[{name} {value}]"));
     }
 }
 
-/// Changed flags hold on all nodes, a removed flag restores the default, and a setting that no flag ever stated stays.
+/// Changed flags apply to all nodes, a removed flag restores the default, and a setting that no
+/// flag ever configured is unchanged.
 #[test]
-fn changed_and_removed_settings_hold() {
+fn changed_and_removed_flags_take_effect() {
     on_one_and_three(|nodes| {
         restart_first(nodes, &["--maxmemory", "16000000", "--maxmemory-policy", "allkeys-lru"]);
         assert_setting(nodes, "maxmemory-policy", "allkeys-lru");
@@ -43,14 +45,16 @@ fn changed_and_removed_settings_hold() {
     });
 }
 
-/// An unchanged flag undoes CONFIG SET on a single node. In a cluster it does so only with `--reapply-config`.
+/// An unchanged flag undoes CONFIG SET on a single node. In a cluster it does so only with
+/// `--reapply-config`.
 #[test]
 fn an_unchanged_flag_wins_only_on_a_single_node() {
     on_one_and_three(|nodes| {
         let flags = ["--maxmemory", "16000000"];
         restart_first(nodes, &flags);
         run(&mut log_in(&nodes[0], ""), "CONFIG SET maxmemory 32000000");
-        assert_eq!(said(&mut log_in(&nodes[0], ""), "SAVE"), "OK"); // the next start reads its record from a snapshot
+        // the next startup reads the recorded flags from a snapshot
+        assert_eq!(query(&mut log_in(&nodes[0], ""), "SAVE"), "OK");
         restart_first(nodes, &flags);
         assert_setting(nodes, "maxmemory", if nodes.len() == 1 { "16000000" } else { "32000000" });
         restart_first(nodes, &[flags[0], flags[1], "--reapply-config"]);
@@ -58,14 +62,16 @@ fn an_unchanged_flag_wins_only_on_a_single_node() {
     });
 }
 
-/// An ACL file closes an open server, and an edit revokes what it no longer lists, even if only ACL SAVE had put it there.
+/// An ACL file protects an open server. Editing it revokes every user and password that it no
+/// longer lists, including those added by ACL SAVE.
 #[test]
-fn the_acl_file_holds_after_a_restart() {
+fn acl_file_takes_effect_after_restart() {
     on_one_and_three(|nodes| {
-        let folder = TempDir::new();
-        let file = folder.path().join("users.acl").display().to_string();
+        let dir = TempDir::new();
+        let file = dir.path().join("users.acl").display().to_string();
         let restart_with = |nodes: &mut [Node], users: &str| {
-            fs::write(&file, format!("user default off\n{users}")).expect("the directory is ours");
+            fs::write(&file, format!("user default off\n{users}"))
+                .expect("the directory is writable");
             restart_first(nodes, &["--aclfile", &file]);
         };
         restart_with(nodes, "user app on >leaked ~* +@all\nuser former on >x ~* +@all\n");
@@ -83,7 +89,8 @@ fn the_acl_file_holds_after_a_restart() {
     });
 }
 
-/// A changed password replaces the old one, a new user leaves it alone, and without the flag there is none.
+/// A changed password replaces the old one, adding a user does not affect it, and removing the flag
+/// removes the password.
 #[test]
 fn requirepass_follows_the_flags() {
     on_one_and_three(|nodes| {
@@ -96,7 +103,8 @@ fn requirepass_follows_the_flags() {
     });
 }
 
-/// The command line gets an operator back in, whatever has happened to `default`. Other users stay.
+/// An operator can regain access from the command line, whatever the state of the `default` user.
+/// Other users are kept.
 #[test]
 fn reapply_config_ends_a_lockout() {
     on_one_and_three(|nodes| {
@@ -110,17 +118,18 @@ fn reapply_config_ends_a_lockout() {
     });
 }
 
-/// What CONFIG REWRITE writes is no change to the next start, and a later edit of `requirepass` in that file is one.
+/// The next startup does not treat the output of CONFIG REWRITE as a change, but does apply a later
+/// edit of `requirepass` in that file.
 #[test]
 fn a_rewritten_file_can_be_edited() {
-    let (folder, ports) = (TempDir::new(), [free_port(), free_port(), free_port()]);
+    let (dir, ports) = (TempDir::new(), [free_port(), free_port(), free_port()]);
     let members =
         format!("1=127.0.0.1:{},2=127.0.0.1:{},3=127.0.0.1:{}", ports[0], ports[1], ports[2]);
-    let file = folder.path().join("redis.conf");
-    fs::write(&file, "requirepass first\n").expect("the directory is ours");
+    let file = dir.path().join("redis.conf");
+    fs::write(&file, "requirepass first\n").expect("the directory is writable");
     let mut nodes = ["1", "2", "3"].map(|id| {
         let flags = ["--node-id", id, "--cluster", &members];
-        Node::start_with_file((id == "1").then_some(&file), &folder.path().join(id), &flags)
+        Node::start_with_file((id == "1").then_some(&file), &dir.path().join(id), &flags)
     });
     let mut client = log_in(&nodes[0], "first");
     for line in ["CONFIG SET requirepass second", "CONFIG REWRITE", "CONFIG SET requirepass third"]
@@ -129,37 +138,39 @@ fn a_rewritten_file_can_be_edited() {
     }
     restart_first(&mut nodes, &[]);
     assert_logins(&nodes, &["third"], &["first", "second"]);
-    let text = fs::read_to_string(&file).expect("it was rewritten");
-    fs::write(&file, text.replace("second", "fourth")).expect("the directory is ours");
+    let text = fs::read_to_string(&file).expect("the file was rewritten");
+    fs::write(&file, text.replace("second", "fourth")).expect("the directory is writable");
     restart_first(&mut nodes, &[]);
     assert_logins(&nodes, &["fourth"], &["second", "third"]);
 }
 
-/// A member that gets its original file back after CONFIG REWRITE, as in Kubernetes, does not remove the cluster's password.
+/// A member that gets its original file back after CONFIG REWRITE, as in Kubernetes, does not
+/// remove the cluster's password.
 #[test]
 fn the_original_file_keeps_a_password_that_was_only_rewritten() {
-    let (folder, ports) = (TempDir::new(), [free_port(), free_port(), free_port()]);
+    let (dir, ports) = (TempDir::new(), [free_port(), free_port(), free_port()]);
     let members =
         format!("1=127.0.0.1:{},2=127.0.0.1:{},3=127.0.0.1:{}", ports[0], ports[1], ports[2]);
-    let file = folder.path().join("redis.conf");
-    fs::write(&file, "").expect("the directory is ours");
+    let file = dir.path().join("redis.conf");
+    fs::write(&file, "").expect("the directory is writable");
     let mut nodes = ["1", "2", "3"].map(|id| {
         let flags = ["--node-id", id, "--cluster", &members];
-        Node::start_with_file((id == "1").then_some(&file), &folder.path().join(id), &flags)
+        Node::start_with_file((id == "1").then_some(&file), &dir.path().join(id), &flags)
     });
     assert_logins(&nodes, &[""], &[]);
     let mut client = log_in(&nodes[0], "");
     for line in ["CONFIG SET requirepass secret", "CONFIG REWRITE", "SET committed 1"] {
         run(&mut client, line);
     }
-    fs::write(&file, "").expect("the directory is ours");
+    fs::write(&file, "").expect("the directory is writable");
     for _ in 0..2 {
         restart_first(&mut nodes, &[]);
         assert_logins(&nodes, &["secret"], &[""]);
     }
 }
 
-/// Without a majority a member serves no client and records nothing. It applies its change once there is one, also after another restart.
+/// Without a majority, a member serves no clients and records nothing. It applies its change once a
+/// majority is available, even after another restart.
 #[test]
 fn a_change_waits_for_a_majority() {
     let mut cluster = Cluster::start(&["--requirepass", "old"]);
@@ -168,7 +179,7 @@ fn a_change_waits_for_a_majority() {
     let port = cluster.nodes[0].port;
     let restart = |node: &mut Node| {
         node.kill_and_restart_with(&["--requirepass", "new"]);
-        let mut early = wait_for("it listens", || Client::connect(port).ok());
+        let mut early = wait_for("the node is listening", || Client::connect(port).ok());
         for (line, expected) in [
             ("AUTH old", "-LOADING"),
             ("HELLO 3 AUTH default old", "-LOADING"),
@@ -176,7 +187,7 @@ fn a_change_waits_for_a_majority() {
             ("INFO", "-NOAUTH"),
             ("HELLO 3", "-NOAUTH"),
         ] {
-            let reply = said(&mut early, line);
+            let reply = query(&mut early, line);
             assert!(reply.starts_with(expected), "{line}: {reply}");
         }
         early
@@ -185,19 +196,20 @@ fn a_change_waits_for_a_majority() {
     let mut early = restart(&mut cluster.nodes[0]);
     cluster.nodes[1..].iter_mut().for_each(Node::restart);
     assert_logins(&cluster.nodes, &["new"], &["", "old"]);
-    assert!(said(&mut early, "GET key").starts_with("-NOAUTH"));
+    assert!(query(&mut early, "GET key").starts_with("-NOAUTH"));
 }
 
-/// A joining node adopts the cluster's values and warns. Its later changes count like those of any member.
+/// A joining node adopts the cluster's values and logs a warning. Later changes to its flags apply
+/// like those of any member.
 #[test]
 fn a_joining_node_adopts_the_values_of_the_cluster() {
-    let folder = TempDir::new();
-    let secret = folder.path().join("secret").display().to_string();
-    fs::write(&secret, "the secret of this cluster").expect("the directory is ours");
+    let dir = TempDir::new();
+    let secret = dir.path().join("secret").display().to_string();
+    fs::write(&secret, "the secret of this cluster").expect("the directory is writable");
     let cluster = Cluster::start(&["--requirepass", "shared", "--cluster-secret-file", &secret]);
     assert_logins(&cluster.nodes, &["shared"], &[]);
-    let (log, member) = (folder.path().join("log"), format!("4=127.0.0.1:{}", free_port()));
-    let own = [
+    let (log, member) = (dir.path().join("log"), format!("4=127.0.0.1:{}", free_port()));
+    let node_flags = [
         "--cluster-secret-file",
         &secret,
         "--requirepass",
@@ -207,18 +219,18 @@ fn a_joining_node_adopts_the_values_of_the_cluster() {
         "--logfile",
         &log.display().to_string(),
     ];
-    let flags = [&["--node-id", "4", "--cluster", &member, "--join"], &own[..]].concat();
-    let mut joined = [Node::start(&folder.path().join("data"), &flags)];
+    let flags = [&["--node-id", "4", "--cluster", &member, "--join"], &node_flags[..]].concat();
+    let mut joined = [Node::start(&dir.path().join("data"), &flags)];
     let port = cluster.nodes[0].port.to_string();
     let added = steadfast(&["cluster", "add", &member, "--port", &port, "-a", "shared"]).output();
     let added = added.expect("the tool runs");
     assert!(added.status.success(), "{}", String::from_utf8_lossy(&added.stderr));
     assert_logins(&joined, &["shared"], &["", "hunter2"]);
-    let text = fs::read_to_string(&log).expect("the node logs");
+    let text = fs::read_to_string(&log).expect("the log file exists");
     assert!(text.contains("# maxmemory is `0` in this cluster, not `7000000`"), "{text}");
     assert!(text.contains("(requirepass)") && !text.contains("hunter2"), "{text}");
 
     restart_first(&mut joined, &["--maxmemory", "9000000"]);
-    let shown = said(&mut log_in(&cluster.nodes[0], "shared"), "CONFIG GET maxmemory");
-    assert_eq!(shown, "[maxmemory 9000000]");
+    let reply = query(&mut log_in(&cluster.nodes[0], "shared"), "CONFIG GET maxmemory");
+    assert_eq!(reply, "[maxmemory 9000000]");
 }

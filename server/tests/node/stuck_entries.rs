@@ -1,15 +1,16 @@
-//! A log entry that does not finish is named in the log, while it runs and after the node has died in it.
+//! The server log identifies a Raft log entry that does not finish, both while it runs and after
+//! the node was killed during it.
 
 use std::fs;
 use std::path::Path;
 
-use crate::harness::{Node, TempDir, said, wait_for};
+use crate::harness::{Node, TempDir, query, wait_for};
 
 /// Waits for a line of the log file that contains `text`, and returns that line.
-fn logged(log: &Path, text: &str) -> String {
+fn wait_for_log_line(log: &Path, text: &str) -> String {
     wait_for(text, || {
-        let whole = fs::read_to_string(log).ok()?;
-        whole
+        let contents = fs::read_to_string(log).ok()?;
+        contents
             .split_inclusive('\n')
             .find(|line| line.contains(text) && line.ends_with('\n'))
             .map(str::to_owned)
@@ -25,8 +26,9 @@ fn kill_while_replaying_script(node: &mut Node, data: &Path) {
     node.kill();
 }
 
-/// The entry is logged with its command and user while it runs, SIGTERM ends the process, and after a death during the replay the next
-/// start prints the command that skips exactly that request.
+/// The entry is logged with its command and user while it runs, and SIGTERM still stops the
+/// process. After a kill during replay, the next startup prints the command that skips exactly that
+/// request.
 #[test]
 fn an_endless_entry_is_named_and_does_not_block_sigterm() {
     let dir = TempDir::new();
@@ -39,13 +41,13 @@ fn an_endless_entry_is_named_and_does_not_block_sigterm() {
         "ACL SETUSER alice on nopass ~* +@all",
         "AUTH alice any",
     ] {
-        assert_eq!(said(&mut client, line), "OK");
+        assert_eq!(query(&mut client, line), "OK");
     }
     // One write to the socket, so that the three requests share an entry.
     client
         .send_raw(b"SET a 1\r\nINCR a\r\neval 'while true do end' 0\r\n")
-        .expect("the node reads");
-    let slow = logged(&log, "still applying log entry ");
+        .expect("the request is sent");
+    let slow = wait_for_log_line(&log, "still applying log entry ");
     let index = slow
         .split("log entry ")
         .nth(1)
@@ -60,35 +62,39 @@ fn an_endless_entry_is_named_and_does_not_block_sigterm() {
 
     node.signal("TERM");
     assert_eq!(node.exit_code(), Some(1));
-    logged(&log, &format!("asked to stop while applying {position}"));
+    wait_for_log_line(&log, &format!("asked to stop while applying {position}"));
 
     node.restart();
     kill_while_replaying_script(&mut node, &data);
     node.restart();
-    let died = logged(&log, "the previous start ended");
-    assert!(died.contains(&position) && died.contains(&command), "{died}");
+    let warning = wait_for_log_line(&log, "the previous start ended");
+    assert!(warning.contains(&position) && warning.contains(&command), "{warning}");
 }
 
-/// After a kill during a healthy replay, the next start says that the entry was fine, and the start after that says nothing.
+/// After a kill during a healthy replay, the next startup reports that the entry was fine. Later
+/// startups do not mention it.
 #[test]
 fn a_healthy_replay_withdraws_the_warning() {
     let dir = TempDir::new();
     let (data, log) = (dir.path().join("data"), dir.path().join("log"));
     let mut node = Node::start(&data, &["--logfile", &log.display().to_string()]);
-    assert_eq!(said(&mut node.client(), "SET key value"), "OK");
+    assert_eq!(query(&mut node.client(), "SET key value"), "OK");
     node.kill();
     // The record of a process that was killed in entry 1, before the first request.
     fs::write(data.join("replay-position"), [&[1][..], &[0; 111]].concat())
         .expect("the directory is writable");
     node.restart();
-    assert_eq!(said(&mut node.client(), "GET key"), "value");
-    let died = logged(&log, "the previous start ended while replaying log entry 1. ");
-    assert!(died.contains("nothing is wrong") && died.contains("--skip 1 --accept-loss"), "{died}");
-    logged(&log, "the replay got past log entry 1 this time");
+    assert_eq!(query(&mut node.client(), "GET key"), "value");
+    let warning = wait_for_log_line(&log, "the previous start ended while replaying log entry 1. ");
+    assert!(
+        warning.contains("nothing is wrong") && warning.contains("--skip 1 --accept-loss"),
+        "{warning}"
+    );
+    wait_for_log_line(&log, "the replay got past log entry 1 this time");
 
     node.kill();
     fs::remove_file(&log).expect("the log file exists");
     node.restart();
-    logged(&log, "Ready to accept connections");
+    wait_for_log_line(&log, "Ready to accept connections");
     assert!(!fs::read_to_string(&log).expect("the log file exists").contains("previous start"));
 }

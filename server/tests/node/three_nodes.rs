@@ -1,4 +1,4 @@
-//! Three nodes as processes.
+//! A harness for clusters of three node processes.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,22 +7,23 @@ use steadfast_core::base::reply::Reply;
 
 use crate::harness::{Node, TempDir, free_port, wait_for};
 
-/// Three nodes, and their directories.
+/// Three nodes and their data directories.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) dirs: Vec<TempDir>,
 }
 
 impl Cluster {
-    /// Starts them; `more` are further arguments of each.
-    pub(crate) fn start(more: &[&str]) -> Self {
-        Self::start_in(|_| Vec::new(), more)
+    /// Starts the nodes, passing `flags` to each.
+    pub(crate) fn start(flags: &[&str]) -> Self {
+        Self::start_in(|_| Vec::new(), flags)
     }
 
-    /// Starts them, each with the environment variables for its position.
+    /// Starts the nodes. `environment` returns the environment variables for the node at each
+    /// index.
     pub(crate) fn start_in(
         environment: impl Fn(usize) -> Vec<(&'static str, PathBuf)>,
-        more: &[&str],
+        flags: &[&str],
     ) -> Self {
         let members: Vec<String> =
             (1..=3).map(|id| format!("{id}=127.0.0.1:{}", free_port())).collect();
@@ -32,23 +33,23 @@ impl Cluster {
             .map(|at| {
                 let id = (at + 1).to_string();
                 let mut arguments = vec!["--node-id", &id, "--cluster", &members];
-                arguments.extend(more);
-                Node::start_in(environment(at), dirs[at].path(), &arguments)
+                arguments.extend(flags);
+                Node::start_with_env(environment(at), dirs[at].path(), &arguments)
             })
             .collect();
         Self { nodes, dirs }
     }
 
-    /// Who leads, as soon as somebody does.
+    /// Waits for a leader and returns its index.
     pub(crate) fn leader(&self) -> usize {
-        wait_for("one node leads", || {
+        wait_for("a leader is elected", || {
             self.nodes.iter().position(|n| n.info("raft_role").as_deref() == Some("leader"))
         })
     }
 
-    /// Waits until all nodes stand at the same index, and checks that they then have the same digest.
+    /// Waits until all nodes have the same applied index and the same state digest.
     pub(crate) fn assert_equal(&self) {
-        wait_for("all nodes are equal", || {
+        wait_for("all nodes have the same state", || {
             let mut states = self.nodes.iter().map(|node| {
                 Some((node.info("raft_applied_index")?, node.info("raft_state_digest")?))
             });
@@ -58,8 +59,14 @@ impl Cluster {
     }
 }
 
-/// Counts on one node until told to stop; answers how many outcomes are unknown, for the connection broke. Nobody may be refused.
-pub(crate) fn count(node: &Node, key: &str, stop: &AtomicBool, acknowledged: &AtomicU64) -> u64 {
+/// Increments `key` on one node until `stop` is set. Returns the number of increments whose outcome
+/// is unknown because the connection broke. Panics on an error reply.
+pub(crate) fn increment_until_stopped(
+    node: &Node,
+    key: &str,
+    stop: &AtomicBool,
+    acknowledged: &AtomicU64,
+) -> u64 {
     let mut client = node.client();
     let mut unknown = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -67,7 +74,7 @@ pub(crate) fn count(node: &Node, key: &str, stop: &AtomicBool, acknowledged: &At
             Ok(Reply::Int(_)) => {
                 acknowledged.fetch_add(1, Ordering::Relaxed);
             }
-            Ok(other) => panic!("{key}: INCR answered {other:?}"),
+            Ok(other) => panic!("{key}: INCR returned {other:?}"),
             Err(_) => {
                 unknown += 1;
                 client = node.client();

@@ -1,4 +1,4 @@
-//! Clients that speak TLS: who is let in, what they are told, and certificates that change while a node runs.
+//! TLS for clients: authentication, advertised ports and certificate renewal at run time.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -19,99 +19,104 @@ use tokio_rustls::rustls::{
 
 use crate::busy;
 use crate::certificates::{Authority, Identity, authority};
-use crate::harness::{Client, TempDir, free_port, refusal, steadfast, wait_for, words};
+use crate::harness::{
+    Client, TempDir, format_reply, free_port, startup_error, steadfast, wait_for,
+};
 
 const HOST: &str = "127.0.0.1";
 
-/// A node whose log can be read.
-struct Node {
-    /// For clients that speak TLS.
+/// A node with a TLS port whose log output is captured in a file.
+struct TlsNode {
+    /// The TLS port.
     port: u16,
     child: Child,
     directory: TempDir,
 }
 
-impl Node {
+impl TlsNode {
     fn start(flags: &[&str]) -> Self {
         let (port, directory) = (free_port(), TempDir::new());
         let path = |name: &str| directory.path().join(name);
         let (data, log) = (path("data").display().to_string(), File::create(path("log")));
-        let (own, port_text) = (free_port().to_string(), port.to_string());
-        let first = ["server", "--dir", &data, "--tls-port", &port_text, "--port", &own];
+        let (plain_port, port_text) = (free_port().to_string(), port.to_string());
+        let first = ["server", "--dir", &data, "--tls-port", &port_text, "--port", &plain_port];
         let mut command = steadfast(&[&first, flags].concat());
-        command.stdout(log.expect("the directory is ours")).stderr(Stdio::null());
+        command.stdout(log.expect("the directory is writable")).stderr(Stdio::null());
         let child = command.spawn().expect("the binary was built by cargo");
         Self { port, child, directory }
     }
 
-    /// Waits until its log says this.
-    fn says(&self, text: &str) {
+    /// Waits until the node's log contains `text`.
+    fn wait_for_log(&self, text: &str) {
         let log: PathBuf = self.directory.path().join("log");
-        let said = || std::fs::read_to_string(&log).unwrap_or_default();
-        wait_for(&format!("the log says `{text}`"), || said().contains(text).then_some(()));
+        let read_log = || std::fs::read_to_string(&log).unwrap_or_default();
+        wait_for(&format!("the log contains `{text}`"), || read_log().contains(text).then_some(()));
     }
 
-    /// A client, as soon as the node serves.
-    fn client(&self, as_who: &Who<'_>) -> SecureClient {
-        wait_for("the node serves", || {
-            let mut client = SecureClient::connect(self.port, as_who).ok()?;
+    /// Waits until the node is serving, and returns a client.
+    fn client(&self, options: &ClientOptions<'_>) -> TlsClient {
+        wait_for("the node is serving", || {
+            let mut client = TlsClient::connect(self.port, options).ok()?;
             (client.call("PING").ok()? == "PONG").then_some(client)
         })
     }
 }
 
-impl Drop for Node {
+impl Drop for TlsNode {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// What a client trusts, shows and speaks.
-struct Who<'a> {
-    trusts: &'a Authority,
-    shows: Option<&'a Identity>,
-    speaks: &'static SupportedProtocolVersion,
+/// A client's trusted CA, certificate and TLS version.
+struct ClientOptions<'a> {
+    trusted_ca: &'a Authority,
+    identity: Option<&'a Identity>,
+    tls_version: &'static SupportedProtocolVersion,
 }
 
-impl<'a> Who<'a> {
-    const fn with(trusts: &'a Authority, shows: &'a Identity) -> Self {
-        Self { trusts, shows: Some(shows), speaks: &version::TLS13 }
+impl<'a> ClientOptions<'a> {
+    const fn with_certificate(trusted_ca: &'a Authority, identity: &'a Identity) -> Self {
+        Self { trusted_ca, identity: Some(identity), tls_version: &version::TLS13 }
     }
 
-    const fn without(trusts: &'a Authority) -> Self {
-        Self { trusts, shows: None, speaks: &version::TLS13 }
+    const fn without_certificate(trusted_ca: &'a Authority) -> Self {
+        Self { trusted_ca, identity: None, tls_version: &version::TLS13 }
     }
 }
 
-struct SecureClient {
+struct TlsClient {
     stream: StreamOwned<ClientConnection, TcpStream>,
     input: Vec<u8>,
 }
 
-impl SecureClient {
-    /// Shakes hands.
-    fn connect(port: u16, who: &Who<'_>) -> io::Result<Self> {
+impl TlsClient {
+    /// Connects and completes the handshake.
+    fn connect(port: u16, options: &ClientOptions<'_>) -> io::Result<Self> {
         let provider = Arc::new(ring::default_provider());
         let mut roots = RootCertStore::empty();
-        roots.add(who.trusts.der().clone()).expect("it is one");
+        roots.add(options.trusted_ca.der().clone()).expect("the CA certificate is valid");
         let verifier =
             WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
         let builder = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[who.speaks])
-            .expect("it is there")
-            .with_webpki_verifier(verifier.build().expect("there is an authority"));
-        let config = match who.shows {
+            .with_protocol_versions(&[options.tls_version])
+            .expect("the TLS version is supported")
+            .with_webpki_verifier(verifier.build().expect("the root store is not empty"));
+        let config = match options.identity {
             None => builder.with_no_client_auth(),
             Some(identity) => {
                 let chain = CertificateDer::from_pem_file(&identity.settings.certificate);
                 let key = PrivateKeyDer::from_pem_file(&identity.settings.key);
-                let chain = vec![chain.expect("it is one")];
-                builder.with_client_auth_cert(chain, key.expect("it is one")).expect("they fit")
+                let chain = vec![chain.expect("the certificate is valid")];
+                builder
+                    .with_client_auth_cert(chain, key.expect("the key is valid"))
+                    .expect("the key matches the certificate")
             }
         };
-        let name = ServerName::try_from(HOST).expect("it is an address");
-        let session = ClientConnection::new(Arc::new(config), name).expect("it can begin");
+        let name = ServerName::try_from(HOST).expect("the host is a valid address");
+        let session = ClientConnection::new(Arc::new(config), name)
+            .expect("the client configuration is valid");
         let mut stream = StreamOwned::new(session, TcpStream::connect((HOST, port))?);
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
@@ -126,7 +131,9 @@ impl SecureClient {
 
     fn receive(&mut self) -> io::Result<Reply<'static>> {
         loop {
-            if let Some((reply, consumed)) = read_reply(&self.input).expect("it is RESP") {
+            if let Some((reply, consumed)) =
+                read_reply(&self.input).expect("the reply is valid RESP")
+            {
                 self.input.drain(..consumed);
                 return Ok(reply);
             }
@@ -139,148 +146,196 @@ impl SecureClient {
         }
     }
 
-    /// What it is answered, in words.
+    /// Sends an inline command and returns the formatted reply.
     fn call(&mut self, line: &str) -> io::Result<String> {
         self.send(line)?;
-        self.receive().map(|reply| words(&reply))
+        self.receive().map(|reply| format_reply(&reply))
     }
 
-    /// The certificate that the node has shown.
-    fn shown(&self) -> Vec<u8> {
-        self.stream.conn.peer_certificates().expect("there is one")[0].to_vec()
+    /// Returns the certificate that the node presented.
+    fn server_certificate(&self) -> Vec<u8> {
+        self.stream.conn.peer_certificates().expect("the node sent a certificate")[0].to_vec()
     }
 }
 
-/// How a connection that is not let in ends: at the handshake, or at the first word after it.
-fn refused(port: u16, who: &Who<'_>) -> String {
-    let ended = SecureClient::connect(port, who).and_then(|mut client| client.call("PING"));
-    ended.expect_err("it must not be let in").to_string()
+/// Returns the error of a rejected connection, which occurs during the handshake or on the first
+/// command.
+fn connection_error(port: u16, options: &ClientOptions<'_>) -> String {
+    let result = TlsClient::connect(port, options).and_then(|mut client| client.call("PING"));
+    result.expect_err("the client must be rejected").to_string()
 }
 
-/// Replies of any size come whole, in order, also in the older version of the protocol; what is large does not get stuck.
+/// Large pipelined replies arrive complete and without stalling, over TLS 1.3 and TLS 1.2.
 #[test]
-fn clients_speak_tls() {
+fn clients_connect_over_tls() {
     let authority = authority();
     let identity = Identity::new(HOST, &authority, &authority);
-    let node = Node::start(&identity.flags());
-    for speaks in [&version::TLS13, &version::TLS12] {
-        let mut client = node.client(&Who { speaks, ..Who::with(&authority, &identity) });
+    let node = TlsNode::start(&identity.flags());
+    for tls_version in [&version::TLS13, &version::TLS12] {
+        let mut client = node.client(&ClientOptions {
+            tls_version,
+            ..ClientOptions::with_certificate(&authority, &identity)
+        });
         let large = "x".repeat(60_000);
-        assert_eq!(client.call(&format!("SET k {large}")).expect("it holds"), "OK");
+        assert_eq!(client.call(&format!("SET k {large}")).expect("the connection is open"), "OK");
         for _ in 0..400 {
-            client.send("GET k").expect("it holds");
+            client.send("GET k").expect("the connection is open");
         }
         for _ in 0..400 {
-            assert!(words(&client.receive().expect("it holds")) == large);
+            assert!(format_reply(&client.receive().expect("the connection is open")) == large);
         }
-        assert!(client.call("QUIT").is_ok_and(|said| said == "OK"));
-        assert!(matches!(client.stream.read(&mut [0]), Ok(0)), "it is told that nothing comes");
+        assert!(client.call("QUIT").is_ok_and(|reply| reply == "OK"));
+        assert!(matches!(client.stream.read(&mut [0]), Ok(0)), "the node must send close_notify");
     }
 }
 
-/// Who shows no certificate, or one of another authority, is refused, and whoever runs the server is told why; as is who speaks no TLS,
-/// or a version that is not allowed.
+/// A client is rejected if its certificate is missing, untrusted or expired, or if it uses
+/// plaintext or a disallowed TLS version. The node logs the reason.
 #[test]
-fn strangers_are_refused() {
-    let (ours, theirs) = (authority(), authority());
-    let [own, stranger] = [&ours, &theirs].map(|issuer| Identity::new(HOST, issuer, &ours));
-    let ended = Identity::lasting(HOST, &ours, &ours, 2001);
-    let node = Node::start(&[&own.flags()[..], &["--tls-protocols", "TLSv1.3"]].concat());
-    let mut client = node.client(&Who::with(&ours, &own));
-    let text = refused(node.port, &Who::without(&ours));
+fn untrusted_clients_are_rejected() {
+    let (trusted, untrusted) = (authority(), authority());
+    let [valid, untrusted_identity] =
+        [&trusted, &untrusted].map(|issuer| Identity::new(HOST, issuer, &trusted));
+    let expired = Identity::expiring_in(HOST, &trusted, &trusted, 2001);
+    let node = TlsNode::start(&[&valid.flags()[..], &["--tls-protocols", "TLSv1.3"]].concat());
+    let mut client = node.client(&ClientOptions::with_certificate(&trusted, &valid));
+    let text = connection_error(node.port, &ClientOptions::without_certificate(&trusted));
     assert!(text.contains("CertificateRequired"), "{text}");
-    node.says("it has shown no certificate, and --tls-auth-clients wants one");
-    refused(node.port, &Who::with(&ours, &stranger));
-    node.says("its certificate is of no authority that is trusted here");
-    refused(node.port, &Who::with(&ours, &ended));
-    node.says("its certificate has ended");
-    refused(node.port, &Who::without(&theirs));
-    node.says("it does not know the authority that has made this node's certificate");
-    refused(node.port, &Who { speaks: &version::TLS12, ..Who::with(&ours, &own) });
-    node.says("it speaks no version of TLS that is allowed here");
-    let mut plain = Client::connect(node.port).expect("it listens");
+    node.wait_for_log("it sent no certificate, but --tls-auth-clients requires one");
+    connection_error(node.port, &ClientOptions::with_certificate(&trusted, &untrusted_identity));
+    node.wait_for_log("its certificate was not issued by a trusted CA");
+    connection_error(node.port, &ClientOptions::with_certificate(&trusted, &expired));
+    node.wait_for_log("its certificate has expired");
+    connection_error(node.port, &ClientOptions::without_certificate(&untrusted));
+    node.wait_for_log("it does not trust the CA that issued this node's certificate");
+    connection_error(
+        node.port,
+        &ClientOptions {
+            tls_version: &version::TLS12,
+            ..ClientOptions::with_certificate(&trusted, &valid)
+        },
+    );
+    node.wait_for_log("it supports none of the allowed TLS versions");
+    let mut plain = Client::connect(node.port).expect("the node is listening");
     assert!(plain.call(&["PING"]).is_err());
-    node.says("what it sends is no TLS");
+    node.wait_for_log("it did not send TLS data");
 
-    assert_eq!(client.call("CONFIG SET tls-auth-clients optional").expect("it holds"), "OK");
-    assert_eq!(node.client(&Who::without(&ours)).call("PING").expect("it holds"), "PONG");
-    refused(node.port, &Who::with(&ours, &stranger));
-    assert_eq!(client.call("CONFIG SET tls-auth-clients no").expect("it holds"), "OK");
-    assert_eq!(node.client(&Who::with(&ours, &stranger)).call("PING").expect("it holds"), "PONG");
+    assert_eq!(
+        client.call("CONFIG SET tls-auth-clients optional").expect("the connection is open"),
+        "OK"
+    );
+    assert_eq!(
+        node.client(&ClientOptions::without_certificate(&trusted))
+            .call("PING")
+            .expect("the connection is open"),
+        "PONG"
+    );
+    connection_error(node.port, &ClientOptions::with_certificate(&trusted, &untrusted_identity));
+    assert_eq!(
+        client.call("CONFIG SET tls-auth-clients no").expect("the connection is open"),
+        "OK"
+    );
+    assert_eq!(
+        node.client(&ClientOptions::with_certificate(&trusted, &untrusted_identity))
+            .call("PING")
+            .expect("the connection is open"),
+        "PONG"
+    );
 }
 
-/// Certificates that are written anew hold for new connections; files that are no good leave the old ones in force.
+/// Renewed certificates are used for new connections. If the new files are invalid, the old
+/// certificates stay in use.
 #[test]
 fn certificates_are_renewed() {
     let authority = authority();
     let [identity, other] = [(); 2].map(|()| Identity::new(HOST, &authority, &authority));
-    let node = Node::start(&identity.flags());
-    let who = Who::with(&authority, &other);
-    let mut first = node.client(&who);
+    let node = TlsNode::start(&identity.flags());
+    let options = ClientOptions::with_certificate(&authority, &other);
+    let mut first = node.client(&options);
     identity.renew(HOST, &authority);
     let second = wait_for("new connections see another certificate", || {
-        let client = node.client(&who);
-        (client.shown() != first.shown()).then_some(client)
+        let client = node.client(&options);
+        (client.server_certificate() != first.server_certificate()).then_some(client)
     });
-    assert_eq!(first.call("PING").expect("the old connection goes on"), "PONG");
+    assert_eq!(first.call("PING").expect("the old connection stays open"), "PONG");
 
-    std::fs::write(&identity.settings.key, "nothing").expect("it is ours");
-    node.says("the old ones stay in force: cannot use --tls-key-file");
-    assert_eq!(node.client(&who).shown(), second.shown());
+    std::fs::write(&identity.settings.key, "nothing").expect("the file is writable");
+    node.wait_for_log("keeping the old ones: cannot use --tls-key-file");
+    assert_eq!(node.client(&options).server_certificate(), second.server_certificate());
     let settings = &other.settings;
-    let half = format!("CONFIG SET maxclients 7 tls-cert-file {}", settings.certificate);
+    let cert_only = format!("CONFIG SET maxclients 7 tls-cert-file {}", settings.certificate);
     let text = "-ERR CONFIG SET failed (possibly related to argument 'tls-cert-file') - Unable to update TLS configuration. Check server \
                 logs.";
-    assert_eq!(first.call(&half).expect("it holds"), text);
-    assert_eq!(first.call("CONFIG GET maxclients").expect("it holds"), "[maxclients 10000]");
+    assert_eq!(first.call(&cert_only).expect("the connection is open"), text);
+    assert_eq!(
+        first.call("CONFIG GET maxclients").expect("the connection is open"),
+        "[maxclients 10000]"
+    );
     let both =
         format!("CONFIG SET tls-cert-file {} tls-key-file {}", settings.certificate, settings.key);
-    assert_eq!(first.call(&both).expect("it holds"), "OK");
-    let own = CertificateDer::from_pem_file(&settings.certificate).expect("it is one");
-    assert_eq!(node.client(&who).shown(), own.to_vec(), "at once");
+    assert_eq!(first.call(&both).expect("the connection is open"), "OK");
+    let expected =
+        CertificateDer::from_pem_file(&settings.certificate).expect("the certificate is valid");
+    assert_eq!(
+        node.client(&options).server_certificate(),
+        expected.to_vec(),
+        "the new certificate is used immediately"
+    );
 }
 
-/// One that says nothing has its place among the clients, and holds up nobody.
+/// A client that never starts the handshake occupies a client slot, but does not delay other
+/// clients.
 #[test]
-fn silent_clients_count() {
+fn pending_handshakes_count_against_maxclients() {
     let authority = authority();
     let identity = Identity::new(HOST, &authority, &authority);
-    let node = Node::start(&[&identity.flags()[..], &["--maxclients", "3"]].concat());
-    let who = Who::with(&authority, &identity);
-    let mut client = node.client(&who);
-    let silent = [(); 2].map(|()| TcpStream::connect((HOST, node.port)).expect("it listens"));
+    let node = TlsNode::start(&[&identity.flags()[..], &["--maxclients", "3"]].concat());
+    let options = ClientOptions::with_certificate(&authority, &identity);
+    let mut client = node.client(&options);
+    let idle =
+        [(); 2].map(|()| TcpStream::connect((HOST, node.port)).expect("the node is listening"));
     let connected = "connected_clients:3";
-    wait_for("all are there", || {
-        client.call("INFO clients").expect("it holds").contains(connected).then_some(())
+    wait_for("all clients are connected", || {
+        client
+            .call("INFO clients")
+            .expect("the connection is open")
+            .contains(connected)
+            .then_some(())
     });
-    assert!(SecureClient::connect(node.port, &who).is_err(), "there is no room");
-    drop(silent);
-    node.client(&who);
+    assert!(TlsClient::connect(node.port, &options).is_err(), "maxclients is reached");
+    drop(idle);
+    node.client(&options);
 }
 
-/// Who comes by TLS is told the ports for it, and where there is no other port all is TLS.
+/// Discovery commands return TLS ports to TLS clients. Without a plaintext port, the Sentinel port
+/// also uses TLS.
 #[test]
-fn ports_are_told() {
+fn discovery_returns_tls_ports_to_tls_clients() {
     let authority = authority();
     let identity = Identity::new(HOST, &authority, &authority);
-    let who = Who::with(&authority, &identity);
+    let options = ClientOptions::with_certificate(&authority, &identity);
     let (peer, sentinel) = (free_port(), free_port().to_string());
     let cluster = format!("1={HOST}:{peer}");
-    let more = ["--cluster", &cluster, "--node-id", "1", "--sentinel-port", &sentinel];
-    let node = Node::start(&[&identity.flags()[..], &more, &["--cluster-enabled yes"]].concat());
-    let mut client = node.client(&who);
-    let port = client.call("CONFIG GET port").expect("it holds");
+    let flags = ["--cluster", &cluster, "--node-id", "1", "--sentinel-port", &sentinel];
+    let node =
+        TlsNode::start(&[&identity.flags()[..], &flags, &["--cluster-enabled yes"]].concat());
+    let mut client = node.client(&options);
+    let port = client.call("CONFIG GET port").expect("the connection is open");
     let port = port.trim_start_matches("[port ").trim_end_matches(']');
-    let mut plain = Client::connect(port.parse().expect("it is one")).expect("it listens");
-    for (own, slots) in [
-        (node.port.to_string(), client.call("CLUSTER SLOTS").expect("it holds")),
-        (port.to_owned(), words(&plain.call(&["CLUSTER", "SLOTS"]).expect("it holds"))),
+    let mut plain = Client::connect(port.parse().expect("the port is a number"))
+        .expect("the node is listening");
+    for (expected_port, slots) in [
+        (node.port.to_string(), client.call("CLUSTER SLOTS").expect("the connection is open")),
+        (
+            port.to_owned(),
+            format_reply(&plain.call(&["CLUSTER", "SLOTS"]).expect("the connection is open")),
+        ),
     ] {
-        assert!(slots.contains(&format!("[{HOST} {own} ")), "{slots}");
+        assert!(slots.contains(&format!("[{HOST} {expected_port} ")), "{slots}");
     }
-    let shards = client.call("CLUSTER SHARDS").expect("it holds");
+    let shards = client.call("CLUSTER SHARDS").expect("the connection is open");
     assert!(shards.contains(&format!("port {port} tls-port {} ip {HOST}", node.port)), "{shards}");
-    let info = client.call("INFO server").expect("it holds");
+    let info = client.call("INFO server").expect("the connection is open");
     let lines = format!(
         "listener0:name=tcp,bind={HOST},port={port}\r\nlistener2:name=tls,bind={HOST},port={}\r\n",
         node.port
@@ -288,46 +343,55 @@ fn ports_are_told() {
     assert!(info.contains(&lines) && info.contains(&format!("tcp_port:{port}\r\n")), "{info}");
     drop(node);
 
-    let node = Node::start(&[&identity.flags()[..], &more, &["--port", "0"]].concat());
-    let mut client = node.client(&who);
-    let info = client.call("INFO server").expect("it holds");
+    let node = TlsNode::start(&[&identity.flags()[..], &flags, &["--port", "0"]].concat());
+    let mut client = node.client(&options);
+    let info = client.call("INFO server").expect("the connection is open");
     assert!(info.contains(&format!("tcp_port:{}\r\n", node.port)), "{info}");
-    let mut asked = SecureClient::connect(sentinel.parse().expect("it is one"), &who);
-    let asked = asked.as_mut().expect("it speaks TLS as well");
-    let master = asked.call("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").expect("it holds");
+    let mut sentinel_client =
+        TlsClient::connect(sentinel.parse().expect("the port is a number"), &options);
+    let discovery = sentinel_client.as_mut().expect("the Sentinel port uses TLS");
+    let master = discovery
+        .call("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")
+        .expect("the connection is open");
     assert_eq!(master, format!("[{HOST} {}]", node.port));
 }
 
-/// A port for TLS without files to speak it with is refused, with what is missing.
+/// A TLS port without the required files prevents startup, and the error lists the missing options.
 #[test]
-fn a_port_wants_its_files() {
-    let text = refusal(&["--tls-port", "1", "--tls-cert-file", "c.pem"]);
+fn tls_port_requires_certificate_files() {
+    let text = startup_error(&["--tls-port", "1", "--tls-cert-file", "c.pem"]);
     assert!(text.contains("--tls-key-file") && text.contains("--tls-auth-clients no"), "{text}");
     let (authority, dir) = (authority(), TempDir::new());
     let identity = Identity::new(HOST, &authority, &authority);
     let key = dir.path().join("key.pem").display().to_string();
-    std::fs::write(&key, "-----BEGIN ENCRYPTED PRIVATE KEY-----\n").expect("it is writable");
-    let more = ["--tls-port", "1", "--tls-key-file", &key, "--tls-key-file-pass", "secret"];
-    let text = refusal(&[&identity.flags()[..], &more].concat());
+    std::fs::write(&key, "-----BEGIN ENCRYPTED PRIVATE KEY-----\n")
+        .expect("the directory is writable");
+    let flags = ["--tls-port", "1", "--tls-key-file", &key, "--tls-key-file-pass", "secret"];
+    let text = startup_error(&[&identity.flags()[..], &flags].concat());
     assert!(text.contains("keys with a passphrase are not supported"), "{text}");
 }
 
-/// A client can complete a handshake while a script runs. Old and new connections get `BUSY`, and both work afterwards.
+/// A client can complete a handshake while a script runs. Old and new connections get `BUSY`, and
+/// both work afterwards.
 #[test]
 fn a_tls_client_can_connect_and_kill_a_busy_script() {
     let authority = authority();
     let identity = Identity::new(HOST, &authority, &authority);
-    let node = Node::start(&[&identity.flags()[..], &busy::FLAGS].concat());
-    let who = Who::with(&authority, &identity);
-    let (mut runner, mut old) = (node.client(&who), node.client(&who));
-    assert_eq!(runner.call(busy::HUGE_BUDGET).expect("it holds"), "OK");
-    runner.send(&format!("EVAL_RO '{}' 0", busy::ENDLESS)).expect("it holds");
-    wait_for("BUSY", || (old.call("PING").expect("it holds") == busy::BUSY).then_some(()));
-    let mut new = SecureClient::connect(node.port, &who).expect("the handshake completes");
-    assert_eq!(new.call("PING").expect("it holds"), busy::BUSY);
-    assert_eq!(new.call("SCRIPT KILL").expect("it holds"), "OK");
-    assert!(words(&runner.receive().expect("it holds")).starts_with(busy::KILLED));
+    let node = TlsNode::start(&[&identity.flags()[..], &busy::FLAGS].concat());
+    let options = ClientOptions::with_certificate(&authority, &identity);
+    let (mut runner, mut old) = (node.client(&options), node.client(&options));
+    assert_eq!(runner.call(busy::HUGE_BUDGET).expect("the connection is open"), "OK");
+    runner.send(&format!("EVAL_RO '{}' 0", busy::ENDLESS)).expect("the connection is open");
+    wait_for("BUSY", || {
+        (old.call("PING").expect("the connection is open") == busy::BUSY).then_some(())
+    });
+    let mut new = TlsClient::connect(node.port, &options).expect("the handshake completes");
+    assert_eq!(new.call("PING").expect("the connection is open"), busy::BUSY);
+    assert_eq!(new.call("SCRIPT KILL").expect("the connection is open"), "OK");
+    assert!(
+        format_reply(&runner.receive().expect("the connection is open")).starts_with(busy::KILLED)
+    );
     for mut client in [runner, old, new] {
-        assert_eq!(client.call("PING").expect("it holds"), "PONG");
+        assert_eq!(client.call("PING").expect("the connection is open"), "PONG");
     }
 }

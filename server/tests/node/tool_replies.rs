@@ -1,7 +1,8 @@
-//! Replies and metrics that client libraries and monitoring tools rely on. Most tests also run against Redis.
+//! Replies and metrics that client libraries and monitoring tools rely on. Most tests also run
+//! against Redis.
 
 use crate::handshake::show;
-use crate::harness::{Client, Node, heard, said, wait_for};
+use crate::harness::{Client, Node, next_reply, query, wait_for};
 use crate::reference::{Server, test_on_node_and_redis};
 use crate::three_nodes::Cluster;
 
@@ -22,15 +23,15 @@ test_on_node_and_redis!(
 
 const NO_REPLICAS: &str = "-NOREPLICAS Not enough good replicas to write.";
 
-fn check(client: &mut Client, dialogue: &[(&str, &str)]) {
-    for (command, expected) in dialogue {
-        assert_eq!(said(client, command), *expected, "{command}");
+fn check(client: &mut Client, exchanges: &[(&str, &str)]) {
+    for (command, expected) in exchanges {
+        assert_eq!(query(client, command), *expected, "{command}");
     }
 }
 
-/// The value of a field of INFO or CLIENT LIST; `name` includes the separator.
+/// Returns the value of a field of INFO or CLIENT LIST. `name` includes the separator.
 fn field(client: &mut Client, command: &str, name: &str) -> Option<u64> {
-    said(client, command).split_whitespace().find_map(|it| it.strip_prefix(name)?.parse().ok())
+    query(client, command).split_whitespace().find_map(|it| it.strip_prefix(name)?.parse().ok())
 }
 
 /// BullMQ bounds its event streams with `MAXLEN ~`.
@@ -38,8 +39,8 @@ fn approximate_trimming_bounds_a_stream_of_large_entries(server: Server) {
     server.run("", |connect| {
         let (mut client, value) = (connect(), "x".repeat(10_000));
         for added in 1..=30 {
-            said(&mut client, &format!("XADD events MAXLEN ~ 10 * data {value}"));
-            assert_eq!(said(&mut client, "XLEN events"), added.min(10).to_string());
+            query(&mut client, &format!("XADD events MAXLEN ~ 10 * data {value}"));
+            assert_eq!(query(&mut client, "XLEN events"), added.min(10).to_string());
         }
     });
 }
@@ -47,10 +48,10 @@ fn approximate_trimming_bounds_a_stream_of_large_entries(server: Server) {
 fn a_stalled_subscriber_has_output_memory(server: Server) {
     server.run("", |connect| {
         let (mut client, mut subscriber) = (connect(), connect());
-        said(&mut subscriber, "SUBSCRIBE news");
+        query(&mut subscriber, "SUBSCRIBE news");
         let publish = format!("PUBLISH news {}", "x".repeat(256 << 10));
         wait_for("the socket is full", || {
-            assert_eq!(said(&mut client, &publish), "1");
+            assert_eq!(query(&mut client, &publish), "1");
             field(&mut client, "CLIENT LIST TYPE pubsub", "omem=").filter(|bytes| *bytes > 1 << 20)
         });
         assert!(field(&mut client, "CLIENT LIST TYPE pubsub", "oll=") > Some(0));
@@ -62,33 +63,34 @@ fn paused_clients_count_as_blocked(server: Server) {
     server.run("", |connect| {
         let (mut client, mut writer) = (connect(), connect());
         let blocked = |client: &mut Client| field(client, "INFO clients", "blocked_clients:");
-        assert_eq!(said(&mut client, "CLIENT PAUSE 600000 WRITE"), "OK");
-        writer.send(&["SET", "key", "value"]).expect("the connection holds");
+        assert_eq!(query(&mut client, "CLIENT PAUSE 600000 WRITE"), "OK");
+        writer.send(&["SET", "key", "value"]).expect("the connection is open");
         wait_for("the writer is blocked", || (blocked(&mut client) == Some(1)).then_some(()));
-        assert!(said(&mut client, "CLIENT LIST").contains(" flags=b "));
-        assert_eq!(said(&mut client, "CLIENT UNPAUSE"), "OK");
-        assert_eq!(heard(&mut writer), "OK");
+        assert!(query(&mut client, "CLIENT LIST").contains(" flags=b "));
+        assert_eq!(query(&mut client, "CLIENT UNPAUSE"), "OK");
+        assert_eq!(next_reply(&mut writer), "OK");
         assert_eq!(blocked(&mut client), Some(0));
     });
 }
 
-/// The reply fits into the socket, so it is never seen waiting.
+/// The reply fits in the socket buffer, so the limit must be enforced even though the reply never
+/// waits in the output buffer.
 fn one_large_reply_exceeds_the_output_limit(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
         let limit =
             ["CONFIG", "SET", "client-output-buffer-limit", "normal 50000 0 0 pubsub 0 0 0"];
-        assert_eq!(show(&client.call(&limit).expect("the connection holds")), "+OK");
+        assert_eq!(show(&client.call(&limit).expect("the connection is open")), "+OK");
         for (key, bytes) in [("small", 20_000), ("large", 100_000)] {
-            said(&mut client, &format!("SET {key} {}", "x".repeat(bytes)));
+            query(&mut client, &format!("SET {key} {}", "x".repeat(bytes)));
         }
-        assert_eq!(said(&mut client, "GET small").len(), 20_000);
+        assert_eq!(query(&mut client, "GET small").len(), 20_000);
         assert!(connect().call(&["GET", "large"]).is_err());
         let mut former_subscriber = connect();
-        said(&mut former_subscriber, "SUBSCRIBE news");
-        said(&mut former_subscriber, "UNSUBSCRIBE");
+        query(&mut former_subscriber, "SUBSCRIBE news");
+        query(&mut former_subscriber, "UNSUBSCRIBE");
         assert!(former_subscriber.call(&["GETDEL", "large"]).is_err());
-        assert_eq!(said(&mut client, "EXISTS large"), "0", "the write was applied");
+        assert_eq!(query(&mut client, "EXISTS large"), "0", "the write was applied");
         wait_for("both disconnections are counted", || {
             field(&mut client, "INFO stats", "client_output_buffer_limit_disconnections:")
                 .filter(|count| *count == 2)
@@ -116,15 +118,15 @@ fn a_script_can_call_waitaof(server: Server) {
 fn errors_of_calls_in_scripts_count_once(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
-        said(&mut client, "SET key 1");
+        query(&mut client, "SET key 1");
         for (script, expected) in [
             ("EVAL redis.pcall('LPOP','key');redis.pcall('LPOP','key')", 2),
             ("EVAL return(redis.call('LPOP','key'))", 1),
             ("EVAL return(redis.pcall('LPOP','key'))", 1),
             ("EVAL_RO redis.pcall('LLEN','key')", 1),
         ] {
-            said(&mut client, "CONFIG RESETSTAT");
-            said(&mut client, &format!("{script} 0"));
+            query(&mut client, "CONFIG RESETSTAT");
+            query(&mut client, &format!("{script} 0"));
             let count = field(&mut client, "INFO errorstats", "errorstat_WRONGTYPE:count=");
             assert_eq!(count, Some(expected), "{script}");
         }
@@ -135,8 +137,8 @@ fn errors_of_calls_in_scripts_count_once(server: Server) {
 fn a_transaction_can_log_in(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
-        said(&mut client, "ACL SETUSER reader on >secret ~* +get +acl|whoami");
-        said(&mut client, "MULTI");
+        query(&mut client, "ACL SETUSER reader on >secret ~* +get +acl|whoami");
+        query(&mut client, "MULTI");
         for command in [
             "SET key 1",
             "AUTH reader secret",
@@ -145,10 +147,10 @@ fn a_transaction_can_log_in(server: Server) {
             "CONFIG SET maxmemory 1",
             "GET key",
         ] {
-            assert_eq!(said(&mut client, command), "QUEUED", "{command}");
+            assert_eq!(query(&mut client, command), "QUEUED", "{command}");
         }
-        let reply = said(&mut client, "EXEC");
-        let is_code = |word: &&str| ["-NOPERM", "OK", "1"].contains(word);
+        let reply = query(&mut client, "EXEC");
+        let is_code = |token: &&str| ["-NOPERM", "OK", "1"].contains(token);
         let codes: Vec<&str> = reply.split([' ', '[', ']']).filter(is_code).collect();
         assert_eq!(codes, ["OK", "OK", "-NOPERM", "-NOPERM", "-NOPERM", "1"]);
         check(&mut client, &[("ACL WHOAMI", "reader"), ("GET key", "1")]);
@@ -161,7 +163,7 @@ fn a_transaction_can_change_the_protocol(server: Server) {
         let mut client = connect();
         check(&mut client, &[("HSET hash a 1", "1"), ("MULTI", "OK")]);
         check(&mut client, &[("HELLO 3", "QUEUED"), ("HGETALL hash", "QUEUED")]);
-        let reply = show(&client.call(&["EXEC"]).expect("the connection holds"));
+        let reply = show(&client.call(&["EXEC"]).expect("the connection is open"));
         assert!(reply.starts_with("[{server redis") && reply.ends_with("} {a 1}]"), "{reply}");
     });
 }
@@ -169,12 +171,12 @@ fn a_transaction_can_change_the_protocol(server: Server) {
 fn monitor_shows_exec_as_it_was_sent(server: Server) {
     server.run("", |connect| {
         let (mut client, mut monitor) = (connect(), connect());
-        said(&mut monitor, "MONITOR");
+        query(&mut monitor, "MONITOR");
         for transaction in [["multi", "INCR key", "exec"], ["multi", "SELECT 0", "Exec"]] {
             for command in transaction {
-                said(&mut client, command);
+                query(&mut client, command);
             }
-            let lines = transaction.map(|_| heard(&mut monitor));
+            let lines = transaction.map(|_| next_reply(&mut monitor));
             assert!(lines[2].ends_with(&format!("\"{}\"", transaction[2])), "{lines:?}");
         }
     });
@@ -201,7 +203,7 @@ fn a_single_server_has_no_good_replicas(server: Server) {
         );
         assert_eq!(field(&mut client, "INFO replication", "min_slaves_good_slaves:"), Some(0));
         let aborted = format!("-EXECABORT Transaction discarded because of: {}", &NO_REPLICAS[1..]);
-        assert_eq!(said(&mut queued, "EXEC"), aborted);
+        assert_eq!(query(&mut queued, "EXEC"), aborted);
         check(&mut client, &[("CONFIG SET min-replicas-max-lag 0", "OK"), ("INCR key", "2")]);
     });
 }
@@ -211,30 +213,31 @@ fn three_nodes_refuse_writes_while_a_required_replica_is_down() {
     let mut cluster = Cluster::start(&[]);
     let mut clients: Vec<Client> = cluster.nodes.iter().map(Node::client).collect();
     let set = "CONFIG SET min-replicas-to-write 2 min-replicas-max-lag 1 stream-node-max-entries 1";
-    assert_eq!(said(&mut clients[0], set), "OK");
+    assert_eq!(query(&mut clients[0], set), "OK");
     let until = |client: &mut Client, expected: &str| {
-        wait_for(expected, || (said(client, "SET key 1") == expected).then_some(()));
+        wait_for(expected, || (query(client, "SET key 1") == expected).then_some(()));
     };
     until(&mut clients[1], "OK");
     cluster.nodes[2].kill();
     for client in &mut clients[..2] {
         until(client, NO_REPLICAS);
-        assert_eq!(said(client, "GET key"), "1");
+        assert_eq!(query(client, "GET key"), "1");
     }
     cluster.nodes[2].restart();
     until(&mut cluster.nodes[2].client(), "OK");
 
-    assert_eq!(said(&mut clients[0], "CONFIG SET min-replicas-to-write 0"), "OK");
+    assert_eq!(query(&mut clients[0], "CONFIG SET min-replicas-to-write 0"), "OK");
     for node in &cluster.nodes {
         let mut client = node.client();
-        assert_eq!(said(&mut client, "XLEN missing"), "0"); // the node has applied the setting
-        said(&mut client, "XADD events MAXLEN ~ 1 * a b");
-        assert_eq!(said(&mut client, "XLEN events"), "1");
+        assert_eq!(query(&mut client, "XLEN missing"), "0"); // the node has applied the setting
+        query(&mut client, "XADD events MAXLEN ~ 1 * a b");
+        assert_eq!(query(&mut client, "XLEN events"), "1");
     }
     cluster.assert_equal();
 }
 
-/// Entries that fill a stream node each are trimmed one by one, on every member, also after restarts from a snapshot and from the log.
+/// Entries that each fill a stream node are trimmed one by one on every member, even after restarts
+/// from a snapshot and from the log.
 #[test]
 fn three_nodes_trim_by_entry_size() {
     let mut cluster = Cluster::start(&[]);
@@ -242,12 +245,12 @@ fn three_nodes_trim_by_entry_size() {
     let add_on_each_node = |cluster: &Cluster, lengths: [&str; 3]| {
         for (node, length) in cluster.nodes.iter().zip(lengths) {
             let mut client = node.client();
-            assert!(!said(&mut client, &add).starts_with('-'));
-            assert_eq!(said(&mut client, "XLEN events"), length);
+            assert!(!query(&mut client, &add).starts_with('-'));
+            assert_eq!(query(&mut client, "XLEN events"), length);
         }
     };
     add_on_each_node(&cluster, ["1", "2", "3"]);
-    assert_eq!(said(&mut cluster.nodes[0].client(), "SAVE"), "OK");
+    assert_eq!(query(&mut cluster.nodes[0].client(), "SAVE"), "OK");
     for node in &mut cluster.nodes {
         node.kill_and_restart_with(&[]);
     }
@@ -255,7 +258,8 @@ fn three_nodes_trim_by_entry_size() {
     cluster.assert_equal();
 }
 
-/// Random additions of all sizes, deletions and trims leave the same nodes as in Redis.
+/// Random additions of all sizes, deletions and trims leave the same stream length and node count
+/// as in Redis.
 #[test]
 #[ignore = "needs a real Redis"]
 fn approximate_trimming_matches_redis() {
@@ -279,15 +283,15 @@ fn approximate_trimming_matches_redis() {
             lengths[step] = info[2] .. '/' .. info[4]
         end
         return lengths";
-    let [ours, theirs] = [Server::Node, Server::Redis].map(|server| {
+    let [steadfast, redis] = [Server::Node, Server::Redis].map(|server| {
         server.run("", |connect| {
             let mut client = connect();
-            said(&mut client, "XADD s 1-1 a b");
-            show(&client.call(&["EVAL", SCRIPT, "0"]).expect("the connection holds"))
+            query(&mut client, "XADD s 1-1 a b");
+            show(&client.call(&["EVAL", SCRIPT, "0"]).expect("the connection is open"))
         })
     });
-    assert_eq!(ours.split(' ').count(), 20_000, "{ours}");
-    for (step, (ours, theirs)) in ours.split(' ').zip(theirs.split(' ')).enumerate() {
-        assert_eq!(ours, theirs, "entries/nodes after step {step}");
+    assert_eq!(steadfast.split(' ').count(), 20_000, "{steadfast}");
+    for (step, (actual, reference)) in steadfast.split(' ').zip(redis.split(' ')).enumerate() {
+        assert_eq!(actual, reference, "entries/nodes after step {step}");
     }
 }

@@ -1,85 +1,88 @@
-//! How often what happened in a run, for sweeps: seeds in which nothing breaks prove nothing. Faults are counted by their family
-//! (`Fault::family`), what they led to by the names here.
+//! Counts the faults injected in a run and their effects, so that a sweep can verify that its seeds
+//! actually caused failures. Faults are counted by family (`Fault::family`). Effects are counted
+//! under the names defined here.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// What must happen at least once in a long sweep; one in which it did not has failed.
-const DEMANDED: [(&str, &str); 9] = [
-    (POWER_CUTS_LOSSY, "no power cut took anything that was written and not yet synced"),
-    ("power-cut", "no node lost power while the others went on"),
-    (DOWN_POWER_CUTS, "no node that was down already lost what its disk had not synced"),
-    (INSTALLS, "no node installed a snapshot of another"),
-    (LEFT, "no process ended because it was told to"),
-    ("cut", "no node was cut off"),
+/// Events that must occur at least once in a long sweep, each with the message that is reported if
+/// it does not.
+const REQUIRED_EVENTS: [(&str, &str); 9] = [
+    (POWER_CUTS_LOSSY, "no power cut lost unsynced data"),
+    ("power-cut", "no node lost power while the others kept running"),
+    (DOWN_POWER_CUTS, "no node lost power while it was already down"),
+    (SNAPSHOT_INSTALLS, "no node installed a snapshot from a peer"),
+    (GRACEFUL_SHUTDOWNS, "no process shut down gracefully"),
+    ("cut", "no node was partitioned"),
     ("pause", "no process was paused"),
-    ("slow-network", "no network was slow"),
-    (ELECTIONS, "no leader was elected after the first"),
+    ("slow-network", "the network was never slowed down"),
+    (ELECTIONS, "the leader never changed after the first election"),
 ];
 
-/// Losses of power that came over a node that was down already.
+/// Power cuts on a node that was already down.
 pub const DOWN_POWER_CUTS: &str = "power-cuts-while-down";
-/// Losses of power that took something.
+/// Power cuts that lost unsynced data.
 pub const POWER_CUTS_LOSSY: &str = "power-cuts-with-losses";
-/// Sectors lost.
+/// Unsynced sectors lost in power cuts.
 pub const SECTORS_LOST: &str = "sectors-lost";
-/// Directory operations lost.
-pub const NAMES_LOST: &str = "names-lost";
-/// Errors of disks that hit.
-pub const MISHAPS: &str = "disk-errors-that-hit";
-/// Processes that ended by themselves because of one.
-pub const ENDED: &str = "ended-by-themselves";
-/// Processes that were told to end, and did.
-pub const LEFT: &str = "ended-as-told";
+/// Unsynced directory operations lost in power cuts.
+pub const DIRECTORY_OPS_LOST: &str = "directory-ops-lost";
+/// Injected disk errors that affected an operation.
+pub const DISK_ERRORS: &str = "disk-errors";
+/// Processes that exited on their own for an expected reason, such as a disk error.
+pub const SELF_EXITS: &str = "self-exits";
+/// Processes that shut down on request.
+pub const GRACEFUL_SHUTDOWNS: &str = "graceful-shutdowns";
 /// Snapshots that replaced the state of a running node.
-pub const INSTALLS: &str = "snapshot-installs";
-/// Objects whose operations a judge that never sees the log tried to bring into an order.
+pub const SNAPSHOT_INSTALLS: &str = "snapshot-installs";
+/// Objects for which a black-box checker searched for a valid order of operations.
 pub const SEARCHED: &str = "objects-searched";
-/// Of those, the ones for which it gave up: no verdict is no proof.
+/// Searched objects for which the checker gave up without a result.
 pub const UNDECIDED: &str = "objects-undecided";
-/// Of a hundred objects so many may stay undecided; of fewer than that many objects nothing is said.
+/// The maximum percentage of searched objects that may remain undecided. The limit applies only
+/// after `SEARCHED_MIN` objects have been searched.
 const UNDECIDED_MAX_PERCENT: u64 = 2;
 const SEARCHED_MIN: u64 = 500;
-/// Terms in the log after the first.
+/// The number of terms in the log, excluding the first.
 pub const ELECTIONS: &str = "elections";
 
-/// See the file's head.
+/// Counters of faults and their effects, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Happened(BTreeMap<String, u64>);
+pub struct FaultCounts(BTreeMap<String, u64>);
 
-impl Happened {
-    /// So many more of something.
-    pub fn count(&mut self, what: &str, times: u64) {
-        *self.0.entry(what.to_owned()).or_default() += times;
+impl FaultCounts {
+    /// Adds `times` to the counter `name`.
+    pub fn count(&mut self, name: &str, times: u64) {
+        *self.0.entry(name.to_owned()).or_default() += times;
     }
 
-    /// Those of another run.
+    /// Adds all counters of another run.
     pub fn add(&mut self, other: &Self) {
-        other.0.iter().for_each(|(what, times)| self.count(what, *times));
+        other.0.iter().for_each(|(name, times)| self.count(name, *times));
     }
 
-    /// For people.
-    pub fn readable(&self) -> String {
+    /// Formats the counters as `name=count` pairs.
+    pub fn summary(&self) -> String {
         let counts: Vec<String> =
-            self.0.iter().map(|(what, times)| format!("{what}={times}")).collect();
+            self.0.iter().map(|(name, times)| format!("{name}={times}")).collect();
         counts.join(" ")
     }
 
-    /// What was looked at in vain too often.
-    pub fn too_often(&self) -> Option<String> {
-        let of = |what: &str| self.0.get(what).copied().unwrap_or(0);
-        let (searched, undecided) = (of(SEARCHED), of(UNDECIDED));
+    /// Returns an error message if too many of the searched objects remained undecided.
+    pub fn undecided_error(&self) -> Option<String> {
+        let count_of = |name: &str| self.0.get(name).copied().unwrap_or(0);
+        let (searched, undecided) = (count_of(SEARCHED), count_of(UNDECIDED));
         let many = searched >= SEARCHED_MIN && undecided * 100 > searched * UNDECIDED_MAX_PERCENT;
         many.then(|| {
-            format!("the search for an order was given up for {undecided} of {searched} objects")
+            format!("the search for a valid order gave up on {undecided} of {searched} objects")
         })
     }
 
-    /// What should have happened in many runs and did not.
+    /// Returns a message for each required event that never occurred.
     pub fn missing(&self) -> Vec<&'static str> {
-        let never = |what: &str| self.0.get(what).copied().unwrap_or(0) == 0;
-        DEMANDED.iter().filter(|(what, _)| never(what)).map(|(_, text)| *text).collect()
+        let never = |name: &str| self.0.get(name).copied().unwrap_or(0) == 0;
+        REQUIRED_EVENTS.iter().filter(|(name, _)| never(name)).map(|(_, text)| *text).collect()
     }
 }
 
@@ -87,21 +90,20 @@ impl Happened {
 mod tests {
     use super::*;
 
-    /// Counts add up; what never happened is named.
     #[test]
-    fn what_is_missing_is_named() {
-        let mut happened = Happened::default();
-        assert_eq!(happened.missing().len(), DEMANDED.len());
-        happened.count("kill", 2);
-        happened.count(POWER_CUTS_LOSSY, 1);
-        happened.add(&happened.clone());
-        let mut vain = Happened::default();
-        vain.count(SEARCHED, 1000);
-        vain.count(UNDECIDED, 20);
-        assert_eq!(vain.too_often(), None);
-        vain.count(UNDECIDED, 1);
-        assert!(vain.too_often().is_some_and(|text| text.contains("21 of 1000")));
-        assert_eq!(happened.readable(), "kill=4 power-cuts-with-losses=2");
-        assert_eq!(happened.missing().len(), DEMANDED.len() - 1);
+    fn counts_add_up_and_missing_events_are_reported() {
+        let mut counts = FaultCounts::default();
+        assert_eq!(counts.missing().len(), REQUIRED_EVENTS.len());
+        counts.count("kill", 2);
+        counts.count(POWER_CUTS_LOSSY, 1);
+        counts.add(&counts.clone());
+        let mut searches = FaultCounts::default();
+        searches.count(SEARCHED, 1000);
+        searches.count(UNDECIDED, 20);
+        assert_eq!(searches.undecided_error(), None);
+        searches.count(UNDECIDED, 1);
+        assert!(searches.undecided_error().is_some_and(|text| text.contains("21 of 1000")));
+        assert_eq!(counts.summary(), "kill=4 power-cuts-with-losses=2");
+        assert_eq!(counts.missing().len(), REQUIRED_EVENTS.len() - 1);
     }
 }

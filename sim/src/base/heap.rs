@@ -1,9 +1,11 @@
-//! The heap of each node. All nodes of a run share a process; whatever is allocated while a node takes its turn is allocated in its name.
-//! A byte in front of each piece of memory says in whose, for it may be freed in another's turn.
+//! Per-node heap accounting. All nodes of a run share one process, so each allocation is charged to
+//! the node that is being polled. A byte before each block records the owner, because the block may
+//! be freed while another node is running.
 //!
-//! It counts only in a binary whose global allocator is `Tagged`, and per thread, as a run has one. What stands for the outside of a
-//! node (its disk, the network, the trace) is in nobody's name.
-#![allow(unsafe_code)] // an allocator: docs/decisions/2026-11-26-a-heap-for-each-node.md
+//! Counting works only in a binary whose global allocator is `TaggingAllocator`. It is per thread,
+//! since a run uses one thread. Allocations of the simulated environment (disk, network and trace)
+//! are not charged to any node.
+#![allow(unsafe_code)] // required to implement `GlobalAlloc`
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -12,46 +14,47 @@ use std::pin::Pin;
 use std::ptr::null_mut;
 use std::task::{Context, Poll};
 
-/// Nodes that are told apart, and nobody.
+/// The maximum number of owners. Owner 0 stands for allocations that belong to no node.
 const OWNERS: usize = 16;
-/// In front of each piece; more where more is needed for its alignment.
-const HEAD_BYTES: usize = 8;
+/// The minimum size of the header before each block. The header is larger if the block's alignment
+/// requires it.
+const HEADER_BYTES: usize = 8;
 
-/// What an owner holds.
+/// The heap usage of one owner.
 #[derive(Debug, Clone, Copy, Default)]
-struct Account {
-    /// Bytes. What was allocated before the counting began may be freed in it.
+struct HeapUsage {
+    /// Currently allocated bytes. Signed, because blocks allocated before a reset may be freed
+    /// after it.
     held: isize,
-    /// The most that it was.
+    /// The highest value of `held`.
     peak: isize,
 }
 
 thread_local! {
     static OWNER: Cell<u8> = const { Cell::new(0) };
-    static ACCOUNTS: [Cell<Account>; OWNERS] =
-        const { [const { Cell::new(Account { held: 0, peak: 0 }) }; OWNERS] };
+    static USAGE: [Cell<HeapUsage>; OWNERS] =
+        const { [const { Cell::new(HeapUsage { held: 0, peak: 0 }) }; OWNERS] };
 }
 
 #[inline]
 fn count(owner: u8, bytes: isize) {
-    ACCOUNTS.with(|accounts| {
-        if let Some(account) = accounts.get(usize::from(owner)) {
-            let Account { held, peak } = account.get();
+    USAGE.with(|usages| {
+        if let Some(usage) = usages.get(usize::from(owner)) {
+            let HeapUsage { held, peak } = usage.get();
             let held = held + bytes;
-            account.set(Account { held, peak: held.max(peak) });
+            usage.set(HeapUsage { held, peak: held.max(peak) });
         }
     });
 }
 
-/// A run begins: nobody holds anything.
+/// Resets the usage of all owners to zero at the start of a run.
 pub fn reset() {
-    ACCOUNTS.with(|accounts| accounts.iter().for_each(|account| account.set(Account::default())));
+    USAGE.with(|usages| usages.iter().for_each(|usage| usage.set(HeapUsage::default())));
 }
 
-/// The most bytes that a node has held at once in this thread.
+/// Returns the peak heap usage of `node` on this thread, in bytes.
 pub fn peak(node: u64) -> u64 {
-    let peak =
-        ACCOUNTS.with(|accounts| accounts.get(owner(node)).map(|account| account.get().peak));
+    let peak = USAGE.with(|usages| usages.get(owner(node)).map(|usage| usage.get().peak));
     peak.map_or(0, |peak| peak.max(0) as u64)
 }
 
@@ -59,118 +62,124 @@ fn owner(node: u64) -> usize {
     usize::try_from(node).ok().filter(|owner| *owner < OWNERS).unwrap_or(0)
 }
 
-/// As long as it lives what is allocated is in somebody's name.
+/// Sets the owner of new allocations, and restores the previous owner when dropped.
 #[must_use]
-pub struct Turn {
-    before: u8,
+pub struct OwnerGuard {
+    previous: u8,
 }
 
-/// A node's turn.
-fn turn_of(node: u64) -> Turn {
-    Turn { before: OWNER.replace(owner(node) as u8) }
+/// Charges allocations to `node` until the guard is dropped.
+fn charge_to(node: u64) -> OwnerGuard {
+    OwnerGuard { previous: OWNER.replace(owner(node) as u8) }
 }
 
-/// A turn of what stands for the outside of a node.
-pub fn outside() -> Turn {
-    turn_of(0)
+/// Stops charging allocations to any node until the guard is dropped. Used by the simulated
+/// environment.
+pub fn untracked() -> OwnerGuard {
+    charge_to(0)
 }
 
-impl Drop for Turn {
+impl Drop for OwnerGuard {
     fn drop(&mut self) {
-        OWNER.set(self.before);
+        OWNER.set(self.previous);
     }
 }
 
-/// A node's work, whose turns are the node's.
-pub struct Work<F> {
+/// A future whose allocations are charged to one node.
+pub struct TrackedFuture<F> {
     node: u64,
-    work: Pin<Box<F>>,
+    future: Pin<Box<F>>,
 }
 
-impl<F> Work<F> {
-    /// Work of this node.
-    pub fn of(node: u64, work: F) -> Self {
-        Self { node, work: Box::pin(work) }
+impl<F> TrackedFuture<F> {
+    /// Wraps a future so that its allocations are charged to `node`.
+    pub fn new(node: u64, future: F) -> Self {
+        Self { node, future: Box::pin(future) }
     }
 }
 
-impl<F: Future> Future for Work<F> {
+impl<F: Future> Future for TrackedFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let _turn = turn_of(self.node);
-        self.work.as_mut().poll(context)
+        let _owner = charge_to(self.node);
+        self.future.as_mut().poll(context)
     }
 }
 
-/// An allocator that counts for whom it allocates.
+/// An allocator that tags each block with its owner and counts the usage per owner.
 #[derive(Debug)]
-pub struct Tagged<A>(pub A);
+pub struct TaggingAllocator<A>(pub A);
 
-/// The layout with a head, and the size of that.
+/// Returns the layout extended by a header, and the size of the header.
 #[inline]
-fn with_head(layout: Layout) -> Option<(Layout, usize)> {
-    let head = layout.align().max(HEAD_BYTES);
-    let bytes = layout.size().checked_add(head)?;
-    Layout::from_size_align(bytes, layout.align()).ok().map(|outer| (outer, head))
+fn with_header(layout: Layout) -> Option<(Layout, usize)> {
+    let header = layout.align().max(HEADER_BYTES);
+    let bytes = layout.size().checked_add(header)?;
+    Layout::from_size_align(bytes, layout.align()).ok().map(|outer| (outer, header))
 }
 
-/// The piece behind the head, in the name of whose turn it is.
+/// Tags and counts a new block for the current owner. Returns the address after the header, or null
+/// if `base` is null.
 ///
 /// # Safety
-/// `base` is null, or begins a piece of `head + bytes` bytes.
+/// `base` must be null or point to an allocation of `header + bytes` bytes.
 #[inline]
-unsafe fn tagged(base: *mut u8, head: usize, bytes: usize) -> *mut u8 {
+unsafe fn tag_block(base: *mut u8, header: usize, bytes: usize) -> *mut u8 {
     if base.is_null() {
         return base;
     }
     let owner = OWNER.get();
     count(owner, bytes as isize);
-    // SAFETY: the head is one byte long at least, and in front of the piece.
+    // SAFETY: the header is at least one byte long and directly precedes the block.
     unsafe {
-        let piece = base.add(head);
-        piece.sub(1).write(owner);
-        piece
+        let block = base.add(header);
+        block.sub(1).write(owner);
+        block
     }
 }
 
-// SAFETY: each piece is one of the inner allocator, whose head the caller does not see. The head is a multiple of the alignment (both are
-// powers of two, and the head is no smaller), so that the piece is aligned as the inner allocator's is.
-unsafe impl<A: GlobalAlloc> GlobalAlloc for Tagged<A> {
+// SAFETY: each block lies inside an allocation of the inner allocator, after a header that the
+// caller never sees. The header size is a multiple of the alignment, because both are powers of two
+// and the header size is at least the alignment. The block therefore has the same alignment as the
+// inner allocation.
+unsafe impl<A: GlobalAlloc> GlobalAlloc for TaggingAllocator<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let Some((outer, head)) = with_head(layout) else { return null_mut() };
-        // SAFETY: `outer` is not empty.
-        unsafe { tagged(self.0.alloc(outer), head, layout.size()) }
+        let Some((outer, header)) = with_header(layout) else { return null_mut() };
+        // SAFETY: `outer` has a non-zero size.
+        unsafe { tag_block(self.0.alloc(outer), header, layout.size()) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        let Some((outer, head)) = with_head(layout) else { return null_mut() };
-        // SAFETY: `outer` is not empty.
-        unsafe { tagged(self.0.alloc_zeroed(outer), head, layout.size()) }
+        let Some((outer, header)) = with_header(layout) else { return null_mut() };
+        // SAFETY: `outer` has a non-zero size.
+        unsafe { tag_block(self.0.alloc_zeroed(outer), header, layout.size()) }
     }
 
-    unsafe fn dealloc(&self, piece: *mut u8, layout: Layout) {
-        let Some((outer, head)) = with_head(layout) else { return }; // then it was not allocated either
-        // SAFETY: the piece came from here with this layout, so there is a head in front of it.
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // `alloc` would have failed for this layout
+        let Some((outer, header)) = with_header(layout) else { return };
+        // SAFETY: this allocator returned the block for this layout, so a header precedes it.
         unsafe {
-            count(piece.sub(1).read(), -(layout.size() as isize));
-            self.0.dealloc(piece.sub(head), outer);
+            count(block.sub(1).read(), -(layout.size() as isize));
+            self.0.dealloc(block.sub(header), outer);
         }
     }
 
-    unsafe fn realloc(&self, piece: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        let Some((outer, head)) = with_head(layout) else { return null_mut() };
-        let larger = Layout::from_size_align(bytes, layout.align()).ok().and_then(with_head);
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        let Some((outer, header)) = with_header(layout) else { return null_mut() };
+        let larger = Layout::from_size_align(bytes, layout.align()).ok().and_then(with_header);
         let Some((larger, _)) = larger else { return null_mut() };
-        // SAFETY: as above; the head moves with what is behind it, and `larger` is a layout, so its size is not too large.
+        // SAFETY: a header precedes the block, as in `dealloc`, and is moved with it. `larger` is a
+        // valid layout, so its size does not overflow.
         unsafe {
-            let owner = piece.sub(1).read();
-            let base = self.0.realloc(piece.sub(head), outer, larger.size());
+            let owner = block.sub(1).read();
+            let base = self.0.realloc(block.sub(header), outer, larger.size());
             if base.is_null() {
                 return base;
             }
             count(owner, bytes as isize - layout.size() as isize);
-            base.add(head)
+            base.add(header)
         }
     }
 }
@@ -180,34 +189,36 @@ mod tests {
     use super::*;
     use std::alloc::System;
 
-    const HEAP: Tagged<System> = Tagged(System);
+    const HEAP: TaggingAllocator<System> = TaggingAllocator(System);
 
     fn held(node: usize) -> isize {
-        ACCOUNTS.with(|accounts| accounts[node].get().held)
+        USAGE.with(|usages| usages[node].get().held)
     }
 
-    /// Each piece counts for whose turn it was, until it is freed in whoever's; contents and alignment are what was asked for.
+    /// A block stays charged to the node that allocated it, regardless of which node frees it.
+    /// Contents and alignment are preserved.
     #[test]
-    fn pieces_count_for_their_owner() {
+    fn allocations_are_charged_to_their_owner() {
         reset();
-        let layout = |bytes, align| Layout::from_size_align(bytes, align).expect("it is one");
+        let layout =
+            |bytes, align| Layout::from_size_align(bytes, align).expect("the layout is valid");
         for align in [1, 8, 16, 64, 4096] {
-            let before = held(3);
-            // SAFETY: each piece is used and freed with its own layout, within its bounds.
+            let previous = held(3);
+            // SAFETY: each block is accessed within its bounds and freed with its own layout.
             unsafe {
                 let one = {
-                    let _turn = turn_of(3);
+                    let _owner = charge_to(3);
                     HEAP.alloc(layout(100, align))
                 };
-                let nobodys = HEAP.alloc_zeroed(layout(50, align));
-                assert!([one, nobodys].iter().all(|piece| (*piece as usize).is_multiple_of(align)));
-                assert_eq!((held(3) - before, *nobodys.add(49)), (100, 0));
+                let unowned = HEAP.alloc_zeroed(layout(50, align));
+                assert!([one, unowned].iter().all(|block| (*block as usize).is_multiple_of(align)));
+                assert_eq!((held(3) - previous, *unowned.add(49)), (100, 0));
                 one.write_bytes(7, 100);
                 let grown = HEAP.realloc(one, layout(100, align), 5000);
-                assert_eq!((held(3) - before, *grown, *grown.add(99)), (5000, 7, 7));
-                let _turn = turn_of(2);
+                assert_eq!((held(3) - previous, *grown, *grown.add(99)), (5000, 7, 7));
+                let _owner = charge_to(2);
                 HEAP.dealloc(grown, layout(5000, align));
-                HEAP.dealloc(nobodys, layout(50, align));
+                HEAP.dealloc(unowned, layout(50, align));
             }
             assert_eq!((held(0), held(2), held(3)), (0, 0, 0));
         }
@@ -216,18 +227,17 @@ mod tests {
         assert_eq!(peak(3), 0);
     }
 
-    /// A node's turn ends with its poll, and inside of it the outside has turns of its own.
     #[test]
-    fn turns_nest() {
-        let work = Work::of(5, async {
+    fn owner_guards_nest() {
+        let future = TrackedFuture::new(5, async {
             let inside = OWNER.get();
-            let outside = outside();
-            let nobody = OWNER.get();
-            drop(outside);
-            (inside, nobody, OWNER.get())
+            let guard = untracked();
+            let no_owner = OWNER.get();
+            drop(guard);
+            (inside, no_owner, OWNER.get())
         });
         let mut context = Context::from_waker(std::task::Waker::noop());
-        let turn = Box::pin(work).as_mut().poll(&mut context);
-        assert_eq!((turn, OWNER.get()), (Poll::Ready((5, 0, 5)), 0));
+        let polled = Box::pin(future).as_mut().poll(&mut context);
+        assert_eq!((polled, OWNER.get()), (Poll::Ready((5, 0, 5)), 0));
     }
 }

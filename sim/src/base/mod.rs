@@ -1,21 +1,22 @@
-//! Primitives that every other folder may use: seeded random numbers, heap accounting, the panic hook, fault counters and violations.
+//! Primitives that all other modules may use: seeded random numbers, heap accounting, the panic
+//! hook, fault counters and violations.
 
-pub mod draw;
 pub mod fault_counts;
 pub mod heap;
 pub mod panics;
+pub mod rng;
 
-/// A guarantee that a run has broken.
+/// A guarantee that was violated in a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The name of the checker that found it.
     pub check: &'static str,
-    /// A description for people.
+    /// A human-readable description.
     pub text: String,
 }
 
 impl Violation {
-    /// A violation that the checker named `check` has found.
+    /// Creates a violation found by the checker named `check`.
     pub fn new(check: &'static str, text: impl Into<String>) -> Self {
         Self { check, text: text.into() }
     }

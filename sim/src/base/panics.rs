@@ -1,5 +1,6 @@
-//! Panics of a run. A task of a node that panics ends alone and is never heard of again, so a hook notes down every panic of the
-//! thread that runs the world, also those that the product contains: no workload may make it panic.
+//! Records the panics in a run. A panic in a node's task ends only that task and would otherwise go
+//! unnoticed, so a hook records every panic on the simulation thread. This includes panics that the
+//! server catches, because no workload should ever trigger a panic.
 
 use std::cell::RefCell;
 use std::panic;
@@ -8,43 +9,45 @@ use std::sync::Once;
 use crate::base::heap;
 
 thread_local! {
-    static SEEN: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    static PANICS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Begins to watch this thread, and forgets what it saw before.
-pub fn watch() {
+/// Starts recording panics on this thread, and discards earlier records.
+pub fn start_recording() {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {
-        let before = panic::take_hook();
-        panic::set_hook(Box::new(move |panicked| {
-            // What a backtrace takes (the symbols of the whole binary) is not the node's that panics.
-            let _turn = heap::outside();
-            // Without the storage the thread is ending, and its run is over.
-            let _ = SEEN.try_with(|seen| seen.borrow_mut().push(panicked.to_string()));
-            before(panicked);
+        let previous_hook = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            // A backtrace loads the symbols of the whole binary. Do not charge that memory to the
+            // node.
+            let _owner = heap::untracked();
+            // If the thread-local is gone, the thread is exiting and its run is over.
+            let _ = PANICS.try_with(|seen| seen.borrow_mut().push(info.to_string()));
+            previous_hook(info);
         }));
     });
-    drop(take());
+    drop(take_recorded());
 }
 
-/// What panicked since the last call, the first first.
-pub fn take() -> Vec<String> {
-    SEEN.with(RefCell::take)
+/// Returns the messages of all panics since the last call, oldest first.
+pub fn take_recorded() -> Vec<String> {
+    PANICS.with(RefCell::take)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A panic that its own task swallows is seen, once, and by its own thread alone.
     #[test]
-    fn a_swallowed_panic_is_seen() {
-        watch();
-        let caught = panic::catch_unwind(|| panic!("a planted one"));
+    fn caught_panic_is_recorded_once_on_its_own_thread() {
+        start_recording();
+        let caught = panic::catch_unwind(|| panic!("injected panic"));
         assert!(caught.is_err());
-        assert!(std::thread::spawn(take).join().expect("it only looks").is_empty());
-        let seen = take();
-        assert!(seen.len() == 1 && seen.iter().all(|text| text.contains("a planted one")));
-        assert!(take().is_empty());
+        assert!(
+            std::thread::spawn(take_recorded).join().expect("the thread does not panic").is_empty()
+        );
+        let seen = take_recorded();
+        assert!(seen.len() == 1 && seen.iter().all(|text| text.contains("injected panic")));
+        assert!(take_recorded().is_empty());
     }
 }

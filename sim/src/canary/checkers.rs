@@ -1,80 +1,83 @@
-//! All checks by name. Each must be the only one to find some planted bug, or there is a reason why it never can be: a check that nothing
-//! needs may have lost its teeth without anybody's notice.
+//! The list of all checkers.
+//!
+//! Each checker must be the sole detector of at least one injected bug, or its entry must explain
+//! why that is impossible. Otherwise the checker could stop working without anyone noticing.
 
-use super::{COVERAGE, TWINS};
+use super::{COVERAGE, DETERMINISM};
 
-/// A check, as findings name it.
+/// An entry in the list of checkers.
 #[derive(Debug, Clone, Copy)]
-pub struct Judge {
-    /// Its name.
+pub struct CheckerSpec {
+    /// The name that appears in its violations.
     pub check: &'static str,
-    /// Why no planted bug is found by it alone, where that is so.
+    /// If the checker can never be the sole detector of a bug, the reason why.
     pub never_alone_because: Option<&'static str>,
 }
 
-const fn judge(check: &'static str) -> Judge {
-    Judge { check, never_alone_because: None }
+const fn checker(check: &'static str) -> CheckerSpec {
+    CheckerSpec { check, never_alone_because: None }
 }
 
-const fn never_alone(check: &'static str, because: &'static str) -> Judge {
-    Judge { check, never_alone_because: Some(because) }
+const fn never_alone(check: &'static str, reason: &'static str) -> CheckerSpec {
+    CheckerSpec { check, never_alone_because: Some(reason) }
 }
 
-/// All of them, in the order of the manual.
-pub const JUDGES: &[Judge] = &[
-    judge("one-log"),
-    judge("equal-state"),
-    judge("one-leader"),
-    judge("promise"),
-    judge("incarnations"),
-    judge("durability"),
-    judge("exactly-once"),
-    judge("replies"),
-    judge("honesty"),
-    judge("real-time"),
-    judge("stale-read"),
-    judge("refusals"),
-    judge("expiry"),
-    judge("watch"),
+/// All checkers, in the order in which they are documented.
+pub const CHECKERS: &[CheckerSpec] = &[
+    checker("one-log"),
+    checker("equal-state"),
+    checker("one-leader"),
+    checker("persistence"),
+    checker("incarnations"),
+    checker("durability"),
+    checker("exactly-once"),
+    checker("replies"),
+    checker("not-applied"),
+    checker("real-time"),
+    checker("stale-read"),
+    checker("rejections"),
+    checker("expiry"),
+    checker("watch"),
     never_alone(
         "linearizable",
-        "what it refuses the witness refuses, too, or both disagree, which is a finding of its own",
+        "either the log checker rejects the same history, or the disagreement is also reported",
     ),
     never_alone(
         "transactions",
-        "what it refuses the witness refuses, too, or both disagree, which is a finding of its own",
+        "either the log checker rejects the same history, or the disagreement is also reported",
     ),
     never_alone(
-        "oracle-disagreement",
-        "it always stands beside the finding that the witness does not share",
+        "checker-disagreement",
+        "it always accompanies the violation that the log checker missed",
     ),
-    judge("total"),
-    judge("lock-exclusion"),
-    judge("lock-token"),
-    judge("lock-kept"),
-    judge("fence"),
-    judge("jobs"),
-    judge("limiter-window"),
-    judge("limiter-stuck"),
-    judge("log-time"),
-    judge("wall-time"),
-    judge("messages"),
-    judge("copies"),
-    judge("silence"),
-    judge("directions"),
-    judge("divergence"),
-    judge("final-state"),
-    judge("protocol"),
-    judge("no-panic"),
-    judge("no-node-ends"),
-    judge("progress"),
-    judge("service"),
-    judge("quiet"),
-    judge("room"),
-    judge("memory"),
-    // No checks of a run, but proofs of the same kind.
-    judge(TWINS),
-    judge(COVERAGE),
+    checker("total-balance"),
+    checker("lock-exclusion"),
+    checker("lock-token"),
+    checker("lock-retention"),
+    checker("fence"),
+    checker("jobs"),
+    checker("limiter-window"),
+    checker("limiter-stuck"),
+    checker("log-time"),
+    checker("wall-time"),
+    checker("messages"),
+    checker("client-cache"),
+    checker("sessions"),
+    checker("discovery"),
+    checker("divergence"),
+    checker("final-state"),
+    checker("protocol"),
+    checker("no-panic"),
+    checker("no-unexpected-exit"),
+    checker("progress"),
+    checker("availability"),
+    checker("stability"),
+    checker("disk-usage"),
+    checker("memory"),
+    // These two check sets of runs rather than a single run, but they are validated with injected
+    // bugs in the same way.
+    checker(DETERMINISM),
+    checker(COVERAGE),
 ];
 
 #[cfg(test)]
@@ -83,33 +86,34 @@ mod tests {
     use std::fs;
     use std::path::{Path, PathBuf};
 
-    fn sources(folder: &Path, into: &mut Vec<PathBuf>) {
-        for entry in fs::read_dir(folder).expect("the sources lie where they were built") {
-            let path = entry.expect("they can be listed").path();
+    fn sources(directory: &Path, files: &mut Vec<PathBuf>) {
+        for entry in fs::read_dir(directory).expect("the source directory exists") {
+            let path = entry.expect("the directory entry is readable").path();
             if path.is_dir() {
-                sources(&path, into);
+                sources(&path, files);
             } else if path.extension().is_some_and(|end| end == "rs") {
-                into.push(path);
+                files.push(path);
             }
         }
     }
 
-    /// Each is there once; and each name that stands in a finding of the sources is one of them.
+    /// Checker names are unique, and every name that the sources use in a violation is listed.
     #[test]
-    fn every_check_is_listed() {
-        for (at, judge) in JUDGES.iter().enumerate() {
-            let twice = JUDGES.iter().skip(at + 1).any(|other| other.check == judge.check);
-            assert!(!twice && judge.never_alone_because != Some(""), "{}", judge.check);
+    fn every_checker_is_listed_once() {
+        for (at, checker) in CHECKERS.iter().enumerate() {
+            let twice = CHECKERS.iter().skip(at + 1).any(|other| other.check == checker.check);
+            assert!(!twice && checker.never_alone_because != Some(""), "{}", checker.check);
         }
         let mut files = Vec::new();
         sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut files);
         let mut named = std::collections::BTreeSet::new();
         for file in files {
-            let text = fs::read_to_string(file).expect("a source is text");
-            let makers = [concat!("Violation::", "new("), concat!("self.", "violated(")];
-            for maker in makers {
-                for found in text.split(maker).skip(1) {
-                    // Some names are on the next line, some in a variable.
+            let text = fs::read_to_string(file).expect("the source file is UTF-8");
+            let constructors = [concat!("Violation::", "new("), concat!("self.", "violated(")];
+            for constructor in constructors {
+                for found in text.split(constructor).skip(1) {
+                    // The name may be on the next line. Names that are not string literals are
+                    // skipped.
                     let Some(rest) = found.trim_start().strip_prefix('"') else { continue };
                     named.extend(rest.split('"').next().map(str::to_owned));
                 }
@@ -117,7 +121,10 @@ mod tests {
         }
         assert!(named.len() > 20, "{named:?}");
         for name in named {
-            assert!(JUDGES.iter().any(|judge| judge.check == name), "{name} is in no list");
+            assert!(
+                CHECKERS.iter().any(|checker| checker.check == name),
+                "checker {name} is not listed"
+            );
         }
     }
 }

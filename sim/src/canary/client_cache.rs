@@ -1,24 +1,24 @@
-//! Planted bugs of client-side caching.
+//! Injected bugs in client-side caching.
 
 use steadfast_core::base::canary::Canary;
 
-use super::{Entry, Planted};
+use super::{CanarySpec, InjectedBug};
 
-/// A change that no command makes.
-pub(super) const ENDS_KEEP_COPIES: Entry = Entry::new(
-    "ends-keep-copies",
-    Planted::Inside(Canary::EndsKeepCopies),
-    "who has a copy of a key is not told that the key has ended",
-    &["copies"],
+/// Covers changes that are not caused by a command.
+pub(super) const NO_INVALIDATION_ON_EXPIRY: CanarySpec = CanarySpec::new(
+    "no-invalidation-on-expiry",
+    InjectedBug::Product(Canary::NoInvalidationOnExpiry),
+    "a client that caches a key gets no invalidation when the key expires",
+    &["client-cache"],
 )
-.found_in("copies", 20)
+.found_in("client-cache", 20)
 .alone();
-/// Changes that never came by.
-pub(super) const OUTLIVE_STATE: Entry = Entry::new(
-    "copies-outlive-state",
-    Planted::Inside(Canary::CopiesOutliveState),
-    "copies stay good when a snapshot took the place of what has changed them",
-    &["copies"],
+/// Covers changes from entries that the node skips by installing a snapshot.
+pub(super) const NO_INVALIDATION_ON_RESTORE: CanarySpec = CanarySpec::new(
+    "no-invalidation-on-restore",
+    InjectedBug::Product(Canary::NoInvalidationOnRestore),
+    "client-side caches are not invalidated when a node installs a snapshot",
+    &["client-cache"],
 )
-.found_in("copies-behind", 20)
+.found_in("client-cache-snapshots", 20)
 .alone();

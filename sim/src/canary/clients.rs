@@ -1,55 +1,56 @@
-//! Planted bugs of clients, locks and limiters that are used in a wrong way, and of what clients are told.
+//! Injected bugs in how clients use locks and rate limiters, and in the errors that clients
+//! receive.
 
 use steadfast_core::base::canary::Canary;
 
-use super::{Entry, Planted};
+use super::{CanarySpec, InjectedBug};
 
-pub(super) const RELEASE_WITHOUT_TOKEN: Entry = Entry::new(
+pub(super) const RELEASE_WITHOUT_TOKEN: CanarySpec = CanarySpec::new(
     "release-without-token",
-    Planted::UncheckedRelease,
-    "a lock is released without a look at the token",
+    InjectedBug::UncheckedRelease,
+    "a lock is released without checking the token",
     &["lock-token"],
 )
 .within(50)
 .alone();
-pub(super) const LOCK_OVERWRITTEN: Entry = Entry::new(
+pub(super) const LOCK_OVERWRITTEN: CanarySpec = CanarySpec::new(
     "lock-overwritten",
-    Planted::LockOverwritten,
-    "a lock is taken whoever has it, by SET without NX",
+    InjectedBug::LockOverwritten,
+    "a lock is acquired by SET without NX, even if it is held",
     &["lock-exclusion"],
 )
 .within(50)
 .alone();
-pub(super) const OTHER_TOKEN_PROLONGS: Entry = Entry::new(
-    "other-token-prolongs",
-    Planted::OtherTokenProlongs,
-    "a lock is prolonged with another token than it was taken with",
-    &["lock-kept"],
+pub(super) const EXTEND_WITH_WRONG_TOKEN: CanarySpec = CanarySpec::new(
+    "extend-with-wrong-token",
+    InjectedBug::ExtendWithWrongToken,
+    "a lock is extended with a different token than it was acquired with",
+    &["lock-retention"],
 )
 .within(50)
 .alone();
-pub(super) const LIMITER_IN_PIECES: Entry = Entry::new(
-    "limiter-in-pieces",
-    Planted::LimiterInPieces,
-    "a limiter's window gets its end by a request of its own, which may not come",
+pub(super) const LIMITER_NOT_ATOMIC: CanarySpec = CanarySpec::new(
+    "limiter-not-atomic",
+    InjectedBug::NonAtomicLimiter,
+    "a rate limiter sets its window's TTL in a separate request, which may be lost",
     &["limiter-stuck"],
 )
 .within(50)
 .alone();
-pub(super) const LIMITER_LOOKS_FIRST: Entry = Entry::new(
-    "limiter-looks-first",
-    Planted::LimiterLooksFirst,
-    "a place in a limiter's window is taken from a look before the count",
+pub(super) const LIMITER_CHECK_THEN_ACT: CanarySpec = CanarySpec::new(
+    "limiter-check-then-act",
+    InjectedBug::LimiterReadsBeforeIncrement,
+    "a rate limiter admits a request based on a read before the increment",
     &["limiter-window"],
 )
 .within(50)
 .alone();
-/// Nobody knows yet what becomes of it.
-pub(super) const HANDED_OVER_REFUSED: Entry = Entry::new(
-    "handed-over-refused",
-    Planted::Inside(Canary::HandedOverRefused),
-    "what was handed over and is not heard of is answered as not applied",
-    &["honesty"],
+/// The write may still be applied after the client has received the error.
+pub(super) const SUBMITTED_WRITE_REJECTED: CanarySpec = CanarySpec::new(
+    "submitted-write-rejected",
+    InjectedBug::Product(Canary::SubmittedWriteRejected),
+    "a submitted write with an unknown outcome is reported as not applied",
+    &["not-applied"],
 )
 .within(50)
 .alone();

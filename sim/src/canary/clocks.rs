@@ -1,33 +1,33 @@
-//! Injected bugs of wall time.
+//! Injected bugs in wall time.
 
 use steadfast_core::base::canary::Canary;
 
-use super::{Entry, Planted};
+use super::{CanarySpec, InjectedBug};
 
-pub(super) const KEYS_EXPIRE_BY_WALL_TIME: Entry = Entry::new(
+pub(super) const KEYS_EXPIRE_BY_WALL_TIME: CanarySpec = CanarySpec::new(
     "keys-expire-by-wall-time",
-    Planted::Inside(Canary::KeysExpireByWallTime),
-    "a step of wall time shortens TTLs",
+    InjectedBug::Product(Canary::KeysExpireByWallTime),
+    "a step in wall time shortens TTLs",
     &["replies", "final-state", "stale-read", "expiry", "watch"],
 )
 .found_in("clock-step", 20);
-pub(super) const MINORITY_STEPS_WALL_TIME: Entry = Entry::new(
+pub(super) const MINORITY_STEPS_WALL_TIME: CanarySpec = CanarySpec::new(
     "minority-steps-wall-time",
-    Planted::Inside(Canary::MinorityStepsWallTime),
-    "wall time steps to the leader's clock alone",
+    InjectedBug::Product(Canary::MinorityStepsWallTime),
+    "wall time is stepped to the leader's clock without agreement from a majority",
     &["wall-time"],
 )
 .found_in("wrong-clock", 20);
-pub(super) const WALL_TIME_NEVER_STEPS: Entry = Entry::new(
+pub(super) const WALL_TIME_NEVER_STEPS: CanarySpec = CanarySpec::new(
     "wall-time-never-steps",
-    Planted::Inside(Canary::WallTimeNeverSteps),
+    InjectedBug::Product(Canary::WallTimeNeverSteps),
     "wall time stays wrong after the clocks were corrected",
     &["wall-time"],
 )
 .found_in("clock-step", 20);
-pub(super) const DOWNTIME_BY_OWN_CLOCK: Entry = Entry::new(
+pub(super) const DOWNTIME_BY_OWN_CLOCK: CanarySpec = CanarySpec::new(
     "downtime-by-own-clock",
-    Planted::Inside(Canary::DowntimeByOwnClock),
+    InjectedBug::Product(Canary::DowntimeByOwnClock),
     "after all nodes were down, the new leader trusts its own clock",
     &["wall-time"],
 )

@@ -1,113 +1,113 @@
-//! Planted bugs of the disk: what a node writes down, and what it makes of it when it starts.
+//! Injected bugs in storage and recovery.
 
 use steadfast_core::base::canary::Canary;
 
-use super::{Entry, Planted};
+use super::{CanarySpec, InjectedBug};
 
-/// What was not written counts as written.
-pub(super) const FSYNC_ERROR_IGNORED: Entry = Entry::new(
+/// Lost writes are treated as durable.
+pub(super) const FSYNC_ERROR_IGNORED: CanarySpec = CanarySpec::new(
     "fsync-error-ignored",
-    Planted::Inside(Canary::FsyncErrorIgnored),
-    "a failed sync is noted down, and the log goes on",
-    &["promise", "durability", "one-log"],
+    InjectedBug::Product(Canary::FsyncErrorIgnored),
+    "a failed fsync is recorded, but the log keeps accepting writes",
+    &["persistence", "durability", "one-log"],
 )
 .found_in("fsyncgate", 10);
-/// A loss of power takes the whole segment.
-pub(super) const SEGMENT_NAME_UNSYNCED: Entry = Entry::new(
+/// A power cut loses the whole segment.
+pub(super) const SEGMENT_NAME_UNSYNCED: CanarySpec = CanarySpec::new(
     "segment-name-unsynced",
-    Planted::Inside(Canary::SegmentNameUnsynced),
-    "the name of a new segment is not made durable",
-    &["promise"],
+    InjectedBug::Product(Canary::SegmentNameUnsynced),
+    "the directory is not synced after a segment is created",
+    &["persistence"],
 );
-/// It may lack pages by the time it is needed.
-pub(super) const SNAPSHOT_UNSYNCED: Entry = Entry::new(
+/// The snapshot may be missing pages when it is loaded.
+pub(super) const SNAPSHOT_UNSYNCED: CanarySpec = CanarySpec::new(
     "snapshot-unsynced",
-    Planted::Inside(Canary::SnapshotUnsynced),
-    "a snapshot gets its name before its bytes are durable",
-    &["promise"],
+    InjectedBug::Product(Canary::SnapshotUnsynced),
+    "a snapshot is renamed before its contents are synced",
+    &["persistence"],
 );
-/// It is taken for whole.
-pub(super) const HALF_SNAPSHOT_CHOSEN: Entry = Entry::new(
-    "half-snapshot-chosen",
-    Planted::Inside(Canary::HalfSnapshotChosen),
-    "a snapshot is written in place, and half of one is chosen",
-    &["no-node-ends", "equal-state"],
+/// Recovery treats an incomplete snapshot as complete.
+pub(super) const PARTIAL_SNAPSHOT_LOADED: CanarySpec = CanarySpec::new(
+    "partial-snapshot-loaded",
+    InjectedBug::Product(Canary::PartialSnapshotLoaded),
+    "a snapshot is written in place, and recovery loads a partial one",
+    &["no-unexpected-exit", "equal-state"],
 )
 .found_in("torn-snapshot", 10);
-/// A node may find half of it.
-pub(super) const IDENTITY_UNSYNCED: Entry = Entry::new(
+/// A node may restart with incomplete metadata.
+pub(super) const IDENTITY_UNSYNCED: CanarySpec = CanarySpec::new(
     "identity-unsynced",
-    Planted::Inside(Canary::IdentityUnsynced),
-    "the identity gets its name before its bytes are durable",
-    &["promise", "no-node-ends"],
+    InjectedBug::Product(Canary::IdentityUnsynced),
+    "the node metadata file is renamed before its contents are synced",
+    &["persistence", "no-unexpected-exit"],
 );
-/// What was cut short is executed.
-pub(super) const TORN_TAIL_ACCEPTED: Entry = Entry::new(
+/// A torn record is applied.
+pub(super) const TORN_TAIL_ACCEPTED: CanarySpec = CanarySpec::new(
     "torn-tail-accepted",
-    Planted::Inside(Canary::TornTailAccepted),
-    "a record of the log counts whatever its checksum says",
-    &["one-log", "equal-state", "promise", "no-node-ends"],
+    InjectedBug::Product(Canary::TornTailAccepted),
+    "a log record is accepted despite a wrong checksum",
+    &["one-log", "equal-state", "persistence", "no-unexpected-exit"],
 )
 .found_in("torn-tail", 10);
-/// What stands behind it, and was confirmed, is forgotten.
-pub(super) const DAMAGE_TAKEN_FOR_END: Entry = Entry::new(
-    "damage-taken-for-end",
-    Planted::Inside(Canary::DamageTakenForEnd),
-    "what can't be read in the middle of the log counts as its end",
-    &["promise", "durability", "one-log"],
+/// Acknowledged entries after the corruption are lost.
+pub(super) const CORRUPTION_TREATED_AS_END: CanarySpec = CanarySpec::new(
+    "corruption-treated-as-end",
+    InjectedBug::Product(Canary::CorruptionTreatedAsEnd),
+    "corruption in the middle of the log is treated as the end of the log",
+    &["persistence", "durability", "one-log"],
 )
 .found_in("bit-rot", 10);
-/// A node votes without entries that it had confirmed.
-pub(super) const LOG_END_IGNORED: Entry = Entry::new(
+/// A node votes although it is missing entries that it has acknowledged.
+pub(super) const LOG_END_IGNORED: CanarySpec = CanarySpec::new(
     "log-end-ignored",
-    Planted::Inside(Canary::LogEndIgnored),
-    "a log without its last segment counts as complete",
-    &["promise", "durability", "one-log"],
+    InjectedBug::Product(Canary::LogEndIgnored),
+    "a log that lacks its last segment is treated as complete",
+    &["persistence", "durability", "one-log"],
 )
 .found_in("lost-tail", 20);
-/// A start finds a gap.
-pub(super) const COMPACTS_TOO_MUCH: Entry = Entry::new(
+/// Recovery finds a gap between the snapshot and the log.
+pub(super) const COMPACTS_TOO_MUCH: CanarySpec = CanarySpec::new(
     "compacts-too-much",
-    Planted::Inside(Canary::CompactsTooMuch),
-    "compaction removes entries behind the snapshot",
-    &["promise", "no-node-ends"],
+    InjectedBug::Product(Canary::CompactsTooMuch),
+    "compaction removes entries that are newer than the snapshot",
+    &["persistence", "no-unexpected-exit"],
 );
 /// The disk fills up.
-pub(super) const LOG_KEPT: Entry = Entry::new(
+pub(super) const LOG_KEPT: CanarySpec = CanarySpec::new(
     "log-kept",
-    Planted::Inside(Canary::LogKept),
+    InjectedBug::Product(Canary::LogKept),
     "compaction removes no segments",
-    &["room"],
+    &["disk-usage"],
 )
 .found_in("calm", 10);
-/// The next start begins without it.
-pub(super) const INSTALL_NOT_SAVED: Entry = Entry::new(
+/// The node restarts without the snapshot.
+pub(super) const INSTALL_NOT_SAVED: CanarySpec = CanarySpec::new(
     "install-not-saved",
-    Planted::Inside(Canary::InstallNotSaved),
-    "a snapshot of the leader is used and not written down",
-    &["promise", "no-node-ends"],
+    InjectedBug::Product(Canary::InstallNotSaved),
+    "a snapshot from the leader is installed but not saved",
+    &["persistence", "no-unexpected-exit"],
 );
-/// What the node has confirmed is forgotten.
-pub(super) const RECOVERY_SKIPPED: Entry = Entry::new(
+/// The node loses the entries that it has acknowledged.
+pub(super) const RECOVERY_SKIPPED: CanarySpec = CanarySpec::new(
     "recovery-skipped",
-    Planted::Inside(Canary::RecoverySkipped),
-    "a node begins with an empty log, whatever its disk holds",
-    &["one-log", "promise", "durability", "no-node-ends", "no-panic"],
+    InjectedBug::Product(Canary::RecoverySkipped),
+    "a node starts with an empty log, ignoring its disk",
+    &["one-log", "persistence", "durability", "no-unexpected-exit", "no-panic"],
 )
 .within(50);
-/// What it sends is taken for what it sent before.
-pub(super) const INCARNATION_KEPT: Entry = Entry::new(
-    "incarnation-kept",
-    Planted::Inside(Canary::IncarnationKept),
-    "a start takes up the incarnation of the last one",
+/// New proposals are mistaken for duplicates of those from the previous run.
+pub(super) const INCARNATION_REUSED: CanarySpec = CanarySpec::new(
+    "incarnation-reused",
+    InjectedBug::Product(Canary::IncarnationReused),
+    "a restarted node reuses its previous incarnation",
     &["incarnations"],
 )
 .within(50);
-/// The next start may take the same one.
-pub(super) const INCARNATION_NOT_SAVED: Entry = Entry::new(
+/// The next run may reuse the incarnation.
+pub(super) const INCARNATION_NOT_SAVED: CanarySpec = CanarySpec::new(
     "incarnation-not-saved",
-    Planted::Inside(Canary::IncarnationNotSaved),
-    "an incarnation is used and not written down",
+    InjectedBug::Product(Canary::IncarnationNotSaved),
+    "an incarnation is used but not persisted",
     &["incarnations"],
 )
 .within(50);

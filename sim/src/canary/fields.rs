@@ -1,22 +1,22 @@
-//! Planted bugs of hashes whose fields end.
+//! Injected bugs in hash field expiry.
 
 use steadfast_core::base::canary::Canary;
 
-use super::{Entry, Planted};
+use super::{CanarySpec, InjectedBug};
 
-/// A value is gone that its client has just written.
-pub(super) const KEEPS_END: Entry = Entry::new(
-    "field-keeps-end",
-    Planted::Inside(Canary::FieldKeepsEnd),
-    "a field that is set anew keeps its deadline",
+/// A value that a client has just written disappears.
+pub(super) const KEEPS_DEADLINE: CanarySpec = CanarySpec::new(
+    "field-keeps-deadline",
+    InjectedBug::Product(Canary::FieldKeepsDeadline),
+    "an overwritten field keeps its deadline",
     &["replies", "final-state", "stale-read", "expiry"],
 )
 .found_in("fields", 10);
-/// Fields that came with one never end.
-pub(super) const SNAPSHOT_LACKS_ENDS: Entry = Entry::new(
-    "snapshot-lacks-field-ends",
-    Planted::Inside(Canary::SnapshotLacksFieldEnds),
-    "snapshots lack deadlines of fields",
+/// Fields restored from a snapshot never expire.
+pub(super) const SNAPSHOT_LACKS_DEADLINES: CanarySpec = CanarySpec::new(
+    "snapshot-lacks-field-deadlines",
+    InjectedBug::Product(Canary::SnapshotLacksFieldDeadlines),
+    "snapshots omit field deadlines",
     &["equal-state", "replies", "final-state"],
 )
 .found_in("fields", 10);

@@ -1,765 +1,769 @@
-//! All planted bugs: what is wrong, the checks of which one must find it, and where. Those of the swarm are found by plain seeds; the
-//! others need the scenario that is named beside them.
+//! The list of injected bugs.
+//!
+//! Each entry has a description and lists the checkers that can detect the bug. An entry that names
+//! no scenario uses the swarm scenario.
 
 use steadfast_core::base::canary::Canary;
 
 use super::{
-    COVERAGE, Entry, Planted, TWINS, client_cache, clients, clocks, disk, fields, memory, messages,
-    queues, settings, snapshots, streams,
+    COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk, fields,
+    memory, messages, queues, settings, snapshots, streams,
 };
 
-/// All planted bugs.
-pub const ALL: &[Entry] = &[
-    Entry::new(
+/// All injected bugs.
+pub const ALL: &[CanarySpec] = &[
+    CanarySpec::new(
         "ack-before-fsync",
-        Planted::Inside(Canary::AckBeforeFsync),
-        "entries count as durable when they are handed to the log, before its fsync",
-        &["promise", "one-log", "durability"],
+        InjectedBug::Product(Canary::AckBeforeFsync),
+        "entries are treated as durable before the log is synced",
+        &["persistence", "one-log", "durability"],
     ),
-    Entry::new(
-        "answer-before-fsync",
-        Planted::Inside(Canary::AnswerBeforeFsync),
-        "a follower's answer leaves before its fsync",
-        &["promise"],
+    CanarySpec::new(
+        "respond-before-fsync",
+        InjectedBug::Product(Canary::RespondBeforeFsync),
+        "a follower responds before its fsync",
+        &["persistence"],
     ),
-    Entry::new(
-        "entry-twice",
-        Planted::Inside(Canary::EntryTwice),
-        "after a restart an entry is applied twice",
+    CanarySpec::new(
+        "entry-applied-twice",
+        InjectedBug::Product(Canary::EntryAppliedTwice),
+        "an entry is applied twice after a restart",
         &["equal-state"],
     ),
-    Entry::new(
+    CanarySpec::new(
         "read-without-index",
-        Planted::Inside(Canary::ReadWithoutIndex),
-        "a follower reads without a ReadIndex",
+        InjectedBug::Product(Canary::ReadWithoutIndex),
+        "a follower serves reads without a read index",
         &["stale-read"],
     ),
-    Entry::new(
+    CanarySpec::new(
         "write-overtakes-read",
-        Planted::Inside(Canary::WriteOvertakesRead),
-        "a write overtakes an earlier read of its connection",
+        InjectedBug::Product(Canary::WriteOvertakesRead),
+        "a write overtakes an earlier read on the same connection",
         &["replies"],
     ),
-    Entry::new(
-        "number-rebound",
-        Planted::Inside(Canary::NumberRebound),
-        "the number of a batch that timed out is bound to other bytes",
-        &["durability", "replies", "honesty", "no-panic"],
+    CanarySpec::new(
+        "sequence-reused",
+        InjectedBug::Product(Canary::SequenceReused),
+        "the sequence number of a timed-out batch is reused for different bytes",
+        &["durability", "replies", "not-applied", "no-panic"],
     ),
-    Entry::new(
+    CanarySpec::new(
         "local-clock-expiry",
-        Planted::Inside(Canary::LocalClockExpiry),
-        "keys end by the local clock",
+        InjectedBug::Product(Canary::LocalClockExpiry),
+        "keys expire according to the local clock",
         &["equal-state", "replies"],
     )
-    .found_in("expiry-handover", 20),
-    Entry::new(
+    .found_in("expiry-failover", 20),
+    CanarySpec::new(
         "resend-applied",
-        Planted::Inside(Canary::ResendApplied),
-        "a batch that is sent again is applied again",
+        InjectedBug::Product(Canary::ResendApplied),
+        "a retransmitted batch is applied again",
         &["replies", "exactly-once", "equal-state"],
     ),
-    Entry::new(
-        "restore-forgets",
-        Planted::Inside(Canary::RestoreForgets),
-        "a leader forgets what it handed out while its state was being restored",
+    CanarySpec::new(
+        "restore-loses-sequences",
+        InjectedBug::Product(Canary::RestoreLosesSequences),
+        "a leader loses the sequence numbers that it delivered while its state was being restored",
         &["progress"],
     )
     .found_in("snapshot-churn", 600),
-    Entry::new(
+    CanarySpec::new(
         "sync-lies",
-        Planted::SyncLies,
-        "the disks say that they synced, and did not",
-        &["promise", "one-log", "durability"],
+        InjectedBug::SyncLies,
+        "disks report a successful fsync without syncing",
+        &["persistence", "one-log", "durability"],
     ),
     clients::RELEASE_WITHOUT_TOKEN,
     clients::LOCK_OVERWRITTEN,
-    clients::OTHER_TOKEN_PROLONGS,
-    clients::LIMITER_IN_PIECES,
-    clients::LIMITER_LOOKS_FIRST,
-    memory::TOKENS_BEGIN_ANEW,
+    clients::EXTEND_WITH_WRONG_TOKEN,
+    clients::LIMITER_NOT_ATOMIC,
+    clients::LIMITER_CHECK_THEN_ACT,
+    memory::TOKENS_WRAP_AROUND,
     memory::SNAPSHOT_LACKS_TOKENS,
-    streams::JOB_UNNOTED,
-    streams::WORKERS_DO_NOT_NOTE,
-    streams::GIVEN_STAYS_NEW,
+    streams::DELIVERY_NOT_PENDING,
+    streams::WORKERS_USE_NOACK,
+    streams::GROUP_CURSOR_NOT_ADVANCED,
     streams::ONE_READER_WOKEN,
     memory::LOCKS_EVICTED,
     memory::PROTECTED_KEYS_EVICTED,
     memory::EXPIRING_LISTS_KEPT,
-    memory::CHANGED_EVICTED,
+    memory::MODIFIED_KEY_EVICTED,
     memory::GROWTH_UNCHARGED,
-    memory::BUDGET_OF_REPLICA,
-    Entry::new(
-        "transfer-in-pieces",
-        Planted::TransferInPieces,
-        "money is moved by two writes that are no transaction",
-        &["total"],
+    memory::REPLICA_DEPENDENT_BUDGET,
+    CanarySpec::new(
+        "transfer-not-atomic",
+        InjectedBug::NonAtomicTransfer,
+        "money is transferred by two writes outside a transaction",
+        &["total-balance"],
     )
     .within(50)
     .alone(),
-    Entry::new(
+    CanarySpec::new(
         "request-twice",
-        Planted::RequestTwice,
-        "a client's driver sends its last whole request again before it hangs up",
+        InjectedBug::DuplicateRequest,
+        "a client library resends its last complete request before it disconnects",
         &["exactly-once"],
     )
     .within(50)
     .alone(),
-    Entry::new(
+    CanarySpec::new(
         "blind-to-stale-reads",
-        Planted::BlindToStaleReads,
-        "the witness is blind, and reads are served without a ReadIndex",
+        InjectedBug::StaleReadsWithoutLogChecker,
+        "the log checker is disabled, and reads are served without a read index",
         &["linearizable"],
     )
     .within(50),
-    Entry::new(
-        "blind-to-pieces",
-        Planted::BlindToPieces,
-        "the witness is blind, and a transaction's commands go into the log one by one",
+    CanarySpec::new(
+        "blind-to-split-exec",
+        InjectedBug::SplitExecWithoutLogChecker,
+        "the log checker is disabled, and a transaction's commands are logged separately",
         &["transactions"],
     )
     .within(200),
-    Entry::new(
-        "unknown-as-refused",
-        Planted::UnknownAsRefused,
-        "a judge takes what was left open for not applied",
-        &["oracle-disagreement"],
+    CanarySpec::new(
+        "unknown-as-not-applied",
+        InjectedBug::UnknownAsNotApplied,
+        "a checker treats unknown outcomes as not applied",
+        &["checker-disagreement"],
     )
     .within(50),
-    Entry::new(
+    CanarySpec::new(
         "clock-ahead",
-        Planted::ClockAhead,
-        "clocks that are said to be kept in time are a second ahead",
+        InjectedBug::ClockAhead,
+        "clocks that the plan declares as bounded are one second ahead",
         &["log-time"],
     ),
-    Entry::new(
+    CanarySpec::new(
         "task-panics",
-        Planted::TaskPanics,
-        "the task of a connection panics",
+        InjectedBug::TaskPanics,
+        "a connection's task panics",
         &["no-panic"],
     ),
-    Entry::new(
-        "machine-time",
-        Planted::MachineTime,
-        "a clock of the simulation has a little of the machine's own time in it",
-        &[TWINS],
+    CanarySpec::new(
+        "host-time-leak",
+        InjectedBug::HostTimeLeak,
+        "the host's time leaks into a simulated clock",
+        &[DETERMINISM],
     )
     .within(5),
-    Entry::new(
+    CanarySpec::new(
         "idle-injector",
-        Planted::IdleInjector,
-        "faults are counted, and do nothing",
+        InjectedBug::IdleInjector,
+        "faults are counted but have no effect",
         &[COVERAGE],
     ),
-    // ---- elections and the log among peers ---------------------------------------------------------------------------
-    Entry::new(
+    // Elections and log replication.
+    CanarySpec::new(
         "vote-before-fsync",
-        Planted::Inside(Canary::VoteBeforeFsync),
-        "votes and requests for them leave before the hard state is durable",
-        &["promise", "one-leader"],
+        InjectedBug::Product(Canary::VoteBeforeFsync),
+        "votes and vote requests are sent before the hard state is durable",
+        &["persistence", "one-leader"],
     ),
-    Entry::new(
+    CanarySpec::new(
         "vote-forgotten",
-        Planted::Inside(Canary::VoteForgotten),
-        "the last vote is not found again after a restart",
-        &["promise", "one-leader"],
+        InjectedBug::Product(Canary::VoteForgotten),
+        "a node loses its last vote when it restarts",
+        &["persistence", "one-leader"],
     ),
-    Entry::new(
-        "vote-not-vital",
-        Planted::Inside(Canary::VoteNotVital),
-        "a vote in a term that the disk knows already is not written down",
-        &["promise", "one-leader"],
+    CanarySpec::new(
+        "vote-not-persisted",
+        InjectedBug::Product(Canary::VoteNotPersisted),
+        "a vote is not persisted if its term is already on disk",
+        &["persistence", "one-leader"],
     )
     .found_in("split-votes", 50),
-    Entry::new(
-        "vote-refusal-lost",
-        Planted::Inside(Canary::VoteRefusalLost),
-        "a refused vote is read as a granted one",
+    CanarySpec::new(
+        "vote-rejection-lost",
+        InjectedBug::Product(Canary::VoteRejectionLost),
+        "a rejected vote is decoded as granted",
         &["one-leader"],
     )
     .found_in("split-votes", 200)
     .alone(),
-    Entry::new(
-        "append-refusal-lost",
-        Planted::Inside(Canary::AppendRefusalLost),
-        "a refused append is read as a confirmed one",
-        &["one-log", "durability", "no-node-ends"],
+    CanarySpec::new(
+        "append-rejection-lost",
+        InjectedBug::Product(Canary::AppendRejectionLost),
+        "a rejected append is decoded as accepted",
+        &["one-log", "durability", "no-unexpected-exit"],
     ),
-    Entry::new(
+    CanarySpec::new(
         "no-check-quorum",
-        Planted::Inside(Canary::NoCheckQuorum),
-        "a leader that no quorum answers does not step down",
-        &["quiet", "progress"],
+        InjectedBug::Product(Canary::NoCheckQuorum),
+        "a leader that has lost its quorum does not step down",
+        &["stability", "progress"],
     )
-    .found_in("clinging-leader", 10),
-    Entry::new(
+    .found_in("leader-without-quorum", 10),
+    CanarySpec::new(
         "no-pre-vote",
-        Planted::Inside(Canary::NoPreVote),
-        "a node that heard nobody raises the term without asking",
-        &["quiet"],
+        InjectedBug::Product(Canary::NoPreVote),
+        "an isolated node increments its term without a pre-vote",
+        &["stability"],
     )
     .found_in("flapping-node", 10),
-    Entry::new(
-        "beats-await-disk",
-        Planted::Inside(Canary::BeatsAwaitDisk),
-        "answers to heartbeats wait for what is being written",
-        &["quiet"],
+    CanarySpec::new(
+        "heartbeats-await-disk",
+        InjectedBug::Product(Canary::HeartbeatsAwaitDisk),
+        "heartbeat responses wait for pending disk writes",
+        &["stability"],
     )
     .found_in("slow-disks", 10),
-    Entry::new(
+    CanarySpec::new(
         "slow-leader-stays",
-        Planted::Inside(Canary::SlowLeaderStays),
+        InjectedBug::Product(Canary::SlowLeaderStays),
         "a leader whose disk stays slow keeps its leadership",
-        &["quiet"],
+        &["stability"],
     )
     .found_in("slow-leader", 20),
-    Entry::new(
+    CanarySpec::new(
         "conflict-keeps-one",
-        Planted::Inside(Canary::ConflictKeepsOne),
-        "one entry of a conflicting suffix stays where it should be overwritten",
+        InjectedBug::Product(Canary::ConflictKeepsOne),
+        "one entry of a conflicting suffix is not overwritten",
         &["one-log", "no-panic"],
     )
     .alone(),
-    Entry::new(
-        "refused-counts-as-logged",
-        Planted::Inside(Canary::RefusedCountsAsLogged),
-        "what was refused while leadership was handed over counts as logged",
-        &["service"],
+    CanarySpec::new(
+        "rejected-counts-as-logged",
+        InjectedBug::Product(Canary::RejectedCountsAsLogged),
+        "a proposal rejected during a leadership transfer is treated as logged",
+        &["availability"],
     )
     .found_in("full-disk", 600)
     .alone(),
-    Entry::new(
+    CanarySpec::new(
         "old-term-counted",
-        Planted::Inside(Canary::OldTermCounted),
-        "an entry of an earlier term counts as committed as soon as it lies on a quorum",
-        &["one-log", "durability", "promise", "no-panic"],
+        InjectedBug::Product(Canary::OldTermCounted),
+        "an entry of an earlier term is committed as soon as a quorum stores it",
+        &["one-log", "durability", "persistence", "no-panic"],
     )
     .found_in("figure-8", 100),
-    Entry::new(
-        "stopped-script-stays",
-        Planted::Inside(Canary::StoppedScriptStays),
-        "what a script has written stays when its budget stops it",
-        &["total", "replies", "final-state", "transactions"],
+    CanarySpec::new(
+        "script-not-rolled-back",
+        InjectedBug::Product(Canary::ScriptNotRolledBack),
+        "a script's writes are not rolled back when it exceeds its budget",
+        &["total-balance", "replies", "final-state", "transactions"],
     ),
-    Entry::new(
+    CanarySpec::new(
         "resend-skips-one",
-        Planted::Inside(Canary::ResendSkipsOne),
-        "what is sent again begins one parcel too late",
+        InjectedBug::Product(Canary::ResendSkipsOne),
+        "retransmission skips the first pending proposal",
         &["progress"],
     ),
-    Entry::new(
-        "forms-by-majority",
-        Planted::Inside(Canary::FormsByMajority),
-        "a cluster forms as soon as a majority was heard",
-        &["progress", "no-node-ends"],
+    CanarySpec::new(
+        "bootstrap-by-majority",
+        InjectedBug::Product(Canary::BootstrapByMajority),
+        "a cluster bootstraps as soon as a majority has responded",
+        &["progress", "no-unexpected-exit"],
     ),
-    Entry::new(
-        "older-copy-taken",
-        Planted::Inside(Canary::OlderCopyTaken),
-        "an older copy of a member's directory is taken for the member",
-        &["promise", "one-log", "durability", "no-node-ends"],
+    CanarySpec::new(
+        "older-copy-accepted",
+        InjectedBug::Product(Canary::OlderCopyAccepted),
+        "an older copy of a member's data directory is accepted as that member",
+        &["persistence", "one-log", "durability", "no-unexpected-exit"],
     )
-    .found_in("back-in-time", 10),
-    Entry::new(
-        "copy-taken",
-        Planted::Inside(Canary::CopyTaken),
-        "a member starts from a copy of its directory as if it were the directory",
-        &["promise", "one-log", "durability", "no-node-ends"],
+    .found_in("volume-rollback", 10),
+    CanarySpec::new(
+        "copy-accepted",
+        InjectedBug::Product(Canary::CopyAccepted),
+        "a member starts from a copy of its data directory as if it were the original",
+        &["persistence", "one-log", "durability", "no-unexpected-exit"],
     )
-    .found_in("copied-back", 10),
-    Entry::new(
-        "wiped-node-taken",
-        Planted::Inside(Canary::WipedNodeTaken),
-        "a member with an empty disk is taken for the member that it was",
-        &["one-log", "promise", "durability", "one-leader"],
+    .found_in("restored-copy", 10),
+    CanarySpec::new(
+        "wiped-node-accepted",
+        InjectedBug::Product(Canary::WipedNodeAccepted),
+        "a member with a wiped disk is accepted under its old identity",
+        &["one-log", "persistence", "durability", "one-leader"],
     )
     .found_in("wiped-disk", 10),
-    Entry::new(
-        "founds-unheard",
-        Planted::Inside(Canary::FoundsUnheard),
-        "a node that is named alone begins a cluster without having listened whether one knows it",
-        &["one-log", "promise", "durability", "one-leader", "stale-read"],
+    CanarySpec::new(
+        "bootstrap-without-waiting",
+        InjectedBug::Product(Canary::BootstrapWithoutWaiting),
+        "a node configured as a single-node cluster bootstraps without waiting for an existing \
+         cluster to contact it",
+        &["one-log", "persistence", "durability", "one-leader", "stale-read"],
     )
-    .found_in("wiped-founder", 10),
-    Entry::new(
+    .found_in("wiped-initial-member", 10),
+    CanarySpec::new(
         "cluster-secret-not-stored",
-        Planted::Inside(Canary::ClusterSecretNotStored),
-        "a member has lost the generated cluster secret when it restarts",
-        &["progress", "service"],
+        InjectedBug::Product(Canary::ClusterSecretNotStored),
+        "a member loses the generated cluster secret when it restarts",
+        &["progress", "availability"],
     )
     .found_in("interrupted-formation", 10),
-    Entry::new(
-        "snapshot-of-earlier-members",
-        Planted::Inside(Canary::SnapshotOfEarlierMembers),
-        "a snapshot names the members of the one before it",
-        &["no-node-ends", "no-panic", "progress", "one-log"],
+    CanarySpec::new(
+        "snapshot-has-stale-members",
+        InjectedBug::Product(Canary::SnapshotHasStaleMembers),
+        "a snapshot contains the member list of the previous snapshot",
+        &["no-unexpected-exit", "no-panic", "progress", "one-log"],
     )
-    .found_in("member-carousel", 100),
-    Entry::new(
-        "joint-skipped",
-        Planted::Inside(Canary::JointSkipped),
-        "a new set of voters counts alone as soon as the change to it is committed",
-        &["one-log", "durability", "one-leader", "promise"],
+    .found_in("membership-churn", 100),
+    CanarySpec::new(
+        "joint-consensus-skipped",
+        InjectedBug::Product(Canary::JointConsensusSkipped),
+        "a voter change takes effect without joint consensus",
+        &["one-log", "durability", "one-leader", "persistence"],
     )
     .found_in("cut-while-joint", 300),
-    Entry::new(
+    CanarySpec::new(
         "any-snapshot-sent",
-        Planted::Inside(Canary::AnySnapshotSent),
-        "a newcomer is sent whatever snapshot there is",
-        &["progress", "no-panic", "no-node-ends"],
+        InjectedBug::Product(Canary::AnySnapshotSent),
+        "a new member is sent a snapshot even if the snapshot predates its membership",
+        &["progress", "no-panic", "no-unexpected-exit"],
     )
-    .found_in("member-carousel", 100),
-    Entry::new(
+    .found_in("membership-churn", 100),
+    CanarySpec::new(
         "removed-leader-stays",
-        Planted::Inside(Canary::RemovedLeaderStays),
-        "a leader that finds itself removed goes on",
+        InjectedBug::Product(Canary::RemovedLeaderStays),
+        "a removed leader does not step down",
         &["no-panic"],
     )
-    .found_in("member-carousel", 400),
-    Entry::new(
-        "ends-by-its-own-log",
-        Planted::Inside(Canary::EndsByItsOwnLog),
-        "a node that finds itself removed in its own log ends before the others know it",
+    .found_in("membership-churn", 400),
+    CanarySpec::new(
+        "exits-before-removal-confirmed",
+        InjectedBug::Product(Canary::ExitsBeforeRemovalConfirmed),
+        "a node exits as soon as its removal is in its own log, before the other nodes have it",
         &["progress"],
     )
-    .found_in("shrinks", 100),
-    Entry::new(
-        "roster-not-heard",
-        Planted::Inside(Canary::RosterNotHeard),
-        "a node that was away while members changed goes by what it knew",
-        &["progress", "service"],
+    .found_in("shrink-to-one", 100),
+    CanarySpec::new(
+        "member-gossip-ignored",
+        InjectedBug::Product(Canary::MemberGossipIgnored),
+        "a node that missed membership changes keeps using its old member list",
+        &["progress", "availability"],
     )
-    .found_in("strangers", 20),
-    Entry::new(
-        "change-unsettled",
-        Planted::Inside(Canary::ChangeUnsettled),
-        "a member is told that it was removed before that is known for ever",
+    .found_in("all-peers-replaced", 20),
+    CanarySpec::new(
+        "removal-sent-early",
+        InjectedBug::Product(Canary::RemovalSentEarly),
+        "a member is notified of its removal before the removal is durable",
         &["progress"],
     )
-    .found_in("shrinks", 100),
-    Entry::new(
-        "removal-not-told",
-        Planted::Inside(Canary::RemovalNotTold),
-        "a member that was removed is not told so",
+    .found_in("shrink-to-one", 100),
+    CanarySpec::new(
+        "removal-not-sent",
+        InjectedBug::Product(Canary::RemovalNotSent),
+        "a removed member is not notified",
         &["progress"],
     )
-    .found_in("shrinks", 20),
-    Entry::new(
+    .found_in("shrink-to-one", 20),
+    CanarySpec::new(
         "unreadable-snapshot-kept",
-        Planted::Inside(Canary::UnreadableSnapshotKept),
-        "a leader whose newest snapshot can't be read waits until another is due",
-        &["progress", "service"],
+        InjectedBug::Product(Canary::UnreadableSnapshotKept),
+        "a leader does not replace an unreadable snapshot until the next one is due",
+        &["progress", "availability"],
     )
-    .found_in("rotten-snapshot", 200),
-    Entry::new(
+    .found_in("corrupt-snapshot", 200),
+    CanarySpec::new(
         "lost-log-votes",
-        Planted::Inside(Canary::LostLogVotes),
-        "a node whose damaged log began anew votes and confirms at once",
-        &["promise", "one-log"],
+        InjectedBug::Product(Canary::LostLogVotes),
+        "a node whose corrupted log was reset votes and acknowledges entries immediately",
+        &["persistence", "one-log"],
     )
     .found_in("bit-rot", 50),
-    Entry::new(
-        "one-word-is-enough",
-        Planted::Inside(Canary::OneWordIsEnough),
-        "a node that has lost its log listens as soon as one voter has answered",
-        &["promise", "one-log", "durability"],
+    CanarySpec::new(
+        "rejoins-after-one-reply",
+        InjectedBug::Product(Canary::RejoinsAfterOneReply),
+        "a node that has lost its log starts to rejoin after only one voter has replied",
+        &["persistence", "one-log", "durability"],
     )
     .found_in("forgotten-term", 100),
-    Entry::new(
+    CanarySpec::new(
         "rejoins-without-log",
-        Planted::Inside(Canary::RejoinsWithoutLog),
-        "a node that has lost its log votes as soon as all have answered",
-        &["promise", "one-log"],
+        InjectedBug::Product(Canary::RejoinsWithoutLog),
+        "a node that has lost its log votes before it has caught up",
+        &["persistence", "one-log"],
     )
-    .found_in("minority-rot", 100),
-    Entry::new(
+    .found_in("minority-corruption", 100),
+    CanarySpec::new(
         "lost-log-still-counts",
-        Planted::Inside(Canary::LostLogStillCounts),
-        "a leader goes on believing that a node has what its lost log had confirmed",
+        InjectedBug::Product(Canary::LostLogStillCounts),
+        "a leader keeps the match index of a node that has lost its log",
         &["progress"],
     )
-    .found_in("minority-rot", 100),
-    Entry::new(
-        "level-unasked",
-        Planted::Inside(Canary::LevelUnasked),
-        "a leader of the next release begins its semantics level without asking who knows it",
-        &["no-node-ends", "progress", "service"],
+    .found_in("minority-corruption", 100),
+    CanarySpec::new(
+        "level-raised-unchecked",
+        InjectedBug::Product(Canary::LevelRaisedUnchecked),
+        "an upgraded leader raises the semantics level without checking that all members support \
+         it",
+        &["no-unexpected-exit", "progress", "availability"],
     )
-    .found_in("upgrade-roulette", 20),
-    Entry::new(
+    .found_in("rolling-upgrade", 20),
+    CanarySpec::new(
         "snapshot-lacks-level",
-        Planted::Inside(Canary::SnapshotLacksLevel),
-        "a restored state is of the first semantics level",
+        InjectedBug::Product(Canary::SnapshotLacksLevel),
+        "a state restored from a snapshot falls back to the first semantics level",
         &["equal-state"],
     )
-    .found_in("upgrade-roulette", 50),
-    // ---- reads -------------------------------------------------------------------------------------------------------
-    Entry::new(
+    .found_in("rolling-upgrade", 50),
+    // Reads.
+    CanarySpec::new(
         "read-lease",
-        Planted::Inside(Canary::ReadLease),
+        InjectedBug::Product(Canary::ReadLease),
         "reads trust the leader's lease",
         &["stale-read", "linearizable"],
     )
     .found_in("paused-leader-read", 10),
-    Entry::new(
+    CanarySpec::new(
         "lease-too-long",
-        Planted::Inside(Canary::LeaseTooLong),
-        "a lease holds for longer than voters abstain",
+        InjectedBug::Product(Canary::LeaseTooLong),
+        "a lease outlasts the period in which the voters withhold their votes",
         &["stale-read", "linearizable"],
     )
     .found_in("lease-cut-off", 100),
-    Entry::new(
-        "lease-from-answer",
-        Planted::Inside(Canary::LeaseFromAnswer),
-        "a lease runs from when its round was answered",
+    CanarySpec::new(
+        "lease-starts-at-response",
+        InjectedBug::Product(Canary::LeaseStartsAtResponse),
+        "a lease starts when its round is acknowledged, not when it is sent",
         &["stale-read", "linearizable"],
     )
     .found_in("lease-cut-off", 300),
-    Entry::new(
+    CanarySpec::new(
         "lease-at-election",
-        Planted::Inside(Canary::LeaseAtElection),
-        "a new leader has a lease before it knows what is committed",
+        InjectedBug::Product(Canary::LeaseAtElection),
+        "a new leader holds a lease before it knows the commit index",
         &["stale-read", "linearizable"],
     )
     .found_in("lease-at-election", 100),
-    Entry::new(
+    CanarySpec::new(
         "lease-in-transfer",
-        Planted::Inside(Canary::LeaseInTransfer),
-        "a lease survives that leadership is handed over",
+        InjectedBug::Product(Canary::LeaseInTransfer),
+        "a lease survives a leadership transfer",
         &["stale-read", "linearizable"],
     )
     .found_in("transfer-in-lease", 10),
-    Entry::new(
+    CanarySpec::new(
         "lease-without-clock",
-        Planted::Inside(Canary::LeaseWithoutClock),
-        "a read relies on a lease without a look at the clock",
+        InjectedBug::Product(Canary::LeaseWithoutClock),
+        "a read uses the lease without checking the clock",
         &["stale-read", "linearizable"],
     )
     .found_in("paused-leader-read", 10),
-    Entry::new(
+    CanarySpec::new(
         "lease-reads-applied",
-        Planted::Inside(Canary::LeaseReadsApplied),
-        "a read under a lease is served from what is applied, not from what is committed",
+        InjectedBug::Product(Canary::LeaseReadsApplied),
+        "a lease read uses the applied index instead of the commit index",
         &["stale-read", "linearizable"],
     )
     .found_in("lease-cut-off", 10),
-    Entry::new(
+    CanarySpec::new(
         "vote-after-start",
-        Planted::Inside(Canary::VoteAfterStart),
-        "a node that has just started votes at once",
+        InjectedBug::Product(Canary::VoteAfterStart),
+        "a node votes immediately after it starts",
         &["stale-read", "linearizable"],
     )
-    .found_in("restart-in-lease", 200), // it shows in 3 of a hundred
-    Entry::new(
+    .found_in("restart-in-lease", 200), // exposed by about 3% of the seeds
+    CanarySpec::new(
         "read-context-reused",
-        Planted::Inside(Canary::ReadContextReused),
-        "each round numbers its contexts from the beginning",
+        InjectedBug::Product(Canary::ReadContextReused),
+        "read context numbers restart in each round",
         &["stale-read", "linearizable"],
     )
-    .found_in("slow-rounds", 10),
-    Entry::new(
-        "earlier-read-answer",
-        Planted::Inside(Canary::EarlierReadAnswer),
-        "an answer to an earlier round ends the round under way",
+    .found_in("slow-read-index", 10),
+    CanarySpec::new(
+        "stale-read-response",
+        InjectedBug::Product(Canary::StaleReadResponse),
+        "a response to an earlier read round completes the current one",
         &["stale-read", "linearizable"],
     )
-    .found_in("slow-rounds", 10),
-    Entry::new(
+    .found_in("slow-read-index", 10),
+    CanarySpec::new(
         "read-joins-round",
-        Planted::Inside(Canary::ReadJoinsRound),
-        "a read joins the round that is under way",
+        InjectedBug::Product(Canary::ReadJoinsRound),
+        "a read joins a round that is already in flight",
         &["stale-read", "linearizable"],
     )
-    .found_in("slow-rounds", 10),
-    Entry::new(
+    .found_in("slow-read-index", 10),
+    CanarySpec::new(
         "read-before-applied",
-        Planted::Inside(Canary::ReadBeforeApplied),
-        "the read index is fetched, and not waited for",
+        InjectedBug::Product(Canary::ReadBeforeApplied),
+        "a read does not wait for its read index to be applied",
         &["stale-read", "linearizable"],
     ),
-    Entry::new(
+    CanarySpec::new(
         "serves-too-early",
-        Planted::Inside(Canary::ServesTooEarly),
-        "clients are served before the own registration was applied",
+        InjectedBug::Product(Canary::ServesTooEarly),
+        "a node serves clients before its registration is applied",
         &["stale-read", "linearizable"],
     )
-    .found_in("lone-node", 100),
-    Entry::new(
+    .found_in("single-node", 100),
+    CanarySpec::new(
         "read-past-deadline",
-        Planted::Inside(Canary::ReadPastDeadline),
-        "a read does not wait for the log at a deadline that has passed",
+        InjectedBug::Product(Canary::ReadPastDeadline),
+        "a read of a key past its deadline does not wait for the expiry to be logged",
         &["expiry"],
     )
     .within(500),
-    Entry::new(
-        "read-ends-by-clock",
-        Planted::Inside(Canary::ReadEndsByClock),
-        "a key is gone when the reading node's clock says so",
+    CanarySpec::new(
+        "read-expires-by-clock",
+        InjectedBug::Product(Canary::ReadExpiresByClock),
+        "a read expires a key according to the local clock",
         &["replies", "expiry", "stale-read"],
     ),
-    Entry::new(
+    CanarySpec::new(
         "stale-read-overtakes",
-        Planted::Inside(Canary::StaleReadOvertakes),
-        "a read that may be stale does not wait for the writes before it on its connection",
+        InjectedBug::Product(Canary::StaleReadOvertakes),
+        "a stale read overtakes earlier writes on the same connection",
         &["stale-read", "replies"],
     ),
-    Entry::new(
-        "deletes-need-room",
-        Planted::Inside(Canary::DeletesNeedRoom),
-        "on a full disk deletes are refused like any write",
-        &["refusals"],
+    CanarySpec::new(
+        "deletes-need-disk-space",
+        InjectedBug::Product(Canary::DeletesNeedDiskSpace),
+        "deletes are rejected like other writes when the disk is full",
+        &["rejections"],
     )
     .found_in("full-disk", 40)
     .alone(),
-    Entry::new(
-        "stale-read-asks",
-        Planted::Inside(Canary::StaleReadAsks),
-        "a read that may be stale asks for a read index like any other",
-        &["refusals"],
+    CanarySpec::new(
+        "stale-read-uses-index",
+        InjectedBug::Product(Canary::StaleReadUsesIndex),
+        "a stale read requests a read index",
+        &["rejections"],
     )
     .found_in("lost-quorum", 50)
     .alone(),
-    // ---- the disk ----------------------------------------------------------------------------------------------------
+    // Storage.
     disk::FSYNC_ERROR_IGNORED,
     disk::SEGMENT_NAME_UNSYNCED,
     disk::SNAPSHOT_UNSYNCED,
-    disk::HALF_SNAPSHOT_CHOSEN,
+    disk::PARTIAL_SNAPSHOT_LOADED,
     disk::IDENTITY_UNSYNCED,
     disk::TORN_TAIL_ACCEPTED,
-    disk::DAMAGE_TAKEN_FOR_END,
+    disk::CORRUPTION_TREATED_AS_END,
     disk::LOG_END_IGNORED,
     disk::COMPACTS_TOO_MUCH,
     disk::LOG_KEPT,
     disk::INSTALL_NOT_SAVED,
     disk::RECOVERY_SKIPPED,
-    disk::INCARNATION_KEPT,
+    disk::INCARNATION_REUSED,
     disk::INCARNATION_NOT_SAVED,
     snapshots::LACKS_DEADLINES,
-    fields::SNAPSHOT_LACKS_ENDS,
+    fields::SNAPSHOT_LACKS_DEADLINES,
     snapshots::LACKS_GATEWAYS,
     snapshots::LACKS_PARTS,
     snapshots::LACKS_SCRIPTS,
     snapshots::LACKS_DELETIONS,
-    settings::START_VALUES_OF_ONE_NODE,
+    settings::STARTUP_SETTINGS_NOT_REPLICATED,
     settings::SNAPSHOT_LACKS_START_RECORDS,
     settings::SNAPSHOT_LACKS_HIGH_DATABASES,
     snapshots::UNFROZEN,
     snapshots::LOSES_FLUSHED,
-    snapshots::ANY_BEGINNING_TAKEN,
+    snapshots::WRONG_PREFIX_RESUMED,
     snapshots::DIVERGED_NODE_SERVES,
-    snapshots::LAGGARDS_FORGOTTEN,
-    snapshots::LOST_REPLY_REFUSED,
+    snapshots::COMPACTION_IGNORES_FOLLOWERS,
+    snapshots::LOST_REPLY_REJECTED,
     snapshots::SUBSCRIBERS_KEPT,
-    // ---- log time ----------------------------------------------------------------------------------------------------
-    Entry::new(
+    // Log time.
+    CanarySpec::new(
         "clock-steps-back",
-        Planted::Inside(Canary::ClockStepsBack),
-        "a new leader goes on from its own clock, also behind the last stamp",
+        InjectedBug::Product(Canary::ClockStepsBack),
+        "a new leader continues from its own clock, even if that is behind the last stamp",
         &["log-time"],
     ),
-    Entry::new(
+    CanarySpec::new(
         "leader-trusts-its-clock",
-        Planted::Inside(Canary::LeaderTrustsItsClock),
-        "a new leader goes on from its own clock",
-        &["log-time", "lock-kept", "expiry"],
+        InjectedBug::Product(Canary::LeaderTrustsItsClock),
+        "a new leader takes log time from its own clock",
+        &["log-time", "lock-retention", "expiry"],
     )
     .found_in("clock-jump", 10),
-    Entry::new(
+    CanarySpec::new(
         "clock-follows-jumps",
-        Planted::Inside(Canary::ClockFollowsJumps),
-        "log time follows a jump of the leader's clock at once",
-        &["log-time", "lock-kept", "expiry"],
+        InjectedBug::Product(Canary::ClockFollowsJumps),
+        "log time immediately follows a jump of the leader's clock",
+        &["log-time", "lock-retention", "expiry"],
     )
     .found_in("clock-jump", 10),
-    Entry::new(
-        "late-words-count",
-        Planted::Inside(Canary::LateWordsCount),
-        "what was heard last of log time counts, as if it had had no way",
-        &["log-time", "lock-kept"],
+    CanarySpec::new(
+        "sample-delay-ignored",
+        InjectedBug::Product(Canary::SampleDelayIgnored),
+        "the latest time sample is used without allowing for its network delay",
+        &["log-time", "lock-retention"],
     ),
-    Entry::new(
-        "old-words-believed",
-        Planted::Inside(Canary::OldWordsBelieved),
-        "a node that was stopped believes what waited in its buffers",
-        &["log-time", "lock-kept"],
+    CanarySpec::new(
+        "stale-samples-trusted",
+        InjectedBug::Product(Canary::StaleSamplesTrusted),
+        "a node trusts time samples that were buffered while it was paused",
+        &["log-time", "lock-retention"],
     )
-    .found_in("paused-newcomer", 600),
+    .found_in("pause-after-restart", 600),
     clocks::KEYS_EXPIRE_BY_WALL_TIME,
     clocks::MINORITY_STEPS_WALL_TIME,
     clocks::WALL_TIME_NEVER_STEPS,
     clocks::DOWNTIME_BY_OWN_CLOCK,
-    // ---- what commands do --------------------------------------------------------------------------------------------
-    Entry::new(
+    // Command semantics.
+    CanarySpec::new(
         "latest-ignored",
-        Planted::Inside(Canary::LatestIgnored),
-        "the latest time of a request is not looked at",
-        &["replies", "final-state", "honesty"],
+        InjectedBug::Product(Canary::LatestIgnored),
+        "the deadline of a request is ignored",
+        &["replies", "final-state", "not-applied"],
     ),
-    Entry::new(
+    CanarySpec::new(
         "parts-kept",
-        Planted::Inside(Canary::PartsKept),
-        "the first batch in parts stays in front of the next one",
-        &["replies", "stale-read", "exactly-once", "durability", "no-node-ends"],
+        InjectedBug::Product(Canary::PartsKept),
+        "the first multi-part batch stays in the buffer and precedes the next one",
+        &["replies", "stale-read", "exactly-once", "durability", "no-unexpected-exit"],
     )
     .found_in("big-values", 12),
-    Entry::new(
-        "seed-of-replica",
-        Planted::Inside(Canary::SeedOfReplica),
+    CanarySpec::new(
+        "replica-dependent-seed",
+        InjectedBug::Product(Canary::ReplicaDependentSeed),
         "random choices depend on what this replica has executed",
         &["equal-state", "replies"],
     )
     .found_in("random-writes", 10),
-    Entry::new(
-        "order-of-replica",
-        Planted::Inside(Canary::OrderOfReplica),
-        "a set's members come in an order that depends on what this replica has executed",
+    CanarySpec::new(
+        "replica-dependent-order",
+        InjectedBug::Product(Canary::ReplicaDependentOrder),
+        "the order of set members depends on what this replica has executed",
         &["replies"],
     )
     .found_in("all-commands", 20),
-    Entry::new(
-        "keep-clears",
-        Planted::Inside(Canary::KeepClears),
-        "a command that keeps the deadline clears it",
+    CanarySpec::new(
+        "keep-ttl-clears",
+        InjectedBug::Product(Canary::KeepTtlClears),
+        "a command that should keep the TTL clears it",
         &["replies", "final-state", "expiry"],
     )
     .within(50),
-    fields::KEEPS_END,
-    Entry::new(
+    fields::KEEPS_DEADLINE,
+    CanarySpec::new(
         "no-op-without-index",
-        Planted::Inside(Canary::NoOpWithoutIndex),
-        "a follower answers a write that would change nothing in the state that it has",
+        InjectedBug::Product(Canary::NoOpWithoutIndex),
+        "a follower answers a no-op write from its local state without a read index",
         &["stale-read"],
     )
     .found_in(crate::scenario::NO_OPS, 20),
-    Entry::new(
+    CanarySpec::new(
         "deadline-only-sooner",
-        Planted::Inside(Canary::DeadlineOnlySooner),
-        "a deadline can be moved to sooner only",
-        &["replies", "final-state", "expiry", "lock-kept"],
+        InjectedBug::Product(Canary::DeadlineOnlySooner),
+        "a key's deadline can only be moved earlier",
+        &["replies", "final-state", "expiry", "lock-retention"],
     )
     .within(50),
-    Entry::new(
+    CanarySpec::new(
         "watches-ignored",
-        Planted::Inside(Canary::WatchesIgnored),
-        "EXEC does not look at the watched keys",
+        InjectedBug::Product(Canary::WatchesIgnored),
+        "EXEC ignores watched keys",
         &["watch", "replies", "linearizable", "transactions"],
     )
     .within(50),
-    Entry::new(
+    CanarySpec::new(
         "watch-misses-expiry",
-        Planted::Inside(Canary::WatchMissesExpiry),
-        "a watched key that ended by its deadline has not changed",
+        InjectedBug::Product(Canary::WatchMissesExpiry),
+        "the expiry of a watched key does not count as a change",
         &["replies"],
     )
-    .found_in("watched-deadlines", 10),
-    Entry::new(
+    .found_in("watched-expiry", 10),
+    CanarySpec::new(
         "watch-not-awaited",
-        Planted::Inside(Canary::WatchNotAwaited),
-        "what follows WATCH does not wait for its precondition",
+        InjectedBug::Product(Canary::WatchNotAwaited),
+        "commands after WATCH do not wait for its precondition",
         &["durability", "replies"],
     )
-    .found_in("watched-deadlines", 10),
-    Entry::new(
-        "exec-in-pieces",
-        Planted::Inside(Canary::ExecInPieces),
-        "the commands of a transaction go into the log one by one",
+    .found_in("watched-expiry", 10),
+    CanarySpec::new(
+        "exec-not-atomic",
+        InjectedBug::Product(Canary::ExecNotAtomic),
+        "a transaction's commands are logged separately",
         &["durability", "exactly-once", "linearizable", "transactions"],
     )
     .within(50),
-    Entry::new(
+    CanarySpec::new(
         "discard-keeps-watches",
-        Planted::Inside(Canary::DiscardKeepsWatches),
+        InjectedBug::Product(Canary::DiscardKeepsWatches),
         "DISCARD leaves the keys watched",
         &["watch"],
     )
-    .found_in("watched-deadlines", 10)
+    .found_in("watched-expiry", 10)
     .alone(),
-    Entry::new(
+    CanarySpec::new(
         "script-deadline-late",
-        Planted::Inside(Canary::ScriptDeadlineLate),
-        "a deadline that a script sets is a millisecond late",
+        InjectedBug::Product(Canary::ScriptDeadlineLate),
+        "a deadline set by a script is one millisecond late",
         &["stale-read", "replies", "final-state"],
     )
     .within(50),
-    Entry::new(
-        "keys-lack-last",
-        Planted::Inside(Canary::KeysLackLast),
-        "a list of keys lacks the last",
+    CanarySpec::new(
+        "keys-omits-last",
+        InjectedBug::Product(Canary::KeysOmitsLast),
+        "a reply that lists keys omits the last one",
         &["final-state"],
     )
     .within(10)
     .alone(),
     messages::SKIPPED,
     messages::TWICE,
-    messages::TURNED,
-    messages::SETTING_OF_ONE_NODE,
-    messages::ENDS_UNTOLD,
+    messages::REVERSED,
+    messages::SETTING_NOT_REPLICATED,
+    messages::EXPIRY_EVENTS_DROPPED,
     messages::PATTERNS_UNCOUNTED,
-    messages::SUBSCRIPTIONS_OUTLIVE,
-    client_cache::ENDS_KEEP_COPIES,
-    client_cache::OUTLIVE_STATE,
+    messages::SUBSCRIPTIONS_SURVIVE_RESTART,
+    client_cache::NO_INVALIDATION_ON_EXPIRY,
+    client_cache::NO_INVALIDATION_ON_RESTORE,
     queues::LAST_IN_FIRST_OUT,
     queues::SERVED_TWICE,
     queues::WAKE_UP_LOST,
     queues::GHOSTS,
-    queues::SILENT_KEPT,
+    queues::SESSION_NEVER_EXPIRES,
     queues::LEFT_OUT_OF_SNAPSHOTS,
-    queues::TURNED_BY_SNAPSHOTS,
-    queues::AWAY_SERVED,
-    queues::AWAY_UNTOLD,
-    queues::BACK_UNTOLD,
-    // ---- connections -------------------------------------------------------------------------------------------------
-    clients::HANDED_OVER_REFUSED,
-    Entry::new(
-        "known-replies-overtake",
-        Planted::Inside(Canary::KnownRepliesOvertake),
-        "replies that are known overtake those that are owed",
+    queues::REVERSED_BY_SNAPSHOTS,
+    queues::UNREACHABLE_WAITER_SERVED,
+    queues::UNREACHABLE_NOT_LOGGED,
+    queues::REACHABLE_NOT_LOGGED,
+    // Connections.
+    clients::SUBMITTED_WRITE_REJECTED,
+    CanarySpec::new(
+        "local-replies-overtake",
+        InjectedBug::Product(Canary::LocalRepliesOvertake),
+        "local replies overtake earlier pending replies",
         &["replies", "protocol"],
     )
     .within(50),
-    Entry::new(
+    CanarySpec::new(
         "output-unbounded",
-        Planted::Inside(Canary::OutputUnbounded),
-        "commands run on while their client takes no replies",
+        InjectedBug::Product(Canary::OutputUnbounded),
+        "commands keep running while their client does not read its replies",
         &["memory"],
     )
-    .found_in("storms", 5)
+    .found_in("connection-storms", 5)
     .alone(),
-    Entry::new(
-        "discard-answers-twice",
-        Planted::Inside(Canary::DiscardAnswersTwice),
+    CanarySpec::new(
+        "discard-replies-twice",
+        InjectedBug::Product(Canary::DiscardRepliesTwice),
         "DISCARD is answered twice",
         &["protocol"],
     )
-    .found_in("watched-deadlines", 10)
+    .found_in("watched-expiry", 10)
     .alone(),
-    Entry::new(
-        "accept-ends",
-        Planted::Inside(Canary::AcceptEnds),
-        "the listener is closed when a crowd comes",
-        &["service"],
+    CanarySpec::new(
+        "listener-closed",
+        InjectedBug::Product(Canary::ListenerClosed),
+        "the listener closes during a connection storm",
+        &["availability"],
     )
     .within(100),
-    Entry::new(
-        "answers-ahead",
-        Planted::Inside(Canary::AnswersAhead),
-        "a plain SET is answered when it is handed over, not when it was applied",
+    CanarySpec::new(
+        "reply-before-apply",
+        InjectedBug::Product(Canary::ReplyBeforeApply),
+        "a plain SET is acknowledged when it is submitted, before it is applied",
         &["real-time"],
     )
     .found_in("calm", 200)
     .alone(),
-    Entry::new(
-        "dead-leader-named",
-        Planted::Inside(Canary::DeadLeaderNamed),
-        "while nobody leads, the last leader is named, whether it lives or not",
-        &["directions"],
+    CanarySpec::new(
+        "dead-leader-advertised",
+        InjectedBug::Product(Canary::DeadLeaderAdvertised),
+        "while there is no leader, the last leader is advertised even if it is down",
+        &["discovery"],
     )
     .found_in("lost-quorum", 10)
     .alone(),
-    Entry::new(
+    CanarySpec::new(
         "input-leaks",
-        Planted::Inside(Canary::InputLeaks),
-        "half a command of a lost connection stands before the next one's",
+        InjectedBug::Product(Canary::InputLeaks),
+        "a partial command from a closed connection is prepended to the next connection's input",
         &["protocol", "replies", "exactly-once", "durability"],
     )
     .within(50),

@@ -1,66 +1,61 @@
-//! Planted bugs of publish and subscribe.
+//! Injected bugs in Pub/Sub.
 
 use steadfast_core::base::canary::Canary;
 
-use super::{Entry, Planted};
+use super::{CanarySpec, InjectedBug};
 
-/// Delivery leaves some out.
-pub(super) const SKIPPED: Entry = Entry::new(
+pub(super) const SKIPPED: CanarySpec = CanarySpec::new(
     "message-skipped",
-    Planted::Inside(Canary::MessageSkipped),
+    InjectedBug::Product(Canary::MessageSkipped),
     "messages of some entries are not delivered",
     &["messages"],
 )
-.found_in("listeners", 20)
+.found_in("pubsub", 20)
 .alone();
-/// Delivery repeats some.
-pub(super) const TWICE: Entry = Entry::new(
+pub(super) const TWICE: CanarySpec = CanarySpec::new(
     "message-twice",
-    Planted::Inside(Canary::MessageTwice),
+    InjectedBug::Product(Canary::MessageTwice),
     "messages of some entries are delivered twice",
     &["messages", "protocol"],
 )
-.found_in("listeners", 20);
-/// Keys that end together are told of as if they were one.
-pub(super) const ENDS_UNTOLD: Entry = Entry::new(
-    "ends-untold",
-    Planted::Inside(Canary::EndsUntold),
-    "of the keys that end in one entry the first alone is told to those who listen to that",
+.found_in("pubsub", 20);
+pub(super) const EXPIRY_EVENTS_DROPPED: CanarySpec = CanarySpec::new(
+    "expiry-events-dropped",
+    InjectedBug::Product(Canary::ExpiryEventsDropped),
+    "if several keys expire in one entry, only the first causes a notification",
     &["messages"],
 )
-.found_in("listeners", 50)
+.found_in("pubsub", 50)
 .alone();
-/// A count is wrong.
-pub(super) const PATTERNS_UNCOUNTED: Entry = Entry::new(
+pub(super) const PATTERNS_UNCOUNTED: CanarySpec = CanarySpec::new(
     "patterns-uncounted",
-    Planted::Inside(Canary::PatternsUncounted),
-    "PUBLISH does not count those who are subscribed by a pattern",
+    InjectedBug::Product(Canary::PatternsUncounted),
+    "PUBLISH does not count pattern subscribers",
     &["replies"],
 )
-.found_in("listeners", 20)
+.found_in("pubsub", 20)
 .alone();
-/// What must end with an incarnation does not.
-pub(super) const SUBSCRIPTIONS_OUTLIVE: Entry = Entry::new(
-    "subscriptions-outlive",
-    Planted::Inside(Canary::SubscriptionsOutlive),
-    "subscriptions of a node stay when its next incarnation registers",
+/// Subscriptions must end with their node's incarnation.
+pub(super) const SUBSCRIPTIONS_SURVIVE_RESTART: CanarySpec = CanarySpec::new(
+    "subscriptions-survive-restart",
+    InjectedBug::Product(Canary::SubscriptionsSurviveRestart),
+    "a node's subscriptions remain when its next incarnation registers",
     &["replies", "messages", "protocol"],
 )
-.found_in("listeners", 50);
-/// Subscribers hear what the log holds in another order.
-pub(super) const TURNED: Entry = Entry::new(
-    "messages-turned",
-    Planted::Inside(Canary::MessagesTurned),
-    "messages of one entry are delivered in the opposite order",
+.found_in("pubsub", 50);
+pub(super) const REVERSED: CanarySpec = CanarySpec::new(
+    "messages-reversed",
+    InjectedBug::Product(Canary::MessagesReversed),
+    "messages of one entry are delivered in reverse order",
     &["messages"],
 )
-.found_in("listeners", 20)
+.found_in("pubsub", 20)
 .alone();
-/// Nodes differ in what they tell, or refuse.
-pub(super) const SETTING_OF_ONE_NODE: Entry = Entry::new(
-    "setting-of-one-node",
-    Planted::Inside(Canary::SettingOfOneNode),
-    "a setting that all nodes share holds on that node alone that was told",
+/// Nodes differ in which notifications they send and which commands they reject.
+pub(super) const SETTING_NOT_REPLICATED: CanarySpec = CanarySpec::new(
+    "setting-not-replicated",
+    InjectedBug::Product(Canary::SettingNotReplicated),
+    "a replicated setting changes only on the node that received the command",
     &["equal-state"],
 )
-.found_in("listeners", 20);
+.found_in("pubsub", 20);

@@ -1,17 +1,19 @@
-//! The planted bugs, each with the checks that must find it and the seeds they may take. `canary run` switches one on after the
-//! other; one that is not found fails the run: then a check has lost its teeth.
+//! Canaries are injected bugs that prove that the checkers work.
+//!
+//! `canary run` enables each bug in turn. It fails if none of the expected checkers detects a bug
+//! within the bug's seed budget.
 
 use steadfast_core::base::canary;
 
-use crate::plan::Planted;
+use crate::plan::InjectedBug;
 
-mod begin;
 mod checkers;
 mod client_cache;
 mod clients;
 mod clocks;
 mod disk;
 mod fields;
+mod first_seeds;
 mod list;
 mod memory;
 mod messages;
@@ -20,45 +22,54 @@ mod settings;
 mod snapshots;
 mod streams;
 
-pub use checkers::{JUDGES, Judge};
+pub use checkers::{CHECKERS, CheckerSpec};
 pub use list::ALL;
 
-/// What is known of a planted bug.
+/// An injected bug and the conditions under which it must be detected.
 #[derive(Debug, Clone, Copy)]
-pub struct Entry {
-    /// Its name on the command line.
+pub struct CanarySpec {
+    /// The name on the command line.
     pub name: &'static str,
-    /// The bug.
-    pub planted: Planted,
-    /// What is wrong, for people.
-    pub story: &'static str,
-    /// Checks of which one must find it.
+    /// The bug to inject.
+    pub bug: InjectedBug,
+    /// A human-readable description.
+    pub description: &'static str,
+    /// The expected checkers. At least one of them must detect the bug.
     pub found_by: &'static [&'static str],
-    /// Seeds within which one of them must.
+    /// The number of seeds within which the bug must be detected.
     pub budget: u64,
-    /// It is there to show that one of these checks is needed: only a run counts in which no other finds anything.
+    /// If set, a detection counts only if no other checker reports a violation in the same run.
+    /// This proves that the listed checker is not redundant.
     pub alone: bool,
-    /// Where it shows: plain seeds, or a scenario that is made for it.
+    /// The scenario to run: the swarm, or one designed for this bug.
     pub scenario: &'static str,
 }
 
-/// Seeds within which a planted bug must be found, if its entry says nothing else.
-const BUDGET: u64 = 200;
-/// What stands among the checks for two runs of one plan that differ (`tool/diff.rs`).
-pub const TWINS: &str = "twins";
-/// What stands among the checks for a sweep that proves too little (`tool/run.rs`).
+/// The default number of seeds within which a bug must be detected.
+const DEFAULT_BUDGET: u64 = 200;
+/// The checker name that is reported when two runs of the same plan differ (`tool/diff.rs`).
+pub const DETERMINISM: &str = "determinism";
+/// The checker name that is reported when a sweep has insufficient coverage (`tool/run.rs`).
 pub const COVERAGE: &str = "coverage";
-/// Where plain seeds are enough.
+/// The default scenario.
 pub const SWARM: &str = "swarm";
 
-impl Entry {
+impl CanarySpec {
     const fn new(
         name: &'static str,
-        planted: Planted,
-        story: &'static str,
+        bug: InjectedBug,
+        description: &'static str,
         found_by: &'static [&'static str],
     ) -> Self {
-        Self { name, planted, story, found_by, budget: BUDGET, alone: false, scenario: SWARM }
+        Self {
+            name,
+            bug,
+            description,
+            found_by,
+            budget: DEFAULT_BUDGET,
+            alone: false,
+            scenario: SWARM,
+        }
     }
 
     const fn within(self, budget: u64) -> Self {
@@ -74,36 +85,31 @@ impl Entry {
     }
 }
 
-/// The one of that name.
-pub fn named(name: &str) -> Option<&'static Entry> {
+/// Returns the injected bug with this name.
+pub fn named(name: &str) -> Option<&'static CanarySpec> {
     ALL.iter().find(|entry| entry.name == name)
 }
 
-/// Whether this build holds the bugs inside the product.
-pub const fn are_possible() -> bool {
-    canary::POSSIBLE
+/// Returns whether this build includes the bugs that are injected into the server's code.
+pub const fn are_compiled_in() -> bool {
+    canary::ENABLED
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Each has a name of its own, a check that must find it and seeds to be found in; each inside the product is listed once.
     #[test]
-    fn the_list_is_sound() {
+    fn entries_are_unique_and_valid() {
         for (at, entry) in ALL.iter().enumerate() {
             assert!(!entry.found_by.is_empty() && entry.budget > 0, "{}", entry.name);
-            assert!(crate::scenario::named(entry.scenario).is_some(), "{}", entry.name);
+            assert!(crate::scenario::find(entry.scenario).is_some(), "{}", entry.name);
             for check in entry.found_by {
-                let is_known = JUDGES.iter().any(|judge| judge.check == *check);
-                assert!(is_known, "{}: no check is called {check}", entry.name);
+                let is_known = CHECKERS.iter().any(|checker| checker.check == *check);
+                assert!(is_known, "{}: unknown checker {check}", entry.name);
             }
             for other in ALL.iter().skip(at + 1) {
-                assert!(
-                    entry.name != other.name && entry.planted != other.planted,
-                    "{}",
-                    entry.name
-                );
+                assert!(entry.name != other.name && entry.bug != other.bug, "{}", entry.name);
             }
         }
     }

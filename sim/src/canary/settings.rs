@@ -1,26 +1,26 @@
-//! Injected bugs of start values and of databases above 15.
+//! Injected bugs in startup settings and in databases above 15.
 
 use steadfast_core::base::canary::Canary;
 
-use super::{Entry, Planted};
+use super::{CanarySpec, InjectedBug};
 
-pub(super) const START_VALUES_OF_ONE_NODE: Entry = Entry::new(
-    "start-values-of-one-node",
-    Planted::Inside(Canary::StartValuesOfOneNode),
+pub(super) const STARTUP_SETTINGS_NOT_REPLICATED: CanarySpec = CanarySpec::new(
+    "startup-settings-not-replicated",
+    InjectedBug::Product(Canary::StartupSettingsNotReplicated),
     "a node's changed flags take effect only on that node",
     &["equal-state"],
 )
 .found_in("changing-settings", 20);
-pub(super) const SNAPSHOT_LACKS_START_RECORDS: Entry = Entry::new(
+pub(super) const SNAPSHOT_LACKS_START_RECORDS: CanarySpec = CanarySpec::new(
     "snapshot-lacks-start-records",
-    Planted::Inside(Canary::SnapshotLacksStartRecords),
+    InjectedBug::Product(Canary::SnapshotLacksStartRecords),
     "snapshots lack the values that each node was last started with",
     &["equal-state"],
 )
 .found_in("changing-settings", 50);
-pub(super) const SNAPSHOT_LACKS_HIGH_DATABASES: Entry = Entry::new(
+pub(super) const SNAPSHOT_LACKS_HIGH_DATABASES: CanarySpec = CanarySpec::new(
     "snapshot-lacks-high-databases",
-    Planted::Inside(Canary::SnapshotLacksHighDatabases),
+    InjectedBug::Product(Canary::SnapshotLacksHighDatabases),
     "snapshots lack the keys of databases above 15",
     &["equal-state"],
 )

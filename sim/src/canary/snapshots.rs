@@ -1,103 +1,103 @@
-//! Planted bugs of snapshots: what is in them, and how they travel.
+//! Injected bugs in the contents and the transfer of snapshots.
 
 use steadfast_core::base::canary::Canary;
 
-use super::{Entry, Planted};
+use super::{CanarySpec, InjectedBug};
 
-/// Keys that came with one never end.
-pub(super) const LACKS_DEADLINES: Entry = Entry::new(
+/// Keys restored from a snapshot never expire.
+pub(super) const LACKS_DEADLINES: CanarySpec = CanarySpec::new(
     "snapshot-lacks-deadlines",
-    Planted::Inside(Canary::SnapshotLacksDeadlines),
+    InjectedBug::Product(Canary::SnapshotLacksDeadlines),
     "snapshots lack deadlines",
     &["equal-state"],
 )
 .within(50);
-/// What gateways send again is executed again.
-pub(super) const LACKS_GATEWAYS: Entry = Entry::new(
+/// Retransmitted proposals are applied again.
+pub(super) const LACKS_GATEWAYS: CanarySpec = CanarySpec::new(
     "snapshot-lacks-gateways",
-    Planted::Inside(Canary::SnapshotLacksGateways),
-    "snapshots lack what is known of gateways",
+    InjectedBug::Product(Canary::SnapshotLacksGateways),
+    "snapshots lack the state of the gateways",
     &["equal-state"],
 )
 .within(50);
-/// The rest of such a batch is no request.
-pub(super) const LACKS_PARTS: Entry = Entry::new(
+/// The remaining parts of such a batch cannot be decoded.
+pub(super) const LACKS_PARTS: CanarySpec = CanarySpec::new(
     "snapshot-lacks-parts",
-    Planted::Inside(Canary::SnapshotLacksParts),
-    "snapshots lack batches that have come in part",
+    InjectedBug::Product(Canary::SnapshotLacksParts),
+    "snapshots lack partially received batches",
     &["equal-state"],
 )
 .found_in("big-values", 10);
-/// EVALSHA answers by node.
-pub(super) const LACKS_SCRIPTS: Entry = Entry::new(
+/// The result of EVALSHA differs between nodes.
+pub(super) const LACKS_SCRIPTS: CanarySpec = CanarySpec::new(
     "snapshot-lacks-scripts",
-    Planted::Inside(Canary::SnapshotLacksScripts),
+    InjectedBug::Product(Canary::SnapshotLacksScripts),
     "snapshots lack the script cache",
     &["equal-state"],
 )
 .within(50);
-/// EXEC runs by node.
-pub(super) const LACKS_DELETIONS: Entry = Entry::new(
+/// The result of EXEC differs between nodes.
+pub(super) const LACKS_DELETIONS: CanarySpec = CanarySpec::new(
     "snapshot-lacks-deletions",
-    Planted::Inside(Canary::SnapshotLacksDeletions),
-    "snapshots lack the deletions that WATCH has to see",
+    InjectedBug::Product(Canary::SnapshotLacksDeletions),
+    "snapshots lack the deletions that WATCH must detect",
     &["equal-state"],
 )
 .within(50);
-/// Its keys are of several moments.
-pub(super) const UNFROZEN: Entry = Entry::new(
+/// The snapshot mixes keys from different points in time.
+pub(super) const UNFROZEN: CanarySpec = CanarySpec::new(
     "snapshot-unfrozen",
-    Planted::Inside(Canary::SnapshotUnfrozen),
-    "what changes while a snapshot is written is written as it is then",
-    &["no-node-ends"],
+    InjectedBug::Product(Canary::SnapshotUnfrozen),
+    "a snapshot includes changes made while it is written",
+    &["no-unexpected-exit"],
 )
 .within(50);
-/// It is of no moment at all.
-pub(super) const LOSES_FLUSHED: Entry = Entry::new(
+/// The snapshot matches no state that ever existed.
+pub(super) const LOSES_FLUSHED: CanarySpec = CanarySpec::new(
     "snapshot-loses-flushed",
-    Planted::Inside(Canary::SnapshotLosesFlushed),
-    "a database that is flushed while a snapshot is written is missing in it",
-    &["no-node-ends"],
+    InjectedBug::Product(Canary::SnapshotLosesFlushed),
+    "a snapshot omits a database that is flushed while it is written",
+    &["no-unexpected-exit"],
 )
-.found_in("flushed-state", 20);
-/// Members that are behind need one after the other.
-pub(super) const LAGGARDS_FORGOTTEN: Entry = Entry::new(
-    "laggards-forgotten",
-    Planted::Inside(Canary::LaggardsForgotten),
-    "a leader keeps no log for connected members that are behind",
-    &["quiet"],
+.found_in("flush-during-snapshot", 20);
+/// Lagging members need one snapshot after another.
+pub(super) const COMPACTION_IGNORES_FOLLOWERS: CanarySpec = CanarySpec::new(
+    "compaction-ignores-followers",
+    InjectedBug::Product(Canary::CompactionIgnoresFollowers),
+    "a leader compacts entries that connected followers still need",
+    &["stability"],
 )
 .found_in("slow-follower", 20);
-/// What it took the place of was applied.
-pub(super) const LOST_REPLY_REFUSED: Entry = Entry::new(
-    "lost-reply-refused",
-    Planted::Inside(Canary::LostReplyRefused),
-    "a command whose reply a snapshot took the place of is answered as not applied",
-    &["honesty"],
+/// The command may in fact have been applied.
+pub(super) const LOST_REPLY_REJECTED: CanarySpec = CanarySpec::new(
+    "lost-reply-rejected",
+    InjectedBug::Product(Canary::LostReplyRejected),
+    "a command whose reply was lost in a snapshot install is reported as not applied",
+    &["not-applied"],
 )
 .found_in("snapshot-churn", 100);
-/// They miss messages, and nobody tells them.
-pub(super) const SUBSCRIBERS_KEPT: Entry = Entry::new(
+/// Subscribers miss messages without being notified.
+pub(super) const SUBSCRIBERS_KEPT: CanarySpec = CanarySpec::new(
     "subscribers-kept",
-    Planted::Inside(Canary::SubscribersKept),
-    "subscribers go on listening after a snapshot took the place of messages",
+    InjectedBug::Product(Canary::SubscribersKept),
+    "subscribers stay connected after a snapshot install has skipped messages",
     &["messages"],
 )
-.found_in("listeners", 100)
+.found_in("pubsub", 100)
 .alone();
-/// A new snapshot comes while a part of an older one is held.
-pub(super) const ANY_BEGINNING_TAKEN: Entry = Entry::new(
-    "any-beginning-taken",
-    Planted::Inside(Canary::AnyBeginningTaken),
-    "what a broken stream has left is taken for the beginning of any snapshot, whatever the checksum says",
-    &["equal-state", "no-node-ends", "no-panic"],
+/// Happens when a new snapshot arrives while the node holds part of an older one.
+pub(super) const WRONG_PREFIX_RESUMED: CanarySpec = CanarySpec::new(
+    "wrong-prefix-resumed",
+    InjectedBug::Product(Canary::WrongPrefixResumed),
+    "an interrupted transfer is resumed with a different snapshot, ignoring the checksum",
+    &["equal-state", "no-unexpected-exit", "no-panic"],
 )
 .found_in("broken-transfers", 20);
-/// It answers from the diverged state until the snapshot has replaced it.
-pub(super) const DIVERGED_NODE_SERVES: Entry = Entry::new(
+/// The node serves the diverged state until a snapshot replaces it.
+pub(super) const DIVERGED_NODE_SERVES: CanarySpec = CanarySpec::new(
     "diverged-node-serves",
-    Planted::Inside(Canary::DivergedNodeServes),
-    "a node that knows that its state has diverged still accepts commands",
+    InjectedBug::Product(Canary::DivergedNodeServes),
+    "a node keeps accepting commands after it has detected that its state has diverged",
     &["divergence"],
 )
 .found_in("divergence", 50)

@@ -1,39 +1,39 @@
-//! Planted bugs of streams: of groups of workers, and of those who wait.
+//! Injected bugs in consumer groups and blocking stream reads.
 
 use steadfast_core::base::canary::Canary;
 
-use super::{Entry, Planted};
+use super::{CanarySpec, InjectedBug};
 
-/// Nobody does a job whose worker was not told of it.
-pub(super) const JOB_UNNOTED: Entry = Entry::new(
-    "job-unnoted",
-    Planted::Inside(Canary::JobUnnoted),
-    "what a group was given is not pending until it is acknowledged",
+/// A job is lost if its worker does not receive the reply.
+pub(super) const DELIVERY_NOT_PENDING: CanarySpec = CanarySpec::new(
+    "delivery-not-pending",
+    InjectedBug::Product(Canary::DeliveryNotPending),
+    "entries delivered to a group are not added to its pending list",
     &["jobs", "replies"],
 )
 .found_in("jobs", 20);
-/// The same by the workers' own fault.
-pub(super) const WORKERS_DO_NOT_NOTE: Entry = Entry::new(
-    "jobs-unnoted",
-    Planted::JobsUnnoted,
-    "workers take jobs with NOACK, and do not hear of some that they were given",
+/// Jobs are lost because of a client bug.
+pub(super) const WORKERS_USE_NOACK: CanarySpec = CanarySpec::new(
+    "workers-use-noack",
+    InjectedBug::UntrackedJobs,
+    "workers read jobs with NOACK and lose some of the replies",
     &["jobs"],
 )
 .found_in("jobs", 20)
 .alone();
-/// Several do one job.
-pub(super) const GIVEN_STAYS_NEW: Entry = Entry::new(
-    "given-stays-new",
-    Planted::Inside(Canary::GivenStaysNew),
-    "what a worker gets that may wait is given to the next one as well",
+/// Several workers process the same job.
+pub(super) const GROUP_CURSOR_NOT_ADVANCED: CanarySpec = CanarySpec::new(
+    "group-cursor-not-advanced",
+    InjectedBug::Product(Canary::GroupCursorNotAdvanced),
+    "entries delivered by a blocking XREADGROUP are also delivered to the next worker",
     &["jobs", "replies"],
 )
 .found_in("jobs", 10);
-/// The others wait in vain.
-pub(super) const ONE_READER_WOKEN: Entry = Entry::new(
+/// The other readers stay blocked.
+pub(super) const ONE_READER_WOKEN: CanarySpec = CanarySpec::new(
     "one-reader-woken",
-    Planted::Inside(Canary::OneReaderWoken),
-    "what comes into a stream is told to the first that waits for it, not to all",
+    InjectedBug::Product(Canary::OneReaderWoken),
+    "a new stream entry wakes only the first blocked reader",
     &["replies", "durability"],
 )
 .found_in("jobs", 20);

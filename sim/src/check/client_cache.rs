@@ -1,20 +1,22 @@
-//! Copies that a client keeps of what it has read, until it is told that they are old (CLIENT TRACKING). On one connection a node tells of
-//! a change before it answers a read that sees it. So a copy that the client still has must be what it reads.
+//! Checks client-side caching (CLIENT TRACKING).
+//!
+//! On each connection, a node sends the invalidation before any reply that reflects the change. If
+//! a key is still in the client's cache, reading the key must therefore return the cached value.
 
 use std::collections::BTreeMap;
 
 use crate::base::Violation;
 use crate::history::value::Value;
 
-/// What one client has read on one connection, and was not told to be old.
+/// The values that a client has read on one connection and that have not been invalidated.
 #[derive(Debug, Default)]
-pub struct Copies(BTreeMap<Vec<u8>, Value>);
+pub struct ClientCache(BTreeMap<Vec<u8>, Value>);
 
-impl Copies {
-    /// Something came that was not asked for: some copies are old, or all.
-    pub fn hear(&mut self, message: &Value) {
+impl ClientCache {
+    /// Handles an invalidation message, which removes some keys or all of them.
+    pub fn invalidate(&mut self, message: &Value) {
         match message {
-            Value::Array(words) => match &words[..] {
+            Value::Array(items) => match &items[..] {
                 [Value::Bulk(_), Value::Array(keys)] => {
                     self.0.retain(|key, _| !keys.contains(&Value::Bulk(key.clone())));
                 }
@@ -24,15 +26,16 @@ impl Copies {
         }
     }
 
-    /// A key was read, by `who`: the copy that there is must be that value.
-    pub fn read(&mut self, who: &str, key: &[u8], value: &Value) -> Option<Violation> {
-        let copy = self.0.insert(key.to_vec(), value.clone()).filter(|copy| copy != value)?;
-        let (copy, value) = (copy.readable(), value.readable());
+    /// Caches a value that `client` has read. Returns a violation if a different value was still
+    /// cached.
+    pub fn read(&mut self, client: &str, key: &[u8], value: &Value) -> Option<Violation> {
+        let cached = self.0.insert(key.to_vec(), value.clone()).filter(|copy| copy != value)?;
+        let (copy, value) = (cached.readable(), value.readable());
         let key = String::from_utf8_lossy(key);
         let text = format!(
-            "{who}: it has {copy} as {key}, was not told that this is old, and reads {value}"
+            "{client}: cached {copy} for {key}, received no invalidation, and then read {value}"
         );
-        Some(Violation::new("copies", text))
+        Some(Violation::new("client-cache", text))
     }
 }
 
@@ -40,22 +43,30 @@ impl Copies {
 mod tests {
     use super::*;
 
-    /// A change that was told is no surprise, by its key or with all others; one that was not is found.
     #[test]
-    fn a_change_must_have_been_told() {
+    fn change_without_invalidation_is_detected() {
         let bulk = |text: &str| Value::Bulk(text.as_bytes().to_vec());
-        let told = |keys: Value| Value::Array(vec![bulk("invalidate"), keys]);
-        let mut copies = Copies::default();
-        let finds = |copies: &mut Copies, key: &str, value: &Value| {
-            copies.read("c1", key.as_bytes(), value).is_some()
+        let invalidation = |keys: Value| Value::Array(vec![bulk("invalidate"), keys]);
+        let mut cache = ClientCache::default();
+        let is_violation = |client_cache: &mut ClientCache, key: &str, value: &Value| {
+            client_cache.read("c1", key.as_bytes(), value).is_some()
         };
-        assert!(!finds(&mut copies, "a", &bulk("1")) && !finds(&mut copies, "b", &Value::Nil));
-        assert!(!finds(&mut copies, "a", &bulk("1")), "nothing has changed");
-        copies.hear(&told(Value::Array(vec![bulk("a")])));
-        assert!(!finds(&mut copies, "a", &bulk("2")));
-        assert!(finds(&mut copies, "b", &bulk("3")), "it was told of another key");
-        copies.hear(&told(Value::Nil));
-        assert!(!finds(&mut copies, "a", &bulk("4")) && !finds(&mut copies, "b", &bulk("5")));
-        assert!(finds(&mut copies, "a", &Value::Nil), "it has ended, and nobody has said so");
+        assert!(
+            !is_violation(&mut cache, "a", &bulk("1"))
+                && !is_violation(&mut cache, "b", &Value::Nil)
+        );
+        assert!(!is_violation(&mut cache, "a", &bulk("1")), "nothing has changed");
+        cache.invalidate(&invalidation(Value::Array(vec![bulk("a")])));
+        assert!(!is_violation(&mut cache, "a", &bulk("2")));
+        assert!(is_violation(&mut cache, "b", &bulk("3")), "only another key was invalidated");
+        cache.invalidate(&invalidation(Value::Nil));
+        assert!(
+            !is_violation(&mut cache, "a", &bulk("4"))
+                && !is_violation(&mut cache, "b", &bulk("5"))
+        );
+        assert!(
+            is_violation(&mut cache, "a", &Value::Nil),
+            "the key expired without an invalidation"
+        );
     }
 }

@@ -1,8 +1,12 @@
 //! Injected divergence: one node applies one entry differently from the others.
 //!
-//! On every node, the altered entry also registers a gateway that does not exist, and on one node it does so with another incarnation. That
-//! changes the digest for good and travels with snapshots, but no client can see it, so every other check still holds until the node
-//! notices. All nodes register the gateway because a registration also moves the revision, which clients can see.
+//! On every node, the altered entry additionally registers a fake gateway. The diverging node
+//! registers that gateway with a different incarnation. This changes the node's digest permanently,
+//! and the difference is carried over into its snapshots. Clients cannot observe the difference, so
+//! all other checks still hold until the node detects it.
+//!
+//! All nodes must register the gateway, because a registration also advances the revision, which
+//! clients can observe.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,23 +14,25 @@ use std::time::Duration;
 use steadfast_core::entry;
 use steadfast_core::machine::StateMachine;
 
-/// Gateways from this id on are injected ones.
+/// The id of the first fake gateway.
 const FIRST_FAKE_GATEWAY: u64 = 1000;
-/// The incarnation of an injected gateway on the node that diverges, and on the others.
+/// The diverging node registers a fake gateway with `WRONG_INCARNATION`. All other nodes use
+/// `RIGHT_INCARNATION`.
 const WRONG_INCARNATION: u64 = 2;
 const RIGHT_INCARNATION: u64 = 1;
 
-/// One altered entry of one node.
+/// An entry that is altered on one node.
 #[derive(Debug, Clone)]
 pub struct Corruption {
-    /// The node.
+    /// The node that diverges.
     pub node: u64,
-    /// The entry; until `is_chosen`, the earliest one that may be altered.
+    /// The index of the altered entry. Until `is_chosen` is set, this is the lowest index that may
+    /// be altered.
     index: u64,
     is_chosen: bool,
-    /// When the node first applied it.
+    /// When the node first applied the altered entry.
     pub applied_at: Option<Duration>,
-    /// When the node first loaded a snapshot of a later state without this corruption.
+    /// When the node first loaded a later snapshot that does not contain this corruption.
     pub replaced_at: Option<Duration>,
 }
 
@@ -34,23 +40,26 @@ pub struct Corruption {
 #[derive(Debug, Default)]
 pub struct Corruptions {
     all: Vec<Corruption>,
-    /// The fake gateways in the state of the node that applied an index first, where there were any.
+    /// For each index, the fake gateways in the state of the first node that applied it. Indexes
+    /// without fake gateways are omitted.
     first_seen: BTreeMap<u64, Vec<u64>>,
 }
 
-/// The injected gateways that have the wrong incarnation in a state. They name the corruptions that it has.
+/// Returns the fake gateways that have the wrong incarnation in `machine`. They identify which
+/// corruptions the state contains.
 pub fn fake_gateways(machine: &StateMachine) -> Vec<u64> {
     let injected = machine.gateways().filter(|(id, _)| *id >= FIRST_FAKE_GATEWAY);
     injected.filter(|(_, it)| it.incarnation == WRONG_INCARNATION).map(|(id, _)| id).collect()
 }
 
 impl Corruptions {
-    /// The corruptions, in the order in which they were asked for.
+    /// Returns the corruptions in the order in which they were added.
     pub fn all(&self) -> &[Corruption] {
         &self.all
     }
 
-    /// Makes `node` diverge at the first entry from `index` on that is not empty. No node may have applied `index` yet.
+    /// Makes `node` diverge at the first non-empty entry at or after `index`. No node may have
+    /// applied `index` yet.
     pub fn add(&mut self, node: u64, index: u64) {
         self.all.push(Corruption {
             node,
@@ -61,7 +70,8 @@ impl Corruptions {
         });
     }
 
-    /// The payload that `node` applies, if the entry is an altered one. A replay after a restart alters the same entry again.
+    /// If this entry is altered, returns the payload that `node` must apply instead. When the log
+    /// is replayed after a restart, the same entry is altered again.
     pub fn alter(
         &mut self,
         node: u64,
@@ -90,8 +100,8 @@ impl Corruptions {
         altered
     }
 
-    /// `node` has loaded a snapshot of `index` with these fake gateways.
-    pub fn note_restore(&mut self, node: u64, index: u64, fakes: &[u64], now: Duration) {
+    /// Records that `node` has loaded a snapshot at `index` with these fake gateways.
+    pub fn record_restore(&mut self, node: u64, index: u64, fakes: &[u64], now: Duration) {
         for (id, it) in (FIRST_FAKE_GATEWAY..).zip(&mut self.all) {
             if it.node == node
                 && it.applied_at.is_some()
@@ -104,13 +114,14 @@ impl Corruptions {
     }
 
     /// Records the fake gateways of the node that is the first to apply `index`.
-    pub fn note_first(&mut self, index: u64, fakes: &[u64]) {
+    pub fn record_first(&mut self, index: u64, fakes: &[u64]) {
         if !fakes.is_empty() {
             self.first_seen.insert(index, fakes.to_vec());
         }
     }
 
-    /// Whether a state with these fake gateways must have the digest that was first seen at `index`.
+    /// Returns whether a state with these fake gateways must have the same digest as the first
+    /// state that was seen at `index`.
     pub fn is_comparable(&self, index: u64, fakes: &[u64]) -> bool {
         self.first_seen.get(&index).map_or(&[][..], Vec::as_slice) == fakes
     }

@@ -1,9 +1,11 @@
-//! Transactions judged from the outside, by the idea of Elle's list-append: every token is appended once, so a value read tells in
-//! which order its appends happened. From that follows which transaction came before which: it wrote the next version (ww), was
-//! read (wr), did not see the next version yet (rw), or was over before the other began. In a right history no cycle exists.
+//! Checks transactions for isolation anomalies with Elle's list-append method. The log is not used.
 //!
-//! Judged are requests that consist of APPEND and GET on keys that begin with `list:`. One of unknown outcome counts if a read shows
-//! what it appended, and says nothing otherwise. The log is never looked at.
+//! Each token is appended once, so a read reveals the order of the appends. This yields
+//! dependencies between transactions: write-write (ww), write-read (wr), read-write (rw) and real
+//! time. A valid history has no dependency cycle.
+//!
+//! Only requests that consist of APPEND and GET on keys with the prefix `list:` are checked. A
+//! request with an unknown outcome counts only if a read observed its append.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,38 +14,38 @@ use crate::base::Violation;
 use crate::history::value::{Argv, Value};
 use crate::history::{ConnectionId, Operation, Outcome, Request};
 
-/// Keys that are judged here.
+/// The prefix of the keys that this checker covers.
 pub const PREFIX: &[u8] = b"list:";
 /// The last byte of each token.
 pub const END: u8 = b';';
 
 type Token = Vec<u8>;
 
-/// What a transaction did to a key.
+/// One operation of a transaction on a key.
 #[derive(Debug)]
-enum Act {
+enum MicroOp {
     Append(Token),
     Read(Vec<Token>),
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    Done,
+enum TxnStatus {
+    Committed,
     Unknown,
-    Refused,
+    Aborted,
 }
 
 #[derive(Debug)]
 struct Transaction<'a> {
     operation: &'a Operation,
-    acts: Vec<(&'a [u8], Act)>,
-    fate: Fate,
+    ops: Vec<(&'a [u8], MicroOp)>,
+    status: TxnStatus,
 }
 
-/// Why one transaction came before another.
+/// The reason why one transaction precedes another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum Dependency {
     Ww,
     Wr,
     Rw,
@@ -53,38 +55,38 @@ enum Kind {
 #[derive(Debug, Clone)]
 struct Edge {
     to: usize,
-    kind: Kind,
+    kind: Dependency,
     key: Vec<u8>,
 }
 
-/// Judges all transactions of a history.
+/// Returns the anomalies among the transactions of a history.
 pub fn check(operations: &[Operation]) -> Vec<Violation> {
     let transactions: Vec<Transaction<'_>> = operations.iter().filter_map(transaction).collect();
-    let mut found = Findings { transactions: &transactions, violations: Vec::new() };
+    let mut found = AnomalyFinder { transactions: &transactions, violations: Vec::new() };
     let writers = found.writers();
     let orders = found.orders(&writers);
     if found.violations.is_empty() {
-        found.lost(&orders);
+        found.check_lost_appends(&orders);
     }
     if found.violations.is_empty() {
-        let graph = Graph::of(&transactions, &orders, &writers);
+        let graph = DependencyGraph::of(&transactions, &orders, &writers);
         for component in graph.components() {
-            let text = graph.name(&component, &transactions);
+            let text = graph.classify(&component, &transactions);
             found.violations.push(Violation::new("transactions", text));
         }
     }
     found.violations
 }
 
-/// A request as this judge sees it; none if it is none of its.
+/// Converts an operation to a transaction, or returns `None` if this checker does not cover it.
 fn transaction(operation: &Operation) -> Option<Transaction<'_>> {
     let calls = operation.request.calls();
-    let is_ours = |call: &Argv| {
+    let is_list_op = |call: &Argv| {
         let name = call.first().map_or(&[][..], Vec::as_slice);
         let key = call.get(1).is_some_and(|key| key.starts_with(PREFIX));
         key && (name == b"APPEND" && call.len() == 3 || name == b"GET" && call.len() == 2)
     };
-    if calls.is_empty() || !calls.iter().all(is_ours) {
+    if calls.is_empty() || !calls.iter().all(is_list_op) {
         return None;
     }
     let replies: &[Value] = match (&operation.request, operation.outcome.reply()) {
@@ -92,23 +94,23 @@ fn transaction(operation: &Operation) -> Option<Transaction<'_>> {
         (Request::Command(_), Some(reply)) => std::slice::from_ref(reply),
         _ => &[],
     };
-    let fate = match &operation.outcome {
-        Outcome::Reply(Value::Nil | Value::Error(_)) if replies.is_empty() => Fate::Refused,
-        Outcome::Reply(Value::Error(_)) | Outcome::NotApplied(_) => Fate::Refused,
-        Outcome::Reply(_) => Fate::Done,
-        Outcome::Unknown(_) => Fate::Unknown,
+    let status = match &operation.outcome {
+        Outcome::Reply(Value::Nil | Value::Error(_)) if replies.is_empty() => TxnStatus::Aborted,
+        Outcome::Reply(Value::Error(_)) | Outcome::NotApplied(_) => TxnStatus::Aborted,
+        Outcome::Reply(_) => TxnStatus::Committed,
+        Outcome::Unknown(_) => TxnStatus::Unknown,
     };
-    let mut acts = Vec::new();
+    let mut ops = Vec::new();
     for (at, call) in calls.iter().enumerate() {
         let Some(key) = call.get(1) else { continue };
         match (call.get(2), replies.get(at)) {
-            (Some(token), _) => acts.push((key.as_slice(), Act::Append(token.clone()))),
-            (None, Some(Value::Bulk(text))) => acts.push((key, Act::Read(tokens(text)))),
-            (None, Some(Value::Nil)) => acts.push((key, Act::Read(Vec::new()))),
+            (Some(token), _) => ops.push((key.as_slice(), MicroOp::Append(token.clone()))),
+            (None, Some(Value::Bulk(text))) => ops.push((key, MicroOp::Read(tokens(text)))),
+            (None, Some(Value::Nil)) => ops.push((key, MicroOp::Read(Vec::new()))),
             (None, _) => {}
         }
     }
-    Some(Transaction { operation, acts, fate })
+    Some(Transaction { operation, ops, status })
 }
 
 fn tokens(text: &[u8]) -> Vec<Token> {
@@ -117,19 +119,20 @@ fn tokens(text: &[u8]) -> Vec<Token> {
 
 impl Transaction<'_> {
     fn appends(&self) -> impl Iterator<Item = (&[u8], &Token)> {
-        self.acts.iter().filter_map(|(key, act)| match act {
-            Act::Append(token) => Some((*key, token)),
-            Act::Read(_) => None,
+        self.ops.iter().filter_map(|(key, op)| match op {
+            MicroOp::Append(token) => Some((*key, token)),
+            MicroOp::Read(_) => None,
         })
     }
 
-    /// What it read of others: the first look at each key, before it appended there itself.
+    /// Returns the external reads. A read is external if it is the transaction's first access to
+    /// the key.
     fn reads(&self) -> Vec<(&[u8], &[Token])> {
         let mut touched = BTreeSet::new();
         let mut reads = Vec::new();
-        for (key, act) in &self.acts {
+        for (key, op) in &self.ops {
             if touched.insert(*key)
-                && let Act::Read(list) = act
+                && let MicroOp::Read(list) = op
             {
                 reads.push((*key, list.as_slice()));
             }
@@ -138,64 +141,66 @@ impl Transaction<'_> {
     }
 }
 
-// ---- what single reads show ------------------------------------------------------------------------------------------
+// Anomalies that can be detected from individual reads.
 
-/// For each token, who appends it.
+/// The transaction that appends each token.
 type Writers = BTreeMap<Token, usize>;
-/// For each key, the order of its appends as far as anybody saw it.
+/// The observed order of the appends to each key.
 type Orders = BTreeMap<Vec<u8>, Vec<Token>>;
 
-struct Findings<'a> {
+struct AnomalyFinder<'a> {
     transactions: &'a [Transaction<'a>],
     violations: Vec<Violation>,
 }
 
-impl Findings<'_> {
+impl AnomalyFinder<'_> {
     fn report(&mut self, name: &str, text: &str) {
         self.violations.push(Violation::new("transactions", format!("{name}: {text}")));
     }
 
     fn writers(&self) -> Writers {
         let all = self.transactions.iter().enumerate();
-        all.flat_map(|(at, one)| one.appends().map(move |(_, token)| (token.clone(), at))).collect()
+        all.flat_map(|(at, txn)| txn.appends().map(move |(_, token)| (token.clone(), at))).collect()
     }
 
-    /// The orders, of which every read is the beginning.
+    /// Derives the append order of each key, and checks that every read is a prefix of it.
     fn orders(&mut self, writers: &Writers) -> Orders {
         let mut orders = Orders::new();
-        for (at, one) in self.transactions.iter().enumerate() {
-            for (key, act) in &one.acts {
-                let Act::Read(list) = act else { continue };
+        for (at, txn) in self.transactions.iter().enumerate() {
+            for (key, op) in &txn.ops {
+                let MicroOp::Read(list) = op else { continue };
                 let order = orders.entry(key.to_vec()).or_default();
                 let shorter = order.len().min(list.len());
                 if order.get(..shorter) != list.get(..shorter) {
-                    let text =
-                        format!("no order of appends fits the other reads and {}", one.readable());
+                    let text = format!(
+                        "no append order is consistent with the other reads and {}",
+                        txn.readable()
+                    );
                     self.report("incompatible orders", &text);
                 } else if list.len() > order.len() {
                     order.clone_from(list);
                 }
-                self.judge_read(at, key, list, writers);
+                self.check_read(at, key, list, writers);
             }
-            self.judge_own_appends(one);
+            self.check_own_appends(txn);
         }
         orders
     }
 
-    fn judge_read(&mut self, at: usize, key: &[u8], list: &[Token], writers: &Writers) {
-        let Some(one) = self.transactions.get(at) else { return };
+    fn check_read(&mut self, at: usize, key: &[u8], list: &[Token], writers: &Writers) {
+        let Some(txn) = self.transactions.get(at) else { return };
         let mut seen = BTreeSet::new();
         if let Some(twice) = list.iter().find(|token| !seen.insert(*token)) {
-            let text = format!("{} stands there twice: {}", twice.escape_ascii(), one.readable());
+            let text = format!("{} appears twice: {}", twice.escape_ascii(), txn.readable());
             self.report("duplicate append", &text);
         }
         for token in list {
             let writer = writers.get(token).and_then(|writer| self.transactions.get(*writer));
-            if writer.is_none_or(|writer| writer.fate == Fate::Refused) {
+            if writer.is_none_or(|writer| writer.status == TxnStatus::Aborted) {
                 let text = format!(
-                    "{} was read, and its append was refused or never sent: {}",
+                    "{} was read, but its append was rejected or never sent: {}",
                     token.escape_ascii(),
-                    one.readable()
+                    txn.readable()
                 );
                 self.report("G1a (aborted read)", &text);
             }
@@ -203,24 +208,28 @@ impl Findings<'_> {
         let Some(last) = list.last() else { return };
         let Some(writer) = writers.get(last).filter(|writer| **writer != at) else { return };
         let Some(writer) = self.transactions.get(*writer) else { return };
-        let final_one = writer.appends().filter(|(other, _)| *other == key).last();
-        if final_one.is_some_and(|(_, token)| token != last) {
-            let text = format!("{} saw half of {}", one.readable(), writer.readable());
+        let last_append = writer.appends().filter(|(other, _)| *other == key).last();
+        if last_append.is_some_and(|(_, token)| token != last) {
+            let text = format!("{} saw only part of {}", txn.readable(), writer.readable());
             self.report("G1b (intermediate read)", &text);
         }
     }
 
-    /// What a transaction has appended stands at the end of what it reads afterwards.
-    fn judge_own_appends(&mut self, one: &Transaction<'_>) {
+    /// Checks that each read ends with the transaction's own earlier appends.
+    fn check_own_appends(&mut self, txn: &Transaction<'_>) {
         let mut own: BTreeMap<&[u8], Vec<&Token>> = BTreeMap::new();
-        for (key, act) in &one.acts {
-            match act {
-                Act::Append(token) => own.entry(key).or_default().push(token),
-                Act::Read(list) => {
-                    let mine = own.get(key).map_or(&[][..], Vec::as_slice);
-                    let tail = list.len().checked_sub(mine.len()).and_then(|at| list.get(at..));
-                    if !tail.is_some_and(|tail| tail.iter().eq(mine.iter().copied())) {
-                        let text = format!("it does not see its own appends: {}", one.readable());
+        for (key, op) in &txn.ops {
+            match op {
+                MicroOp::Append(token) => own.entry(key).or_default().push(token),
+                MicroOp::Read(list) => {
+                    let own_appends = own.get(key).map_or(&[][..], Vec::as_slice);
+                    let tail =
+                        list.len().checked_sub(own_appends.len()).and_then(|at| list.get(at..));
+                    if !tail.is_some_and(|tail| tail.iter().eq(own_appends.iter().copied())) {
+                        let text = format!(
+                            "the transaction does not see its own appends: {}",
+                            txn.readable()
+                        );
                         self.report("internal", &text);
                     }
                 }
@@ -228,21 +237,21 @@ impl Findings<'_> {
         }
     }
 
-    /// An acknowledged append that a later read does not show.
-    fn lost(&mut self, orders: &Orders) {
+    /// Reports acknowledged appends that are missing from a later read.
+    fn check_lost_appends(&mut self, orders: &Orders) {
         let mut last_read: BTreeMap<&[u8], &Transaction<'_>> = BTreeMap::new();
-        for one in self.transactions {
-            for (key, _) in one.reads() {
-                last_read.insert(key, one); // in the order of invocation
+        for txn in self.transactions {
+            for (key, _) in txn.reads() {
+                last_read.insert(key, txn); // in the order of invocation
             }
         }
-        for one in self.transactions.iter().filter(|one| one.fate == Fate::Done) {
-            for (key, token) in one.appends() {
+        for txn in self.transactions.iter().filter(|one| one.status == TxnStatus::Committed) {
+            for (key, token) in txn.appends() {
                 let seen = orders.get(key).is_some_and(|order| order.contains(token));
                 let Some(reader) = last_read.get(key).filter(|_| !seen) else { continue };
-                let over = one.operation.returned.unwrap_or(Duration::MAX);
-                if over < reader.operation.invoked {
-                    let text = format!("{} is not seen by {}", one.readable(), reader.readable());
+                let completed_at = txn.operation.returned.unwrap_or(Duration::MAX);
+                if completed_at < reader.operation.invoked {
+                    let text = format!("{} is not seen by {}", txn.readable(), reader.readable());
                     self.report("lost append", &text);
                 }
             }
@@ -256,51 +265,55 @@ impl Transaction<'_> {
     }
 }
 
-// ---- what they show together -----------------------------------------------------------------------------------------
+// Dependency cycles.
 
-/// Transactions, and behind them one node for each moment at which one was over: the moments are a chain, so that real time takes
-/// few edges.
-struct Graph {
+/// Has one node per transaction, followed by one node per completion time. The time nodes form a
+/// chain, so that real-time order can be represented with few edges.
+struct DependencyGraph {
     edges: Vec<Vec<Edge>>,
-    /// Nodes below this are transactions.
+    /// The number of transaction nodes.
     transactions: usize,
 }
 
-impl Graph {
+impl DependencyGraph {
     fn of(transactions: &[Transaction<'_>], orders: &Orders, writers: &Writers) -> Self {
         let count = transactions.len();
         let mut graph = Self { edges: vec![Vec::new(); count], transactions: count };
-        // Acknowledged appends that nobody saw come behind all that was seen.
+        // Acknowledged appends that no read observed are ordered after all observed appends.
         let mut unseen: BTreeMap<&[u8], Vec<usize>> = BTreeMap::new();
-        for (at, one) in transactions.iter().enumerate() {
-            for (key, token) in one.appends().filter(|_| one.fate == Fate::Done) {
+        for (at, txn) in transactions.iter().enumerate() {
+            for (key, token) in txn.appends().filter(|_| txn.status == TxnStatus::Committed) {
                 if !orders.get(key).is_some_and(|order| order.contains(token)) {
                     unseen.entry(key).or_default().push(at);
                 }
             }
         }
-        let behind = |key: &[u8]| unseen.get(key).map_or(&[][..], Vec::as_slice);
+        let unseen_writers = |key: &[u8]| unseen.get(key).map_or(&[][..], Vec::as_slice);
         for (key, order) in orders {
             let chain: Vec<usize> =
                 order.iter().filter_map(|token| writers.get(token).copied()).collect();
             for pair in chain.windows(2) {
                 if let [from, to] = pair {
-                    graph.add(*from, *to, Kind::Ww, key);
+                    graph.add(*from, *to, Dependency::Ww, key);
                 }
             }
             if let Some(last) = chain.last() {
-                behind(key).iter().for_each(|to| graph.add(*last, *to, Kind::Ww, key));
+                unseen_writers(key)
+                    .iter()
+                    .for_each(|to| graph.add(*last, *to, Dependency::Ww, key));
             }
         }
-        for (at, one) in transactions.iter().enumerate() {
-            for (key, list) in one.reads() {
+        for (at, txn) in transactions.iter().enumerate() {
+            for (key, list) in txn.reads() {
                 if let Some(writer) = list.last().and_then(|token| writers.get(token)) {
-                    graph.add(*writer, at, Kind::Wr, key);
+                    graph.add(*writer, at, Dependency::Wr, key);
                 }
                 let next = orders.get(key).and_then(|order| order.get(list.len()));
                 match next.and_then(|token| writers.get(token)) {
-                    Some(writer) => graph.add(at, *writer, Kind::Rw, key),
-                    None => behind(key).iter().for_each(|to| graph.add(at, *to, Kind::Rw, key)),
+                    Some(writer) => graph.add(at, *writer, Dependency::Rw, key),
+                    None => unseen_writers(key)
+                        .iter()
+                        .for_each(|to| graph.add(at, *to, Dependency::Rw, key)),
                 }
             }
         }
@@ -308,42 +321,42 @@ impl Graph {
         graph
     }
 
-    fn add(&mut self, from: usize, to: usize, kind: Kind, key: &[u8]) {
+    fn add(&mut self, from: usize, to: usize, kind: Dependency, key: &[u8]) {
         if let Some(edges) = self.edges.get_mut(from).filter(|_| from != to) {
             edges.push(Edge { to, kind, key: key.to_vec() });
         }
     }
 
     fn add_time(&mut self, transactions: &[Transaction<'_>]) {
-        let over = |(at, one): (usize, &Transaction<'_>)| {
-            Some((one.operation.returned.filter(|_| one.fate == Fate::Done)?, at))
+        let completion = |(at, txn): (usize, &Transaction<'_>)| {
+            Some((txn.operation.returned.filter(|_| txn.status == TxnStatus::Committed)?, at))
         };
         let mut ends: Vec<(Duration, usize)> =
-            transactions.iter().enumerate().filter_map(over).collect();
+            transactions.iter().enumerate().filter_map(completion).collect();
         ends.sort_unstable();
         for (moment, (_, at)) in ends.iter().enumerate() {
             let node = self.edges.len();
             self.edges.push(Vec::new());
-            self.add(*at, node, Kind::Time, b"");
+            self.add(*at, node, Dependency::Time, b"");
             if moment > 0 {
-                self.add(node - 1, node, Kind::Time, b"");
+                self.add(node - 1, node, Dependency::Time, b"");
             }
         }
         let mut last: BTreeMap<ConnectionId, usize> = BTreeMap::new();
-        for (at, one) in transactions.iter().enumerate() {
-            let before = ends.partition_point(|(end, _)| *end < one.operation.invoked);
+        for (at, txn) in transactions.iter().enumerate() {
+            let before = ends.partition_point(|(end, _)| *end < txn.operation.invoked);
             if before > 0 {
-                self.add(self.transactions + before - 1, at, Kind::Time, b"");
+                self.add(self.transactions + before - 1, at, Dependency::Time, b"");
             }
-            if one.fate == Fate::Done
-                && let Some(earlier) = last.insert(one.operation.connection, at)
+            if txn.status == TxnStatus::Committed
+                && let Some(earlier) = last.insert(txn.operation.connection, at)
             {
-                self.add(earlier, at, Kind::Time, b"");
+                self.add(earlier, at, Dependency::Time, b"");
             }
         }
     }
 
-    /// Strongly connected components of more than one node: Kosaraju's two passes.
+    /// Returns the strongly connected components with more than one node (Kosaraju's algorithm).
     fn components(&self) -> Vec<BTreeSet<usize>> {
         let count = self.edges.len();
         let forward: Vec<Vec<usize>> =
@@ -371,10 +384,11 @@ impl Graph {
         components
     }
 
-    /// The weakest name that some cycle of a component deserves, and that cycle.
-    fn name(&self, component: &BTreeSet<usize>, transactions: &[Transaction<'_>]) -> String {
-        use Kind::{Rw, Time, Wr, Ww};
-        let classes: [(&str, Kind, &[Kind]); 8] = [
+    /// Returns the first anomaly class that matches a cycle in the component, with a description of
+    /// that cycle.
+    fn classify(&self, component: &BTreeSet<usize>, transactions: &[Transaction<'_>]) -> String {
+        use Dependency::{Rw, Time, Wr, Ww};
+        let classes: [(&str, Dependency, &[Dependency]); 8] = [
             ("G0 (write cycle)", Ww, &[Ww]),
             ("G1c (circular information flow)", Wr, &[Ww, Wr]),
             ("G-single (read skew)", Rw, &[Ww, Wr]),
@@ -384,12 +398,15 @@ impl Graph {
             ("G-single in real time", Rw, &[Ww, Wr, Time]),
             ("G2 in real time", Rw, &[Ww, Wr, Rw, Time]),
         ];
-        for (name, first, rest) in classes {
+        for (classify, first, rest) in classes {
             for from in component {
                 let edges = self.edges.get(*from).map_or(&[][..], Vec::as_slice);
                 for edge in edges.iter().filter(|edge| edge.kind == first) {
                     if let Some(path) = self.path(edge.to, *from, component, rest) {
-                        return format!("{name}: {}", self.told(*from, edge, path, transactions));
+                        return format!(
+                            "{classify}: {}",
+                            self.describe_cycle(*from, edge, path, transactions)
+                        );
                     }
                 }
             }
@@ -397,30 +414,33 @@ impl Graph {
         "a cycle".to_owned()
     }
 
-    /// The shortest way within a component, by edges of these kinds.
+    /// Returns the shortest path within a component that uses only these kinds of edges.
     fn path(
         &self,
         from: usize,
         to: usize,
         within: &BTreeSet<usize>,
-        kinds: &[Kind],
+        kinds: &[Dependency],
     ) -> Option<Vec<(usize, &Edge)>> {
-        let mut came: BTreeMap<usize, (usize, &Edge)> = BTreeMap::new();
+        let mut predecessors: BTreeMap<usize, (usize, &Edge)> = BTreeMap::new();
         let mut queue = VecDeque::from([from]);
         while let Some(at) = queue.pop_front() {
             if at == to {
-                let (mut way, mut at) = (Vec::new(), to);
+                let (mut path, mut at) = (Vec::new(), to);
                 while at != from {
-                    let (before, edge) = came.get(&at)?;
-                    way.push((*before, *edge));
+                    let (before, edge) = predecessors.get(&at)?;
+                    path.push((*before, *edge));
                     at = *before;
                 }
-                way.reverse();
-                return Some(way);
+                path.reverse();
+                return Some(path);
             }
             for edge in self.edges.get(at)?.iter().filter(|edge| kinds.contains(&edge.kind)) {
-                if within.contains(&edge.to) && edge.to != from && !came.contains_key(&edge.to) {
-                    came.insert(edge.to, (at, edge));
+                if within.contains(&edge.to)
+                    && edge.to != from
+                    && !predecessors.contains_key(&edge.to)
+                {
+                    predecessors.insert(edge.to, (at, edge));
                     queue.push_back(edge.to);
                 }
             }
@@ -428,8 +448,8 @@ impl Graph {
         None
     }
 
-    /// The cycle in words; moments are left out.
-    fn told(
+    /// Describes a cycle, omitting the time nodes.
+    fn describe_cycle(
         &self,
         from: usize,
         first: &Edge,
@@ -440,22 +460,22 @@ impl Graph {
         let mut text = String::new();
         for (from, edge) in steps {
             let key = edge.key.escape_ascii();
-            let because = match edge.kind {
-                Kind::Ww => format!(", before (the next append to {key}) "),
-                Kind::Wr => format!(", before (it was read there, {key}) "),
-                Kind::Rw => format!(", before (whose append to {key} it did not see) "),
-                Kind::Time => ", before (it was over then, or sent behind it) ".to_owned(),
+            let reason = match edge.kind {
+                Dependency::Ww => format!(" precedes (write-write on {key}) "),
+                Dependency::Wr => format!(" precedes (write-read on {key}) "),
+                Dependency::Rw => format!(" precedes (read-write on {key}) "),
+                Dependency::Time => " precedes (real time or connection order) ".to_owned(),
             };
-            if let Some(one) = transactions.get(from).filter(|_| from < self.transactions) {
-                text.push_str(&one.readable());
-                text.push_str(&because);
+            if let Some(txn) = transactions.get(from).filter(|_| from < self.transactions) {
+                text.push_str(&txn.readable());
+                text.push_str(&reason);
             }
         }
-        text + "the first"
+        text + "the first transaction"
     }
 }
 
-/// Adds what can be reached from `start` and was not seen yet, a node behind all that it leads to.
+/// Appends the unvisited nodes that are reachable from `start` to `finished`, in post-order.
 fn visit(start: usize, edges: &[Vec<usize>], seen: &mut [bool], finished: &mut Vec<usize>) {
     let mut enter = |at: usize| seen.get_mut(at).is_some_and(|seen| !std::mem::replace(seen, true));
     if !enter(start) {
@@ -481,9 +501,11 @@ mod tests {
 
     type Row<'a> = (u64, u64, u64, &'a str, Option<&'a [&'a str]>);
 
-    /// Rows of (client, invoked, returned, calls, reads): `+xa` appends token `a` to key `x`, `?x` reads it. Reads are lists of
-    /// tokens in the order of the GETs; none for an unknown outcome, `!` for a refusal.
-    fn judge(rows: &[Row<'_>]) -> Option<String> {
+    /// Each row is `(client, invoked, returned, calls,
+    /// reads)`. In `calls`, `+xa` appends token `a` to key `x`, and `?x` reads `x`. `reads` lists
+    /// the tokens that each GET returned. `None` stands for an unknown outcome, and `!` for a
+    /// rejection.
+    fn first_anomaly(rows: &[Row<'_>]) -> Option<String> {
         let operations: Vec<Operation> = rows.iter().map(operation).collect();
         let found = check(&operations);
         found.first().map(|violation| {
@@ -533,10 +555,11 @@ mod tests {
         }
     }
 
-    /// A right history, with overlaps, an open outcome that was seen and one that was not.
+    /// The history has overlapping transactions and two unknown outcomes. A read observes one of
+    /// the two.
     #[test]
-    fn right_histories_have_no_cycle() {
-        let right = judge(&[
+    fn valid_history_has_no_anomaly() {
+        let right = first_anomaly(&[
             (1, 0, 9, "+xa +ya", Some(&[])),
             (2, 1, 8, "?x ?y", Some(&["", ""])),
             (3, 2, 8, "?x +xb ?x", Some(&["a", "ab"])),
@@ -548,63 +571,61 @@ mod tests {
         assert_eq!(right, None);
     }
 
-    /// What one read shows alone.
     #[test]
-    fn wrong_reads_are_named() {
+    fn read_anomalies_are_classified() {
         let refused = [(1, 0, 1, "+xa", Some(&["!"][..])), (2, 2, 3, "?x", Some(&["a"][..]))];
-        assert_eq!(judge(&refused).as_deref(), Some("G1a (aborted read)"));
+        assert_eq!(first_anomaly(&refused).as_deref(), Some("G1a (aborted read)"));
         let half = [(1, 0, 9, "+xa +xb", Some(&[][..])), (2, 2, 3, "?x", Some(&["a"][..]))];
-        assert_eq!(judge(&half).as_deref(), Some("G1b (intermediate read)"));
+        assert_eq!(first_anomaly(&half).as_deref(), Some("G1b (intermediate read)"));
         let twice = [(1, 0, 9, "+xa", Some(&[][..])), (2, 10, 11, "?x", Some(&["aa"][..]))];
-        assert_eq!(judge(&twice).as_deref(), Some("duplicate append"));
+        assert_eq!(first_anomaly(&twice).as_deref(), Some("duplicate append"));
         let lost = [(1, 0, 1, "+xa", Some(&[][..])), (2, 2, 3, "?x", Some(&[""][..]))];
-        assert_eq!(judge(&lost).as_deref(), Some("lost append"));
+        assert_eq!(first_anomaly(&lost).as_deref(), Some("lost append"));
         let blind = [(1, 0, 1, "+xa ?x", Some(&[""][..]))];
-        assert_eq!(judge(&blind).as_deref(), Some("internal"));
+        assert_eq!(first_anomaly(&blind).as_deref(), Some("internal"));
         let orders = [
             (1, 0, 9, "+xa", Some(&[][..])),
             (2, 0, 9, "+xb", Some(&[][..])),
             (3, 10, 11, "?x", Some(&["ab"][..])),
             (4, 10, 11, "?x", Some(&["ba"][..])),
         ];
-        assert_eq!(judge(&orders).as_deref(), Some("incompatible orders"));
+        assert_eq!(first_anomaly(&orders).as_deref(), Some("incompatible orders"));
     }
 
-    /// What only several transactions show together.
     #[test]
-    fn cycles_are_named() {
+    fn cycles_are_classified() {
         let write_cycle = [
             (1, 0, 9, "+xa +ya", Some(&[][..])),
             (2, 0, 9, "+xb +yb", Some(&[][..])),
             (3, 0, 9, "?x", Some(&["ab"][..])),
             (4, 0, 9, "?y", Some(&["ba"][..])),
         ];
-        assert_eq!(judge(&write_cycle).as_deref(), Some("G0 (write cycle)"));
+        assert_eq!(first_anomaly(&write_cycle).as_deref(), Some("G0 (write cycle)"));
         let flow = [(1, 0, 9, "+xa ?y", Some(&["b"][..])), (2, 0, 9, "+yb ?x", Some(&["a"][..]))];
-        assert_eq!(judge(&flow).as_deref(), Some("G1c (circular information flow)"));
+        assert_eq!(first_anomaly(&flow).as_deref(), Some("G1c (circular information flow)"));
         let skew = [
             (1, 0, 9, "+xa +ya", Some(&[][..])),
             (2, 0, 9, "?x ?y", Some(&["a", ""][..])),
             (3, 0, 9, "?y", Some(&["a"][..])),
         ];
-        assert_eq!(judge(&skew).as_deref(), Some("G-single (read skew)"));
+        assert_eq!(first_anomaly(&skew).as_deref(), Some("G-single (read skew)"));
         let write_skew = [
             (1, 0, 9, "?x +ya", Some(&[""][..])),
             (2, 0, 9, "?y +xb", Some(&[""][..])),
             (3, 0, 9, "?x ?y", Some(&["b", "a"][..])),
         ];
-        assert_eq!(judge(&write_skew).as_deref(), Some("G2 (anti-dependency cycle)"));
+        assert_eq!(first_anomaly(&write_skew).as_deref(), Some("G2 (anti-dependency cycle)"));
         let stale = [
             (1, 0, 1, "+xa", Some(&[][..])),
             (2, 2, 3, "?x", Some(&[""][..])),
             (3, 4, 5, "?x", Some(&["a"][..])),
         ];
-        assert_eq!(judge(&stale).as_deref(), Some("G-single in real time"));
+        assert_eq!(first_anomaly(&stale).as_deref(), Some("G-single in real time"));
         let late = [
             (1, 0, 1, "+xa", Some(&[][..])),
             (2, 2, 3, "+xb", Some(&[][..])),
             (3, 4, 5, "?x", Some(&["ba"][..])),
         ];
-        assert_eq!(judge(&late).as_deref(), Some("G0 in real time"));
+        assert_eq!(first_anomaly(&late).as_deref(), Some("G0 in real time"));
     }
 }

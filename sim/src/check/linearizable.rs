@@ -1,9 +1,12 @@
-//! A second opinion that never sees the log: whether what the clients saw can be put into one order that respects real time and
-//! each connection (linearizability), by the search of Wing and Gong with Lowe's memory of configurations seen.
+//! Checks the clients' history for linearizability without using the log.
 //!
-//! Keys that some write touches together form one object; each object is judged by itself, reads of several objects by their
-//! part in each. Objects whose value depends on time (deadlines, scripts) are left to the witness. It must accept all that the witness
-//! accepts. A search that grows too large is given up and says so: that is no verdict.
+//! It searches for a total order that respects real time and the order of each connection, using
+//! the Wing and Gong algorithm with Lowe's cache of visited configurations.
+//!
+//! Keys that a write touches together form one object, and each object is checked separately. A
+//! read that spans several objects is split into one read per object. Objects that involve
+//! deadlines or scripts are left to the log checker. This checker must accept every history that
+//! the log checker accepts. A search that grows too large is reported as undecided.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
@@ -14,29 +17,30 @@ use crate::base::Violation;
 use crate::history::value::{Argv, Value, overwrite, range};
 use crate::history::{ConnectionId, Operation, Outcome, Request};
 
-/// Configurations looked at for one object at the most.
+/// The maximum number of configurations to explore per object.
 const CONFIGURATIONS_MAX: usize = 20_000;
 
-/// What was found out about a history.
+/// The result of checking a history for linearizability.
 #[derive(Debug, Default)]
-pub struct Verdict {
-    /// Objects for which there is no order.
+pub struct LinearizabilityResult {
+    /// One violation for each object that is not linearizable.
     pub violations: Vec<Violation>,
-    /// Objects judged.
-    pub judged: usize,
-    /// Objects whose search was given up.
+    /// The number of objects checked.
+    pub checked: usize,
+    /// The number of objects whose search was abandoned.
     pub undecided: usize,
 }
 
 /// Values of the keys of one object.
 type State = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// An operation as one object sees it.
+/// The part of an operation that concerns one object.
 #[derive(Debug)]
 struct Step {
     calls: Vec<Argv>,
     transaction: bool,
-    /// What the client was answered; none if it does not know, and then it may also never have happened.
+    /// The reply, or `None` if the outcome is unknown, in which case the step may never have
+    /// happened.
     reply: Option<Value>,
     invoked: Duration,
     returned: Duration,
@@ -44,61 +48,62 @@ struct Step {
     readable: String,
 }
 
-/// Judges all objects of a history.
-pub fn check(operations: &[Operation]) -> Verdict {
-    let mut verdict = Verdict::default();
+/// Checks each object of a history for linearizability.
+pub fn check(operations: &[Operation]) -> LinearizabilityResult {
+    let mut result = LinearizabilityResult::default();
     let objects = Objects::of(operations);
     let roots: BTreeSet<&Vec<u8>> =
         objects.parent.keys().filter(|key| objects.root(key) == *key).collect();
     for root in roots {
-        if objects.timed.contains(root) {
+        if objects.skipped.contains(root) {
             continue;
         }
         let steps: Vec<Step> =
             operations.iter().filter_map(|operation| objects.step(operation, root)).collect();
-        verdict.judged += 1;
+        result.checked += 1;
         match search(&steps) {
-            Search::Order => {}
-            Search::NoOrder(stuck) => {
+            SearchResult::Linearizable => {}
+            SearchResult::NotLinearizable(stuck) => {
                 let text = format!(
-                    "no order of the operations on {} fits what the clients saw; the longest one ends before {stuck}",
+                    "the operations on {} are not linearizable; the longest valid order ends \
+                     before {stuck}",
                     root.escape_ascii()
                 );
-                verdict.violations.push(Violation::new("linearizable", text));
+                result.violations.push(Violation::new("linearizable", text));
             }
-            Search::GaveUp => verdict.undecided += 1,
+            SearchResult::Undecided => result.undecided += 1,
         }
     }
-    verdict
+    result
 }
 
-// ---- objects ---------------------------------------------------------------------------------------------------------
+// Objects.
 
-/// Which keys belong together.
+/// A union-find structure that groups keys into objects.
 #[derive(Debug, Default)]
 struct Objects {
     parent: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// Roots of objects that are not judged here.
-    timed: BTreeSet<Vec<u8>>,
+    /// The roots of the objects that are not checked.
+    skipped: BTreeSet<Vec<u8>>,
 }
 
 impl Objects {
     fn of(operations: &[Operation]) -> Self {
         let mut objects = Self::default();
-        let mut timed = BTreeSet::new();
+        let mut skipped = BTreeSet::new();
         for request in operations.iter().map(|operation| &operation.request) {
             let keys: Vec<&Vec<u8>> = request.calls().iter().flat_map(keys_of).collect();
             for key in &keys {
                 objects.parent.entry((*key).clone()).or_insert_with(|| (*key).clone());
             }
-            if let Some(first) = keys.first().filter(|_| !is_spread(request)) {
+            if let Some(first) = keys.first().filter(|_| !is_splittable(request)) {
                 keys.iter().for_each(|key| objects.join(first, key));
             }
-            if request.calls().iter().any(|call| !is_judged(call)) {
-                timed.extend(keys.into_iter().cloned());
+            if request.calls().iter().any(|call| !is_supported(call)) {
+                skipped.extend(keys.into_iter().cloned());
             }
         }
-        objects.timed = timed.iter().map(|key| objects.root(key).clone()).collect();
+        objects.skipped = skipped.iter().map(|key| objects.root(key).clone()).collect();
         objects
     }
 
@@ -115,20 +120,20 @@ impl Objects {
         self.parent.insert(other, one);
     }
 
-    /// The part of an operation that concerns one object.
+    /// Returns the part of an operation that concerns the object `root`.
     fn step(&self, operation: &Operation, root: &Vec<u8>) -> Option<Step> {
         if operation.request.is_stale() {
-            return None; // it has its place in no order that respects real time
+            return None; // stale reads need not respect real time
         }
         let reply = match &operation.outcome {
             Outcome::Reply(Value::Nil) if matches!(operation.request, Request::Transaction(_)) => {
-                return None; // a transaction that WATCH kept from running
+                return None; // WATCH aborted the transaction
             }
             Outcome::Reply(reply) => Some(reply.clone()),
             Outcome::Unknown(_) if !operation.request.is_read() => None,
             Outcome::Unknown(_) | Outcome::NotApplied(_) => return None,
         };
-        let is_ours = |key: &&Vec<u8>| self.root(key) == root;
+        let is_in_object = |key: &&Vec<u8>| self.root(key) == root;
         let calls = operation.request.calls();
         let step = |calls: Vec<Argv>, reply: Option<Value>| Step {
             calls,
@@ -143,44 +148,44 @@ impl Objects {
             connection: operation.connection,
             readable: operation.readable(),
         };
-        if is_spread(&operation.request) {
+        if is_splittable(&operation.request) {
             let keys = calls.first().map(keys_of).unwrap_or_default();
             let Some(Value::Array(items)) = reply else { return None };
-            let (ours, seen): (Vec<&Vec<u8>>, Vec<Value>) =
-                keys.into_iter().zip(items).filter(|(key, _)| is_ours(key)).unzip();
+            let (own_keys, seen): (Vec<&Vec<u8>>, Vec<Value>) =
+                keys.into_iter().zip(items).filter(|(key, _)| is_in_object(key)).unzip();
             let call: Argv = [b"MGET".to_vec()]
                 .into_iter()
-                .chain(ours.iter().map(|key| (*key).clone()))
+                .chain(own_keys.iter().map(|key| (*key).clone()))
                 .collect();
-            return (!ours.is_empty()).then(|| step(vec![call], Some(Value::Array(seen))));
+            return (!own_keys.is_empty()).then(|| step(vec![call], Some(Value::Array(seen))));
         }
-        let concerns = calls.iter().flat_map(keys_of).any(|key| is_ours(&key));
+        let concerns = calls.iter().flat_map(keys_of).any(|key| is_in_object(&key));
         concerns.then(|| step(calls.to_vec(), reply))
     }
 }
 
-/// Whether a request only reads, key by key: each object can judge its part.
-fn is_spread(request: &Request) -> bool {
+/// Returns whether a request reads its keys independently, so that it can be split among objects.
+fn is_splittable(request: &Request) -> bool {
     matches!(request, Request::Command(_) | Request::Stale(_)) && request.name() == b"MGET"
 }
 
 fn keys_of(call: &Argv) -> Vec<&Vec<u8>> {
-    let words = || call.iter().skip(1);
+    let args = || call.iter().skip(1);
     match call.first().map(Vec::as_slice) {
-        Some(b"MGET" | b"DEL" | b"EXISTS" | b"UNLINK" | b"TOUCH") => words().collect(),
-        Some(b"MSET" | b"MSETNX") => words().step_by(2).collect(),
-        Some(b"RENAME" | b"RENAMENX" | b"COPY") => words().take(2).collect(),
+        Some(b"MGET" | b"DEL" | b"EXISTS" | b"UNLINK" | b"TOUCH") => args().collect(),
+        Some(b"MSET" | b"MSETNX") => args().step_by(2).collect(),
+        Some(b"RENAME" | b"RENAMENX" | b"COPY") => args().take(2).collect(),
         Some(b"EVAL" | b"EVALSHA" | b"EVAL_RO") => {
             let keys = call.get(2).and_then(|count| number(count)).unwrap_or(0);
-            words().skip(2).take(keys as usize).collect()
+            args().skip(2).take(keys as usize).collect()
         }
         Some(b"WATCH" | b"UNWATCH" | b"SCRIPT") | None => Vec::new(),
-        Some(_) => words().take(1).collect(),
+        Some(_) => args().take(1).collect(),
     }
 }
 
-/// Whether this judge knows what a call does.
-fn is_judged(call: &Argv) -> bool {
+/// Returns whether this checker can execute the call.
+fn is_supported(call: &Argv) -> bool {
     let known: [&[u8]; 25] = [
         b"EVAL_RO",
         b"GET",
@@ -208,21 +213,21 @@ fn is_judged(call: &Argv) -> bool {
         b"UNLINK",
         b"TOUCH",
     ];
-    let timed: [&[u8]; 3] = [b"PX", b"EX", b"KEEPTTL"];
+    let skipped: [&[u8]; 3] = [b"PX", b"EX", b"KEEPTTL"];
     let name = call.first().map_or(&[][..], Vec::as_slice);
     let options = if name == b"SET" { call.get(3..).unwrap_or_default() } else { &[] };
     (known.contains(&name) || [&b"WATCH"[..], b"UNWATCH", b"SCRIPT"].contains(&name))
-        && !options.iter().any(|option| timed.contains(&option.as_slice()))
+        && !options.iter().any(|option| skipped.contains(&option.as_slice()))
 }
 
-// ---- what a call does ------------------------------------------------------------------------------------------------
+// Command semantics.
 
 fn run(state: &mut State, call: &Argv) -> Value {
     let get = |state: &State, key: &Vec<u8>| {
         state.get(key).map_or(Value::Nil, |value| Value::Bulk(value.clone()))
     };
-    let Some((name, words)) = call.split_first() else { return Value::Nil };
-    match (name.as_slice(), words) {
+    let Some((name, args)) = call.split_first() else { return Value::Nil };
+    match (name.as_slice(), args) {
         (b"GET", [key]) | (b"EVAL_RO", [_, _, key]) => get(state, key),
         (b"MGET", keys) => Value::Array(keys.iter().map(|key| get(state, key)).collect()),
         (b"STRLEN", [key]) => Value::Int(state.get(key).map_or(0, |value| value.len() as i64)),
@@ -236,7 +241,7 @@ fn run(state: &mut State, call: &Argv) -> Value {
             state.insert(key.clone(), value.clone()).map_or(Value::Nil, Value::Bulk)
         }
         (b"SET", [key, value, options @ ..]) => {
-            let has = |word: &[u8]| options.iter().any(|option| option == word);
+            let has = |arg: &[u8]| options.iter().any(|option| option == arg);
             let old = get(state, key);
             let blocked = has(b"NX") && old != Value::Nil || has(b"XX") && old == Value::Nil;
             if !blocked {
@@ -263,13 +268,13 @@ fn run(state: &mut State, call: &Argv) -> Value {
         (b"INCRBY", [key, by]) => add(state, key, number(by)),
         (b"DECR", [key]) => add(state, key, Some(-1)),
         (b"DECRBY", [key, by]) => add(state, key, number(by).and_then(i64::checked_neg)),
-        _ => run_more(state, name, words),
+        _ => run_more(state, name, args),
     }
 }
 
-fn run_more(state: &mut State, name: &[u8], words: &[Vec<u8>]) -> Value {
-    let not_judged = || Value::Error("ERR not judged here".to_owned());
-    match (name, words) {
+fn run_more(state: &mut State, name: &[u8], args: &[Vec<u8>]) -> Value {
+    let unsupported = || Value::Error("ERR not supported by this checker".to_owned());
+    match (name, args) {
         (b"GETDEL", [key]) => state.remove(key).map_or(Value::Nil, Value::Bulk),
         (b"TYPE", [key]) => {
             let kind = if state.contains_key(key) { "string" } else { "none" };
@@ -286,12 +291,12 @@ fn run_more(state: &mut State, name: &[u8], words: &[Vec<u8>]) -> Value {
         }
         (b"GETRANGE", [key, start, end]) => {
             let value = state.get(key).map_or(&[][..], Vec::as_slice);
-            let number = |word: &Vec<u8>| number(word).unwrap_or(0);
+            let number = |arg: &Vec<u8>| number(arg).unwrap_or(0);
             Value::Bulk(range(value, number(start), number(end)))
         }
         (b"SETRANGE", [key, offset, new]) => {
             let Some(offset) = number(offset).filter(|_| !new.is_empty()) else {
-                return not_judged();
+                return unsupported();
             };
             let value = state.entry(key.clone()).or_default();
             overwrite(value, offset as usize, new);
@@ -303,7 +308,7 @@ fn run_more(state: &mut State, name: &[u8], words: &[Vec<u8>]) -> Value {
                 return if copied { Value::Int(0) } else { Value::Error("ERR no such key".into()) };
             };
             if name == b"COPY" && from == to {
-                return Value::Error("ERR the same".into());
+                return Value::Error("ERR source and destination are the same".into());
             }
             if name != b"RENAME" && options.is_empty() && state.contains_key(to) {
                 return Value::Int(0);
@@ -314,7 +319,7 @@ fn run_more(state: &mut State, name: &[u8], words: &[Vec<u8>]) -> Value {
             state.insert(to.clone(), value);
             if name == b"RENAME" { Value::ok() } else { Value::Int(1) }
         }
-        _ => not_judged(),
+        _ => unsupported(),
     }
 }
 
@@ -331,34 +336,38 @@ fn add(state: &mut State, key: &[u8], by: Option<i64>) -> Value {
     Value::Int(sum)
 }
 
-// ---- the search ------------------------------------------------------------------------------------------------------
+// The search.
 
-/// The steps that a partial order contains.
+/// The set of steps that have been linearized so far.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Happened {
-    /// The length of the prefix of `Steps::answered` that has happened completely. Searches for open steps start here.
+struct Linearized {
+    /// The length of the prefix of `Steps::answered` that is fully linearized. Searches for pending
+    /// steps start here.
     all_before: usize,
     /// Indexes into `Steps::all`.
     steps: FixedBitSet,
 }
 
-/// A partial order: its steps, the state after them, and the steps that have not been tried as the next one.
-struct Way {
-    happened: Happened,
+/// A partial linearization: its steps, the resulting state, and the candidates for the next step
+/// that have not been tried yet.
+struct SearchFrame {
+    linearized: Linearized,
     state: State,
     /// Computed on the first visit.
     untried: Option<std::vec::IntoIter<usize>>,
 }
 
-/// What the search came to.
-enum Search {
-    Order,
-    /// There is none: no way gets past this step.
-    NoOrder(String),
-    GaveUp,
+/// The result of the search for one object.
+enum SearchResult {
+    Linearizable,
+    /// No valid order exists. Holds a description of the step that could not be added to the
+    /// longest partial linearization.
+    NotLinearizable(String),
+    Undecided,
 }
 
-/// The steps of an object in the order of their invocation, answered ones apart from those of unknown outcome.
+/// The steps of an object in invocation order, split into answered ones and those with an unknown
+/// outcome.
 struct Steps<'a> {
     all: &'a [Step],
     answered: Vec<usize>,
@@ -372,37 +381,42 @@ impl<'a> Steps<'a> {
         Self { all, answered, unknown }
     }
 
-    /// Answered steps that have not happened, each with its place among all.
-    fn open<'b>(&'b self, happened: &'b Happened) -> impl Iterator<Item = (usize, &'a Step)> + 'b {
-        let rest = self.answered.get(happened.all_before..).unwrap_or_default();
+    /// Returns the answered steps that are not yet linearized, with their indexes in `all`.
+    fn pending<'b>(
+        &'b self,
+        linearized: &'b Linearized,
+    ) -> impl Iterator<Item = (usize, &'a Step)> + 'b {
+        let rest = self.answered.get(linearized.all_before..).unwrap_or_default();
         rest.iter()
-            .filter(|at| !happened.steps.contains(**at))
+            .filter(|at| !linearized.steps.contains(**at))
             .filter_map(|at| Some((*at, self.all.get(*at)?)))
     }
 
-    /// The open step that returned first: nothing that was invoked later may come before it.
-    fn due(&self, happened: &Happened) -> Option<(usize, &'a Step)> {
-        let mut due: Option<(usize, &Step)> = None;
-        for (at, step) in self.open(happened) {
-            if due.is_some_and(|(_, due)| step.invoked > due.returned) {
+    /// Returns the pending step that returned first. No step that was invoked after its return may
+    /// be ordered before it.
+    fn earliest_return(&self, linearized: &Linearized) -> Option<(usize, &'a Step)> {
+        let mut earliest: Option<(usize, &Step)> = None;
+        for (at, step) in self.pending(linearized) {
+            if earliest.is_some_and(|(_, due)| step.invoked > due.returned) {
                 break;
             }
-            if due.is_none_or(|(_, due)| step.returned < due.returned) {
-                due = Some((at, step));
+            if earliest.is_none_or(|(_, due)| step.returned < due.returned) {
+                earliest = Some((at, step));
             }
         }
-        due
+        earliest
     }
 
-    /// The steps that may come next, before `by` has returned; of a connection only the first that is open.
-    fn candidates(&self, happened: &Happened, by: Duration) -> Vec<usize> {
+    /// Returns the steps that may come next. A candidate must have been invoked no later than `by`,
+    /// and its connection must have no earlier pending step.
+    fn candidates(&self, linearized: &Linearized, by: Duration) -> Vec<usize> {
         let mut first: BTreeMap<ConnectionId, usize> = BTreeMap::new();
-        for (at, step) in self.open(happened).take_while(|(_, step)| step.invoked <= by) {
+        for (at, step) in self.pending(linearized).take_while(|(_, step)| step.invoked <= by) {
             first.entry(step.connection).or_insert(at);
         }
         let mut found: Vec<usize> = first.values().copied().collect();
         found.sort_unstable();
-        let unknown = self.unknown.iter().filter(|at| !happened.steps.contains(**at));
+        let unknown = self.unknown.iter().filter(|at| !linearized.steps.contains(**at));
         let unknown = unknown.filter_map(|at| Some((*at, self.all.get(*at)?)));
         let unknown = unknown.take_while(|(_, step)| step.invoked <= by);
         let is_next = |(at, step): &(usize, &Step)| {
@@ -412,74 +426,76 @@ impl<'a> Steps<'a> {
         found
     }
 
-    fn with(&self, happened: &Happened, at: usize) -> Happened {
-        let mut happened = happened.clone();
-        happened.steps.insert(at);
-        while let Some(next) = self.answered.get(happened.all_before)
-            && happened.steps.contains(*next)
+    fn with(&self, linearized: &Linearized, at: usize) -> Linearized {
+        let mut extended = linearized.clone();
+        extended.steps.insert(at);
+        while let Some(next) = self.answered.get(extended.all_before)
+            && extended.steps.contains(*next)
         {
-            happened.all_before += 1;
+            extended.all_before += 1;
         }
-        happened
+        extended
     }
 }
 
-fn search(all: &[Step]) -> Search {
+fn search(all: &[Step]) -> SearchResult {
     let steps = Steps::of(all);
-    // Never iterated, so the hash order does not affect the verdict.
-    let mut seen: HashSet<(Happened, State)> = HashSet::new();
-    let start = Happened { all_before: 0, steps: FixedBitSet::with_capacity(all.len()) };
-    let mut ways = vec![Way { happened: start, state: State::new(), untried: None }];
+    // Never iterated, so the hash order does not affect the result.
+    let mut seen: HashSet<(Linearized, State)> = HashSet::new();
+    let start = Linearized { all_before: 0, steps: FixedBitSet::with_capacity(all.len()) };
+    let mut stack = vec![SearchFrame { linearized: start, state: State::new(), untried: None }];
     let mut furthest: (usize, Option<usize>) = (0, None);
-    while let Some(way) = ways.last_mut() {
-        let Some((due, by)) = steps.due(&way.happened) else { return Search::Order };
-        let length = way.happened.steps.count_ones(..);
+    while let Some(frame) = stack.last_mut() {
+        let Some((due, by)) = steps.earliest_return(&frame.linearized) else {
+            return SearchResult::Linearizable;
+        };
+        let length = frame.linearized.steps.count_ones(..);
         if length >= furthest.0 {
             furthest = (length, Some(due));
         }
-        let untried = way
+        let untried = frame
             .untried
-            .get_or_insert_with(|| steps.candidates(&way.happened, by.returned).into_iter());
+            .get_or_insert_with(|| steps.candidates(&frame.linearized, by.returned).into_iter());
         let Some((at, step)) = untried.next().and_then(|at| Some((at, all.get(at)?))) else {
-            ways.pop();
+            stack.pop();
             continue;
         };
-        let mut state = way.state.clone();
+        let mut state = frame.state.clone();
         let replies: Vec<Value> = step.calls.iter().map(|call| run(&mut state, call)).collect();
         let reply = if step.transaction {
             Value::Array(replies)
         } else {
             replies.into_iter().next().unwrap_or(Value::Nil)
         };
-        if step.reply.as_ref().is_some_and(|given| !given.same(&reply)) {
+        if step.reply.as_ref().is_some_and(|given| !given.is_equivalent(&reply)) {
             continue;
         }
         if seen.len() >= CONFIGURATIONS_MAX {
-            return Search::GaveUp;
+            return SearchResult::Undecided;
         }
-        let happened = steps.with(&way.happened, at);
-        if seen.insert((happened.clone(), state.clone())) {
-            ways.push(Way { happened, state, untried: None });
+        let linearized = steps.with(&frame.linearized, at);
+        if seen.insert((linearized.clone(), state.clone())) {
+            stack.push(SearchFrame { linearized, state, untried: None });
         }
     }
     let stuck = furthest.1.and_then(|at| all.get(at));
-    Search::NoOrder(stuck.map_or_else(String::new, |step| step.readable.clone()))
+    SearchResult::NotLinearizable(stuck.map_or_else(String::new, |step| step.readable.clone()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A history of (client, invoked, returned, command, reply); no reply means unknown.
-    fn judge(rows: &[(u64, u64, u64, &str, Option<Value>)]) -> Verdict {
+    /// Each row is (client, invoked, returned, command, reply). `None` is an unknown outcome.
+    fn check_rows(rows: &[(u64, u64, u64, &str, Option<Value>)]) -> LinearizabilityResult {
         let operation =
             |(client, invoked, returned, command, reply): &(u64, u64, u64, &str, Option<Value>)| {
-                let words = |text: &str| -> Argv {
-                    text.split(' ').map(|word| word.as_bytes().to_vec()).collect()
+                let args = |text: &str| -> Argv {
+                    text.split(' ').map(|arg| arg.as_bytes().to_vec()).collect()
                 };
                 let request = match command.strip_prefix("MULTI ") {
-                    Some(calls) => Request::Transaction(calls.split("; ").map(words).collect()),
-                    None => Request::Command(words(command)),
+                    Some(calls) => Request::Transaction(calls.split("; ").map(args).collect()),
+                    None => Request::Command(args(command)),
                 };
                 Operation {
                     client: format!("c{client}"),
@@ -501,39 +517,44 @@ mod tests {
         Some(Value::Bulk(text.into()))
     }
 
-    fn is_fine(rows: &[(u64, u64, u64, &str, Option<Value>)]) -> bool {
-        let verdict = judge(rows);
-        assert_eq!(verdict.undecided, 0);
-        verdict.violations.is_empty()
+    fn is_linearizable(rows: &[(u64, u64, u64, &str, Option<Value>)]) -> bool {
+        let result = check_rows(rows);
+        assert_eq!(result.undecided, 0);
+        result.violations.is_empty()
     }
 
-    /// What overlaps may be seen either way; what is over may not be unseen.
+    /// A read may or may not see a concurrent write, but must see one that has completed or was
+    /// already read.
     #[test]
-    fn stale_reads_are_found() {
+    fn stale_reads_are_detected() {
         let ok = Some(Value::ok());
-        assert!(is_fine(&[
+        assert!(is_linearizable(&[
             (1, 0, 9, "SET k a", ok.clone()),
             (2, 1, 2, "GET k", bulk("a")),
             (3, 3, 4, "GET k", bulk("a"))
         ]));
-        assert!(is_fine(&[(1, 0, 9, "SET k a", ok.clone()), (2, 1, 2, "GET k", Some(Value::Nil))]));
-        assert!(!is_fine(&[
+        assert!(is_linearizable(&[
+            (1, 0, 9, "SET k a", ok.clone()),
+            (2, 1, 2, "GET k", Some(Value::Nil))
+        ]));
+        assert!(!is_linearizable(&[
             (1, 0, 1, "SET k a", ok.clone()),
             (2, 2, 3, "GET k", Some(Value::Nil))
         ]));
-        assert!(!is_fine(&[
+        assert!(!is_linearizable(&[
             (1, 0, 9, "SET k a", ok),
             (2, 1, 2, "GET k", bulk("a")),
             (3, 3, 4, "GET k", Some(Value::Nil))
         ]));
     }
 
-    /// An operation of unknown outcome may have happened, once, at any time after it was sent, or never.
+    /// An operation with an unknown outcome may take effect at any time after it was sent, or
+    /// never.
     #[test]
-    fn unknown_outcomes_are_free_but_happen_once() {
+    fn unknown_operation_applies_at_most_once() {
         let five = [(1, 0, 1, "SET n 5", Some(Value::ok())), (2, 2, 0, "INCR n", None)];
         let with = |more: &[(u64, u64, u64, &'static str, Option<Value>)]| {
-            is_fine(&[&five[..], more].concat())
+            is_linearizable(&[&five[..], more].concat())
         };
         assert!(with(&[(3, 50, 51, "GET n", bulk("5"))]));
         assert!(with(&[(3, 50, 51, "GET n", bulk("5")), (3, 60, 61, "GET n", bulk("6"))]));
@@ -541,7 +562,7 @@ mod tests {
         assert!(!with(&[(3, 50, 51, "GET n", bulk("7"))]));
     }
 
-    /// A transaction is seen whole, and commands of one connection in their order.
+    /// Transactions are atomic, and the commands of one connection keep their order.
     #[test]
     fn transactions_and_pipelines_are_ordered() {
         let both = |a, b| Some(Value::Array(vec![Value::Int(a), Value::Int(b)]));
@@ -550,33 +571,36 @@ mod tests {
         };
         let exec = (1, 0, 9, "MULTI INCRBY x 1; INCRBY y 1", both(1, 1));
         let again = (1, 10, 19, "MULTI INCRBY x 1; INCRBY y 1", both(2, 2));
-        assert!(is_fine(&[exec.clone(), again.clone(), (2, 12, 13, "MGET x y", pair("1", "1"))]));
-        assert!(!is_fine(&[exec, again, (2, 12, 13, "MGET x y", pair("1", "2"))]));
+        assert!(is_linearizable(&[
+            exec.clone(),
+            again.clone(),
+            (2, 12, 13, "MGET x y", pair("1", "1"))
+        ]));
+        assert!(!is_linearizable(&[exec, again, (2, 12, 13, "MGET x y", pair("1", "2"))]));
         let set = (1, 0, 9, "SET k a", Some(Value::ok()));
-        assert!(is_fine(&[set.clone(), (1, 0, 9, "GET k", bulk("a"))]));
+        assert!(is_linearizable(&[set.clone(), (1, 0, 9, "GET k", bulk("a"))]));
         assert!(
-            !is_fine(&[set, (1, 0, 9, "GET k", Some(Value::Nil))]),
+            !is_linearizable(&[set, (1, 0, 9, "GET k", Some(Value::Nil))]),
             "a read overtook the write before it"
         );
     }
 
-    /// What depends on time is not judged; the rest of the history still is.
     #[test]
-    fn timed_keys_are_left_out() {
+    fn keys_with_ttl_are_skipped() {
         let ok = Some(Value::ok());
         let lock = (1, 0, 1, "SET lock t NX PX 100", ok.clone());
-        let verdict = judge(&[
+        let result = check_rows(&[
             lock.clone(),
             (1, 2, 3, "GET lock", Some(Value::Nil)),
             (2, 0, 1, "SET k a", ok),
         ]);
-        assert_eq!((verdict.judged, verdict.violations.len()), (1, 0));
+        assert_eq!((result.checked, result.violations.len()), (1, 0));
         let everything = Some(Value::Array(vec![Value::Nil, Value::Nil]));
-        let stale = judge(&[
+        let stale = check_rows(&[
             lock,
             (2, 0, 1, "SET k a", Some(Value::ok())),
             (2, 2, 3, "MGET k lock", everything),
         ]);
-        assert_eq!(stale.violations.len(), 1, "the part of a read that can be judged is");
+        assert_eq!(stale.violations.len(), 1, "the rest of the MGET is still checked");
     }
 }

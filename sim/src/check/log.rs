@@ -1,40 +1,45 @@
-//! The log as witness. The committed log is replayed through the independent model; every operation of every client must have
-//! its place in it: what was acknowledged stands there once, what was refused does not, each reply is the model's, the order is
-//! that of real time and of each connection. Reads served without the log must fit some state between what was
-//! acknowledged before they began and what was applied when they returned. So must writes that changed nothing and are not in it.
+//! The log checker replays the committed log through the independent model and matches it against
+//! the clients' operations. It checks the following:
+//!
+//! * An acknowledged write is in the log exactly once, and a rejected one was not applied.
+//! * Each reply equals the model's.
+//! * The log order respects real time and the order of each connection.
+//! * A read that bypassed the log matches some state in a range. The range starts at the last state
+//!   acknowledged before the read began, and ends at the last state applied when the read returned.
+//!   The same holds for no-op writes that bypassed the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::log_time::{self, Clocks};
+use super::log_time::{self, ClockModel};
 use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::history::value::Value;
 use crate::history::{ConnectionId, Operation, Outcome};
-use crate::model::{Executed, Model, Window, ends_connection, fields};
+use crate::model::{ExecutedRequest, Model, TimeWindow, fields, is_disconnect};
 
-/// Judges a run. Where all clocks are kept in time, real time has a say in what a client may see of keys that end.
+/// Checks a run against the log. With bounded clocks, it also checks key expiry against real time.
 pub fn check(
     operations: &[Operation],
     log: &BTreeMap<u64, LogRecord>,
-    clocks: Clocks,
+    clocks: ClockModel,
 ) -> Vec<Violation> {
-    check_by(Model::default(), operations, log, clocks)
+    check_with_model(Model::default(), operations, log, clocks)
 }
 
-/// The same by another model.
-pub fn check_by(
+/// Like [`check`], but replays the log through the given model.
+pub fn check_with_model(
     mut model: Model,
     operations: &[Operation],
     log: &BTreeMap<u64, LogRecord>,
-    clocks: Clocks,
+    clocks: ClockModel,
 ) -> Vec<Violation> {
-    let mut executed: BTreeMap<ConnectionId, Vec<Executed>> = BTreeMap::new();
+    let mut executed: BTreeMap<ConnectionId, Vec<ExecutedRequest>> = BTreeMap::new();
     for (index, record) in log {
         match model.apply(*index, &record.payload, record.revision) {
             Ok(done) => {
-                // That a connection has ended is logged by its node.
-                for request in done.into_iter().filter(|it| !ends_connection(&it.calls)) {
+                // Skip the cleanup request that a node logs when a connection closes.
+                for request in done.into_iter().filter(|it| !is_disconnect(&it.calls)) {
                     executed.entry(request.connection()).or_default().push(request);
                 }
             }
@@ -43,45 +48,49 @@ pub fn check_by(
             }
         }
         if model.digest().is_some_and(|digest| digest != record.digest) {
-            let text = format!("the state at entry {index} is not what the log makes of it");
+            let text = format!("the state at entry {index} differs from a replay of the log");
             return vec![Violation::new("equal-state", text)];
         }
     }
-    for request in model.still_waiting() {
+    for request in model.blocked_requests() {
         executed.entry(request.connection()).or_default().push(request.clone());
     }
-    // Of no-ops that are alike, and were under way together, the first may stand in the log as well as the last.
-    let judge = |late| judge(&model, operations, (log, &executed), clocks, late);
-    let violations = judge(|operation| operation.request.is_read());
-    let is_excused = !violations.is_empty() && judge(Operation::is_like_read).is_empty();
-    if is_excused { Vec::new() } else { violations }
+    // If several identical no-ops are concurrent, either the first or the last may be the one that
+    // was logged, so try both.
+    let check_history =
+        |prefers_last| check_operations(&model, operations, (log, &executed), clocks, prefers_last);
+    let violations = check_history(|operation| operation.request.is_read());
+    let is_valid_with_last =
+        !violations.is_empty() && check_history(Operation::may_bypass_log).is_empty();
+    if is_valid_with_last { Vec::new() } else { violations }
 }
 
-/// Whether the last ones are those that stand in the log, of several such operations that are alike.
-type IsLate = fn(&Operation) -> bool;
+/// A predicate on operations. If it is true for a run of identical operations, the last ones in the
+/// run are assumed to be the logged ones.
+type PrefersLast = fn(&Operation) -> bool;
 
-/// Holds the operations to what the log has executed for each connection.
-fn judge(
+/// Checks each connection's operations against the requests that were executed from the log.
+fn check_operations(
     model: &Model,
     operations: &[Operation],
-    (log, executed): (&BTreeMap<u64, LogRecord>, &BTreeMap<ConnectionId, Vec<Executed>>),
-    clocks: Clocks,
-    is_late: IsLate,
+    (log, executed): (&BTreeMap<u64, LogRecord>, &BTreeMap<ConnectionId, Vec<ExecutedRequest>>),
+    clocks: ClockModel,
+    prefers_last: PrefersLast,
 ) -> Vec<Violation> {
     let mut connections: BTreeMap<ConnectionId, Vec<usize>> = BTreeMap::new();
     for (at, operation) in operations.iter().enumerate() {
         connections.entry(operation.connection).or_default().push(at);
     }
     let mut violations = Vec::new();
-    let mut places = vec![None; operations.len()];
-    for (connection, own) in &connections {
+    let mut positions = vec![None; operations.len()];
+    for (connection, indexes) in &connections {
         let logged = executed.get(connection).map(Vec::as_slice).unwrap_or_default();
-        let sent: Vec<&Operation> = own.iter().filter_map(|at| operations.get(*at)).collect();
-        match align(&sent, logged, is_late) {
+        let sent: Vec<&Operation> = indexes.iter().filter_map(|at| operations.get(*at)).collect();
+        match align(&sent, logged, prefers_last) {
             Ok(found) => {
-                for (at, place) in own.iter().zip(found) {
-                    if let Some(slot) = places.get_mut(*at) {
-                        *slot = place;
+                for (at, position) in indexes.iter().zip(found) {
+                    if let Some(slot) = positions.get_mut(*at) {
+                        *slot = position;
                     }
                 }
             }
@@ -90,24 +99,27 @@ fn judge(
     }
     let unsent = executed.iter().filter(|(connection, _)| !connections.contains_key(connection));
     for request in unsent.flat_map(|(_, requests)| requests) {
-        let text = format!("{} stands in the log, but nobody sent it", request.readable());
+        let text = format!("{} is in the log, but no client sent it", request.readable());
         violations.push(Violation::new("exactly-once", text));
     }
     if violations.is_empty() {
-        violations.extend(log_time::check(log, &sent_until(operations, &places), clocks));
+        violations.extend(log_time::check(log, &last_send_times(operations, &positions), clocks));
     }
     if violations.is_empty() {
-        let reads = Reads { operations, model, bounded_clocks: clocks.are_kept() };
-        violations.extend(reads.check(&places, &connections));
+        let reads = ReadChecker { operations, model, bounded_clocks: clocks.are_bounded() };
+        violations.extend(reads.check(&positions, &connections));
     }
     violations
 }
 
-/// When the last of the requests in each entry was sent.
-fn sent_until(operations: &[Operation], places: &[Option<usize>]) -> BTreeMap<u64, Duration> {
+/// Returns, for each entry, when the last of its requests was sent.
+fn last_send_times(
+    operations: &[Operation],
+    positions: &[Option<usize>],
+) -> BTreeMap<u64, Duration> {
     let mut sent: BTreeMap<u64, Duration> = BTreeMap::new();
-    for (operation, place) in operations.iter().zip(places) {
-        if let Some(index) = place {
+    for (operation, position) in operations.iter().zip(positions) {
+        if let Some(index) = position {
             let last = sent.entry(*index as u64).or_default();
             *last = (*last).max(operation.invoked);
         }
@@ -115,98 +127,113 @@ fn sent_until(operations: &[Operation], places: &[Option<usize>]) -> BTreeMap<u6
     sent
 }
 
-// ---- what stands in the log ------------------------------------------------------------------------------------------
+// Matching operations to logged requests.
 
-/// Whether a logged request may be that operation, and if not, which promise that breaks.
-fn fits(operation: &Operation, request: &Executed) -> Result<(), &'static str> {
+/// Checks whether a logged request matches this operation. On a mismatch, returns the name of the
+/// violated check.
+fn matches(operation: &Operation, request: &ExecutedRequest) -> Result<(), &'static str> {
     if request.calls != operation.request.calls() {
         return Err("durability");
     }
     let index = request.at.0;
     match (&operation.outcome, &request.reply) {
-        (Outcome::Reply(given), Some(due)) if given.same(due) => {}
+        (Outcome::Reply(actual), Some(expected)) if actual.is_equivalent(expected) => {}
         (Outcome::Unknown(_), _) | (Outcome::NotApplied(_), None) => {}
-        (Outcome::NotApplied(_), Some(_)) => return Err("honesty"),
+        (Outcome::NotApplied(_), Some(_)) => return Err("not-applied"),
         (Outcome::Reply(_), _) => return Err("replies"),
     }
-    // What was left open may be applied long after its client was told so.
+    // A request with an unknown outcome may be applied long after the client received the error.
     let answered = operation.outcome.reply().is_some();
     let is_early = index <= operation.applied_at_invocation;
-    if is_early || answered && request.done > operation.applied_at_return {
+    if is_early || answered && request.completed_at > operation.applied_at_return {
         return Err("real-time");
     }
     Ok(())
 }
 
-/// Whether an operation may have no place in the log.
+/// Returns whether an operation may be absent from the log.
 fn may_be_missing(operation: &Operation) -> bool {
-    operation.outcome.reply().is_none() || operation.is_like_read()
+    operation.outcome.reply().is_none() || operation.may_bypass_log()
 }
 
-/// Finds for each operation of a connection its place in the log, in order, so that nothing is left over on either side. An operation
-/// takes the next request that it fits; where that leads to no end, it is tried without. What led to no end once is not tried again.
+/// Matches a connection's operations to its logged requests in order, and returns the log index of
+/// each operation.
+///
+/// Every logged request must be matched. Each operation greedily takes the next request if the two
+/// match. The search backtracks if that choice leads to a dead end, and dead ends are memoized.
 fn align(
     sent: &[&Operation],
-    logged: &[Executed],
-    is_late: IsLate,
+    logged: &[ExecutedRequest],
+    prefers_last: PrefersLast,
 ) -> Result<Vec<Option<usize>>, Violation> {
-    let mut dead: BTreeSet<(usize, usize)> = BTreeSet::new();
-    // For each operation so far: whether it took a request.
+    let mut dead_ends: BTreeSet<(usize, usize)> = BTreeSet::new();
+    // Whether each operation so far was matched to a request.
     let mut taken: Vec<bool> = Vec::with_capacity(sent.len());
     let mut next = 0;
     loop {
         let at = taken.len();
-        let Some(operation) = sent.get(at).filter(|_| !dead.contains(&(at, next))) else {
+        let Some(operation) = sent.get(at).filter(|_| !dead_ends.contains(&(at, next))) else {
             if at == sent.len() && next == logged.len() {
                 break;
             }
-            dead.insert((at, next));
-            if !step_back(&mut taken, &mut next, sent, &mut dead) {
-                return Err(explain(sent, logged));
+            dead_ends.insert((at, next));
+            if !backtrack(&mut taken, &mut next, sent, &mut dead_ends) {
+                return Err(describe_mismatch(sent, logged));
             }
             continue;
         };
-        if logged.get(next).is_some_and(|request| fits(operation, request).is_ok()) {
+        if logged.get(next).is_some_and(|request| matches(operation, request).is_ok()) {
             taken.push(true);
             next += 1;
         } else if may_be_missing(operation) {
             taken.push(false);
         } else {
-            dead.insert((at, next));
+            dead_ends.insert((at, next));
         }
     }
-    leave_to_last(sent, logged, &mut taken, is_late);
+    assign_to_last(sent, logged, &mut taken, prefers_last);
     let mut rest = logged.iter();
-    let places = taken.iter().map(|takes| {
+    let positions = taken.iter().map(|takes| {
         let request = if *takes { rest.next() } else { None };
         request.map(|request| request.at.0 as usize)
     });
-    Ok(places.collect())
+    Ok(positions.collect())
 }
 
-/// In front of a write those reads stand in the log that had not run yet: the last ones. Where several are alike the first have taken their
-/// places, and leave them to the last.
-fn leave_to_last(sent: &[&Operation], logged: &[Executed], taken: &mut [bool], is_late: IsLate) {
+/// If only some of several identical reads were logged, assigns the log entries to the last reads
+/// instead of the first. A node logs only those reads that have not run yet when a write follows
+/// them.
+fn assign_to_last(
+    sent: &[&Operation],
+    logged: &[ExecutedRequest],
+    taken: &mut [bool],
+    prefers_last: PrefersLast,
+) {
     let mut pairs: Vec<(&Operation, &mut bool)> = sent.iter().copied().zip(taken).collect();
     let mut left = logged;
-    for run in pairs.chunk_by_mut(|(one, _), (other, _)| is_late(one) && is_late(other)).rev() {
+    for run in
+        pairs.chunk_by_mut(|(one, _), (other, _)| prefers_last(one) && prefers_last(other)).rev()
+    {
         let count = run.iter().filter(|(_, takes)| **takes).count();
-        let (before, mut own) = left.split_at(left.len() - count);
+        let (before, mut run_requests) = left.split_at(left.len() - count);
         for (operation, takes) in run.iter_mut().rev() {
-            let last = own.split_last().filter(|(request, _)| fits(operation, request).is_ok());
+            let last = run_requests
+                .split_last()
+                .filter(|(request, _)| matches(operation, request).is_ok());
             **takes = last.is_some();
-            own = last.map_or(own, |(_, before)| before);
+            run_requests = last.map_or(run_requests, |(_, before)| before);
         }
         left = before;
     }
 }
 
-/// Back to the last operation that took a request and may go without; it goes without. False if there is none.
-fn step_back(
+/// Undoes the most recent match whose operation may be absent from the log. Returns false if there
+/// is none.
+fn backtrack(
     taken: &mut Vec<bool>,
     next: &mut usize,
     sent: &[&Operation],
-    dead: &mut BTreeSet<(usize, usize)>,
+    dead_ends: &mut BTreeSet<(usize, usize)>,
 ) -> bool {
     while let Some(took) = taken.pop() {
         *next -= usize::from(took);
@@ -214,43 +241,42 @@ fn step_back(
             taken.push(false);
             return true;
         }
-        dead.insert((taken.len(), *next));
+        dead_ends.insert((taken.len(), *next));
     }
     false
 }
 
-/// Says what does not fit: the first operation at which a walk from the front comes to its end.
-fn explain(sent: &[&Operation], logged: &[Executed]) -> Violation {
+/// Returns a violation for the first operation at which greedy matching fails.
+fn describe_mismatch(sent: &[&Operation], logged: &[ExecutedRequest]) -> Violation {
     let mut rest = logged.iter().peekable();
     for operation in sent {
         let Some(request) = rest.peek() else {
             if may_be_missing(operation) {
                 continue;
             }
-            let text = format!("{}: acknowledged, and not in the log", operation.readable());
+            let text = format!("{}: acknowledged, but not in the log", operation.readable());
             return Violation::new("durability", text);
         };
-        match fits(operation, request) {
+        match matches(operation, request) {
             Ok(()) => {
                 rest.next();
             }
             Err("durability") if may_be_missing(operation) => {}
-            Err("replies" | "real-time") if operation.is_like_read() => {}
+            Err("replies" | "real-time") if operation.may_bypass_log() => {}
             Err("durability") => {
                 let text = format!(
-                    "{}: acknowledged; in the log its connection goes on with {}",
+                    "{}: acknowledged, but its connection's next request in the log is {}",
                     operation.readable(),
                     request.readable()
                 );
                 return Violation::new("durability", text);
             }
             Err(check) => {
-                let due = request
-                    .reply
-                    .as_ref()
-                    .map_or_else(|| "not to be applied".into(), Value::readable);
+                let expected =
+                    request.reply.as_ref().map_or_else(|| "not applied".into(), Value::readable);
                 let text = format!(
-                    "{}: in the log at {} it is {due} (applied {} when sent, {} when answered)",
+                    "{}: the result in the log at entry {} is {expected} (applied index {} when \
+                     sent, {} when answered)",
                     operation.readable(),
                     request.at.0,
                     operation.applied_at_invocation,
@@ -260,31 +286,31 @@ fn explain(sent: &[&Operation], logged: &[Executed]) -> Violation {
             }
         }
     }
-    let extra = rest.next().map_or_else(String::new, Executed::readable);
-    Violation::new("exactly-once", format!("{extra} is in the log more often than it was sent"))
+    let extra = rest.next().map_or_else(String::new, ExecutedRequest::readable);
+    Violation::new("exactly-once", format!("{extra} is in the log more times than it was sent"))
 }
 
-// ---- reads without the log -------------------------------------------------------------------------------------------
+// Reads that bypass the log.
 
-/// The log times between which an operation ran.
-fn window_of(operation: &Operation) -> Window {
+/// Returns the range of log time in which an operation ran.
+fn window_of(operation: &Operation) -> TimeWindow {
     let returned = operation.returned.unwrap_or(Duration::MAX / 2);
-    Window {
+    TimeWindow {
         from_ms: log_time::real_ms(operation.invoked).saturating_sub(log_time::LAG_MS),
         to_ms: log_time::real_ms(returned) + log_time::deviation_ms(returned),
     }
 }
 
-/// The highest state that was acknowledged up to each moment; it rises with time.
+/// The highest log index that had been acknowledged at each point in time.
 #[derive(Debug, Default)]
-struct Returned(BTreeMap<Duration, u64>);
+struct AcknowledgedIndexes(BTreeMap<Duration, u64>);
 
-impl Returned {
+impl AcknowledgedIndexes {
     fn before(&self, when: Duration) -> u64 {
         self.0.range(..when).next_back().map_or(0, |(_, index)| *index)
     }
 
-    fn note(&mut self, when: Duration, index: u64) {
+    fn record(&mut self, when: Duration, index: u64) {
         if self.0.range(..=when).next_back().is_some_and(|(_, known)| *known >= index) {
             return;
         }
@@ -298,49 +324,51 @@ impl Returned {
     }
 }
 
-struct Reads<'a> {
+struct ReadChecker<'a> {
     operations: &'a [Operation],
     model: &'a Model,
     bounded_clocks: bool,
 }
 
-impl Reads<'_> {
-    /// Gives each read the earliest state that it fits, in the order of invocation: if that fails, no choice succeeds,
-    /// since an earlier state for one read never takes a state from another.
+impl ReadChecker<'_> {
+    /// Assigns each read the earliest state that matches it, in invocation order. This greedy
+    /// choice is safe, because choosing an earlier state for one read never rules out a state for
+    /// another.
     fn check(
         &self,
-        places: &[Option<usize>],
+        positions: &[Option<usize>],
         connections: &BTreeMap<ConnectionId, Vec<usize>>,
     ) -> Vec<Violation> {
-        let before_next_write = self.ceilings(places, connections);
+        let before_next_write = self.ceilings(positions, connections);
         let mut floors: BTreeMap<ConnectionId, u64> = BTreeMap::new();
-        let mut returned = Returned::default();
-        let mut watching: BTreeMap<ConnectionId, Vec<Watching<'_>>> = BTreeMap::new();
+        let mut returned = AcknowledgedIndexes::default();
+        let mut watching: BTreeMap<ConnectionId, Vec<WatchedKey<'_>>> = BTreeMap::new();
         for (at, operation) in self.operations.iter().enumerate() {
-            let own = floors.entry(operation.connection).or_default();
-            // What others were acknowledged a stale read may miss, what its own connection has seen never.
+            let connection_floor = floors.entry(operation.connection).or_default();
+            // A stale read may miss other clients' writes, but it must not return a state older
+            // than one that its own connection has already seen.
             let is_stale = operation.request.is_stale();
             let acknowledged = if is_stale { 0 } else { returned.before(operation.invoked) };
-            let floor = acknowledged.max(*own);
-            let place = places.get(at).copied().flatten().map(|index| index as u64);
+            let floor = acknowledged.max(*connection_floor);
+            let position = positions.get(at).copied().flatten().map(|index| index as u64);
             let ceiling = before_next_write.get(at).copied().unwrap_or(u64::MAX);
             let ceiling = ceiling.min(operation.applied_at_return);
-            let index = match (place, &operation.outcome) {
+            let index = match (position, &operation.outcome) {
                 (Some(index), _) => index,
-                (None, Outcome::Reply(reply)) if operation.is_like_read() => {
-                    match self.state_of(operation, reply, floor, ceiling) {
-                        Ok(index) => index.unwrap_or(*own),
+                (None, Outcome::Reply(reply)) if operation.may_bypass_log() => {
+                    match self.find_state(operation, reply, floor, ceiling) {
+                        Ok(index) => index.unwrap_or(*connection_floor),
                         Err(violation) => return vec![violation],
                     }
                 }
-                _ => *own,
+                _ => *connection_floor,
             };
-            // Only an answer says which of several like requests stands there: one that was refused or left open may have been
-            // given the place of a later one.
+            // Only a reply identifies which of several identical requests was logged. An operation
+            // without a reply may have been matched to the position of a later one.
             if operation.outcome.reply().is_some() {
-                *own = index;
+                *connection_floor = index;
                 if let Some(when) = operation.returned.filter(|_| !is_stale) {
-                    returned.note(when, index);
+                    returned.record(when, index);
                 }
             }
             let watched = watching.entry(operation.connection).or_default();
@@ -348,12 +376,12 @@ impl Reads<'_> {
                 b"WATCH" if operation.outcome.reply().is_some() => {
                     let keys =
                         operation.request.calls().iter().flat_map(|call| call.iter().skip(1));
-                    watched.extend(keys.map(|key| Watching { key, from: floor, to: ceiling }));
+                    watched.extend(keys.map(|key| WatchedKey { key, from: floor, to: ceiling }));
                 }
                 b"EXEC" => {
                     let watched = std::mem::take(watched);
                     if let Some(text) =
-                        place.and_then(|at| self.watch_broken(operation, at, &watched))
+                        position.and_then(|at| self.check_watches(operation, at, &watched))
                     {
                         return vec![Violation::new("watch", text)];
                     }
@@ -365,22 +393,22 @@ impl Reads<'_> {
         Vec::new()
     }
 
-    /// For each operation: the last state before its connection's next request in the log.
+    /// Returns, for each operation, the last index before its connection's next logged request.
     fn ceilings(
         &self,
-        places: &[Option<usize>],
+        positions: &[Option<usize>],
         connections: &BTreeMap<ConnectionId, Vec<usize>>,
     ) -> Vec<u64> {
         let mut ceilings = vec![u64::MAX; self.operations.len()];
-        for own in connections.values() {
+        for indexes in connections.values() {
             let mut ceiling = u64::MAX;
-            for at in own.iter().rev() {
+            for at in indexes.iter().rev() {
                 if let Some(slot) = ceilings.get_mut(*at) {
                     *slot = ceiling;
                 }
                 let answered =
                     self.operations.get(*at).is_some_and(|o| o.outcome.reply().is_some());
-                if let Some(index) = places.get(*at).copied().flatten().filter(|_| answered) {
+                if let Some(index) = positions.get(*at).copied().flatten().filter(|_| answered) {
                     ceiling = index as u64 - 1;
                 }
             }
@@ -388,17 +416,19 @@ impl Reads<'_> {
         ceilings
     }
 
-    /// When a read ran, as log time goes, if it saw a state that lasted until the entry `until`. One that may be stale goes by the last
-    /// stamp applied, whatever the time is; others go by clocks, where these are kept in time.
-    fn window(&self, operation: &Operation, until: u64) -> Option<Window> {
+    /// Returns the range of log time in which a read may have run, given that the state it saw
+    /// lasted until entry `until`. For a stale read, the range ends at the last applied stamp. For
+    /// other reads, it is derived from the clocks, and is `None` if they are unbounded.
+    fn window(&self, operation: &Operation, until: u64) -> Option<TimeWindow> {
         if operation.request.is_stale() {
-            return Some(Window { from_ms: 0, to_ms: self.model.stamp_at(until) });
+            return Some(TimeWindow { from_ms: 0, to_ms: self.model.stamp_at(until) });
         }
         self.bounded_clocks.then(|| window_of(operation))
     }
 
-    /// The earliest state from `floor` to `ceiling` that gives this reply; none if it needs no state.
-    fn state_of(
+    /// Returns the earliest index in `floor..=ceiling` whose state produces this reply, or `None`
+    /// if the reply does not depend on the state.
+    fn find_state(
         &self,
         operation: &Operation,
         reply: &Value,
@@ -408,55 +438,63 @@ impl Reads<'_> {
         let Some(call) = operation.request.calls().first() else { return Ok(None) };
         let no_op = operation.as_no_op();
         let (call, reply) = no_op.as_ref().map_or((call, reply), |(call, reply)| (call, reply));
-        let call = &*fields::on_items(call);
+        let call = &*fields::to_item_command(call);
         let keys = call.get(1..).unwrap_or_default();
         let changes = self.model.changes(keys, floor, ceiling);
-        let fitting = std::iter::once(floor).chain(changes);
-        let fitting: Vec<u64> = fitting.filter(|index| *index <= ceiling).collect();
-        let fits = |index: u64, real| self.model.reads_as(call, index, reply, real);
-        let mut until = fitting.iter().skip(1).map(|next| next - 1).chain([ceiling]);
-        let fits_in_time = |index: &&u64| {
+        let candidates = std::iter::once(floor).chain(changes);
+        let indexes: Vec<u64> = candidates.filter(|index| *index <= ceiling).collect();
+        let matches = |index: u64, real| self.model.read_matches(call, index, reply, real);
+        let mut until = indexes.iter().skip(1).map(|next| next - 1).chain([ceiling]);
+        let matches_in_time = |index: &&u64| {
             let until = until.next().unwrap_or(ceiling);
-            fits(**index, self.window(operation, until))
+            matches(**index, self.window(operation, until))
         };
-        if let Some(index) = fitting.iter().find(fits_in_time) {
+        if let Some(index) = indexes.iter().find(matches_in_time) {
             return Ok((!keys.is_empty()).then_some(*index));
         }
-        if fitting.iter().any(|index| fits(*index, None)) {
-            let text =
-                format!("{}: its key had ended well before, or ends later", operation.readable());
+        if indexes.iter().any(|index| matches(*index, None)) {
+            let text = format!(
+                "{}: the reply contradicts the key's expiry in real time",
+                operation.readable()
+            );
             return Err(Violation::new("expiry", text));
         }
         let mut older = self.model.changes(keys, 0, floor).into_iter();
-        let stale = older.any(|index| fits(index, None));
+        let stale = older.any(|index| matches(index, None));
         let text = format!(
-            "{}: no state from entry {floor} to {ceiling} answers so{}",
+            "{}: no state from entry {floor} to {ceiling} produces this reply{}",
             operation.readable(),
             if stale { "; an earlier one does" } else { "" }
         );
         Err(Violation::new(if stale { "stale-read" } else { "replies" }, text))
     }
 
-    /// EXEC is nil if and only if a watched key changed since it was watched.
-    fn watch_broken(&self, exec: &Operation, at: u64, watched: &[Watching<'_>]) -> Option<String> {
+    /// Checks that EXEC returns nil if and only if a watched key has changed since WATCH.
+    fn check_watches(
+        &self,
+        exec: &Operation,
+        at: u64,
+        watched: &[WatchedKey<'_>],
+    ) -> Option<String> {
         let reply = exec.outcome.reply()?;
-        let changed = |from: u64, watching: &Watching<'_>| {
+        let changed = |from: u64, watching: &WatchedKey<'_>| {
             !self.model.changes(std::slice::from_ref(watching.key), from, at - 1).is_empty()
         };
-        // A key that ended may have been seen as gone when it was watched, and then its end changes nothing.
-        let surely = watched.iter().find(|watching| {
+        // An expiry does not count as a definite change, because WATCH may already have seen the
+        // key as expired.
+        let definitely_changed = watched.iter().find(|watching| {
             let keys = std::slice::from_ref(watching.key);
             let changes = self.model.changes(keys, watching.to, at - 1);
-            changes.iter().any(|index| !self.model.ended_at(watching.key, *index))
+            changes.iter().any(|index| !self.model.expired_at(watching.key, *index))
         });
-        let perhaps = watched.iter().any(|watching| {
+        let maybe_changed = watched.iter().any(|watching| {
             changed(watching.from, watching) || self.model.changed_within(watching.key, at)
         });
-        match (reply, surely) {
+        match (reply, definitely_changed) {
             (Value::Array(_), Some(_)) => {
                 Some(format!("{}: ran although a watched key had changed", exec.readable()))
             }
-            (Value::Nil, _) if !perhaps => {
+            (Value::Nil, _) if !maybe_changed => {
                 Some(format!("{}: aborted although no watched key had changed", exec.readable()))
             }
             _ => None,
@@ -464,9 +502,9 @@ impl Reads<'_> {
     }
 }
 
-/// A key that a connection watches; it was looked at in one of these states.
+/// A watched key, and the range of log indexes in which WATCH may have read it.
 #[derive(Debug, Clone, Copy)]
-struct Watching<'a> {
+struct WatchedKey<'a> {
     key: &'a Vec<u8>,
     from: u64,
     to: u64,

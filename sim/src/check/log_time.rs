@@ -1,14 +1,19 @@
-//! Log time is judged by real time. Stamps never run backwards. Where all wall clocks are kept in time, a stamp is never ahead of real
-//! time and never far behind it: a log clock that lags and then jumps forward, as at a failover, would end locks before their time.
+//! Checks log time against real time.
 //!
-//! Where wall clocks say anything, log time still runs at the pace of the leaders' monotonic clocks: a wall clock that jumps moves it
-//! by no more than the slewing rate, also when wall time steps, so no step shortens a TTL.
-//! That holds within a term. From one to the next it holds as well if no node started twice, for
-//! whoever has been there knows log time from others; but a leader whose machine stood still with its clocks lags from then on, and
-//! whoever leads next need not; and where words about log time were long on their way, a new leader's wall clock counts for as much.
+//! Stamps never go backwards. With bounded clocks, a stamp is never ahead of real time and never
+//! far behind it. If log time lagged and then jumped forward, for example at a failover, locks
+//! would expire early.
 //!
-//! When a leader made a stamp is not seen. It was after the last request that stands in the log up to there was sent, and before
-//! the entry was first applied.
+//! With unbounded clocks, log time still advances at the rate of the leader's monotonic clock.
+//! After a wall clock jump, log time is only slewed, even if wall time steps. A step therefore
+//! never shortens a TTL. This holds within a term. It also holds across terms if no node has
+//! restarted, because running nodes learn log time from their peers. A new leader may still be
+//! ahead in two cases: the old leader was suspended together with its clocks, or time samples were
+//! delayed.
+//!
+//! The checker cannot observe when a leader created a stamp, but it knows two bounds. The stamp was
+//! created after all requests up to its entry had been sent, and before the entry was first
+//! applied.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,51 +22,53 @@ use steadfast_core::entry::{self, Op};
 
 use super::observer::LogRecord;
 use crate::base::Violation;
-use crate::plan::{Fault, Plan, Planned};
+use crate::plan::{Fault, Plan, PlannedFault};
 use crate::ports::clock::{DRIFT_PPM, EPOCH_MS, SKEW_MS};
 
-/// How far log time may lag behind real time: what a new leader last heard has been on its way, each time it changed hands.
+/// How far log time may lag behind real time. Each leader change can add the network delay of a
+/// time sample.
 pub const LAG_MS: u64 = 100;
-/// What nobody knows of how long a word was on its way, in a network without delays: peers tell each other their clocks so often.
-const WAY_MS: u64 = 400;
-/// Rounding to milliseconds, at both ends.
+/// The uncertainty in the age of a time sample on a network without delays. Peers exchange their
+/// clocks at this interval.
+const SAMPLE_DELAY_MS: u64 = 400;
+/// The allowance for rounding both compared times to milliseconds.
 const ROUNDING_MS: u64 = 2;
 
-/// How much faster than real time the fastest machine runs, slewing included, in hundredths.
-const FAST_HUNDREDTHS: u64 = 6;
+/// How much faster than real time the fastest clock runs, in percent, including slewing.
+const FAST_PERCENT: u64 = 6;
 
-/// How far a clock that is kept in time may be off at a moment.
+/// Returns the maximum error of a bounded clock at time `at`, in milliseconds.
 pub fn deviation_ms(at: Duration) -> u64 {
     SKEW_MS + at.as_millis() as u64 * 2 * DRIFT_PPM / 1_000_000 + ROUNDING_MS
 }
 
-/// Real time as the log counts it.
+/// Converts simulated time to Unix milliseconds.
 pub fn real_ms(at: Duration) -> u64 {
     EPOCH_MS + at.as_millis() as u64
 }
 
-/// What a plan does to the clocks.
+/// The assumption that a checker may make about the wall clocks of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Clocks {
-    /// They are kept in time.
-    Kept,
-    /// They say anything.
-    Wild {
-        /// How far a new leader may be ahead of the last one, in milliseconds.
+pub enum ClockModel {
+    /// All clocks stay close to real time.
+    Bounded,
+    /// Clocks may show any time.
+    Unbounded {
+        /// How far a new leader's log time may be ahead of the previous leader's, in milliseconds.
         new_leader_ms: u64,
     },
 }
 
-impl Clocks {
-    /// What this plan does.
+impl ClockModel {
+    /// Returns the clock model of a plan.
     pub fn of(plan: &Plan) -> Self {
-        if plan.head.class.keeps_time() {
-            return Self::Kept;
+        if plan.header.class.has_bounded_clocks() {
+            return Self::Bounded;
         }
-        let stands = |planned: &&Planned| matches!(planned.fault, Fault::Suspend { .. });
-        let stood_still_ms: u64 =
-            plan.faults.iter().filter(stands).map(|fault| fault.lasts_ms).sum();
-        let delays = |planned: &&Planned| {
+        let is_suspend = |planned: &&PlannedFault| matches!(planned.fault, Fault::Suspend { .. });
+        let suspended_ms: u64 =
+            plan.faults.iter().filter(is_suspend).map(|fault| fault.duration_ms).sum();
+        let delays = |planned: &&PlannedFault| {
             matches!(
                 planned.fault,
                 Fault::Cut { held: true, .. }
@@ -70,37 +77,40 @@ impl Clocks {
                     | Fault::Pause { .. }
             )
         };
-        let late_ms = plan.faults.iter().filter(delays).map(|fault| fault.lasts_ms).max();
-        Self::Wild { new_leader_ms: WAY_MS + stood_still_ms + late_ms.unwrap_or(0) }
+        let late_ms = plan.faults.iter().filter(delays).map(|fault| fault.duration_ms).max();
+        Self::Unbounded { new_leader_ms: SAMPLE_DELAY_MS + suspended_ms + late_ms.unwrap_or(0) }
     }
 
-    /// How far log time may be ahead of real time at a moment, after so many terms, in milliseconds.
+    /// Returns how far log time may be ahead of real time, in milliseconds, at the time `at` and
+    /// after `terms` terms.
     pub fn gain_max_ms(self, at: Duration, terms: u64) -> u64 {
-        let each_term = if let Self::Wild { new_leader_ms } = self { new_leader_ms } else { 0 };
-        at.as_millis() as u64 * FAST_HUNDREDTHS / 100 + LAG_MS + terms * each_term
+        let each_term =
+            if let Self::Unbounded { new_leader_ms } = self { new_leader_ms } else { 0 };
+        at.as_millis() as u64 * FAST_PERCENT / 100 + LAG_MS + terms * each_term
     }
 
-    /// Whether real time has a say.
-    pub fn are_kept(self) -> bool {
-        self == Self::Kept
+    /// Returns whether log time can be compared with real time.
+    pub fn are_bounded(self) -> bool {
+        self == Self::Bounded
     }
 }
 
-/// Judges all stamps. `sent` says when the last of the requests in an entry was sent.
+/// Checks all stamps in the log. `sent` maps each entry to the time when the last of its requests
+/// was sent.
 pub fn check(
     log: &BTreeMap<u64, LogRecord>,
     sent: &BTreeMap<u64, Duration>,
-    clocks: Clocks,
+    clocks: ClockModel,
 ) -> Vec<Violation> {
-    let mut found = judge(log, sent, clocks.are_kept().then_some(LAG_MS));
+    let mut found = check_stamps(log, sent, clocks.are_bounded().then_some(LAG_MS));
     if found.is_empty() {
-        found.extend(leap(log, sent, clocks));
+        found.extend(find_jump(log, sent, clocks));
     }
     found
 }
 
-/// Whether a node started more than once, as far as the log knows.
-fn is_restarted(log: &BTreeMap<u64, LogRecord>) -> bool {
+/// Returns whether the log shows that any node has restarted.
+fn has_restart(log: &BTreeMap<u64, LogRecord>) -> bool {
     let mut starts: BTreeMap<u64, u64> = BTreeMap::new();
     log.values().any(|record| {
         let Ok((_, ops)) = entry::decode_entry(&record.payload) else { return false };
@@ -113,66 +123,69 @@ fn is_restarted(log: &BTreeMap<u64, LogRecord>) -> bool {
     })
 }
 
-/// How far log time was ahead of real time, at the most.
+/// An upper bound on how far log time is ahead of real time.
 #[derive(Debug)]
-struct Ahead {
-    /// The term under way, and the bound in it: the lowest of all that its stamps show.
+struct AheadBound {
+    /// The current term, and the lowest upper bound that its stamps imply.
     term: Option<(u64, i64)>,
-    /// By how much a new leader may know better; none: all may have forgotten what was before it.
+    /// How much further ahead a new leader may be, or `None` if restarts may have erased the
+    /// earlier log time.
     new_leader: Option<i64>,
 }
 
-impl Ahead {
-    /// The bound for a stamp in a term. A leader goes on from its own last stamp; a new one from the furthest that it has heard.
+impl AheadBound {
+    /// Returns the bound for a stamp in `term`. A leader continues from its own last stamp. A new
+    /// leader continues from the latest time sample that it has received.
     fn bound(&self, term: u64) -> Option<i64> {
         match self.term? {
-            (present, most) if present == term => Some(most),
-            (_, most) => Some(most + self.new_leader?),
+            (current, upper) if current == term => Some(upper),
+            (_, upper_bound) => Some(upper_bound + self.new_leader?),
         }
     }
 
-    /// A stamp of this term shows that log time was no further ahead than that.
-    fn note(&mut self, term: u64, most: i64) {
+    /// Records an upper bound implied by a stamp of this term.
+    fn record(&mut self, term: u64, upper: i64) {
         self.term = match self.term {
-            Some((present, known)) if present == term => Some((term, known.min(most))),
-            _ => Some((term, most)),
+            Some((current, known)) if current == term => Some((term, known.min(upper))),
+            _ => Some((term, upper)),
         };
     }
 }
 
-/// The first stamp by which log time has gained more on real time than any monotonic clock can.
-fn leap(
+/// Finds the first stamp at which log time has advanced further relative to real time than any
+/// monotonic clock could have.
+fn find_jump(
     log: &BTreeMap<u64, LogRecord>,
     sent: &BTreeMap<u64, Duration>,
-    clocks: Clocks,
+    clocks: ClockModel,
 ) -> Option<Violation> {
     let new_leader = match clocks {
-        Clocks::Kept => 0,
-        Clocks::Wild { new_leader_ms } => new_leader_ms as i64,
+        ClockModel::Bounded => 0,
+        ClockModel::Unbounded { new_leader_ms } => new_leader_ms as i64,
     };
-    let new_leader = Some(new_leader).filter(|_| !is_restarted(log));
-    let mut ahead = Ahead { term: None, new_leader };
+    let new_leader = Some(new_leader).filter(|_| !has_restart(log));
+    let mut ahead = AheadBound { term: None, new_leader };
     let mut latest_sent = Duration::ZERO;
     for (index, record) in log {
         let Ok((stamp, _)) = entry::decode_entry(&record.payload) else { continue };
         let stamp = stamp.time.0 as i64;
         latest_sent = latest_sent.max(sent.get(index).copied().unwrap_or_default());
         let applied = record.applied_at;
-        let gained = applied.as_millis() as u64 * FAST_HUNDREDTHS / 100 + LAG_MS;
-        let least = stamp - real_ms(applied) as i64;
+        let gained = applied.as_millis() as u64 * FAST_PERCENT / 100 + LAG_MS;
+        let lower = stamp - real_ms(applied) as i64;
         let bound = ahead.bound(record.term);
-        if let Some(by) = bound.map(|most| least - most).filter(|by| *by > gained as i64) {
+        if let Some(by) = bound.map(|upper| lower - upper).filter(|by| *by > gained as i64) {
             let text =
                 format!("entry {index}, stamp {stamp}: log time has jumped ahead by {by} ms");
             return Some(Violation::new("log-time", text));
         }
-        ahead.note(record.term, stamp - real_ms(latest_sent) as i64);
+        ahead.record(record.term, stamp - real_ms(latest_sent) as i64);
     }
     None
 }
 
-/// Where clocks are kept in time: with a limit of the lag.
-fn judge(
+/// Checks that stamps are monotonic. If `lag_ms` is given, also checks them against real time.
+fn check_stamps(
     log: &BTreeMap<u64, LogRecord>,
     sent: &BTreeMap<u64, Duration>,
     lag_ms: Option<u64>,
@@ -180,17 +193,18 @@ fn judge(
     let mut last = 0;
     let mut latest_sent = Duration::ZERO;
     for (index, record) in log {
-        let Ok((stamp, _)) = entry::decode_entry(&record.payload) else { continue }; // raft's own
+        // Raft's own entries have no stamp
+        let Ok((stamp, _)) = entry::decode_entry(&record.payload) else { continue };
         let stamp = stamp.time.0;
         latest_sent = latest_sent.max(sent.get(index).copied().unwrap_or_default());
-        let (made_after, applied) = (latest_sent, record.applied_at);
-        let (earliest, latest) = (real_ms(made_after), real_ms(applied) + deviation_ms(applied));
+        let (created_after, applied) = (latest_sent, record.applied_at);
+        let (earliest, latest) = (real_ms(created_after), real_ms(applied) + deviation_ms(applied));
         let wrong = if stamp < last {
-            format!("it is below {last}, which came before")
+            format!("it is below the previous stamp {last}")
         } else if lag_ms.is_some() && stamp > latest {
-            format!("it is ahead of real time, {}", real_ms(applied))
+            format!("it is ahead of real time ({})", real_ms(applied))
         } else if lag_ms.is_some_and(|lag_ms| stamp + lag_ms < earliest) {
-            format!("it is far behind {earliest}, when a request in it was sent")
+            format!("it is far behind {earliest}, the time at which one of its requests was sent")
         } else {
             last = stamp;
             continue;
@@ -206,24 +220,25 @@ mod tests {
 
     use super::*;
 
-    /// Each entry: its stamp, when its request was sent, when it was applied; all in milliseconds after the start.
-    fn found(entries: &[(i64, u64, u64)], bounded_clocks: bool) -> bool {
+    /// Each entry is `(stamp, request sent, applied)`, in milliseconds since the start.
+    fn is_violation(entries: &[(i64, u64, u64)], bounded_clocks: bool) -> bool {
         let (mut log, mut sent) = (BTreeMap::new(), BTreeMap::new());
-        for (index, (stamp, asked, applied)) in (1..).zip(entries) {
+        for (index, (stamp, sent_ms, applied)) in (1..).zip(entries) {
             let time = UnixMillis(EPOCH_MS.saturating_add_signed(*stamp));
             let payload =
                 entry::encode_entry(Stamp::new(time, 0), [&entry::encode_register(1, 1, "")[..]]);
             let applied_at = Duration::from_millis(*applied);
             log.insert(index, LogRecord { term: 1, payload, digest: 0, revision: 0, applied_at });
-            sent.insert(index, Duration::from_millis(*asked));
+            sent.insert(index, Duration::from_millis(*sent_ms));
         }
-        !judge(&log, &sent, bounded_clocks.then_some(1000)).is_empty()
+        !check_stamps(&log, &sent, bounded_clocks.then_some(1000)).is_empty()
     }
 
-    /// A stamp that jumps ahead is found whatever the wall clocks say, in a term, and also over terms if no node started twice.
+    /// A jump is detected regardless of the wall clocks: within a term, and across terms if no node
+    /// has restarted.
     #[test]
-    fn leaps_are_found() {
-        let leaps_beside = |new_leader_ms: u64, entries: &[(i64, u64)], starts: &[u64]| {
+    fn forward_jumps_are_detected() {
+        let jumps_with = |new_leader_ms: u64, entries: &[(i64, u64)], starts: &[u64]| {
             let (mut log, mut sent) = (BTreeMap::new(), BTreeMap::new());
             for (index, ((stamp, term), start)) in (1..).zip(entries.iter().zip(starts)) {
                 let time = UnixMillis(EPOCH_MS.saturating_add_signed(*stamp));
@@ -234,32 +249,39 @@ mod tests {
                 log.insert(index, record);
                 sent.insert(index, Duration::from_millis(index * 100 - 10));
             }
-            leap(&log, &sent, Clocks::Wild { new_leader_ms }).is_some()
+            find_jump(&log, &sent, ClockModel::Unbounded { new_leader_ms }).is_some()
         };
-        let leaps = |entries: &[(i64, u64)], starts: &[u64]| leaps_beside(0, entries, starts);
-        assert!(!leaps(&[(700_000, 1), (700_100, 1), (700_190, 2)], &[1, 1, 1]));
-        assert!(leaps(&[(0, 1), (100, 1), (3000, 1)], &[1, 2, 2]), "within a term");
-        assert!(leaps(&[(0, 1), (100, 1), (3000, 2)], &[1, 1, 1]), "from a term to the next");
-        assert!(!leaps(&[(0, 1), (100, 1), (3000, 2)], &[1, 1, 2]), "all may have forgotten it");
-        assert!(!leaps(&[(0, 1), (-5000, 1), (-4900, 1)], &[1, 1, 1]), "`judge` finds that");
-        let lags = &[(100, 1), (-2000, 1), (400, 2)];
-        assert!(leaps(lags, &[1, 1, 1]));
+        let jumps = |entries: &[(i64, u64)], starts: &[u64]| jumps_with(0, entries, starts);
+        assert!(!jumps(&[(700_000, 1), (700_100, 1), (700_190, 2)], &[1, 1, 1]));
+        assert!(jumps(&[(0, 1), (100, 1), (3000, 1)], &[1, 2, 2]), "within a term");
+        assert!(jumps(&[(0, 1), (100, 1), (3000, 2)], &[1, 1, 1]), "across terms");
         assert!(
-            !leaps_beside(2200, lags, &[1, 1, 1]),
-            "the first leader's machine stood still meanwhile, the second's did not"
+            !jumps(&[(0, 1), (100, 1), (3000, 2)], &[1, 1, 2]),
+            "a restart may have erased log time"
         );
-        assert!(leaps_beside(2200, &[(100, 1), (-2000, 1), (400, 1)], &[1, 1, 1]), "in one term");
+        assert!(
+            !jumps(&[(0, 1), (-5000, 1), (-4900, 1)], &[1, 1, 1]),
+            "backward steps are checked separately"
+        );
+        let lags = &[(100, 1), (-2000, 1), (400, 2)];
+        assert!(jumps(lags, &[1, 1, 1]));
+        assert!(!jumps_with(2200, lags, &[1, 1, 1]), "only the first leader was suspended");
+        assert!(jumps_with(2200, &[(100, 1), (-2000, 1), (400, 1)], &[1, 1, 1]), "in one term");
     }
 
-    /// Backwards, ahead, far behind: each is found. Entries that were applied late, and clocks that are wild by intention, are not.
+    /// Stamps that go backwards, run ahead or lag far behind are violations. Entries that are
+    /// applied late, and clocks that the plan allows to be wrong, do not cause violations.
     #[test]
-    fn stamps_are_judged_by_real_time() {
-        assert!(!found(&[(100, 95, 110), (200, 195, 210)], true));
-        assert!(found(&[(100, 95, 110), (99, 195, 210)], false));
-        assert!(found(&[(100, 95, 110), (250, 195, 210)], true));
-        assert!(!found(&[(100, 95, 110), (3_600_000, 195, 210)], false));
-        assert!(found(&[(100, 95, 110), (150, 2000, 2010)], true));
-        assert!(!found(&[(100, 95, 2000), (2005, 2000, 2010)], true), "the first was applied late");
-        assert!(!found(&[(1400, 2000, 2010), (1495, 2095, 2100)], true), "it lags a little");
+    fn stamps_are_checked_against_real_time() {
+        assert!(!is_violation(&[(100, 95, 110), (200, 195, 210)], true));
+        assert!(is_violation(&[(100, 95, 110), (99, 195, 210)], false));
+        assert!(is_violation(&[(100, 95, 110), (250, 195, 210)], true));
+        assert!(!is_violation(&[(100, 95, 110), (3_600_000, 195, 210)], false));
+        assert!(is_violation(&[(100, 95, 110), (150, 2000, 2010)], true));
+        assert!(
+            !is_violation(&[(100, 95, 2000), (2005, 2000, 2010)], true),
+            "the first was applied late"
+        );
+        assert!(!is_violation(&[(1400, 2000, 2010), (1495, 2095, 2100)], true), "it lags a little");
     }
 }

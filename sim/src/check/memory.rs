@@ -1,59 +1,67 @@
-//! The heap of a node is bounded by what it holds and by how many clients it has, whatever they do: who asks for much and takes nothing,
-//! who sends half a command, a thousand who come at once. (P37)
+//! Checks that a node's heap is bounded by its data and its number of clients.
+//!
+//! The bound must hold even if clients never read their replies, send partial commands, or connect
+//! by the thousand.
 
 use crate::base::Violation;
-use crate::plan::{Fault, GREEDY_CLIENTS, Kind, Plan, Planned, When};
+use crate::plan::{Fault, GREEDY_CLIENTS, Plan, PlannedFault, Trigger, WorkloadKind};
 
-/// A node with all that the clients who work make it hold: keys, the entries since a snapshot, requests under way, and what waits for
-/// peers that were away (a link holds up to 64 MiB for each, most of it shared with the log).
+/// The limit under the normal workloads. It covers the keys, the entries since the last snapshot,
+/// in-flight requests, and messages queued for unreachable peers (up to 64 MiB per peer, mostly
+/// shared with the log).
 const NODE_BYTES: u64 = 48 << 20;
-/// The limit for oversized requests. The smaller of their two sizes fits a single node, and a cluster whose smallest node has not yet
-/// registered. The larger one never fits, and exceeds this limit.
+/// The limit for the workload of oversized requests, which come in two sizes. The smaller size is
+/// accepted by a single node, and by a cluster whose smallest node has not yet registered. The
+/// larger size is never accepted, and allocating it would exceed this limit.
 const OVERSIZED_NODE_BYTES: u64 = 72 << 20;
-/// So much more where values are of several hundred kilobytes.
+/// The extra allowance for values of several hundred kilobytes.
 const BIG_VALUES_BYTES: u64 = 24 << 20;
-/// A visitor of a storm: the buffer that its command is read into, and what is kept of a connection.
-const VISITOR_BYTES: u64 = 20 << 10;
-/// One that asks for much and takes nothing: the output at which a node pauses, and the reply that went over it.
+/// The allowance per storm client, for its input buffer and connection state.
+const STORM_CLIENT_BYTES: u64 = 20 << 10;
+/// The allowance per client that never reads its replies. It covers the output buffer size at which
+/// the node pauses the client, plus the reply that crossed that threshold.
 const GREEDY_BYTES: u64 = 2 << 20;
 
-/// So long after the end of a storm its last visitors may still be there.
-const LEAVES_MS: u64 = 500;
+/// How long clients may stay connected after their storm ends.
+const STORM_LINGER_MS: u64 = 500;
 
-/// What a node may hold at the most in a run of this plan.
+/// Returns the maximum heap size of a node in a run of this plan.
 pub fn limit_bytes(plan: &Plan) -> u64 {
-    let mix = &plan.head.mix;
-    let big = if mix.parcels || mix.big_percent > 0 { BIG_VALUES_BYTES } else { 0 };
-    let node =
-        if mix.kinds.contains(&Kind::Oversized) { OVERSIZED_NODE_BYTES } else { NODE_BYTES + big };
-    node + crowd_bytes(&plan.faults)
+    let mix = &plan.header.mix;
+    let big = if mix.large_values || mix.big_percent > 0 { BIG_VALUES_BYTES } else { 0 };
+    let node = if mix.kinds.contains(&WorkloadKind::Oversized) {
+        OVERSIZED_NODE_BYTES
+    } else {
+        NODE_BYTES + big
+    };
+    node + storm_bytes(&plan.faults)
 }
 
-/// What the visitors of storms may cost who are there at once. A storm that does not come at a time of its own may come at any.
-fn crowd_bytes(faults: &[Planned]) -> u64 {
+/// Returns the peak allowance for concurrent storms. A storm without a fixed start time is assumed
+/// to overlap all others.
+fn storm_bytes(faults: &[PlannedFault]) -> u64 {
     let storms = faults.iter().filter_map(|planned| match (&planned.when, &planned.fault) {
-        (When::At(ms), Fault::Storm { visitors, .. }) => {
-            Some((*ms, *ms + planned.lasts_ms + LEAVES_MS, *visitors))
+        (Trigger::At(ms), Fault::Storm { clients, .. }) => {
+            Some((*ms, *ms + planned.duration_ms + STORM_LINGER_MS, *clients))
         }
-        (_, Fault::Storm { visitors, .. }) => Some((0, u64::MAX, *visitors)),
+        (_, Fault::Storm { clients, .. }) => Some((0, u64::MAX, *clients)),
         _ => None,
     });
     let storms: Vec<(u64, u64, u64)> = storms.collect();
     let cost =
-        |visitors: u64| visitors * VISITOR_BYTES + visitors.min(GREEDY_CLIENTS) * GREEDY_BYTES;
-    let there = |at: u64| {
-        let there = storms.iter().filter(move |(from, to, _)| (*from..=*to).contains(&at));
-        there.map(|(.., visitors)| cost(*visitors)).sum()
+        |clients: u64| clients * STORM_CLIENT_BYTES + clients.min(GREEDY_CLIENTS) * GREEDY_BYTES;
+    let concurrent = |at: u64| {
+        let active = storms.iter().filter(move |(from, to, _)| (*from..=*to).contains(&at));
+        active.map(|(.., clients)| cost(*clients)).sum()
     };
-    storms.iter().map(|(from, ..)| there(*from)).max().unwrap_or(0)
+    storms.iter().map(|(from, ..)| concurrent(*from)).max().unwrap_or(0)
 }
 
-/// Judges the most that a node has held at once.
+/// Returns a violation if a node's peak heap size exceeds the limit.
 pub fn check(node: u64, peak_bytes: u64, limit_bytes: u64) -> Option<Violation> {
     (peak_bytes > limit_bytes).then(|| {
-        let text = format!(
-            "n{node} has held {peak_bytes} bytes of heap, where {limit_bytes} are more than it can need"
-        );
+        let text =
+            format!("n{node} used {peak_bytes} bytes of heap, above the limit of {limit_bytes}");
         Violation::new("memory", text)
     })
 }
@@ -63,22 +71,26 @@ mod tests {
     use super::*;
     use crate::plan::Target;
 
-    /// What a node may hold follows from who comes; more is found.
     #[test]
-    fn more_than_the_work_asks_for_is_found() {
-        let mut plan = crate::scenario::named("calm").expect("it is there").plan(0);
-        (plan.head.mix.parcels, plan.head.mix.big_percent) = (false, 0);
-        let quiet = limit_bytes(&plan);
-        let fault = Fault::Storm { node: Target::Leader, visitors: 100 };
+    fn heap_above_the_limit_is_detected() {
+        let mut plan = crate::scenario::find("calm").expect("the scenario exists").plan(0);
+        (plan.header.mix.large_values, plan.header.mix.big_percent) = (false, 0);
+        let base = limit_bytes(&plan);
+        let fault = Fault::Storm { node: Target::Leader, clients: 100 };
         for at in [1000, 9000] {
-            let (when, fault) = (When::At(at), fault.clone());
-            plan.faults.push(Planned { number: at as u32, when, lasts_ms: 900, fault });
+            let (when, fault) = (Trigger::At(at), fault.clone());
+            plan.faults.push(PlannedFault { number: at as u32, when, duration_ms: 900, fault });
         }
-        let stormy = limit_bytes(&plan);
-        assert!(check(2, quiet, quiet).is_none() && check(2, quiet + 1, quiet).is_some());
-        assert_eq!(stormy - quiet, 100 * VISITOR_BYTES + GREEDY_CLIENTS * GREEDY_BYTES);
-        assert!(check(2, quiet + 1, stormy).is_none());
-        plan.faults.push(Planned { number: 3, when: When::At(1800), lasts_ms: 100, fault });
-        assert_eq!(limit_bytes(&plan) - quiet, 2 * (stormy - quiet), "two of them meet");
+        let with_storms = limit_bytes(&plan);
+        assert!(check(2, base, base).is_none() && check(2, base + 1, base).is_some());
+        assert_eq!(with_storms - base, 100 * STORM_CLIENT_BYTES + GREEDY_CLIENTS * GREEDY_BYTES);
+        assert!(check(2, base + 1, with_storms).is_none());
+        plan.faults.push(PlannedFault {
+            number: 3,
+            when: Trigger::At(1800),
+            duration_ms: 100,
+            fault,
+        });
+        assert_eq!(limit_bytes(&plan) - base, 2 * (with_storms - base), "two storms overlap");
     }
 }

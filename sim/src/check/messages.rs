@@ -1,57 +1,65 @@
-//! What subscribers were told, against the log. From the confirmation of its subscription on a connection must be told every message
-//! that the log holds for it, in the log's order, each once and no other. Where it has ended its subscriptions in words that is all
-//! until then; where it has broken off, what it was told last may have been lost on the way.
+//! Checks the messages that subscribers received against the log.
+//!
+//! After a subscription is confirmed, the connection must receive exactly the messages that the log
+//! holds for it, once each and in log order. A client that unsubscribed must have received all of
+//! them. If the connection broke, the last messages may be missing.
 
 use std::collections::BTreeMap;
 
 use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::history::value::Value;
-use crate::history::{ConnectionId, Listening};
+use crate::history::{ConnectionId, SubscriptionRecord};
 use crate::model::Model;
 
-/// Judges all that was listened to.
-pub fn check(listenings: &[Listening], log: &BTreeMap<u64, LogRecord>) -> Vec<Violation> {
-    if listenings.is_empty() {
+/// Checks the messages of every subscriber connection.
+pub fn check(
+    subscriptions: &[SubscriptionRecord],
+    log: &BTreeMap<u64, LogRecord>,
+) -> Vec<Violation> {
+    if subscriptions.is_empty() {
         return Vec::new();
     }
     let mut model = Model::default();
     for (index, record) in log {
         if model.apply(*index, &record.payload, record.revision).is_err() {
-            return Vec::new(); // the witness says so
+            return Vec::new(); // the log checker reports this
         }
     }
-    let mut connections: BTreeMap<ConnectionId, Listening> = BTreeMap::new();
-    for one in listenings {
-        let Some(all) = connections.get_mut(&one.connection) else {
-            connections.insert(one.connection, one.clone());
+    let mut connections: BTreeMap<ConnectionId, SubscriptionRecord> = BTreeMap::new();
+    for record in subscriptions {
+        let Some(all) = connections.get_mut(&record.connection) else {
+            connections.insert(record.connection, record.clone());
             continue;
         };
-        all.messages.extend_from_slice(&one.messages);
-        all.is_whole = one.is_whole;
+        all.messages.extend_from_slice(&record.messages);
+        all.is_complete = record.is_complete;
     }
-    connections.values().filter_map(|all| judge(all, model.told(all.connection))).collect()
+    connections
+        .values()
+        .filter_map(|all| check_connection(all, model.expected_messages(all.connection)))
+        .collect()
 }
 
-fn judge(one: &Listening, due: &[Value]) -> Option<Violation> {
-    let told = &one.messages;
-    let differs = told.iter().zip(due).position(|(told, due)| told != due);
-    let shown = |from: &[Value], at: usize| {
+fn check_connection(record: &SubscriptionRecord, expected: &[Value]) -> Option<Violation> {
+    let received = &record.messages;
+    let differs = received.iter().zip(expected).position(|(actual, from_log)| actual != from_log);
+    let describe = |from: &[Value], at: usize| {
         from.get(at).map_or_else(|| "nothing".to_owned(), Value::readable)
     };
     let at = match differs {
         Some(at) => at,
-        None if told.len() > due.len() => due.len(),
-        None if one.is_whole && told.len() < due.len() => told.len(),
+        None if received.len() > expected.len() => expected.len(),
+        None if record.is_complete && received.len() < expected.len() => received.len(),
         None => return None,
     };
     let text = format!(
-        "{} on n{}, message {}: it was told {}, and the log has {} for it",
-        one.client,
-        one.connection.node,
+        "{} on n{}, message {}: received {}, but expected {}",
+        record.client,
+        record.connection.node,
         at + 1,
-        shown(told, at),
-        shown(due, at)
+        describe(received, at),
+        describe(expected, at)
     );
     Some(Violation::new("messages", text))
 }
@@ -60,23 +68,27 @@ fn judge(one: &Listening, due: &[Value]) -> Option<Violation> {
 mod tests {
     use super::*;
 
-    /// A message that is missing, comes twice, out of order or from nowhere is found; one that was lost with its connection is not.
+    /// Missing, duplicated, reordered and unexpected messages are violations, except for the tail
+    /// of a broken connection.
     #[test]
-    fn what_is_told_is_compared() {
+    fn received_messages_must_match_the_log() {
         let all = |text: &str| -> Vec<Value> {
             text.chars().map(|one| Value::Simple(one.to_string())).collect()
         };
-        let due = all("abc");
-        let finds = |told: &str, is_whole: bool| {
+        let expected = all("abc");
+        let is_violation = |received: &str, is_complete: bool| {
             let connection = ConnectionId { node: 1, incarnation: 1, client: 1 };
-            let messages = all(told);
-            let one = Listening { client: "c1".to_owned(), connection, messages, is_whole };
-            judge(&one, &due).is_some()
+            let messages = all(received);
+            let one =
+                SubscriptionRecord { client: "c1".to_owned(), connection, messages, is_complete };
+            check_connection(&one, &expected).is_some()
         };
-        assert!(!finds("abc", true) && !finds("abc", false) && !finds("ab", false));
-        for told in ["ab", "ac", "abbc", "bac", "abcd", "xbc", "bc"] {
-            assert!(finds(told, true), "{told}");
+        assert!(
+            !is_violation("abc", true) && !is_violation("abc", false) && !is_violation("ab", false)
+        );
+        for received in ["ab", "ac", "abbc", "bac", "abcd", "xbc", "bc"] {
+            assert!(is_violation(received, true), "{received}");
         }
-        assert!(finds("ac", false) && finds("abcc", false));
+        assert!(is_violation("ac", false) && is_violation("abcc", false));
     }
 }

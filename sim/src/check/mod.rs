@@ -1,9 +1,11 @@
-//! What must hold on every run, and what is said when it does not.
+//! The checkers, which verify the guarantees that must hold in every run.
 
+pub mod availability;
 pub mod client_cache;
 pub mod corruption;
 pub mod cycles;
-pub mod directions;
+pub mod discovery;
+pub mod disk_usage;
 pub mod divergence;
 pub mod final_state;
 pub mod linearizable;
@@ -12,12 +14,10 @@ pub mod log_time;
 pub mod memory;
 pub mod messages;
 pub mod observer;
-pub mod promise;
-pub mod quiet;
-pub mod refusals;
-pub mod room;
-pub mod service;
-pub mod silence;
+pub mod persistence;
+pub mod rejections;
+pub mod sessions;
+pub mod stability;
 pub mod wall_time;
 
 use std::borrow::Cow;
@@ -25,50 +25,58 @@ use std::borrow::Cow;
 use crate::base::Violation;
 use crate::history::{Operation, Outcome};
 
-/// What the judges of one history say: the witness, which has seen the log, and those that know only what the clients saw. What the
-/// witness accepts the others must accept: one of them is wrong otherwise.
+/// The results of the log checker and of the checkers that see only the clients' history.
+///
+/// The history checkers must accept whatever the log checker accepts. Otherwise one of the checkers
+/// has a bug.
 #[derive(Debug, Default)]
-pub struct Opinions {
-    /// The witness's findings.
-    pub witnessed: Vec<Violation>,
-    /// Findings of `linearizable.rs` and `cycles.rs`.
-    pub outside: Vec<Violation>,
-    /// Objects that `linearizable.rs` searched.
+pub struct CheckerResults {
+    /// Violations found by the log checker.
+    pub log_violations: Vec<Violation>,
+    /// Violations found by `linearizable.rs` and `cycles.rs`.
+    pub history_violations: Vec<Violation>,
+    /// The number of objects that `linearizable.rs` searched.
     pub searched: usize,
-    /// Of those, the ones for which it gave up.
+    /// The number of those searches that were abandoned.
     pub undecided: usize,
 }
 
-impl Opinions {
-    /// Asks the judges that do not see the log. `unknown_as_refused` is a planted bug of a judge: open outcomes are taken as not
-    /// applied.
+impl CheckerResults {
+    /// Runs the history checkers. `unknown_as_not_applied` injects a checker bug that treats
+    /// unknown outcomes as not applied.
     pub fn of(
         operations: &[Operation],
-        witnessed: Vec<Violation>,
-        unknown_as_refused: bool,
+        log_violations: Vec<Violation>,
+        unknown_as_not_applied: bool,
     ) -> Self {
         let mut operations = Cow::Borrowed(operations);
-        if unknown_as_refused {
+        if unknown_as_not_applied {
             for operation in operations.to_mut() {
                 if let Outcome::Unknown(text) = &operation.outcome {
                     operation.outcome = Outcome::NotApplied(text.clone());
                 }
             }
         }
-        let linearizable::Verdict { violations: mut outside, judged: searched, undecided } =
-            linearizable::check(&operations);
-        outside.extend(cycles::check(&operations));
-        Self { witnessed, outside, searched, undecided }
+        let linearizable::LinearizabilityResult {
+            violations: mut history_violations,
+            checked: searched,
+            undecided,
+        } = linearizable::check(&operations);
+        history_violations.extend(cycles::check(&operations));
+        Self { log_violations, history_violations, searched, undecided }
     }
 
-    /// All of it, and the disagreement, if there is one.
-    pub fn together(self) -> Vec<Violation> {
-        let Self { witnessed, outside, .. } = self;
-        let disagreement = outside.first().filter(|_| witnessed.is_empty()).map(|refusal| {
-            let text =
-                format!("the witness accepts what \"{}\" refuses: {}", refusal.check, refusal.text);
-            Violation::new("oracle-disagreement", text)
-        });
-        witnessed.into_iter().chain(outside).chain(disagreement).collect()
+    /// Returns all violations, plus one more if the checkers disagree.
+    pub fn into_violations(self) -> Vec<Violation> {
+        let Self { log_violations, history_violations, .. } = self;
+        let disagreement =
+            history_violations.first().filter(|_| log_violations.is_empty()).map(|violation| {
+                let text = format!(
+                    "the log checker accepts a history that \"{}\" rejects: {}",
+                    violation.check, violation.text
+                );
+                Violation::new("checker-disagreement", text)
+            });
+        log_violations.into_iter().chain(history_violations).chain(disagreement).collect()
     }
 }

@@ -1,5 +1,5 @@
-//! What the nodes applied, gathered by an observer in each of them, and compared at once: one log for all, one state for
-//! each index.
+//! Records the entries that each node applies, and checks immediately that all nodes have the same
+//! entry and the same state at each index.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -14,68 +14,68 @@ use super::corruption::{Corruptions, fake_gateways};
 use super::final_state::{self, Items};
 use crate::base::Violation;
 use crate::base::heap;
-use crate::trace::{SharedTrace, What, Who, note};
+use crate::trace::{Actor, EventKind, SharedTrace, record_event};
 
-/// One entry of the log, as the first node that applied it saw it.
+/// One log entry, as observed on the first node that applied it.
 #[derive(Debug, Clone)]
 pub struct LogRecord {
-    /// Its term.
+    /// The term of the entry.
     pub term: u64,
-    /// Its payload.
+    /// The payload of the entry.
     pub payload: Vec<u8>,
-    /// The state's digest after it.
+    /// The state digest after the entry.
     pub digest: u128,
-    /// The state's revision after it.
+    /// The state revision after the entry.
     pub revision: u64,
-    /// When.
+    /// When the entry was first applied.
     pub applied_at: Duration,
 }
 
-/// See the file's head.
+/// Everything that the node observers have recorded during a run.
 #[derive(Debug, Default)]
-pub struct Evidence {
+pub struct Observations {
     /// The committed log.
     pub log: BTreeMap<u64, LogRecord>,
-    /// Applied index and digest of each node, in its present start.
+    /// The applied index and digest of each node since it last started.
     pub applied: BTreeMap<u64, (u64, u128)>,
-    /// Incarnation of each node's present start.
+    /// The current incarnation of each node.
     pub incarnations: BTreeMap<u64, u64>,
-    /// What was found wrong while it ran, the first first.
+    /// The violations found during the run, oldest first.
     pub violations: Vec<Violation>,
-    /// Snapshots of another node that replaced the state of a running one.
+    /// The number of snapshots that running nodes installed from a peer.
     pub installs: u64,
-    /// All clients have finished: from now on the nodes show all they hold.
+    /// Set once all clients have finished. From then on, the nodes record their full state.
     pub closing: bool,
-    /// What each node held at last, and at which index.
-    pub finals: BTreeMap<u64, (u64, Items)>,
+    /// The last applied index and the contents of each node.
+    pub final_states: BTreeMap<u64, (u64, Items)>,
     /// The entries that a node applies differently from the others.
     pub corruptions: Corruptions,
-    /// When each start of a node, by node and incarnation, last applied an entry.
+    /// When each (node, incarnation) last applied an entry.
     pub alive_until: BTreeMap<(u64, u64), Duration>,
 }
 
-impl Evidence {
-    /// Highest index that any node has applied.
-    pub fn highest(&self) -> u64 {
+impl Observations {
+    /// Returns the highest index that any node has applied.
+    pub fn highest_index(&self) -> u64 {
         self.log.last_key_value().map_or(0, |(index, _)| *index)
     }
 
-    /// Incarnation of a node's present start; 0 before its first.
+    /// Returns a node's current incarnation, or 0 if it has never started.
     pub fn incarnation_of(&self, node: u64) -> u64 {
         self.incarnations.get(&node).copied().unwrap_or(0)
     }
 
-    /// A node's disk was exchanged: what it had before binds it no longer.
-    pub fn forgets(&mut self, node: u64) {
+    /// Discards a node's incarnation and applied index after its disk was replaced.
+    pub fn forget_node(&mut self, node: u64) {
         self.incarnations.remove(&node);
         self.applied.remove(&node);
     }
 
-    /// A start has drawn its incarnation, which must be above all that its node had before.
+    /// Records a node's new incarnation, which must exceed all its earlier ones.
     fn opened(&mut self, node: u64, incarnation: u64) {
         let before = self.incarnations.insert(node, incarnation);
         if let Some(before) = before.filter(|before| *before >= incarnation) {
-            let text = format!("n{node} starts with incarnation {incarnation} after {before}");
+            let text = format!("n{node} started with incarnation {incarnation} after {before}");
             self.violations.push(Violation::new("incarnations", text));
         }
     }
@@ -84,19 +84,20 @@ impl Evidence {
         self.alive_until.insert((node, self.incarnation_of(node)), record.applied_at);
         self.applied.insert(node, (index, record.digest));
         let Some(known) = self.log.get(&index) else {
-            if index > self.highest() + 1 {
-                let gap =
-                    format!("n{node} applied entry {index}, but nobody applied the one before");
+            if index > self.highest_index() + 1 {
+                let gap = format!(
+                    "n{node} applied entry {index}, but no node applied the previous entry"
+                );
                 self.violations.push(Violation::new("one-log", gap));
             }
             self.log.insert(index, record);
-            self.corruptions.note_first(index, fakes);
+            self.corruptions.record_first(index, fakes);
             return;
         };
         if (known.term, &known.payload) != (record.term, &record.payload) {
             let text = format!(
-                "n{node} applied at index {index} an entry of term {} ({} bytes); another was applied there before, of term {} \
-                 ({} bytes)",
+                "n{node} applied an entry of term {} ({} bytes) at index {index}, but an entry of \
+                 term {} ({} bytes) was already applied at that index",
                 record.term,
                 record.payload.len(),
                 known.term,
@@ -107,14 +108,15 @@ impl Evidence {
             || known.digest != record.digest && self.corruptions.is_comparable(index, fakes)
         {
             let text = format!(
-                "n{node} has another state at index {index} than the first node that applied it"
+                "the state of n{node} at index {index} differs from that of the first node to \
+                 apply it"
             );
             self.violations.push(Violation::new("equal-state", text));
         }
     }
 
     fn restored(&mut self, node: u64, index: u64, digest: u128, fakes: &[u64]) {
-        // The first state of a start is the node's own, from its disk.
+        // The first restore after a start loads the node's local snapshot.
         let is_install = self.applied.insert(node, (index, digest)).is_some();
         self.installs += u64::from(is_install);
         let text = match self.log.get(&index) {
@@ -124,52 +126,53 @@ impl Evidence {
                 return;
             }
             Some(_) => format!(
-                "n{node} restored a snapshot of index {index} whose state is not the state there"
+                "n{node} restored a snapshot that differs from the state at its index {index}"
             ),
-            None => format!(
-                "n{node} restored a snapshot of index {index}, where nobody had applied anything"
-            ),
+            None => {
+                format!("n{node} restored a snapshot at index {index}, which no node has applied")
+            }
         };
         self.violations.push(Violation::new("equal-state", text));
     }
 }
 
-/// The observer of one start of one node.
+/// Observes one incarnation of one node.
 pub struct NodeObserver {
-    /// The node.
+    /// The node id.
     pub node: u64,
-    /// Where it reports.
-    pub evidence: Rc<RefCell<Evidence>>,
+    /// The records shared by all observers.
+    pub observations: Rc<RefCell<Observations>>,
     /// The trace.
     pub trace: SharedTrace,
 }
 
 impl NodeObserver {
-    /// At the end of a run: all that the node holds.
-    fn show(&self, machine: &StateMachine) {
-        if self.evidence.borrow().closing {
-            let held = (machine.applied_index(), final_state::items(machine));
-            self.evidence.borrow_mut().finals.insert(self.node, held);
+    /// Records the node's contents once the run is ending.
+    fn record_final_state(&self, machine: &StateMachine) {
+        if self.observations.borrow().closing {
+            let state = (machine.applied_index(), final_state::items(machine));
+            self.observations.borrow_mut().final_states.insert(self.node, state);
         }
     }
 }
 
 impl Observer for NodeObserver {
     fn opened(&self, incarnation: u64) {
-        let _turn = heap::outside();
-        self.evidence.borrow_mut().opened(self.node, incarnation);
-        note(&self.trace, Who::Node(self.node), What::Opened { incarnation });
+        let _untracked = heap::untracked();
+        self.observations.borrow_mut().opened(self.node, incarnation);
+        record_event(&self.trace, Actor::Node(self.node), EventKind::Opened { incarnation });
     }
 
     fn payload_to_apply<'p>(&self, index: u64, payload: &'p [u8]) -> Cow<'p, [u8]> {
-        let _turn = heap::outside();
+        let _untracked = heap::untracked();
         let now = turmoil::sim_elapsed().unwrap_or_default();
-        let altered = self.evidence.borrow_mut().corruptions.alter(self.node, index, payload, now);
+        let altered =
+            self.observations.borrow_mut().corruptions.alter(self.node, index, payload, now);
         altered.map_or(Cow::Borrowed(payload), Cow::Owned)
     }
 
     fn applied(&self, index: u64, term: u64, payload: &[u8], machine: &StateMachine) {
-        let _turn = heap::outside();
+        let _untracked = heap::untracked();
         let digest = machine.digest();
         let record = LogRecord {
             term,
@@ -178,20 +181,20 @@ impl Observer for NodeObserver {
             revision: machine.revision(),
             applied_at: turmoil::sim_elapsed().unwrap_or_default(),
         };
-        self.evidence.borrow_mut().applied(self.node, index, record, &fake_gateways(machine));
-        self.show(machine);
-        let what = What::Applied { index, term, bytes: payload.len(), digest };
-        note(&self.trace, Who::Node(self.node), what);
+        self.observations.borrow_mut().applied(self.node, index, record, &fake_gateways(machine));
+        self.record_final_state(machine);
+        let event_kind = EventKind::Applied { index, term, bytes: payload.len(), digest };
+        record_event(&self.trace, Actor::Node(self.node), event_kind);
     }
 
     fn restored(&self, machine: &StateMachine) {
-        let _turn = heap::outside();
+        let _untracked = heap::untracked();
         let (index, digest) = (machine.applied_index(), machine.digest());
         let (fakes, now) = (fake_gateways(machine), turmoil::sim_elapsed().unwrap_or_default());
-        self.evidence.borrow_mut().restored(self.node, index, digest, &fakes);
-        self.evidence.borrow_mut().corruptions.note_restore(self.node, index, &fakes, now);
-        self.show(machine);
-        note(&self.trace, Who::Node(self.node), What::Restored { index, digest });
+        self.observations.borrow_mut().restored(self.node, index, digest, &fakes);
+        self.observations.borrow_mut().corruptions.record_restore(self.node, index, &fakes, now);
+        self.record_final_state(machine);
+        record_event(&self.trace, Actor::Node(self.node), EventKind::Restored { index, digest });
     }
 }
 
@@ -209,14 +212,13 @@ mod tests {
         }
     }
 
-    /// Another entry at an index, another state at an index, a gap: each is found, under its own name.
     #[test]
-    fn forks_are_found() {
+    fn diverging_logs_and_states_are_detected() {
         let check = |index, record| {
-            let mut evidence = Evidence::default();
-            evidence.applied(1, 1, self::record(b"a", 1), &[]);
-            evidence.applied(2, index, record, &[]);
-            evidence.violations.first().map(|violation| violation.check)
+            let mut observations = Observations::default();
+            observations.applied(1, 1, self::record(b"a", 1), &[]);
+            observations.applied(2, index, record, &[]);
+            observations.violations.first().map(|violation| violation.check)
         };
         assert_eq!(check(1, record(b"a", 1)), None);
         assert_eq!(check(1, record(b"b", 1)), Some("one-log"));
@@ -225,22 +227,23 @@ mod tests {
         assert_eq!(check(3, record(b"b", 2)), Some("one-log"));
     }
 
-    /// An incarnation that does not rise, and a snapshot of a state that nobody had, are found.
+    /// An incarnation that does not increase is a violation, and so is a snapshot of a state that
+    /// no node had.
     #[test]
-    fn impossible_starts_are_found() {
+    fn invalid_incarnations_and_snapshots_are_detected() {
         let opened = |incarnations: &[u64]| {
-            let mut evidence = Evidence::default();
-            incarnations.iter().for_each(|incarnation| evidence.opened(1, *incarnation));
-            evidence.violations.first().map(|violation| violation.check)
+            let mut observations = Observations::default();
+            incarnations.iter().for_each(|incarnation| observations.opened(1, *incarnation));
+            observations.violations.first().map(|violation| violation.check)
         };
         assert_eq!(opened(&[3, 4, 9]), None);
         assert_eq!(opened(&[3, 3]), Some("incarnations"));
         assert_eq!(opened(&[3, 2]), Some("incarnations"));
         let restored = |index, digest| {
-            let mut evidence = Evidence::default();
-            evidence.applied(1, 1, record(b"a", 1), &[]);
-            evidence.restored(2, index, digest, &[]);
-            evidence.violations.first().map(|violation| violation.check)
+            let mut observations = Observations::default();
+            observations.applied(1, 1, record(b"a", 1), &[]);
+            observations.restored(2, index, digest, &[]);
+            observations.violations.first().map(|violation| violation.check)
         };
         assert_eq!(restored(1, 1), None);
         assert_eq!(restored(1, 2), Some("equal-state"));

@@ -1,6 +1,11 @@
-//! Checks the cluster's wall time against the nodes' clocks. While only a minority of clocks has ever been wrong, log time is not ahead of
-//! real time, even after all nodes were down, and no step moves wall time away from real time. When the clocks of a majority agree and
-//! nothing else is broken, wall time converges to them. `log_time` and the model check that a step leaves TTLs alone.
+//! Checks the cluster's wall time against the nodes' clocks.
+//!
+//! As long as only a minority of the clocks has ever been wrong, log time must not be ahead of real
+//! time, even after all nodes were down. Steps must also not move wall time away from real time.
+//! When a majority of the clocks agree and no other fault is active, wall time must converge to
+//! those clocks.
+//!
+//! `log_time` and the model check that a step does not affect TTLs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,33 +15,36 @@ use steadfast_core::entry;
 
 use super::observer::LogRecord;
 use crate::base::Violation;
-use crate::check::log_time::{Clocks, real_ms};
+use crate::check::log_time::{ClockModel, real_ms};
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
-/// Clocks that are no further apart agree, and one that is no further from real time is right.
+/// Two clocks agree if they differ by at most this much. A clock is correct if it is this close to
+/// real time.
 const AGREEMENT_MS: i64 = 100;
-/// How long a majority must have agreed, under one leader, before wall time must have followed.
+/// Wall time must have converged once a majority has agreed for this long under the same leader.
 const SETTLED_AFTER: Duration = Duration::from_millis(2500);
-/// How far wall time may then be from those clocks. It includes the time from a stamp until its entry is applied.
+/// The maximum difference between converged wall time and the majority's clocks. It includes the
+/// delay between stamping an entry and applying it.
 const CONVERGED_MS: i64 = 1000;
 
-/// What the wall clocks of the voters showed during a run in which the members did not change.
+/// Samples of the voters' wall clocks, taken while the membership is unchanged.
 #[derive(Debug, Default)]
 pub struct ClockHistory {
     samples: BTreeMap<Duration, Sample>,
-    /// Nodes whose clocks have been wrong, by position.
+    /// The indexes of the nodes whose clocks have ever been wrong.
     wrong: BTreeSet<usize>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     is_minority_wrong: bool,
-    /// Since when a majority has agreed with no other fault present, and how far it is ahead of real time.
+    /// `(since, error_ms)`, set while a majority agrees and no other fault is active. `since` is
+    /// when the agreement began, and `error_ms` is how far the majority is ahead of real time.
     agreement: Option<(Duration, i64)>,
 }
 
 impl ClockHistory {
-    /// Whether it is time for another sample.
+    /// Returns whether the next sample is due.
     pub fn is_due(&self, now: Duration) -> bool {
         self.samples.last_key_value().is_none_or(|(at, _)| now >= *at + SAMPLE_EVERY)
     }
@@ -63,14 +71,15 @@ impl ClockHistory {
         self.samples.insert(now, Sample { is_minority_wrong, agreement });
     }
 
-    /// The first stamp that contradicts the clocks.
-    pub fn check(&self, log: &BTreeMap<u64, LogRecord>, clocks: Clocks) -> Option<Violation> {
+    /// Returns a violation for the first stamp that contradicts the clocks.
+    pub fn check(&self, log: &BTreeMap<u64, LogRecord>, clocks: ClockModel) -> Option<Violation> {
         let (mut terms, mut last) = (BTreeMap::new(), Stamp::default());
         log.iter().find_map(|(index, record)| {
             let (stamp, _) = entry::decode_entry(&record.payload).ok()?;
             let (at, before) = (record.applied_at, std::mem::replace(&mut last, stamp));
             let led_since = *terms.entry(record.term).or_insert(at);
-            // The sample after the entry has seen every change of a clock that can have reached it.
+            // Use the first sample after the entry, because it reflects every clock change that
+            // could have affected the entry.
             let (_, sample) = self.samples.range(at..).next()?;
             let gain_max = clocks.gain_max_ms(at, terms.len() as u64) as i64;
             let ahead = stamp.time.0 as i64 - real_ms(at) as i64;
@@ -87,7 +96,7 @@ impl ClockHistory {
                 let off = settled
                     .map(|(_, agreed)| error - agreed)
                     .filter(|off| off.abs() > CONVERGED_MS)?;
-                format!("wall time is still {off} ms from the clocks of a majority")
+                format!("wall time still differs from the majority's clocks by {off} ms")
             };
             Some(Violation::new("wall-time", format!("entry {index}: {text}")))
         })
@@ -102,9 +111,9 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    /// Whether a run is refused in which the clocks are off by `errors`, and from the second of five seconds on log time is `ahead`, with
-    /// this wall offset.
-    fn is_refused(errors: [i64; 3], ahead: i64, offset: i64) -> bool {
+    /// Checks a five-second run whose clocks are off by `errors`. After the first second, log time
+    /// is `ahead` and the wall offset is `offset`.
+    fn is_violation(errors: [i64; 3], ahead: i64, offset: i64) -> bool {
         let (mut history, mut log) = (ClockHistory::default(), BTreeMap::new());
         for second in 0..5 {
             let applied_at = Duration::from_secs(second);
@@ -116,16 +125,16 @@ mod tests {
             let payload = entry::encode_entry(stamp, []);
             log.insert(second, LogRecord { term: 1, payload, digest: 0, revision: 0, applied_at });
         }
-        history.check(&log, Clocks::Wild { new_leader_ms: 400 }).is_some()
+        history.check(&log, ClockModel::Unbounded { new_leader_ms: 400 }).is_some()
     }
 
     #[test]
     fn wall_time_must_follow_a_majority_and_no_minority() {
-        assert!(!is_refused([HOUR, 0, 0], 0, 0));
-        assert!(is_refused([HOUR, 0, 0], 0, HOUR));
-        assert!(is_refused([HOUR, 0, 0], HOUR, -HOUR));
-        assert!(!is_refused([HOUR, HOUR, 0], 0, HOUR));
-        assert!(is_refused([HOUR, HOUR, 0], 0, 0));
-        assert!(!is_refused([HOUR, -HOUR, 0], 0, 0));
+        assert!(!is_violation([HOUR, 0, 0], 0, 0));
+        assert!(is_violation([HOUR, 0, 0], 0, HOUR));
+        assert!(is_violation([HOUR, 0, 0], HOUR, -HOUR));
+        assert!(!is_violation([HOUR, HOUR, 0], 0, HOUR));
+        assert!(is_violation([HOUR, HOUR, 0], 0, 0));
+        assert!(!is_violation([HOUR, -HOUR, 0], 0, 0));
     }
 }

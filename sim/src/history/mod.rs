@@ -1,4 +1,4 @@
-//! What the clients did and saw: one operation a request, with its invocation and its return.
+//! The client history: one operation per request, with its invocation and its outcome.
 
 pub mod value;
 
@@ -12,16 +12,16 @@ use value::{Argv, Value, code, readable_argv};
 pub const HASH_PREFIX: &[u8] = b"hash:";
 
 /// A slow client reads this many bytes at a time.
-pub const SLOW_BYTES: usize = 512;
+pub const SLOW_READ_BYTES: usize = 512;
 /// The pause before each read of a slow client.
-pub const SLOWNESS: Duration = Duration::from_millis(5);
+pub const SLOW_READ_PAUSE: Duration = Duration::from_millis(5);
 
-/// How long a slow reader takes for so many bytes.
-pub fn reading_takes(bytes: usize) -> Duration {
-    SLOWNESS * bytes.div_ceil(SLOW_BYTES) as u32
+/// Returns how long a slow client takes to read `bytes` bytes.
+pub fn slow_read_duration(bytes: usize) -> Duration {
+    SLOW_READ_PAUSE * bytes.div_ceil(SLOW_READ_BYTES) as u32
 }
 
-/// One request.
+/// A client request: a single command or a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// One command.
@@ -30,12 +30,13 @@ pub enum Request {
     Transaction(Vec<Argv>),
     /// `MULTI`, these commands, `DISCARD`: none of them is executed.
     Discarded(Vec<Argv>),
-    /// One command that reads, by `CLIENT CONSISTENCY stale`; afterwards its connection is as it was.
+    /// A read under `CLIENT CONSISTENCY stale`. The connection is switched back afterwards.
     Stale(Argv),
 }
 
-/// What is served from applied state; it goes into the log only in front of a write of its connection.
-const READS: [&[u8]; 24] = [
+/// Commands that are served from the applied state. They go through the log only when they precede
+/// a write on the same connection.
+const READ_COMMANDS: [&[u8]; 24] = [
     b"EVAL_RO",
     b"FENCE",
     b"LLEN",
@@ -63,12 +64,12 @@ const READS: [&[u8]; 24] = [
 ];
 
 impl Request {
-    /// A command.
-    pub fn command<const N: usize>(words: [&[u8]; N]) -> Self {
-        Self::Command(words.iter().map(|word| word.to_vec()).collect())
+    /// Creates a request for a single command.
+    pub fn command<const N: usize>(args: [&[u8]; N]) -> Self {
+        Self::Command(args.iter().map(|arg| arg.to_vec()).collect())
     }
 
-    /// For the trace.
+    /// Formats the request for the trace.
     pub fn readable(&self) -> String {
         match self {
             Self::Command(argv) => readable_argv(argv),
@@ -84,7 +85,7 @@ impl Request {
         }
     }
 
-    /// The command's name; `EXEC` or `DISCARD` for a transaction.
+    /// Returns the command name, or `EXEC` or `DISCARD` for a transaction.
     pub fn name(&self) -> &[u8] {
         match self {
             Self::Command(argv) | Self::Stale(argv) => argv.first().map_or(&[], Vec::as_slice),
@@ -93,7 +94,7 @@ impl Request {
         }
     }
 
-    /// The calls that are to be executed; one, unless it is a transaction.
+    /// Returns the commands to execute. A discarded transaction has none.
     pub fn calls(&self) -> &[Argv] {
         match self {
             Self::Command(argv) | Self::Stale(argv) => std::slice::from_ref(argv),
@@ -102,33 +103,33 @@ impl Request {
         }
     }
 
-    /// Whether it may be served without the log.
+    /// Returns whether the request is a read, which may be served without the log.
     pub fn is_read(&self) -> bool {
-        READS.contains(&self.name())
+        READ_COMMANDS.contains(&self.name())
     }
 
-    /// Whether it may miss what was acknowledged before it.
+    /// Returns whether the request may miss writes that were acknowledged before it.
     pub fn is_stale(&self) -> bool {
         matches!(self, Self::Stale(_))
     }
 }
 
-/// What is noted of a request that its own client cut off.
-pub const CUT_OFF: &str = "it was cut off";
+/// The reason that is recorded when a client disconnects after sending only part of a request.
+pub const TRUNCATED_BY_CLIENT: &str = "truncated by the client";
 
-/// What a client knows of a request.
+/// The outcome of a request, as the client sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was executed and answered this.
+    /// The request was executed and returned this reply.
     Reply(Value),
-    /// It was definitely not applied.
+    /// The request was definitely not applied.
     NotApplied(String),
-    /// The server or the connection left it open.
+    /// The request may or may not have been applied.
     Unknown(String),
 }
 
 impl Outcome {
-    /// The reply, if there is one.
+    /// Returns the reply, if there is one.
     pub fn reply(&self) -> Option<&Value> {
         match self {
             Self::Reply(value) => Some(value),
@@ -136,8 +137,8 @@ impl Outcome {
         }
     }
 
-    /// Sorts a reply by the words that clients act on (docs/consistency.md).
-    pub fn of(value: Value) -> Self {
+    /// Classifies a reply by its error code (see docs/consistency.md).
+    pub fn from_reply(value: Value) -> Self {
         match value {
             Value::Error(text) => match code(&text) {
                 "CLUSTERDOWN" | "TRYAGAIN" | "LOADING" | "EXECABORT" => Self::NotApplied(text),
@@ -148,7 +149,7 @@ impl Outcome {
         }
     }
 
-    /// For the trace.
+    /// Formats the outcome for the trace.
     pub fn readable(&self) -> String {
         match self {
             Self::Reply(value) => value.readable(),
@@ -158,43 +159,44 @@ impl Outcome {
     }
 }
 
-/// A connection, as the log names it.
+/// Identifies a connection in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId {
-    /// The node.
+    /// The node id.
     pub node: u64,
-    /// Which start of that node.
+    /// The incarnation of the node.
     pub incarnation: u64,
-    /// The client's id there.
+    /// The client id on that node.
     pub client: u64,
 }
 
-/// See the file's head.
+/// One request in the history, with its timing and outcome.
 #[derive(Debug, Clone)]
 pub struct Operation {
-    /// Which client.
+    /// The name of the client.
     pub client: String,
-    /// The connection; its operations stand in the history in the order they were sent.
+    /// The connection. Its operations appear in the history in the order in which they were sent.
     pub connection: ConnectionId,
-    /// What was asked.
+    /// The request that was sent.
     pub request: Request,
-    /// When.
+    /// The time at which the request was sent.
     pub invoked: Duration,
-    /// Highest index that any node had applied then.
+    /// The highest index that any node had applied when the request was sent.
     pub applied_at_invocation: u64,
-    /// When the answer came; none if none came.
+    /// The time at which the outcome was recorded, or `None` if it never was.
     pub returned: Option<Duration>,
-    /// Highest index that any node had applied when it came.
+    /// The highest index that any node had applied when the outcome was recorded.
     pub applied_at_return: u64,
-    /// What it was.
+    /// The outcome of the request.
     pub outcome: Outcome,
 }
 
 impl Operation {
-    /// The read that says the same, with its reply, if this is a write that has answered that it changed nothing: it needs no log either.
+    /// If this operation is a write that turned out to be a no-op, returns an equivalent read and
+    /// the reply to that read. Like reads, no-op writes may bypass the log.
     pub fn as_no_op(&self) -> Option<(Argv, Value)> {
         let Request::Command(argv) = &self.request else { return None };
-        let has = |word: &[u8]| argv.iter().skip(3).any(|own| own == word);
+        let has = |arg: &[u8]| argv.iter().skip(3).any(|other| other == arg);
         let (keys, existing) = match (self.request.name(), self.outcome.reply()?) {
             (b"SET", Value::Nil) if has(b"NX") && !has(b"GET") => (argv.get(1..2)?, 1),
             (b"SETNX", Value::Int(0)) => (argv.get(1..2)?, 1),
@@ -202,18 +204,18 @@ impl Operation {
             (b"LPOP" | b"RPOP", Value::Nil) => (argv.get(1..2)?, 0),
             _ => return None,
         };
-        // To the model a hash is its fields.
+        // The model stores a hash as its individual fields.
         let is_hash = matches!(keys, [key] if key.starts_with(HASH_PREFIX));
         let name: &[u8] = if is_hash { b"HLEN" } else { b"EXISTS" };
         Some(([&[name.to_vec()], keys].concat(), Value::Int(existing)))
     }
 
-    /// Whether it may have been served without the log.
-    pub fn is_like_read(&self) -> bool {
+    /// Returns whether the operation may have been served without the log.
+    pub fn may_bypass_log(&self) -> bool {
         self.request.is_read() || self.as_no_op().is_some()
     }
 
-    /// For messages.
+    /// Formats the operation for violation messages.
     pub fn readable(&self) -> String {
         format!(
             "{} on n{} at {:?}: {} -> {}",
@@ -226,48 +228,51 @@ impl Operation {
     }
 }
 
-/// What one connection was told without asking, from its first subscription to its end.
+/// The messages pushed to one connection, from its first subscription until it unsubscribed or
+/// disconnected.
 #[derive(Debug, Clone)]
-pub struct Listening {
-    /// Who.
+pub struct SubscriptionRecord {
+    /// The name of the client.
     pub client: String,
-    /// Where.
+    /// The subscribed connection.
     pub connection: ConnectionId,
     /// The messages, in order.
     pub messages: Vec<Value>,
-    /// Whether all subscriptions were ended in words, and confirmed: then no message is missing at the end.
-    pub is_whole: bool,
+    /// Set if the client unsubscribed and received the confirmation. In that case `messages` must
+    /// include every message up to the unsubscribe.
+    pub is_complete: bool,
 }
 
-/// What a node said of where the leader is.
+/// A node's reply to a query for the address of the leader.
 #[derive(Debug, Clone)]
-pub struct Direction {
-    /// The node that was asked.
+pub struct DiscoveryReply {
+    /// The node that was queried.
     pub node: u64,
-    /// How.
-    pub question: Argv,
-    /// When.
-    pub asked: Duration,
-    /// When the answer had come.
-    pub answered: Duration,
-    /// The answer.
-    pub said: Value,
+    /// The command that was sent.
+    pub query: Argv,
+    /// The time at which the query was sent.
+    pub sent_at: Duration,
+    /// The time at which the reply arrived.
+    pub received_at: Duration,
+    /// The node's reply.
+    pub reply: Value,
 }
 
-/// All operations of a run, in the order of their invocation.
+/// All operations of a run, in invocation order.
 #[derive(Debug, Default)]
 pub struct History {
     /// The operations.
     pub operations: Vec<Operation>,
-    /// What was listened to.
-    pub listenings: Vec<Listening>,
+    /// The messages that subscribers received.
+    pub subscriptions: Vec<SubscriptionRecord>,
 }
 
-/// Shared by all clients. They write to it outside the simulated world.
+/// The history shared by all clients. Clients access it directly, not through the simulated
+/// network.
 pub type SharedHistory = Rc<RefCell<History>>;
 
 impl History {
-    /// A request is on its way; answers where to note what becomes of it.
+    /// Records that a request was sent. Returns the index to pass to `complete`.
     pub fn invoke(
         &mut self,
         client: &str,
@@ -283,14 +288,14 @@ impl History {
             applied_at_invocation: applied,
             returned: None,
             applied_at_return: u64::MAX,
-            outcome: Outcome::Unknown("no answer".to_owned()),
+            outcome: Outcome::Unknown("no reply".to_owned()),
         });
         self.operations.len() - 1
     }
 
-    /// What became of it.
-    pub fn complete(&mut self, at: usize, outcome: Outcome, (now, applied): (Duration, u64)) {
-        if let Some(operation) = self.operations.get_mut(at) {
+    /// Records the outcome of the operation at `index`.
+    pub fn complete(&mut self, index: usize, outcome: Outcome, (now, applied): (Duration, u64)) {
+        if let Some(operation) = self.operations.get_mut(index) {
             operation.outcome = outcome;
             operation.returned = Some(now);
             operation.applied_at_return = applied;

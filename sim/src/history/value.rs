@@ -1,5 +1,5 @@
-//! Replies as a client sees them, and a small reader and writer of the simulator's own: RESP2, and what RESP3 has instead of
-//! its nil and of lists of pairs.
+//! Replies as a client sees them, and the simulator's own small RESP codec. It supports RESP2, plus
+//! RESP3 nulls, maps and pushes.
 
 use crate::trace::readable;
 
@@ -20,18 +20,18 @@ pub enum Value {
     Array(Vec<Self>),
 }
 
-/// The words of a command.
+/// The arguments of a command, including its name.
 pub type Argv = Vec<Vec<u8>>;
 
-/// Makes words of anything that has bytes.
-pub fn argv<const N: usize>(words: [&[u8]; N]) -> Argv {
-    words.iter().map(|word| word.to_vec()).collect()
+/// Builds an `Argv` from byte slices.
+pub fn argv<const N: usize>(args: [&[u8]; N]) -> Argv {
+    args.iter().map(|arg| arg.to_vec()).collect()
 }
 
-/// A command as a person reads it.
+/// Formats a command for display.
 pub fn readable_argv(argv: &Argv) -> String {
-    let words: Vec<String> = argv.iter().map(|word| readable(word)).collect();
-    words.join(" ")
+    let args: Vec<String> = argv.iter().map(|arg| readable(arg)).collect();
+    args.join(" ")
 }
 
 impl Value {
@@ -40,7 +40,7 @@ impl Value {
         Self::Simple("OK".to_owned())
     }
 
-    /// For the trace.
+    /// Formats the reply for the trace.
     pub fn readable(&self) -> String {
         match self {
             Self::Simple(text) => format!("+{text}"),
@@ -55,31 +55,34 @@ impl Value {
         }
     }
 
-    /// Its length on the wire, about.
-    pub fn bytes(&self) -> usize {
+    /// Returns the approximate size of the encoded reply in bytes.
+    pub fn wire_size(&self) -> usize {
         const FRAME: usize = 16;
         FRAME
             + match self {
                 Self::Simple(text) | Self::Error(text) => text.len(),
                 Self::Int(_) | Self::Nil => 0,
                 Self::Bulk(bytes) => bytes.len(),
-                Self::Array(items) => items.iter().map(Self::bytes).sum(),
+                Self::Array(items) => items.iter().map(Self::wire_size).sum(),
             }
     }
 
-    /// Whether two replies say the same. Errors are compared by their first word: that is what clients act on.
-    pub fn same(&self, other: &Self) -> bool {
+    /// Returns whether two replies are equivalent. Errors are compared only by their code, because
+    /// that is what clients act on.
+    pub fn is_equivalent(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Error(one), Self::Error(two)) => code(one) == code(two),
             (Self::Array(one), Self::Array(two)) => {
-                one.len() == two.len() && one.iter().zip(two).all(|(one, two)| one.same(two))
+                one.len() == two.len()
+                    && one.iter().zip(two).all(|(one, two)| one.is_equivalent(two))
             }
             _ => self == other,
         }
     }
 }
 
-/// Bytes from `start` to `end`, both included and counted from the back if negative, as GETRANGE takes them.
+/// Returns the bytes from `start` to `end` inclusive, like `GETRANGE`. Negative offsets count from
+/// the end.
 pub fn range(bytes: &[u8], start: i64, end: i64) -> Vec<u8> {
     let length = bytes.len() as i64;
     let from_front = |at: i64| if at < 0 { (length + at).max(0) } else { at };
@@ -87,41 +90,41 @@ pub fn range(bytes: &[u8], start: i64, end: i64) -> Vec<u8> {
     bytes.get(start as usize..(end + 1).max(0) as usize).unwrap_or_default().to_vec()
 }
 
-/// Writes `new` over what is there from `offset` on, zeros in between, as SETRANGE does.
+/// Writes `new` at `offset` and fills any gap with zeros, like `SETRANGE`.
 pub fn overwrite(bytes: &mut Vec<u8>, offset: usize, new: &[u8]) {
     bytes.resize(bytes.len().max(offset + new.len()), 0);
-    if let Some(place) = bytes.get_mut(offset..offset + new.len()) {
-        place.copy_from_slice(new);
+    if let Some(target) = bytes.get_mut(offset..offset + new.len()) {
+        target.copy_from_slice(new);
     }
 }
 
-/// The first word of an error.
+/// Returns the code of an error, which is its first word.
 pub fn code(text: &str) -> &str {
     text.split(' ').next().unwrap_or_default()
 }
 
-/// Appends a command as a client sends it.
+/// Appends the RESP encoding of a command to `out`.
 pub fn encode_command(out: &mut Vec<u8>, argv: &Argv) {
     out.extend(format!("*{}\r\n", argv.len()).bytes());
-    for word in argv {
-        out.extend(format!("${}\r\n", word.len()).bytes());
-        out.extend_from_slice(word);
+    for arg in argv {
+        out.extend(format!("${}\r\n", arg.len()).bytes());
+        out.extend_from_slice(arg);
         out.extend_from_slice(b"\r\n");
     }
 }
 
-/// What the reader makes of the bytes so far.
+/// The result of parsing buffered input.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Parsed {
-    /// A reply and the number of bytes it took.
+    /// A reply and the number of bytes that it occupies.
     Value(Value, usize),
-    /// Not whole yet.
+    /// The reply is incomplete.
     NeedMore,
-    /// No RESP2.
+    /// The input is not valid RESP.
     Malformed,
 }
 
-/// Reads one reply off the front.
+/// Parses one reply from the start of `bytes`.
 pub fn parse(bytes: &[u8]) -> Parsed {
     let Some(end) = bytes.windows(2).position(|pair| pair == b"\r\n") else {
         return Parsed::NeedMore;
@@ -139,7 +142,8 @@ pub fn parse(bytes: &[u8]) -> Parsed {
             .map_or(Parsed::Malformed, |number| Parsed::Value(Value::Int(number), after)),
         b'_' if line.is_empty() => Parsed::Value(Value::Nil, after), // RESP3
         b'%' => match text.parse::<i64>() {
-            Ok(count @ 0..=0xFFFF) => array(bytes, after, count * 2), // RESP3; RESP2 lists its pairs
+            // a RESP3 map, flattened as in RESP2
+            Ok(count @ 0..=0xFFFF) => array(bytes, after, count * 2),
             _ => Parsed::Malformed,
         },
         b'$' | b'*' | b'>' => match (text.parse::<i64>(), kind) {
@@ -176,35 +180,37 @@ fn array(bytes: &[u8], mut at: usize, count: i64) -> Parsed {
     Parsed::Value(Value::Array(items), at)
 }
 
-/// How far a reply reaches that is still coming: what is whole of it is not looked at again, however long it is.
+/// Finds the end of a reply that arrives in chunks, without rescanning the elements that are
+/// already complete.
 #[derive(Debug, Default)]
-pub struct Extent {
-    /// Where the next value begins.
-    at: usize,
-    /// Values that come behind that one; below 0 at the end.
-    more: i64,
+pub struct ReplyScanner {
+    /// The offset of the next value.
+    offset: usize,
+    /// The number of values expected after the next one. Negative once the reply is complete.
+    remaining: i64,
 }
 
-impl Extent {
-    /// Whether the reply goes on behind these bytes, which are more each time. What is no reply ends somewhere, too.
-    pub fn goes_on(&mut self, bytes: &[u8]) -> bool {
-        while self.more >= 0 {
-            let rest = bytes.get(self.at..).unwrap_or_default();
+impl ReplyScanner {
+    /// Returns whether the reply continues beyond `bytes`. Each call must pass all bytes received
+    /// so far. For malformed input, this also returns false eventually.
+    pub fn needs_more(&mut self, bytes: &[u8]) -> bool {
+        while self.remaining >= 0 {
+            let rest = bytes.get(self.offset..).unwrap_or_default();
             let Some(end) = rest.windows(2).position(|pair| pair == b"\r\n") else { return true };
             let line = rest.get(..end).and_then(|line| std::str::from_utf8(line).ok());
             let number = line.and_then(|line| line.get(1..)?.parse::<i64>().ok()).unwrap_or(0);
-            let (length, inside) = match rest.first() {
+            let (length, children) = match rest.first() {
                 Some(b'$') if number >= 0 => (number as usize + 2, 0),
                 Some(b'*' | b'>') => (0, number.max(0)),
                 Some(b'%') => (0, number.saturating_mul(2).max(0)),
                 _ => (0, 0),
             };
-            let next = self.at + end + 2 + length;
+            let next = self.offset + end + 2 + length;
             if next > bytes.len() {
                 return true;
             }
-            self.at = next;
-            self.more = self.more.saturating_add(inside) - 1;
+            self.offset = next;
+            self.remaining = self.remaining.saturating_add(children) - 1;
         }
         false
     }
@@ -214,25 +220,24 @@ impl Extent {
 mod tests {
     use super::*;
 
-    /// Every prefix of a reply asks for more, the whole is read, and rubbish is told from it.
     #[test]
-    fn replies_are_read_whole() {
+    fn parser_distinguishes_partial_complete_and_malformed_replies() {
         let wire = b"*4\r\n$3\r\na\r\n\r\n:-5\r\n*-1\r\n+OK\r\n";
-        let mut extent = Extent::default();
+        let mut scanner = ReplyScanner::default();
         for cut in 0..wire.len() {
-            let part = wire.get(..cut).expect("it is inside");
-            assert!(parse(part) == Parsed::NeedMore && extent.goes_on(part), "{cut}");
+            let part = wire.get(..cut).expect("the prefix is in bounds");
+            assert!(parse(part) == Parsed::NeedMore && scanner.needs_more(part), "{cut}");
         }
-        assert!(!extent.goes_on(wire));
+        assert!(!scanner.needs_more(wire));
         let items = vec![Value::Bulk(b"a\r\n".to_vec()), Value::Int(-5), Value::Nil, Value::ok()];
         assert_eq!(parse(wire), Parsed::Value(Value::Array(items), wire.len()));
-        for wrong in [&b"?x\r\n"[..], b":x\r\n", b"$-2\r\n", b"$1\r\nabc", b"\r\n"] {
-            assert_eq!(parse(wrong), Parsed::Malformed, "{}", wrong.escape_ascii());
+        for malformed in [&b"?x\r\n"[..], b":x\r\n", b"$-2\r\n", b"$1\r\nabc", b"\r\n"] {
+            assert_eq!(parse(malformed), Parsed::Malformed, "{}", malformed.escape_ascii());
         }
         assert_eq!(parse(b"_\r\n"), Parsed::Value(Value::Nil, 3));
         let pair = Value::Array(vec![Value::Int(1), Value::Nil]);
         assert_eq!(parse(b"%1\r\n:1\r\n_\r\n"), Parsed::Value(pair, 11));
-        assert!(Value::Error("ERR a".into()).same(&Value::Error("ERR b".into())));
-        assert!(!Value::Error("ERR a".into()).same(&Value::Error("LOADING a".into())));
+        assert!(Value::Error("ERR a".into()).is_equivalent(&Value::Error("ERR b".into())));
+        assert!(!Value::Error("ERR a".into()).is_equivalent(&Value::Error("LOADING a".into())));
     }
 }

@@ -1,4 +1,4 @@
-//! The model's channels: who listens to what, and what each connection must have been told.
+//! The model of Pub/Sub.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,18 +6,19 @@ use super::command::error;
 use crate::history::ConnectionId;
 use crate::history::value::{Argv, Value};
 
-/// See the file's head.
+/// The subscriptions of each connection, and the messages that it must receive.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Channels {
-    /// By connection: whether it is a pattern, and its text. Patterns of the workloads end with their only star.
+    /// Each connection's subscriptions, as `(is_pattern, text)`. Every pattern that the workloads
+    /// use has a single `*`, at the end.
     subscriptions: BTreeMap<ConnectionId, BTreeSet<(bool, Vec<u8>)>>,
-    told: BTreeMap<ConnectionId, Vec<Value>>,
-    /// Whether it is told that a key has ended.
-    pub(super) tells_ends: bool,
+    expected_messages: BTreeMap<ConnectionId, Vec<Value>>,
+    /// Whether keyspace notifications for expired keys are enabled.
+    pub(super) notify_expired: bool,
 }
 
-/// Whether these calls are what a node logs when a connection ends.
-pub fn ends_connection(calls: &[Argv]) -> bool {
+/// Returns whether these are the calls that a node logs when a connection closes.
+pub fn is_disconnect(calls: &[Argv]) -> bool {
     let names: [&[u8]; 3] = [b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"];
     calls.len() == names.len() && calls.iter().zip(names).all(|(call, name)| *call == [name])
 }
@@ -27,63 +28,66 @@ fn bulk(text: &[u8]) -> Value {
 }
 
 impl Channels {
-    /// Whether a connection of this node listens.
+    /// Returns whether any connection of this node has a subscription.
     pub(super) fn has_node(&self, node: u64) -> bool {
         let of_node = |connection: &ConnectionId| connection.node == node;
-        self.subscriptions.iter().any(|(by, names)| of_node(by) && !names.is_empty())
+        self.subscriptions
+            .iter()
+            .any(|(connection_id, names)| of_node(connection_id) && !names.is_empty())
     }
 
-    /// An incarnation begins, or is given up: nobody listens there.
+    /// Removes a node's subscriptions, after a restart or when its session expires.
     pub(super) fn forget_node(&mut self, node: u64) {
         self.subscriptions.retain(|connection, _| connection.node != node);
     }
 
-    /// What a connection was to be told.
-    pub(super) fn told(&self, connection: ConnectionId) -> &[Value] {
-        self.told.get(&connection).map_or(&[], Vec::as_slice)
+    /// Returns the messages that a connection must have received.
+    pub(super) fn expected_messages(&self, connection: ConnectionId) -> &[Value] {
+        self.expected_messages.get(&connection).map_or(&[], Vec::as_slice)
     }
 
-    /// PUBLISH, and the commands that begin or end one subscription, or all of a kind.
+    /// Executes PUBLISH, or a command that subscribes or unsubscribes.
     pub(super) fn command(
         &mut self,
-        by: Option<ConnectionId>,
+        connection_id: Option<ConnectionId>,
         name: &[u8],
-        words: &[&[u8]],
+        args: &[&[u8]],
     ) -> Value {
-        let Some(by) = by else { return error("ERR nobody has sent it") };
-        let own = self.subscriptions.entry(by).or_default();
+        let Some(caller) = connection_id else { return error("ERR the command has no caller") };
+        let subscribed = self.subscriptions.entry(caller).or_default();
         let is_pattern = name.starts_with(b"P");
-        match (name, words) {
+        match (name, args) {
             (b"PUBLISH", [channel, payload]) => return self.publish(channel, payload),
             (b"SUBSCRIBE" | b"PSUBSCRIBE", [text]) => {
-                own.insert((is_pattern, text.to_vec()));
+                subscribed.insert((is_pattern, text.to_vec()));
             }
             (b"UNSUBSCRIBE" | b"PUNSUBSCRIBE", [text]) => {
-                own.remove(&(is_pattern, text.to_vec()));
+                subscribed.remove(&(is_pattern, text.to_vec()));
             }
             (b"UNSUBSCRIBE" | b"PUNSUBSCRIBE" | b"SUNSUBSCRIBE", []) => {
-                own.clear(); // they come together only, and nobody hears of it
+                // these three are always logged together, and no client receives the reply
+                subscribed.clear();
                 return Value::Nil;
             }
-            _ => return error("ERR the model does not know that"),
+            _ => return error("ERR unsupported by the model"),
         }
-        let count = own.len() as i64;
-        let text = words.first().map_or(Value::Nil, |text| bulk(text));
+        let count = subscribed.len() as i64;
+        let text = args.first().map_or(Value::Nil, |text| bulk(text));
         Value::Array(vec![bulk(&name.to_ascii_lowercase()), text, Value::Int(count)])
     }
 
-    /// Keys have ended, in this order.
-    pub(super) fn ended(&mut self, keys: &[Vec<u8>]) {
-        if self.tells_ends {
+    /// Publishes an `expired` notification for each key in order, if enabled.
+    pub(super) fn publish_expired(&mut self, keys: &[Vec<u8>]) {
+        if self.notify_expired {
             keys.iter().for_each(|key| drop(self.publish(b"__keyevent@0__:expired", key)));
         }
     }
 
     fn publish(&mut self, channel: &[u8], payload: &[u8]) -> Value {
         let mut receivers = 0;
-        for (connection, own) in &self.subscriptions {
-            // A connection hears of the channel itself first, then by its patterns.
-            for (is_pattern, text) in own {
+        for (connection, subscribed) in &self.subscriptions {
+            // A connection receives the channel message first, then those for its patterns.
+            for (is_pattern, text) in subscribed {
                 let start = text.strip_suffix(b"*").unwrap_or(text);
                 let message = match is_pattern {
                     false if text == channel => {
@@ -95,7 +99,7 @@ impl Channels {
                     _ => continue,
                 };
                 receivers += 1;
-                self.told.entry(*connection).or_default().push(Value::Array(message));
+                self.expected_messages.entry(*connection).or_default().push(Value::Array(message));
             }
         }
         Value::Int(receivers)

@@ -1,4 +1,4 @@
-//! The model's commands, each as a page of Redis's documentation says it.
+//! The model of string and scripting commands, written from the Redis documentation.
 
 use super::{Item, Model, fields, scripts};
 use crate::history::value::{Argv, Value, overwrite, range};
@@ -14,12 +14,12 @@ pub(super) fn number(bytes: &[u8]) -> Option<i64> {
 }
 
 impl Model {
-    /// Executes one call at the present position.
+    /// Executes one call at the current log position.
     pub(super) fn command(&mut self, argv: &Argv) -> Value {
-        let argv = fields::on_items(argv);
+        let argv = fields::to_item_command(argv);
         let name = argv.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
-        let words: Vec<&[u8]> = argv.iter().skip(1).map(Vec::as_slice).collect();
-        match (name.as_slice(), words.as_slice()) {
+        let args: Vec<&[u8]> = argv.iter().skip(1).map(Vec::as_slice).collect();
+        match (name.as_slice(), args.as_slice()) {
             (b"GET", [key]) => self.get(key),
             (b"SET", [key, value, options @ ..]) => self.set(key, value, options),
             (b"GETSET", [key, value]) => {
@@ -69,7 +69,7 @@ impl Model {
                 Value::Bulk(sha)
             }
             (b"CONFIG", [b"SET", b"notify-keyspace-events", b"Ex"]) => {
-                self.channels.tells_ends = true;
+                self.channels.notify_expired = true;
                 Value::ok()
             }
             (b"CONFIG", [b"SET", b"script-instructions-max", _]) => Value::ok(),
@@ -77,19 +77,19 @@ impl Model {
                 self.scripts.clear();
                 Value::ok()
             }
-            (b"EVALSHA", [sha, _, words @ ..]) => self.evalsha(sha, words),
-            (b"EVAL", [body, _, words @ ..]) => {
+            (b"EVALSHA", [sha, _, args @ ..]) => self.evalsha(sha, args),
+            (b"EVAL", [body, _, script_args @ ..]) => {
                 let sha = scripts::sha(body);
                 self.scripts.insert(sha.clone());
-                self.evalsha(&sha, words)
+                self.evalsha(&sha, script_args)
             }
-            (name, words) => self.part_command(name, words),
+            (name, args) => self.counter_or_range_command(name, args),
         }
     }
 
-    /// Commands that see a value as a number or take part of it.
-    fn part_command(&mut self, name: &[u8], words: &[&[u8]]) -> Value {
-        match (name, words) {
+    /// Executes the counter and substring commands, and dispatches all others.
+    fn counter_or_range_command(&mut self, name: &[u8], args: &[&[u8]]) -> Value {
+        match (name, args) {
             (b"STRLEN", [key]) => {
                 Value::Int(self.items.get(*key).map_or(0, |item| item.value.len() as i64))
             }
@@ -111,11 +111,11 @@ impl Model {
             },
             (b"SETRANGE", [key, offset, new]) => self.set_range(key, offset, new),
             _ if name.ends_with(b"SUBSCRIBE") || name == b"PUBLISH" => {
-                self.channels.command(self.caller, name, words)
+                self.channels.command(self.caller, name, args)
             }
-            _ if name.starts_with(b"H") => self.field_command(name, words),
-            _ if name.starts_with(b"X") => self.stream_command(name, words),
-            _ => self.key_command(name, words),
+            _ if name.starts_with(b"H") => self.field_command(name, args),
+            _ if name.starts_with(b"X") => self.stream_command(name, args),
+            _ => self.key_command(name, args),
         }
     }
 
@@ -129,22 +129,22 @@ impl Model {
 
     pub(super) fn set(&mut self, key: &[u8], value: &[u8], options: &[&[u8]]) -> Value {
         let old = self.items.get(key).cloned();
-        let (mut deadline, mut permitted, mut wants_old) = (None, true, false);
+        let (mut deadline, mut permitted, mut returns_old) = (None, true, false);
         let mut rest = options.iter();
         while let Some(option) = rest.next() {
             match option.to_ascii_uppercase().as_slice() {
                 b"NX" => permitted = old.is_none(),
                 b"XX" => permitted = old.is_some(),
-                b"GET" => wants_old = true,
+                b"GET" => returns_old = true,
                 b"KEEPTTL" => deadline = old.as_ref().and_then(|item| item.deadline),
                 unit @ (b"PX" | b"EX") => {
                     let factor = if unit == b"EX" { 1000 } else { 1 };
-                    let Some(span) =
+                    let Some(ttl) =
                         rest.next().and_then(|span| number(span)).filter(|span| *span > 0)
                     else {
                         return error("ERR invalid expire time in 'set' command");
                     };
-                    deadline = Some(self.stamp + span as u64 * factor);
+                    deadline = Some(self.stamp + ttl as u64 * factor);
                 }
                 _ => return error("ERR syntax error"),
             }
@@ -152,7 +152,7 @@ impl Model {
         if permitted {
             self.write(key, value.to_vec(), deadline);
         }
-        match (wants_old, permitted) {
+        match (returns_old, permitted) {
             (true, _) => old.map_or(Value::Nil, |item| Value::Bulk(item.value)),
             (false, true) => Value::ok(),
             (false, false) => Value::Nil,
@@ -186,11 +186,11 @@ impl Model {
         if key.starts_with(crate::history::HASH_PREFIX) {
             return self.delete_hash(key);
         }
-        let there = self.items.contains_key(key);
-        if there {
+        let exists = self.items.contains_key(key);
+        if exists {
             self.put(key, None);
         }
-        there
+        exists
     }
 
     pub(super) fn getex(&mut self, key: &[u8], options: &[&[u8]]) -> Value {
@@ -198,10 +198,10 @@ impl Model {
         match options {
             [] => {}
             [b"PERSIST"] => drop(self.persist(key)),
-            [unit @ (b"PX" | b"EX"), span] => {
+            [unit @ (b"PX" | b"EX"), ttl] => {
                 let factor = if *unit == b"EX" { 1000 } else { 1 };
-                match number(span).filter(|span| *span > 0) {
-                    Some(span) => drop(self.expire_in(key, span * factor)),
+                match number(ttl).filter(|ttl| *ttl > 0) {
+                    Some(ttl) => drop(self.expire_in(key, ttl * factor)),
                     None => return error("ERR invalid expire time in 'getex' command"),
                 }
             }
@@ -223,9 +223,9 @@ impl Model {
         Value::Int(item.value.len() as i64)
     }
 
-    /// The scripts of the workloads, by what they do: their keys, then their arguments.
-    fn evalsha(&mut self, sha: &[u8], words: &[&[u8]]) -> Value {
-        let Some((key, arguments)) = words.split_first() else { return error("ERR no key") };
+    /// Emulates the workloads' scripts. `args` holds the keys, followed by the arguments.
+    fn evalsha(&mut self, sha: &[u8], args: &[&[u8]]) -> Value {
+        let Some((key, arguments)) = args.split_first() else { return error("ERR no key") };
 
         let sha = sha.to_ascii_lowercase();
         if !self.scripts.contains(&sha) {
@@ -247,22 +247,22 @@ impl Model {
             (scripts::RANDOM | scripts::FLUSH, _) => return Value::Int(1),
             _ => {}
         }
-        let mine = self
+        let owns_lock = self
             .items
             .get(*key)
             .is_some_and(|item| Some(item.value.as_slice()) == arguments.first().copied());
-        if !mine && script != scripts::RELEASE_UNCHECKED {
+        if !owns_lock && script != scripts::RELEASE_UNCHECKED {
             return Value::Int(0);
         }
         match script {
             scripts::EXTEND => {
-                let Value::Int(left) = self.pttl(key) else { return Value::Int(0) };
-                if left < 0 {
+                let Value::Int(remaining) = self.pttl(key) else { return Value::Int(0) };
+                if remaining < 0 {
                     return Value::Int(0);
                 }
-                let span = arguments.get(1).and_then(|ms| number(ms)).unwrap_or(0);
+                let ttl = arguments.get(1).and_then(|ms| number(ms)).unwrap_or(0);
                 let replaces = arguments.get(2) != Some(&&b"0"[..]);
-                self.expire_in(key, if replaces { span } else { span + left })
+                self.expire_in(key, if replaces { ttl } else { ttl + remaining })
             }
             scripts::REACQUIRE => {
                 self.expire_in(key, arguments.get(1).and_then(|ms| number(ms)).unwrap_or(0));
@@ -276,15 +276,15 @@ impl Model {
     }
 
     fn transfer(&mut self, from: &[u8], to: &[u8], by: &[u8]) -> Value {
-        let have = self.items.get(from).map_or(Some(0), |item| number(&item.value));
-        match (have, number(by)) {
-            (Some(have), Some(by)) if have >= by => {
+        let balance = self.items.get(from).map_or(Some(0), |item| number(&item.value));
+        match (balance, number(by)) {
+            (Some(balance), Some(by)) if balance >= by => {
                 self.add(from, -by);
                 self.add(to, by);
                 Value::Int(1)
             }
             (Some(_), Some(_)) => Value::Int(0),
-            _ => error("ERR a script compared what is no number"),
+            _ => error("ERR the script compared a value that is not a number"),
         }
     }
 }

@@ -1,13 +1,13 @@
-//! The model's commands on whole keys: their ends, names and types.
+//! The model of generic key commands, such as EXPIRE, RENAME and TYPE.
 
 use super::command::{error, number};
 use super::{Item, Model};
 use crate::history::value::Value;
 
 impl Model {
-    /// Executes one of these commands.
-    pub(super) fn key_command(&mut self, name: &[u8], words: &[&[u8]]) -> Value {
-        match (name, words) {
+    /// Executes a generic key command. Any other command is passed on to `list_command`.
+    pub(super) fn key_command(&mut self, name: &[u8], args: &[&[u8]]) -> Value {
+        match (name, args) {
             (b"PEXPIRE", [key, ms, conditions @ ..]) => self.expire(key, ms, 1, conditions),
             (b"EXPIRE", [key, seconds, conditions @ ..]) => {
                 self.expire(key, seconds, 1000, conditions)
@@ -15,7 +15,7 @@ impl Model {
             (b"PERSIST", [key]) => self.persist(key),
             (b"PTTL", [key]) => self.pttl(key),
             (b"TTL", [key]) => match self.pttl(key) {
-                Value::Int(left @ 0..) => Value::Int((left + 500) / 1000),
+                Value::Int(remaining @ 0..) => Value::Int((remaining + 500) / 1000),
                 none => none,
             },
             (b"PEXPIRETIME", [key]) => Value::Int(match self.items.get(*key) {
@@ -25,8 +25,8 @@ impl Model {
                 }
             }),
             (b"TYPE", [key]) => {
-                let there = self.items.contains_key(*key);
-                Value::Simple(if there { "string" } else { "none" }.to_owned())
+                let exists = self.items.contains_key(*key);
+                Value::Simple(if exists { "string" } else { "none" }.to_owned())
             }
             (b"RENAME", [key, new]) => match self.items.get(*key).cloned() {
                 Some(item) => {
@@ -53,19 +53,19 @@ impl Model {
                 }
                 _ => Value::Int(0),
             },
-            (name, words) => self.list_command(name, words),
+            (name, args) => self.list_command(name, args),
         }
     }
 
-    /// EXPIRE and PEXPIRE. A key without an end counts as one that ends last of all.
+    /// Executes EXPIRE or PEXPIRE. A key without a deadline is treated as having an infinite TTL.
     pub(super) fn expire(
         &mut self,
         key: &[u8],
-        span: &[u8],
+        ttl: &[u8],
         factor: i64,
         conditions: &[&[u8]],
     ) -> Value {
-        let Some(ms) = number(span).and_then(|span| span.checked_mul(factor)) else {
+        let Some(ms) = number(ttl).and_then(|ttl| ttl.checked_mul(factor)) else {
             return error("ERR value is not an integer or out of range");
         };
         let Some(item) = self.items.get(key) else { return Value::Int(0) };

@@ -1,25 +1,25 @@
-//! The model's lists. Each is kept as its elements, with a line end behind each, in the item's value.
+//! The model of lists. A list is stored in the item's value, with a newline after each element.
 
 use super::command::error;
 use super::{Item, Model};
 use crate::history::value::Value;
 
-/// What the keys of lists begin with.
+/// The prefix of all list keys.
 pub const PREFIX: &[u8] = b"queue:";
 const END: u8 = b'\n';
 
-/// A list as an item's value.
-pub fn joined<'e>(elements: impl IntoIterator<Item = &'e [u8]>) -> Vec<u8> {
+/// Encodes a list as an item's value.
+pub fn encode_list<'e>(elements: impl IntoIterator<Item = &'e [u8]>) -> Vec<u8> {
     elements.into_iter().flat_map(|element| [element, &[END]].concat()).collect()
 }
 
-/// The elements of an item's value.
+/// Decodes an item's value into list elements.
 pub(super) fn elements(value: &[u8]) -> Vec<Vec<u8>> {
     let whole = value.strip_suffix(&[END]).map(|rest| rest.split(|byte| *byte == END));
     whole.map(|parts| parts.map(<[u8]>::to_vec).collect()).unwrap_or_default()
 }
 
-/// All of a list.
+/// Returns the whole list as an array reply.
 pub(super) fn all(value: &[u8]) -> Value {
     Value::Array(elements(value).into_iter().map(Value::Bulk).collect())
 }
@@ -34,15 +34,15 @@ impl Model {
     }
 
     fn put_list(&mut self, key: &[u8], list: &[Vec<u8>]) {
-        let was_there = self.items.contains_key(key);
+        let existed = self.items.contains_key(key);
         if list.is_empty() {
             self.delete(key);
             return;
         }
-        if !was_there {
+        if !existed {
             self.make_ready(key);
         }
-        let value = joined(list.iter().map(Vec::as_slice));
+        let value = encode_list(list.iter().map(Vec::as_slice));
         let deadline = self.items.get(key).and_then(|item| item.deadline);
         self.put(key, Some(Item { value, deadline }));
     }
@@ -69,9 +69,9 @@ impl Model {
         Value::Bulk(element)
     }
 
-    /// Executes one of the commands on lists. One that would wait answers that nothing came.
-    pub(super) fn list_command(&mut self, name: &[u8], words: &[&[u8]]) -> Value {
-        match (name, words) {
+    /// Executes a list command. Returns nil if the command would block.
+    pub(super) fn list_command(&mut self, name: &[u8], args: &[&[u8]]) -> Value {
+        match (name, args) {
             (b"LPUSH" | b"RPUSH", [key, new @ ..]) => {
                 let lengths = new.iter().map(|it| self.push_element(key, it, name == b"LPUSH"));
                 Value::Int(lengths.last().unwrap_or(0) as i64)

@@ -1,18 +1,22 @@
-//! The independent model: the committed log replayed through a map, written without a look at the product's own commands. It
-//! knows what the workloads send. Its answers are what the clients must have seen.
+//! An independent model that replays the committed log against a simple map.
+//!
+//! It was written without reference to the server's command code, and supports only the commands
+//! that the workloads send. The replies that clients received must match the replies that the model
+//! computes.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use steadfast_core::base::key_hash::slot_of;
-use steadfast_core::entry::{self, Body, Op, Part};
+use steadfast_core::entry::{self, BatchPart, Op, RequestBody};
 
 use reference::Reference;
 
 use crate::history::ConnectionId;
 use crate::history::value::{Argv, Value, range, readable_argv};
 
+mod blocking;
 mod channels;
 mod command;
 pub mod fields;
@@ -21,61 +25,62 @@ pub mod lists;
 mod reference;
 pub mod scripts;
 mod streams;
-mod waiting;
 
-pub use channels::ends_connection;
-pub use waiting::patience_ms;
+pub use blocking::block_timeout_ms;
+pub use channels::is_disconnect;
 
-/// Milliseconds of log time between which a read ran, as far as clocks that are kept in time can say.
+/// The range of log time, in milliseconds, in which a read ran according to bounded clocks.
 #[derive(Debug, Clone, Copy)]
-pub struct Window {
-    /// A key that ended before this is gone.
+pub struct TimeWindow {
+    /// The lower bound. A key that expired before this time must be absent.
     pub from_ms: u64,
-    /// No clock was further than this.
+    /// The upper bound. No clock had passed this time when the read returned.
     pub to_ms: u64,
 }
 
-/// The prefix of the keys that `evict-protect-keys` names in the scenario `full-cache`.
+/// The prefix of the keys that `evict-protect-keys` protects in the `full-cache` scenario.
 pub const PROTECTED_PREFIX: &[u8] = b"protected:";
 
-/// A key's life between two changes.
+/// One version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
     /// The value.
     pub value: Vec<u8>,
-    /// Gone from this stamp on.
+    /// The log time at which the key expires, in milliseconds.
     pub deadline: Option<u64>,
 }
 
-/// Where something stands in the log: index, then number of the request within the whole log.
+/// A position in the log, as `(entry index, request number)`. Requests are numbered across the
+/// whole log.
 pub type Position = (u64, u64);
 
-/// A request that the log held and the sequence check let through.
+/// A logged request that passed the sequence check.
 #[derive(Debug, Clone)]
-pub struct Executed {
-    /// Where.
+pub struct ExecutedRequest {
+    /// The position of the request in the log.
     pub at: Position,
-    /// Its gateway.
+    /// The node id of the gateway.
     pub node: u64,
-    /// Its gateway's incarnation.
+    /// The incarnation of the gateway.
     pub incarnation: u64,
-    /// The client's id there.
+    /// The client's id on that gateway.
     pub client: u64,
-    /// The calls; one, unless it is a transaction.
+    /// The commands of the request. Only a transaction has more than one.
     pub calls: Vec<Argv>,
-    /// What it must have been answered; none if it came too late and was not executed, or waits.
+    /// The expected reply, or `None` if the request missed its deadline or is blocked.
     pub reply: Option<Value>,
-    /// The entry at which that was known: a later one than its own if it has waited.
-    pub done: u64,
+    /// The index of the entry that completed the request. This is a later entry if the request
+    /// blocked.
+    pub completed_at: u64,
 }
 
-impl Executed {
-    /// The connection that it came by.
+impl ExecutedRequest {
+    /// Returns the connection that sent the request.
     pub fn connection(&self) -> ConnectionId {
         ConnectionId { node: self.node, incarnation: self.incarnation, client: self.client }
     }
 
-    /// For messages.
+    /// Formats the request for violation messages.
     pub fn readable(&self) -> String {
         let calls: Vec<String> = self.calls.iter().map(readable_argv).collect();
         format!("entry {}: {} (n{})", self.at.0, calls.join("; "), self.node)
@@ -85,71 +90,73 @@ impl Executed {
 #[derive(Debug, Clone, Default)]
 struct Gateway {
     incarnation: u64,
-    passed: u64,
-    joined: Vec<u8>,
-    /// Parts of that batch were dropped.
+    applied_sequence: u64,
+    partial_batch: Vec<u8>,
+    /// Whether parts of the current batch were dropped.
     dropped: bool,
-    /// Who waits there is passed over.
-    is_away: bool,
+    /// Whether this gateway's waiters are skipped.
+    is_unreachable: bool,
 }
 
-/// See the file's head.
+/// The expected state and its history, built by replaying the log.
 #[derive(Debug, Clone, Default)]
 pub struct Model {
     items: BTreeMap<Vec<u8>, Item>,
-    /// Position of the last change of a key, but for its end.
+    /// The position of each key's last change, not counting expiry.
     changed: BTreeMap<Vec<u8>, Position>,
     scripts: BTreeSet<Vec<u8>>,
     channels: channels::Channels,
-    /// Whose request is executed.
+    /// The connection whose request is being executed.
     caller: Option<ConnectionId>,
     gateways: BTreeMap<u64, Gateway>,
     stamp: u64,
     /// Wall time minus `stamp`.
     wall_offset: i64,
-    /// That offset from each index on at which it changed.
+    /// The wall offset at each index where it changed.
     wall_offsets: BTreeMap<u64, i64>,
     position: Position,
-    /// Stamp after each index.
+    /// The stamp after each index.
     stamps: BTreeMap<u64, u64>,
-    /// The first index after which the product counted each revision.
-    first_with: BTreeMap<u64, u64>,
-    /// Where the last change of a key at an index was its end.
-    ends: BTreeSet<(Vec<u8>, u64)>,
-    /// Each key at each index where it changed.
-    past: BTreeMap<Vec<u8>, BTreeMap<u64, Option<Item>>>,
-    /// Requests that wait, in order of arrival.
-    waiting: Vec<waiting::Waiting>,
+    /// The first index at which the server reached each revision.
+    revision_indexes: BTreeMap<u64, u64>,
+    /// Contains `(key, index)` if the key's last change in that entry was its expiry.
+    expirations: BTreeSet<(Vec<u8>, u64)>,
+    /// The version of each key at each index where it changed.
+    history: BTreeMap<Vec<u8>, BTreeMap<u64, Option<Item>>>,
+    /// Blocked requests, in arrival order.
+    waiters: Vec<blocking::Waiter>,
     streams: BTreeMap<Vec<u8>, streams::Stream>,
-    /// Lists that were made by the request under way, and streams that it has added to.
+    /// The lists that the current request has created, and the streams that it has appended to.
     ready: Vec<Vec<u8>>,
-    /// Says what requests are answered that the model can't follow: all of them.
+    /// If set, computes all replies in place of the model.
     reference: Option<Rc<RefCell<Reference>>>,
     /// The reference's digest.
     digest: Option<u128>,
 }
 
 impl Model {
-    /// One for a run whose commands it can't follow.
-    pub fn of_all_commands() -> Self {
+    /// Creates a model that gets its replies from the reference state machine, for runs with
+    /// commands that the model does not support.
+    pub fn with_reference() -> Self {
         Self { reference: Some(Rc::default()), ..Self::default() }
     }
 
-    /// The digest that all nodes have after the last entry, if it is known.
+    /// Returns the digest that all nodes must have after the last entry, if it is known.
     pub fn digest(&self) -> Option<u128> {
         self.digest
     }
 
-    /// Replays the next entry. `revision` is the product's revision after it, to which WATCH refers.
+    /// Replays the next entry and returns the requests that it completes. `revision` is the
+    /// server's revision after the entry, which WATCH refers to.
     ///
     /// # Errors
-    /// What can't be decoded.
+    /// Returns an error if the entry cannot be decoded.
     pub fn apply(
         &mut self,
         index: u64,
         payload: &[u8],
         revision: u64,
-    ) -> Result<Vec<Executed>, entry::EntryError> {
+    ) -> Result<Vec<ExecutedRequest>, entry::EntryError> {
         let mut executed = Vec::new();
         self.position.0 = index;
         if let Some(reference) = &self.reference {
@@ -161,102 +168,104 @@ impl Model {
             if std::mem::replace(&mut self.wall_offset, stamp.wall_offset.0) != self.wall_offset {
                 self.wall_offsets.insert(index, self.wall_offset);
             }
-            self.end_keys();
+            self.expire_keys();
             self.time_out(&mut executed);
             for op in ops {
                 match op? {
                     Op::Register { node, incarnation, .. } => {
                         self.register(node, incarnation, &mut executed);
                     }
-                    Op::Parcel(parcel) => self.parcel(&parcel, &mut executed)?,
+                    Op::Proposal(proposal) => self.proposal(&proposal, &mut executed)?,
                     Op::Retire { node, incarnation } => {
-                        self.give_up(node, incarnation, &mut executed);
+                        self.expire_session(node, incarnation, &mut executed);
                     }
-                    Op::Away { node, incarnation, is_away } => {
-                        self.note_away(node, incarnation, is_away, &mut executed);
+                    Op::Unreachable { node, incarnation, is_unreachable } => {
+                        self.set_unreachable(node, incarnation, is_unreachable, &mut executed);
                     }
                     Op::Bootstrap { .. } | Op::Tick | Op::Level(_) => {}
                 }
             }
         }
         self.stamps.insert(index, self.stamp);
-        self.first_with.entry(revision).or_insert(index);
+        self.revision_indexes.entry(revision).or_insert(index);
         Ok(executed)
     }
 
-    fn register(&mut self, node: u64, incarnation: u64, executed: &mut Vec<Executed>) {
+    fn register(&mut self, node: u64, incarnation: u64, executed: &mut Vec<ExecutedRequest>) {
         let gateway = self.gateways.entry(node).or_default();
         if incarnation > gateway.incarnation {
             *gateway = Gateway { incarnation, ..Gateway::default() };
-            self.forget_clients(node, executed);
+            self.remove_clients(node, executed);
         }
     }
 
-    fn give_up(&mut self, node: u64, incarnation: u64, executed: &mut Vec<Executed>) {
+    fn expire_session(&mut self, node: u64, incarnation: u64, executed: &mut Vec<ExecutedRequest>) {
         let gateway = self.gateways.get_mut(&node);
         if let Some(gateway) = gateway.filter(|gateway| gateway.incarnation == incarnation) {
-            gateway.dropped |= !gateway.joined.is_empty();
-            self.forget_clients(node, executed);
+            gateway.dropped |= !gateway.partial_batch.is_empty();
+            self.remove_clients(node, executed);
         }
     }
 
-    fn note_away(
+    fn set_unreachable(
         &mut self,
         node: u64,
         incarnation: u64,
-        is_away: bool,
-        executed: &mut Vec<Executed>,
+        is_unreachable: bool,
+        executed: &mut Vec<ExecutedRequest>,
     ) {
         let gateway = self.gateways.get_mut(&node);
         if let Some(gateway) = gateway.filter(|gateway| gateway.incarnation == incarnation) {
-            let was_away = std::mem::replace(&mut gateway.is_away, is_away);
-            if was_away && !is_away {
+            let was_unreachable = std::mem::replace(&mut gateway.is_unreachable, is_unreachable);
+            if was_unreachable && !is_unreachable {
                 self.make_ready_for(node);
                 self.serve(executed);
             }
         }
     }
 
-    /// Nobody waits or listens on this node any more.
-    fn forget_clients(&mut self, node: u64, executed: &mut Vec<Executed>) {
-        self.forget_waiting(executed, |request| request.node == node);
+    /// Removes the waiters and subscriptions of a node.
+    fn remove_clients(&mut self, node: u64, executed: &mut Vec<ExecutedRequest>) {
+        self.remove_waiters(executed, |request| request.node == node);
         self.channels.forget_node(node);
     }
 
-    /// Whether somebody waits or listens on this node.
-    pub fn keeps_clients_of(&self, node: u64) -> bool {
-        self.still_waiting().any(|request| request.node == node) || self.channels.has_node(node)
+    /// Returns whether a node has any waiter or subscription.
+    pub fn has_clients_on(&self, node: u64) -> bool {
+        self.blocked_requests().any(|request| request.node == node) || self.channels.has_node(node)
     }
 
-    /// The nodes whose clients are passed over.
-    pub fn away(&self) -> impl Iterator<Item = u64> {
-        self.gateways.iter().filter(|(_, gateway)| gateway.is_away).map(|(node, _)| *node)
+    /// Returns the nodes that are marked as unreachable.
+    pub fn unreachable_nodes(&self) -> impl Iterator<Item = u64> {
+        self.gateways.iter().filter(|(_, gateway)| gateway.is_unreachable).map(|(node, _)| *node)
     }
 
-    fn parcel(
+    fn proposal(
         &mut self,
-        parcel: &entry::Parcel<'_>,
-        executed: &mut Vec<Executed>,
+        proposal: &entry::Proposal<'_>,
+        executed: &mut Vec<ExecutedRequest>,
     ) -> Result<(), entry::EntryError> {
-        let Some(gateway) = self.gateways.get_mut(&parcel.node) else { return Ok(()) };
-        if gateway.incarnation != parcel.incarnation || gateway.passed + 1 != parcel.sequence {
+        let Some(gateway) = self.gateways.get_mut(&proposal.node) else { return Ok(()) };
+        if gateway.incarnation != proposal.incarnation
+            || gateway.applied_sequence + 1 != proposal.sequence
+        {
             return Ok(());
         }
-        gateway.passed = parcel.sequence;
-        gateway.joined.extend_from_slice(parcel.bytes);
-        if parcel.part == Part::More {
+        gateway.applied_sequence = proposal.sequence;
+        gateway.partial_batch.extend_from_slice(proposal.bytes);
+        if proposal.part == BatchPart::More {
             return Ok(());
         }
-        let batch = std::mem::take(&mut gateway.joined);
+        let batch = std::mem::take(&mut gateway.partial_batch);
         if std::mem::take(&mut gateway.dropped) {
-            return Ok(()); // what is left of it is refused
+            return Ok(()); // the rest of the batch is rejected
         }
         for (position, request) in (0..).zip(entry::decode_batch(&batch)) {
             let request = request?;
             self.position.1 += 1;
-            if let Body::Unblock { client, .. } = request.body {
-                let whose = ConnectionId { client, ..connection_of(parcel, &request) };
-                self.forget_waiting(executed, |waiting| waiting.connection() == whose);
+            if let RequestBody::Unblock { client, .. } = request.body {
+                let target = ConnectionId { client, ..connection_of(proposal, &request) };
+                self.remove_waiters(executed, |blocked| blocked.connection() == target);
                 continue;
             }
             let calls = calls(&request.body);
@@ -266,23 +275,26 @@ impl Model {
                 self.evict(pairs);
                 continue;
             }
-            if request.client == entry::NODE_ITSELF && calls.first().is_some_and(is_about_node) {
+            if request.client == entry::INTERNAL_CLIENT && calls.first().is_some_and(is_node_report)
+            {
                 continue;
             }
-            self.caller = Some(connection_of(parcel, &request));
-            let mut done = Executed {
+            self.caller = Some(connection_of(proposal, &request));
+            let mut done = ExecutedRequest {
                 at: self.position,
-                node: parcel.node,
-                incarnation: parcel.incarnation,
+                node: proposal.node,
+                incarnation: proposal.incarnation,
                 client: request.client,
                 calls,
                 reply: None,
-                done: self.position.0,
+                completed_at: self.position.0,
             };
             if let Some(reference) = &self.reference {
-                done.reply = reference.borrow().reply((parcel.node, parcel.sequence, position));
-                // What stands alone is of the simulator itself, and is read again without the log.
-                if let (Body::Command(_), Some(_)) = (&request.body, &done.reply) {
+                done.reply = reference.borrow().reply((proposal.node, proposal.sequence, position));
+                // In runs that use the reference, single commands are sent by the simulator itself.
+                // Their keys are later read without going through the log, so the model must track
+                // these writes too.
+                if let (RequestBody::Command(_), Some(_)) = (&request.body, &done.reply) {
                     self.request(&request.body, &done.calls);
                 }
                 executed.push(done);
@@ -290,11 +302,11 @@ impl Model {
             }
             let in_time = self.stamp <= request.latest.0;
             done.reply = in_time.then(|| self.request(&request.body, &done.calls));
-            if let (Body::Command(_), Some(Value::Nil)) = (&request.body, &done.reply)
-                && let Some(ms) = done.calls.first().and_then(patience_ms)
+            if let (RequestBody::Command(_), Some(Value::Nil)) = (&request.body, &done.reply)
+                && let Some(ms) = done.calls.first().and_then(block_timeout_ms)
             {
                 done.reply = None;
-                self.begin_to_wait(done, ms);
+                self.block(done, ms);
                 continue;
             }
             executed.push(done);
@@ -303,13 +315,14 @@ impl Model {
         Ok(())
     }
 
-    /// Keys go that have not changed since they were chosen, which each one's revision says. Named keys and queues without a TTL stay.
+    /// Evicts each key that has not changed since the given revision. Protected keys and queues
+    /// without a TTL are kept.
     fn evict(&mut self, pairs: &[Vec<u8>]) {
         let (pairs, _) = pairs.as_chunks::<2>();
         for [key, revision] in pairs {
             let revision = revision.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-            let is_lasting = self.items.get(key).is_some_and(|item| item.deadline.is_none());
-            let is_queue = key.starts_with(lists::PREFIX) && is_lasting;
+            let is_persistent = self.items.get(key).is_some_and(|item| item.deadline.is_none());
+            let is_queue = key.starts_with(lists::PREFIX) && is_persistent;
             let is_protected = is_queue || key.starts_with(PROTECTED_PREFIX);
             if !is_protected && !self.has_changed_since(key, revision) {
                 self.delete(key);
@@ -317,8 +330,8 @@ impl Model {
         }
     }
 
-    fn request(&mut self, body: &Body<'_>, calls: &[Argv]) -> Value {
-        let Body::Transaction(transaction) = body else {
+    fn request(&mut self, body: &RequestBody<'_>, calls: &[Argv]) -> Value {
+        let RequestBody::Transaction(transaction) = body else {
             return calls.first().map_or(Value::Nil, |call| self.command(call));
         };
         let broken = transaction.watches().any(|watch| {
@@ -331,163 +344,177 @@ impl Model {
         Value::Array(calls.iter().map(|call| self.command(call)).collect())
     }
 
-    /// Whether a key was changed after the state had this revision. That it ended is not counted: a key that was watched when it
-    /// had ended may be removed later.
+    /// Returns whether a key has changed since `revision`. Expiry does not count, because a key
+    /// that had already expired when it was watched may be removed later.
     fn has_changed_since(&self, key: &[u8], revision: u64) -> bool {
-        let seen = self.first_with.range(revision..).next().map_or(u64::MAX, |(_, index)| *index);
+        let seen =
+            self.revision_indexes.range(revision..).next().map_or(u64::MAX, |(_, index)| *index);
         self.changed.get(key).is_some_and(|(index, _)| *index > seen)
     }
 
-    /// What a connection was to be told without asking.
-    pub fn told(&self, connection: ConnectionId) -> &[Value] {
-        self.channels.told(connection)
+    /// Returns the Pub/Sub messages that a connection must have received.
+    pub fn expected_messages(&self, connection: ConnectionId) -> &[Value] {
+        self.channels.expected_messages(connection)
     }
 
-    /// Indexes above `from`, up to `to`, at which one of these keys changed.
+    /// Returns the indexes in `from + 1..=to` at which any of these keys changed.
     pub fn changes(&self, keys: &[Vec<u8>], from: u64, to: u64) -> BTreeSet<u64> {
-        let past = keys.iter().filter_map(|key| self.past.get(key));
-        past.filter(|_| from < to)
-            .flat_map(|past| past.range(from + 1..=to).map(|(index, _)| *index))
+        let history = keys.iter().filter_map(|key| self.history.get(key));
+        history
+            .filter(|_| from < to)
+            .flat_map(|history| history.range(from + 1..=to).map(|(index, _)| *index))
             .collect()
     }
 
-    /// Whether a key changed at exactly this index.
+    /// Returns whether a key changed at exactly this index.
     pub fn changed_within(&self, key: &[u8], index: u64) -> bool {
-        self.past.get(key).is_some_and(|past| past.contains_key(&index))
+        self.history.get(key).is_some_and(|history| history.contains_key(&index))
     }
 
-    /// Whether the last change of a key at this index was its end.
-    pub fn ended_at(&self, key: &[u8], index: u64) -> bool {
-        self.ends.contains(&(key.to_vec(), index))
+    /// Returns whether a key's last change at this index was its expiry.
+    pub fn expired_at(&self, key: &[u8], index: u64) -> bool {
+        self.expirations.contains(&(key.to_vec(), index))
     }
 
-    /// Whether a read of the state after `index` may answer this; `real` says when it ran, where clocks are kept in time. One of fields is
-    /// that of their items (`fields::on_items`).
-    pub fn reads_as(&self, call: &Argv, index: u64, reply: &Value, real: Option<Window>) -> bool {
+    /// Returns whether reading the state after `index` can produce this reply. `real` is the time
+    /// range in which the read ran, if it is known. Hash commands must first be translated by
+    /// `fields::to_item_command`.
+    pub fn read_matches(
+        &self,
+        call: &Argv,
+        index: u64,
+        reply: &Value,
+        real: Option<TimeWindow>,
+    ) -> bool {
         let item = |key: &Vec<u8>| self.item_at(key, index);
         let get =
             |key: &Vec<u8>| item(key).map_or(Value::Nil, |item| Value::Bulk(item.value.clone()));
         let Some((name, keys)) = call.split_first() else { return false };
         let deadline = |key: &Vec<u8>| item(key).and_then(|item| item.deadline);
-        if let Some(Window { from_ms, .. }) = real
+        if let Some(TimeWindow { from_ms, .. }) = real
             && keys.iter().filter_map(deadline).any(|deadline| deadline < from_ms)
         {
-            return false; // a key that ended well before is not there, whatever the log has got to
+            // a key that expired long before the read must be absent, even if the log is behind
+            return false;
         }
         match (name.as_slice(), keys) {
-            (b"GET", [key]) => get(key).same(reply),
-            (b"MGET", keys) => Value::Array(keys.iter().map(get).collect()).same(reply),
+            (b"GET", [key]) => get(key).is_equivalent(reply),
+            (b"MGET", keys) => Value::Array(keys.iter().map(get).collect()).is_equivalent(reply),
             (b"EXISTS" | b"TOUCH", keys) => {
-                Value::Int(keys.iter().filter(|key| item(key).is_some()).count() as i64).same(reply)
+                Value::Int(keys.iter().filter(|key| item(key).is_some()).count() as i64)
+                    .is_equivalent(reply)
             }
             (b"STRLEN", [key]) => {
-                Value::Int(item(key).map_or(0, |item| item.value.len() as i64)).same(reply)
+                Value::Int(item(key).map_or(0, |item| item.value.len() as i64)).is_equivalent(reply)
             }
             (b"LLEN", [key]) => {
                 let count = item(key).map_or(0, |item| lists::elements(&item.value).len());
-                Value::Int(count as i64).same(reply)
+                Value::Int(count as i64).is_equivalent(reply)
             }
             (b"LRANGE", [key, ..]) => item(key)
                 .map_or(Value::Array(Vec::new()), |item| lists::all(&item.value))
-                .same(reply),
+                .is_equivalent(reply),
             (b"GETRANGE", [key, start, end]) => {
-                let number = |word: &Vec<u8>| command::number(word).unwrap_or(0);
+                let number = |arg: &Vec<u8>| command::number(arg).unwrap_or(0);
                 let value = item(key).map_or(&[][..], |item| item.value.as_slice());
-                Value::Bulk(range(value, number(start), number(end))).same(reply)
+                Value::Bulk(range(value, number(start), number(end))).is_equivalent(reply)
             }
             (b"TYPE", [key]) => {
                 let kind = if item(key).is_some() { "string" } else { "none" };
-                Value::Simple(kind.to_owned()).same(reply)
+                Value::Simple(kind.to_owned()).is_equivalent(reply)
             }
             (b"PTTL" | b"TTL" | b"PEXPIRETIME", [key]) => {
-                self.end_reads_as(name, item(key), index, reply, real)
+                self.ttl_read_matches(name, item(key), index, reply, real)
             }
             (b"HPTTL" | b"HTTL" | b"HPEXPIRETIME", fields) => {
                 let Value::Array(replies) = reply else { return false };
                 let fits = |(field, reply): (&Vec<u8>, &Value)| {
-                    self.end_reads_as(name, item(field), index, reply, real)
+                    self.ttl_read_matches(name, item(field), index, reply, real)
                 };
                 replies.len() == fields.len() && fields.iter().zip(replies).all(fits)
             }
-            // Which number it is the model can't know: clients judge that it rises.
+            // The model cannot predict the token. The clients check that tokens increase.
             (b"FENCE", [key, value]) => match item(key).filter(|item| item.value == *value) {
                 Some(_) => matches!(reply, Value::Int(_)),
                 None => *reply == Value::Nil,
             },
-            (b"WATCH" | b"UNWATCH", _) => Value::ok().same(reply),
+            (b"WATCH" | b"UNWATCH", _) => Value::ok().is_equivalent(reply),
             _ => false,
         }
     }
 
-    /// PTTL, TTL and PEXPIRETIME of a key, or the same of a field.
-    fn end_reads_as(
+    /// Checks a reply to PTTL, TTL or PEXPIRETIME, or to their equivalents for hash fields.
+    fn ttl_read_matches(
         &self,
         name: &[u8],
         item: Option<&Item>,
         index: u64,
         reply: &Value,
-        real: Option<Window>,
+        real: Option<TimeWindow>,
     ) -> bool {
         let deadline = match (item, reply) {
-            (None, reply) => return reply.same(&Value::Int(-2)),
-            (Some(Item { deadline: None, .. }), reply) => return reply.same(&Value::Int(-1)),
+            (None, reply) => return reply.is_equivalent(&Value::Int(-2)),
+            (Some(Item { deadline: None, .. }), reply) => {
+                return reply.is_equivalent(&Value::Int(-1));
+            }
             (Some(Item { deadline: Some(deadline), .. }), _) => *deadline,
         };
-        let Value::Int(answer) = reply else { return false };
+        let Value::Int(actual) = reply else { return false };
         if name.ends_with(b"PEXPIRETIME") {
             let offset = self.wall_offsets.range(..=index).next_back().map_or(0, |(_, ms)| *ms);
-            return *answer == deadline as i64 + offset;
+            return *actual == deadline as i64 + offset;
         }
-        // The clock has gone on since the entry, but not further than real time.
+        // The clock has advanced since the entry, but not beyond real time.
         let latest = real.map_or(u64::MAX, |real| real.to_ms);
-        let least = deadline.saturating_sub(latest) as i64;
-        let most = deadline.saturating_sub(self.stamp_at(index)) as i64;
+        let min_ttl = deadline.saturating_sub(latest) as i64;
+        let max_ttl = deadline.saturating_sub(self.stamp_at(index)) as i64;
         let rounded = |ms: i64| match name {
             b"TTL" => (ms + 500) / 1000,
             b"HTTL" => (ms + 999) / 1000,
             _ => ms,
         };
-        (rounded(least)..=rounded(most)).contains(answer)
+        (rounded(min_ttl)..=rounded(max_ttl)).contains(actual)
     }
 
-    /// Wall time of the last entry.
+    /// Returns the wall time of the last entry.
     fn wall_ms(&self) -> i64 {
         self.stamp as i64 + self.wall_offset
     }
 
-    /// The last stamp up to an entry.
+    /// Returns the last stamp at or before `index`.
     pub fn stamp_at(&self, index: u64) -> u64 {
         self.stamps.range(..=index).next_back().map_or(0, |(_, stamp)| *stamp)
     }
 
     fn item_at(&self, key: &[u8], index: u64) -> Option<&Item> {
-        let past = self.past.get(key)?;
-        past.range(..=index).next_back().and_then(|(_, item)| item.as_ref())
+        let history = self.history.get(key)?;
+        history.range(..=index).next_back().and_then(|(_, item)| item.as_ref())
     }
 
-    /// All keys as they were after `index`.
+    /// Returns all keys as they were after `index`.
     pub fn items_at(&self, index: u64) -> BTreeMap<Vec<u8>, Item> {
         let item = |key: &Vec<u8>| Some((key.clone(), self.item_at(key, index)?.clone()));
-        self.past.keys().filter_map(item).collect()
+        self.history.keys().filter_map(item).collect()
     }
 
-    fn end_keys(&mut self) {
+    fn expire_keys(&mut self) {
         let due = |item: &Item| item.deadline.is_some_and(|deadline| deadline <= self.stamp);
-        let mut gone: Vec<Vec<u8>> =
+        let mut expired: Vec<Vec<u8>> =
             self.items.iter().filter(|(_, item)| due(item)).map(|(key, _)| key.clone()).collect();
-        gone.sort_by_key(|key| (self.items.get(key).and_then(|item| item.deadline), slot_of(key)));
-        self.channels.ended(&gone);
-        for key in gone {
+        expired
+            .sort_by_key(|key| (self.items.get(key).and_then(|item| item.deadline), slot_of(key)));
+        self.channels.publish_expired(&expired);
+        for key in expired {
             self.items.remove(&key);
-            self.past.entry(key.clone()).or_default().insert(self.position.0, None);
-            self.ends.insert((key, self.position.0));
+            self.history.entry(key.clone()).or_default().insert(self.position.0, None);
+            self.expirations.insert((key, self.position.0));
         }
     }
 
     fn put(&mut self, key: &[u8], item: Option<Item>) {
         self.changed.insert(key.to_vec(), self.position);
-        self.ends.remove(&(key.to_vec(), self.position.0));
-        self.past.entry(key.to_vec()).or_default().insert(self.position.0, item.clone());
+        self.expirations.remove(&(key.to_vec(), self.position.0));
+        self.history.entry(key.to_vec()).or_default().insert(self.position.0, item.clone());
         match item {
             Some(item) => self.items.insert(key.to_vec(), item),
             None => self.items.remove(key),
@@ -495,29 +522,32 @@ impl Model {
     }
 }
 
-/// Whether a node reports which keys were read, how much data it can hold, or what it was started with. The model needs none of these.
-fn is_about_node(call: &Argv) -> bool {
-    let is = |at: usize, word: &[u8]| call.get(at).is_some_and(|own| own == word);
+/// Returns whether a call is a node's internal report, such as its accessed keys, capacity or
+/// startup settings. The model ignores these.
+fn is_node_report(call: &Argv) -> bool {
+    let is = |at: usize, arg: &[u8]| call.get(at).is_some_and(|actual| actual == arg);
     is(0, b"USED")
         || is(0, b"CONFIGURE")
         || is(0, b"REMOVED")
         || is(0, b"CONFIG") && is(2, b"room-bytes")
 }
 
-fn connection_of(parcel: &entry::Parcel<'_>, request: &entry::Request<'_>) -> ConnectionId {
-    let entry::Parcel { node, incarnation, .. } = *parcel;
+fn connection_of(proposal: &entry::Proposal<'_>, request: &entry::Request<'_>) -> ConnectionId {
+    let entry::Proposal { node, incarnation, .. } = *proposal;
     ConnectionId { node, incarnation, client: request.client }
 }
 
-fn calls(body: &Body<'_>) -> Vec<Argv> {
+fn calls(body: &RequestBody<'_>) -> Vec<Argv> {
     let owned = |call: &entry::Call<'_>| {
-        let mut words = Vec::new();
-        call.argv_into(&mut words);
-        words.iter().map(|word| word.to_vec()).collect()
+        let mut args = Vec::new();
+        call.argv_into(&mut args);
+        args.iter().map(|arg| arg.to_vec()).collect()
     };
     match body {
-        Body::Command(call) => vec![owned(call)],
-        Body::Transaction(transaction) => transaction.calls().map(|call| owned(&call)).collect(),
-        Body::Unblock { .. } => Vec::new(),
+        RequestBody::Command(call) => vec![owned(call)],
+        RequestBody::Transaction(transaction) => {
+            transaction.calls().map(|call| owned(&call)).collect()
+        }
+        RequestBody::Unblock { .. } => Vec::new(),
     }
 }

@@ -1,5 +1,8 @@
-//! Where the model can't follow: a state machine of the product's own that has seen nothing but the log. What it answers is what clients
-//! must have been told, and its state is that of every node. Whether its commands do what they should is judged by Redis (`core/tests`).
+//! A reference state machine for commands that the model does not support.
+//!
+//! The replies that clients received must match the reference's replies, and every node must have
+//! the same state as the reference. The commands themselves are tested against Redis in
+//! `core/tests`.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -7,27 +10,28 @@ use std::fmt;
 
 use steadfast_core::entry::EntryError;
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
-use steadfast_server::replica::sandbox::LuaSurroundings;
+use steadfast_server::replica::sandbox::LuaSandbox;
 use steadfast_server::resp::{Protocol, encode};
 
 use crate::history::value::{Parsed, Value, parse};
 
-/// See the file's head.
+/// An instance of the server's state machine that sees only the committed log.
 #[derive(Default)]
 pub(super) struct Reference {
     machine: StateMachine,
-    surroundings: LuaSurroundings,
+    sandbox: LuaSandbox,
     replies: Replies,
 }
 
-/// By node, last parcel of the batch, and place in it.
-type Place = (u64, u64, u32);
+/// `(node, sequence, position)`. `sequence` is the sequence number of the batch's last proposal,
+/// and `position` is the request's index in the batch.
+type RequestId = (u64, u64, u32);
 
 #[derive(Debug, Default)]
 struct Replies {
-    /// Whose batch is applied.
+    /// The node whose batch is being applied.
     node: Cell<u64>,
-    of_entry: BTreeMap<Place, Value>,
+    by_request: BTreeMap<RequestId, Value>,
 }
 
 impl fmt::Debug for Reference {
@@ -37,21 +41,22 @@ impl fmt::Debug for Reference {
 }
 
 impl Reference {
-    /// Replays the next entry; answers the digest of the state after it.
+    /// Replays the next entry and returns the digest of the resulting state.
     pub(super) fn apply(&mut self, index: u64, payload: &[u8]) -> Result<u128, EntryError> {
-        self.replies.of_entry.clear();
-        self.machine.apply(index, payload, &mut self.surroundings, &mut self.replies)?;
+        self.replies.by_request.clear();
+        self.machine.apply(index, payload, &mut self.sandbox, &mut self.replies)?;
         Ok(self.machine.digest())
     }
 
-    /// What a request of that entry was answered; none if it came too late.
-    pub(super) fn reply(&self, place: Place) -> Option<Value> {
-        self.replies.of_entry.get(&place).cloned()
+    /// Returns the reply to a request in the last entry, or `None` if the request missed its
+    /// deadline.
+    pub(super) fn reply(&self, id: RequestId) -> Option<Value> {
+        self.replies.by_request.get(&id).cloned()
     }
 }
 
 impl Sink for Replies {
-    fn wants(&self, node: u64, _incarnation: u64) -> bool {
+    fn is_local_gateway(&self, node: u64, _incarnation: u64) -> bool {
         self.node.set(node);
         true
     }
@@ -61,9 +66,9 @@ impl Sink for Replies {
         let mut bytes = Vec::new();
         encode(&reply, Protocol::Resp2, &mut bytes);
         if let Parsed::Value(value, _) = parse(&bytes) {
-            self.of_entry.insert((self.node.get(), sequence, position), value);
+            self.by_request.insert((self.node.get(), sequence, position), value);
         }
     }
 
-    fn passed(&mut self, _sequence: u64) {}
+    fn proposal_applied(&mut self, _sequence: u64) {}
 }

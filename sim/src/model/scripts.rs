@@ -1,4 +1,5 @@
-//! The Lua scripts that the workloads send: those of redis-py's `Lock`, word for word, one that is wrong on purpose, and some of our own.
+//! The Lua scripts that the workloads send. The lock scripts are copied verbatim from redis-py's
+//! `Lock`.
 
 use steadfast_core::script::sha1_hex;
 
@@ -12,7 +13,7 @@ pub const RELEASE: &str = "
         return 1
     ";
 
-/// Adds to the lock's time, or replaces it, if the token is the caller's.
+/// Extends or replaces the lock's TTL if the token is the caller's.
 pub const EXTEND: &str = "
         local token = redis.call('get', KEYS[1])
         if not token or token ~= ARGV[1] then
@@ -34,7 +35,7 @@ pub const EXTEND: &str = "
         return 1
     ";
 
-/// Sets the lock's time anew if the token is the caller's.
+/// Resets the lock's TTL if the token is the caller's.
 pub const REACQUIRE: &str = "
         local token = redis.call('get', KEYS[1])
         if not token or token ~= ARGV[1] then
@@ -44,13 +45,13 @@ pub const REACQUIRE: &str = "
         return 1
     ";
 
-/// What people write instead of `RELEASE`: the planted bug of a release without a look at the token.
+/// An injected bug: a common but wrong version of `RELEASE` that does not check the token.
 pub const RELEASE_UNCHECKED: &str = "
         redis.call('del', KEYS[1])
         return 1
     ";
 
-/// Counts one more request in a window, whose first sets its end.
+/// Counts a request in a rate limiter's window. The first request sets the window's TTL.
 pub const LIMIT: &str = "
         local count = redis.call('incr', KEYS[1])
         if count == 1 then
@@ -59,7 +60,7 @@ pub const LIMIT: &str = "
         return count
     ";
 
-/// Moves an amount from one account to another, unless it is not there.
+/// Moves an amount from one account to another if the balance is sufficient.
 pub const TRANSFER: &str = "
         local have = tonumber(redis.call('get', KEYS[1]) or '0')
         if have < tonumber(ARGV[1]) then
@@ -70,7 +71,8 @@ pub const TRANSFER: &str = "
         return 1
     ";
 
-/// Takes an amount out of nowhere, and never ends: its budget stops it, and nothing of what it did may stay.
+/// Credits an account and then loops forever. The script must be stopped when it exceeds its
+/// budget, and its write must be rolled back.
 pub const RUNAWAY: &str = "
         redis.call('incrby', KEYS[1], ARGV[1])
         while true do
@@ -80,15 +82,15 @@ pub const RUNAWAY: &str = "
 /// Reads one key. It is sent by `EVAL_RO`, and the checkers treat it as a `GET`.
 pub const GET: &str = "return redis.call('get', KEYS[1])";
 
-/// Writes a number that it draws by chance. The model does not follow: such keys are judged by nothing but that all replicas
-/// hold the same.
+/// Writes a random number. The model ignores these keys, so the simulator checks only that they are
+/// equal on all replicas.
 pub const RANDOM: &str = "
         redis.call('set', KEYS[1], math.random(1000000))
         return 1
     ";
 
-/// Fills database 1, and empties it by chance: a database that is flushed while a snapshot is written is in it nevertheless. It leaves
-/// database 0 as it was, and the model does not follow.
+/// Fills database 1 and sometimes flushes it, to test a flush while a snapshot is written. Database
+/// 0 is unchanged, so the model ignores this script's writes.
 pub const FLUSH: &str = "
         for number = 1, 8 do
             local key = KEYS[1] .. ':' .. number
@@ -103,15 +105,15 @@ pub const FLUSH: &str = "
         return 1
     ";
 
-/// The names of the keys of `RANDOM` and `FLUSH` begin so.
+/// The prefix of the keys that `RANDOM` and `FLUSH` use.
 pub const RANDOM_PREFIX: &[u8] = b"random:";
 
-/// Name of a script.
+/// Returns the SHA-1 digest of a script, in hex.
 pub fn sha(body: &[u8]) -> Vec<u8> {
     sha1_hex(body).to_vec()
 }
 
-/// The script of a name.
+/// Returns the script with this SHA-1 digest.
 pub fn named(name: &[u8]) -> Option<&'static str> {
     [RELEASE, EXTEND, REACQUIRE, RELEASE_UNCHECKED, LIMIT, TRANSFER, RUNAWAY, RANDOM, FLUSH]
         .into_iter()

@@ -1,344 +1,352 @@
-//! Faults as data: what breaks, when it begins, how long it holds. Times are simulated milliseconds; triggers wait for something that
-//! the run does, which survives when other faults are taken away.
+//! Describes a fault: what breaks, when, and for how long. Times are in simulated milliseconds. A
+//! fault can be triggered by an event instead of a fixed time, so that it still hits the right
+//! moment when other faults are removed from the plan.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ports::disk::{Among, Back, IoKind, Moment, Rot};
-use crate::ports::net::Streams;
+use crate::ports::disk::{DiskCorruption, FileFilter, IoKind, IoPhase, RestoreMode};
+use crate::ports::net::StreamScope;
 
-/// A fault and when it begins.
+/// A fault with its trigger and duration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Planned {
-    /// Names it in the trace, and its stream of chance.
+pub struct PlannedFault {
+    /// Identifies the fault in the trace, and selects its random stream.
     pub number: u32,
-    /// When it begins.
-    pub when: When,
-    /// How long it holds; of a stop, when the process starts again.
+    /// When the fault begins.
+    pub when: Trigger,
+    /// How long the fault lasts. For a fault that stops a process, this is the delay until the
+    /// restart.
     #[serde(default)]
-    pub lasts_ms: u64,
-    /// What it is.
+    pub duration_ms: u64,
+    /// The fault to inject.
     pub fault: Fault,
 }
 
-/// When a fault begins.
+/// The condition that starts a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum When {
-    /// At this time.
+pub enum Trigger {
+    /// At this time, in milliseconds.
     At(u64),
-    /// When a node begins to lead, for the nth time in the run.
-    Leads(u64),
-    /// When a message of this type of raft is sent for the nth time.
+    /// At the nth leader election of the run.
+    LeaderElected(u64),
+    /// When the nth Raft message of a type is sent.
     Message {
-        /// The type's name, such as `MsgAppend`.
+        /// The message type, such as `MsgAppend`.
         kind: String,
-        /// The nth.
+        /// Which occurrence fires the trigger, counted from 1.
         nth: u64,
     },
-    /// At an operation of a node's disk. A stop takes effect at that very operation.
+    /// At a disk operation of a node. The process is stopped at exactly that operation.
     Io {
-        /// The node.
+        /// The node id.
         node: u64,
-        /// Which operation; none: any that changes something.
+        /// The kind of operation. `None` matches any operation that modifies the disk.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         kind: Option<IoKind>,
-        /// Of which files.
+        /// Only operations on these files are counted.
         #[serde(default)]
-        files: Files,
-        /// The nth, counted from the beginning, or from the last such trigger of the node.
+        files: FileClass,
+        /// Which occurrence fires the trigger, counted from the start of the run or from the node's
+        /// previous I/O trigger.
         nth: u64,
-        /// Where in it.
-        moment: Moment,
+        /// The point within the operation.
+        moment: IoPhase,
     },
-    /// So long after another fault began.
+    /// A fixed time after another fault began.
     After {
-        /// Its number.
+        /// The number of the other fault.
         fault: u32,
-        /// How long.
+        /// The delay in milliseconds.
         ms: u64,
     },
 }
 
-/// Some of the files of a data directory.
+/// A class of files in a data directory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Files {
-    /// All.
+pub enum FileClass {
+    /// All files.
     #[default]
     Any,
-    /// Segments of the log.
+    /// Log segments.
     Segments,
-    /// Snapshots, those that are being written included.
+    /// Snapshots, including those that are still being written.
     Snapshots,
-    /// The node's identity.
+    /// The node's identity file.
     Identity,
 }
 
-impl Files {
-    /// The same for a disk.
-    pub fn among(self) -> Among {
+impl FileClass {
+    /// Converts the class to the simulated disk's file filter.
+    pub fn to_filter(self) -> FileFilter {
         match self {
-            Self::Any => Among::Any,
-            Self::Segments => Among::Segments,
-            Self::Snapshots => Among::Snapshots,
-            Self::Identity => Among::Identity,
+            Self::Any => FileFilter::Any,
+            Self::Segments => FileFilter::Segments,
+            Self::Snapshots => FileFilter::Snapshots,
+            Self::Identity => FileFilter::Identity,
         }
     }
 }
 
-/// Which node.
+/// The node that a fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Target {
-    /// This one.
+    /// The node with this id.
     Node(u64),
-    /// Who leads when the fault begins; the first node if nobody does.
+    /// The node that is the leader when the fault begins, or the first node if no leader has been
+    /// elected yet.
     Leader,
-    /// Who follows when it begins: the one after the leader, going round.
+    /// The node after the leader in id order, wrapping around.
     Follower,
-    /// The node whose doing was waited for.
+    /// The node that caused the trigger to fire.
     Cause,
 }
 
-/// Which way.
+/// The direction of the traffic that a partition blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Ways {
-    /// Both.
+pub enum CutDirection {
+    /// Both directions.
     Both,
-    /// What it sends.
+    /// Traffic from the node.
     Out,
-    /// What it is sent.
+    /// Traffic to the node.
     In,
 }
 
-/// From whom a node is cut off.
+/// The hosts from which a node is cut off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Whom {
+pub enum CutFrom {
     /// All other nodes.
     Peers,
     /// All clients.
     Clients,
-    /// Everybody.
+    /// All other nodes and all clients.
     All,
     /// One node.
     Node(u64),
 }
 
-/// An operation of a disk that fails once.
+/// A disk operation that fails once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskError {
-    /// A sync; the bytes are not durable, and the next sync says that all is well.
+    /// A sync fails. The data is not durable, but the next sync reports success.
     Sync,
-    /// A write, after so many hundredths of its bytes.
+    /// A write fails after this percentage of its bytes.
     Write(u64),
-    /// A read.
+    /// A read fails.
     Read,
-    /// A file can't be opened: access is denied.
+    /// Opening a file fails with `EACCES`.
     Denied,
-    /// A file can't be opened: too many are.
+    /// Opening a file fails with `EMFILE`.
     TooManyFiles,
 }
 
-/// What happens to the streams of a node.
+/// An impairment of a node's TCP streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Trouble {
-    /// Bytes come and go in pieces of up to so many.
+pub enum Impairment {
+    /// Data is read and written in chunks of at most this many bytes.
     Split(u64),
-    /// What comes is held back for so many milliseconds and given together.
-    Glue(u64),
-    /// So many bytes a second are read.
+    /// Incoming data is held for this many milliseconds and then delivered together.
+    Coalesce(u64),
+    /// Reads are limited to this many bytes per second.
     Rate(u64),
-    /// Bytes come later by an exponentially distributed time with this mean, in milliseconds.
-    Tail(u64),
-    /// Bytes come later by so many milliseconds, and once in a hundred times by fifty times that.
-    Bimodal(u64),
+    /// Incoming data has an exponentially distributed delay with this mean, in milliseconds.
+    ExponentialDelay(u64),
+    /// Incoming data is delayed by this many milliseconds. In 1% of cases the delay is 50 times
+    /// longer.
+    BimodalDelay(u64),
     /// Nothing is read.
     Stalled,
-    /// Nothing is read or sent, and nobody hears of it.
+    /// Nothing is read or sent, and neither side gets an error.
     Silent,
-    /// Each stream is reset after up to so many bytes.
+    /// Each stream is reset after at most this many bytes.
     Reset(u64),
 }
 
-/// Other members, as an operator wants them; whoever wants them asks until they are.
+/// A membership change. A simulated operator retries it until it takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Members {
-    /// This node joins.
+pub enum PlannedMemberChange {
+    /// Adds this node.
     Add(u64),
-    /// This one goes.
+    /// Removes this node.
     Remove(u64),
-    /// One takes another's place.
+    /// Replaces one node with another.
     Replace {
-        /// Who goes.
+        /// The node to remove.
         old: u64,
-        /// Who comes.
+        /// The node to add.
         new: u64,
     },
 }
 
-/// What breaks.
+/// A fault that the simulator can inject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
-    /// The process ends; the system's cache and its sockets' last words survive.
+    /// The process is killed. The page cache and data already written to sockets survive.
     Kill {
-        /// Whose.
+        /// The affected node.
         node: Target,
     },
-    /// The process is told to end, as by a signal, and starts again some time after it did.
-    End {
-        /// Whose.
+    /// The process is asked to shut down, as by a signal, and restarts some time after it has
+    /// exited.
+    Shutdown {
+        /// The affected node.
         node: Target,
     },
-    /// The machine loses power, and with it what its disk had not synced.
+    /// The machine loses power, and may lose unsynced data.
     PowerCut {
-        /// Whose.
+        /// The affected node.
         node: Target,
-        /// Nobody hears that its connections are gone.
+        /// If set, the connections are dropped without notifying the other side.
         silent: bool,
     },
-    /// All machines lose power at once, those that are down included.
+    /// All machines lose power at once, including those whose node is down.
     PowerCutAll,
-    /// A node is cut off.
+    /// A node is partitioned from other hosts.
     Cut {
-        /// Which.
+        /// The affected node.
         node: Target,
-        /// Which way.
-        ways: Ways,
-        /// From whom.
-        from: Whom,
-        /// What is sent is delivered when the fault is over, instead of being lost.
+        /// The direction of the blocked traffic.
+        direction: CutDirection,
+        /// The hosts on the other side of the partition.
+        from: CutFrom,
+        /// If set, blocked messages are held and delivered when the fault ends. Otherwise they are
+        /// dropped.
         held: bool,
     },
-    /// Messages of a node take longer.
+    /// The latency between a node and its peers increases.
     SlowNetwork {
-        /// Which.
+        /// The affected node.
         node: Target,
-        /// Up to so long.
+        /// The maximum latency in milliseconds.
         ms: u64,
     },
-    /// The process stands still; its timers become due all the same.
+    /// The process is paused. Time keeps passing, so its timers may expire during the pause.
     Pause {
-        /// Whose.
+        /// The affected node.
         node: Target,
     },
     /// Syncs take longer.
     SlowDisk {
-        /// Whose.
+        /// The affected node.
         node: Target,
-        /// So long.
+        /// The additional time per sync in milliseconds.
         ms: u64,
     },
-    /// One operation of a disk fails.
+    /// One disk operation fails.
     DiskError {
-        /// Whose.
+        /// The affected node.
         node: Target,
-        /// Which.
+        /// The operation that fails.
         error: DiskError,
     },
-    /// A disk is full, but for so many bytes.
+    /// The disk is full or nearly full.
     DiskFull {
-        /// Whose.
+        /// The affected node.
         node: Target,
-        /// What is left.
+        /// The remaining free space.
         free_bytes: u64,
     },
-    /// What lies on a disk rots.
-    Rot {
-        /// Whose.
+    /// Data at rest on the disk is corrupted.
+    Corruption {
+        /// The affected node.
         node: Target,
-        /// How.
-        rot: Rot,
-        /// Where.
-        files: Files,
+        /// The kind of corruption.
+        kind: DiskCorruption,
+        /// The files that may be corrupted.
+        files: FileClass,
     },
     /// The machine gets a new, empty disk.
     Wipe {
-        /// Whose.
+        /// The affected node.
         node: Target,
     },
-    /// The disk is put back to what it is when the fault begins, when it ends.
-    PutBack {
-        /// Whose.
+    /// The disk is backed up when the fault begins, and restored from that backup when it ends.
+    RestoreBackup {
+        /// The affected node.
         node: Target,
-        /// How.
+        /// How the backup is restored.
         #[serde(default)]
-        way: Back,
+        mode: RestoreMode,
     },
     /// A node applies the next entry differently from the others (`crate::check::corruption`).
     Diverge {
-        /// Which.
+        /// The affected node.
         node: Target,
     },
-    /// The streams of a node are in trouble.
+    /// The TCP streams of a node are impaired.
     Streams {
-        /// Whose.
+        /// The affected node.
         node: Target,
-        /// Which.
-        over: Streams,
-        /// How.
-        trouble: Trouble,
+        /// The affected streams.
+        scope: StreamScope,
+        /// The kind of impairment.
+        impairment: Impairment,
     },
-    /// Very many clients connect to a node at once, most of them to no good.
+    /// Many clients connect to a node at once, and most of them misbehave.
     Storm {
-        /// Which.
+        /// The affected node.
         node: Target,
-        /// How many.
-        visitors: u64,
+        /// The number of clients.
+        clients: u64,
     },
     /// The wall clock jumps.
     ClockJump {
-        /// Whose.
+        /// The affected node.
         node: Target,
-        /// So far, also backwards.
+        /// The size of the jump in milliseconds. Negative values jump backwards.
         ms: i64,
     },
-    /// Both clocks of a machine run at another rate. Its timers do not.
+    /// The monotonic and wall clocks of a machine run at a different rate. Timers are not affected.
     ClockRate {
-        /// Whose.
+        /// The affected node.
         node: Target,
-        /// Microseconds gained a second.
+        /// Microseconds gained per second.
         ppm: i64,
     },
-    /// The wall clock stands still.
+    /// The wall clock stops.
     ClockFrozen {
-        /// Whose.
+        /// The affected node.
         node: Target,
     },
-    /// The machine is suspended: nothing runs, and its clocks stand still.
+    /// The machine is suspended: nothing runs, and its clocks stop.
     Suspend {
-        /// Whose.
+        /// The affected node.
         node: Target,
     },
-    /// Nothing breaks: from its next start on the machine runs another release, this one or the next, which knows one semantics level more.
+    /// Not a failure: the node switches to a different release at its next restart. The next
+    /// release supports one more semantics level than the current one.
     Release {
-        /// Whose.
+        /// The affected node.
         node: Target,
-        /// Whether it is the next one.
+        /// Whether to run the next release instead of the current one.
         next: bool,
     },
-    /// Nothing breaks: an operator changes who is a member.
-    Change {
-        /// How.
-        members: Members,
+    /// Not a failure: an operator changes the membership.
+    ChangeMembership {
+        /// The requested change.
+        change: PlannedMemberChange,
     },
 }
 
 impl Fault {
-    /// The node it is meant for; none: all.
+    /// Returns the node that the fault affects, or `None` if it affects the whole cluster.
     pub fn target(&self) -> Option<Target> {
         match self {
-            Self::PowerCutAll | Self::Change { .. } => None,
+            Self::PowerCutAll | Self::ChangeMembership { .. } => None,
             Self::Kill { node }
-            | Self::End { node }
+            | Self::Shutdown { node }
             | Self::PowerCut { node, .. }
             | Self::Cut { node, .. }
             | Self::SlowNetwork { node, .. }
@@ -346,10 +354,10 @@ impl Fault {
             | Self::SlowDisk { node, .. }
             | Self::DiskError { node, .. }
             | Self::DiskFull { node, .. }
-            | Self::Rot { node, .. }
+            | Self::Corruption { node, .. }
             | Self::Wipe { node }
             | Self::Diverge { node }
-            | Self::PutBack { node, .. }
+            | Self::RestoreBackup { node, .. }
             | Self::Streams { node, .. }
             | Self::Storm { node, .. }
             | Self::Release { node, .. }
@@ -360,17 +368,17 @@ impl Fault {
         }
     }
 
-    /// The family's name, as counted in reports.
+    /// Returns the name under which reports count this fault.
     pub fn family(&self) -> &'static str {
         match self {
             Self::Kill { .. } => "kill",
-            Self::End { .. } => "end",
+            Self::Shutdown { .. } => "shutdown",
             Self::PowerCut { silent: false, .. } => "power-cut",
             Self::PowerCut { silent: true, .. } => "silent-power-cut",
             Self::PowerCutAll => "power-cut-all",
             Self::Cut { held: true, .. } => "hold",
-            Self::Cut { from: Whom::Clients, .. } => "cut-clients",
-            Self::Cut { ways: Ways::Both, .. } => "cut",
+            Self::Cut { from: CutFrom::Clients, .. } => "cut-clients",
+            Self::Cut { direction: CutDirection::Both, .. } => "cut",
             Self::Cut { .. } => "cut-one-way",
             Self::SlowNetwork { .. } => "slow-network",
             Self::Pause { .. } => "pause",
@@ -382,17 +390,17 @@ impl Fault {
                 DiskError::Denied | DiskError::TooManyFiles => "open-error",
             },
             Self::DiskFull { .. } => "disk-full",
-            Self::Rot { .. } => "rot",
+            Self::Corruption { .. } => "corruption",
             Self::Wipe { .. } => "wipe",
-            Self::PutBack { .. } => "put-back",
+            Self::RestoreBackup { .. } => "restore-backup",
             Self::Diverge { .. } => "diverge",
-            Self::Streams { trouble, .. } => match trouble {
-                Trouble::Split(_) | Trouble::Glue(_) => "streams-split",
-                Trouble::Rate(_) => "streams-slow",
-                Trouble::Tail(_) | Trouble::Bimodal(_) => "streams-late",
-                Trouble::Stalled => "streams-stalled",
-                Trouble::Silent => "streams-silent",
-                Trouble::Reset(_) => "streams-reset",
+            Self::Streams { impairment, .. } => match impairment {
+                Impairment::Split(_) | Impairment::Coalesce(_) => "streams-split",
+                Impairment::Rate(_) => "streams-slow",
+                Impairment::ExponentialDelay(_) | Impairment::BimodalDelay(_) => "streams-late",
+                Impairment::Stalled => "streams-stalled",
+                Impairment::Silent => "streams-silent",
+                Impairment::Reset(_) => "streams-reset",
             },
             Self::Storm { .. } => "storm",
             Self::ClockJump { .. } => "clock-jump",
@@ -400,7 +408,7 @@ impl Fault {
             Self::ClockFrozen { .. } => "clock-frozen",
             Self::Suspend { .. } => "suspend",
             Self::Release { .. } => "release",
-            Self::Change { .. } => "members",
+            Self::ChangeMembership { .. } => "members",
         }
     }
 }
@@ -411,16 +419,16 @@ impl fmt::Display for Target {
             Self::Node(id) => write!(f, "n{id}"),
             Self::Leader => f.write_str("the leader"),
             Self::Follower => f.write_str("a follower"),
-            Self::Cause => f.write_str("the node that did it"),
+            Self::Cause => f.write_str("the triggering node"),
         }
     }
 }
 
-impl fmt::Display for When {
+impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::At(ms) => write!(f, "at {}.{:03} s", ms / 1000, ms % 1000),
-            Self::Leads(nth) => write!(f, "when a node leads for time {nth}"),
+            Self::LeaderElected(nth) => write!(f, "at leader election number {nth}"),
             Self::Message { kind, nth } => write!(f, "at {kind} number {nth}"),
             Self::Io { node, kind, files, nth, moment } => {
                 let kind =
@@ -436,70 +444,74 @@ impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kill { node } => write!(f, "{node} is killed"),
-            Self::End { node } => write!(f, "{node} is told to end"),
+            Self::Shutdown { node } => write!(f, "{node} is asked to shut down"),
             Self::PowerCut { node, silent } => {
-                let how = if *silent { ", and nobody hears of it" } else { "" };
-                write!(f, "{node} loses power{how}")
+                let suffix = if *silent { " without closing its connections" } else { "" };
+                write!(f, "{node} loses power{suffix}")
             }
             Self::PowerCutAll => f.write_str("all machines lose power"),
-            Self::Cut { node, ways, from, held } => {
-                let whom = match from {
-                    Whom::Peers => "its peers".to_owned(),
-                    Whom::Clients => "the clients".to_owned(),
-                    Whom::All => "everybody".to_owned(),
-                    Whom::Node(id) => format!("n{id}"),
+            Self::Cut { node, direction, from, held } => {
+                let others = match from {
+                    CutFrom::Peers => "its peers".to_owned(),
+                    CutFrom::Clients => "the clients".to_owned(),
+                    CutFrom::All => "all hosts".to_owned(),
+                    CutFrom::Node(id) => format!("n{id}"),
                 };
-                let what = match ways {
-                    Ways::Both => format!("{node} is cut off from {whom}"),
-                    Ways::Out => format!("{node} is not heard by {whom}"),
-                    Ways::In => format!("{node} does not hear {whom}"),
+                let text = match direction {
+                    CutDirection::Both => format!("{node} is cut off from {others}"),
+                    CutDirection::Out => format!("{node} cannot send to {others}"),
+                    CutDirection::In => format!("{node} cannot receive from {others}"),
                 };
-                f.write_str(&what)?;
-                if *held { f.write_str("; messages wait") } else { Ok(()) }
+                f.write_str(&text)?;
+                if *held { f.write_str("; messages are held") } else { Ok(()) }
             }
-            Self::SlowNetwork { node, ms } => write!(f, "messages of {node} take up to {ms} ms"),
-            Self::Pause { node } => write!(f, "{node} stands still"),
-            Self::SlowDisk { node, ms } => write!(f, "a sync of {node} takes {ms} ms longer"),
+            Self::SlowNetwork { node, ms } => {
+                write!(f, "messages to and from {node} take up to {ms} ms")
+            }
+            Self::Pause { node } => write!(f, "{node} is paused"),
+            Self::SlowDisk { node, ms } => write!(f, "syncs on {node} take {ms} ms longer"),
             Self::DiskError { node, error } => {
                 write!(f, "the disk of {node} fails once: {error:?}")
             }
             Self::DiskFull { node, free_bytes } => {
-                write!(f, "the disk of {node} is full but for {free_bytes} bytes")
+                write!(f, "the disk of {node} has only {free_bytes} bytes free")
             }
-            Self::Rot { node, rot, files } => {
-                write!(f, "the disk of {node} rots: {rot:?} in {files:?}")
+            Self::Corruption { node, kind, files } => {
+                write!(f, "the disk of {node} is corrupted: {kind:?} in {files:?}")
             }
             Self::Wipe { node } => write!(f, "{node} gets an empty disk"),
             Self::Diverge { node } => write!(f, "the state of {node} diverges"),
-            Self::PutBack { node, way } => {
-                write!(f, "the disk of {node} will be put back to this state: {way:?}")
+            Self::RestoreBackup { node, mode } => {
+                write!(f, "the disk of {node} is backed up and will be restored: {mode:?}")
             }
-            Self::Streams { node, over, trouble } => {
-                write!(f, "streams of {node} ({over:?}): {trouble:?}")
+            Self::Streams { node, scope, impairment } => {
+                write!(f, "streams of {node} ({scope:?}): {impairment:?}")
             }
-            Self::Storm { node, visitors } => {
-                write!(f, "{visitors} clients come over {node} at once")
+            Self::Storm { node, clients } => {
+                write!(f, "{clients} clients connect to {node} at once")
             }
             Self::ClockJump { node, ms } => write!(f, "the wall clock of {node} jumps by {ms} ms"),
-            Self::ClockRate { node, ppm } => write!(f, "the time of {node} gains {ppm} ppm"),
-            Self::ClockFrozen { node } => write!(f, "the wall clock of {node} stands still"),
-            Self::Suspend { node } => write!(f, "{node} is suspended, and its time stands still"),
+            Self::ClockRate { node, ppm } => write!(f, "the clocks of {node} drift by {ppm} ppm"),
+            Self::ClockFrozen { node } => write!(f, "the wall clock of {node} stops"),
+            Self::Suspend { node } => write!(f, "{node} is suspended and its clocks stop"),
             Self::Release { node, next } => {
-                let which = if *next { "next" } else { "present" };
-                write!(f, "{node} gets the {which} release for its next start")
+                let release = if *next { "next" } else { "current" };
+                write!(f, "{node} will run the {release} release after its next restart")
             }
-            Self::Change { members } => match members {
-                Members::Add(id) => write!(f, "n{id} is to join"),
-                Members::Remove(id) => write!(f, "n{id} is to go"),
-                Members::Replace { old, new } => write!(f, "n{new} is to take the place of n{old}"),
+            Self::ChangeMembership { change } => match change {
+                PlannedMemberChange::Add(id) => write!(f, "an operator adds n{id}"),
+                PlannedMemberChange::Remove(id) => write!(f, "an operator removes n{id}"),
+                PlannedMemberChange::Replace { old, new } => {
+                    write!(f, "an operator replaces n{old} with n{new}")
+                }
             },
         }
     }
 }
 
-impl fmt::Display for Planned {
+impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.when, self.fault)?;
-        if self.lasts_ms > 0 { write!(f, ", for {} ms", self.lasts_ms) } else { Ok(()) }
+        if self.duration_ms > 0 { write!(f, ", for {} ms", self.duration_ms) } else { Ok(()) }
     }
 }

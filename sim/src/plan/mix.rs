@@ -1,10 +1,11 @@
-//! What a seed's clients do, drawn as a whole: which kinds of work exist, which commands, how large values get and how long pipelines.
-//! What is left out in most seeds leaves room for what is rare in the rest.
+//! The workload mix of a seed: which workloads and commands run, how large values get, and how deep
+//! pipelines are. Each seed omits many features, so that rare interactions among the remaining ones
+//! become more likely.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::base::draw::Draws;
+use crate::base::rng::SimRng;
 
 /// The commands of the register workload. GET and SET are twice as likely as the others.
 pub const REGISTER_COMMANDS: [&str; 27] = [
@@ -61,58 +62,60 @@ pub const EXPIRY_COMMANDS: [&str; 20] = [
     "PEXPIRETIME",
 ];
 
-/// A kind of work.
+/// A workload that clients can run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub enum WorkloadKind {
     /// Counters: `workload/counters.rs`.
     Counters,
-    /// Single values, in pipelines: `workload/registers.rs`.
+    /// Pipelined commands on single values: `workload/registers.rs`.
     Registers,
     /// Transfers with and without WATCH: `workload/transactions.rs`.
     Transactions,
-    /// Keys that end: `workload/expiry.rs`.
+    /// Expiring keys: `workload/expiry.rs`.
     Expiry,
     /// redis-py's lock: `workload/locks.rs`.
     Locks,
-    /// Lists that are appended to: `workload/appends.rs`.
+    /// Appends to lists: `workload/appends.rs`.
     Appends,
     /// A rate limiter: `workload/limiter.rs`.
     Limiter,
-    /// Keys that end while they are watched: `workload/expiry.rs`.
-    Watched,
-    /// Queues with clients that wait: `workload/queues.rs`.
+    /// Keys that expire while they are watched: `workload/expiry.rs`.
+    WatchedExpiry,
+    /// Queues with blocking clients: `workload/queues.rs`.
     Queues,
-    /// Scripts that write what they draw by chance: `workload/random.rs`.
+    /// Scripts that write random values: `workload/random.rs`.
     Random,
     /// A script that fills a database and flushes it: `workload/random.rs`.
     Flushes,
-    /// Channels that are published to and listened to: `workload/messages.rs`.
+    /// Publish and subscribe: `workload/messages.rs`.
     Messages,
-    /// Copies of what was read, and when they are old: `workload/client_cache.rs`.
-    Copies,
-    /// Commands of all kinds: `workload/drawn.rs`.
-    Drawn,
-    /// Questions where the leader is: `workload/discovery.rs`.
-    Seekers,
+    /// Client-side caching and invalidation: `workload/client_cache.rs`.
+    ClientCache,
+    /// Randomly generated commands of all kinds.
+    Generated,
+    /// Leader discovery: `workload/discovery.rs`.
+    Discovery,
     /// Fencing tokens of locks: `workload/fences.rs`.
     Fences,
-    /// Jobs in a stream, and a group that does them: `workload/jobs.rs`.
+    /// A job queue on a stream with a consumer group: `workload/jobs.rs`.
     Jobs,
-    /// Fields of hashes that end: `workload/fields.rs`.
+    /// Expiring hash fields: `workload/fields.rs`.
     Fields,
     /// Requests that need more memory than a node has: `workload/oversized.rs`.
     Oversized,
     /// A cache that is always full: `workload/cache.rs`.
     Cache,
-    /// High databases, stream trimming and the settings that they depend on: `workload/settings.rs`.
+    /// High-numbered databases, stream trimming and the settings that they depend on:
+    /// `workload/settings.rs`.
     Settings,
 }
 
-impl Kind {
-    /// All that plain seeds draw from. `Random` and `Flushes` are for scenarios: the model can't follow them, and most checks have
-    /// nothing to say of them; so are `Messages`, `Copies`, `Drawn`, `Fences`, `Jobs` and `Fields`, which scenarios of their own put
-    /// under all faults of the swarm.
+impl WorkloadKind {
+    /// The workloads that ordinary seeds choose from. The other workloads run only in dedicated
+    /// scenarios. The model cannot predict the results of `Random` and `Flushes`, so most checkers
+    /// do not apply to those two. The scenarios for `Messages`, `ClientCache`, `Generated`,
+    /// `Fences`, `Jobs` and `Fields` inject the same faults as the swarm scenario.
     pub const ALL: [Self; 9] = [
         Self::Counters,
         Self::Registers,
@@ -121,153 +124,161 @@ impl Kind {
         Self::Locks,
         Self::Appends,
         Self::Limiter,
-        Self::Watched,
+        Self::WatchedExpiry,
         Self::Queues,
     ];
 }
 
 /// The workloads of a run and their parameters.
-#[allow(clippy::struct_excessive_bools)] // each is drawn on its own
+#[allow(clippy::struct_excessive_bools)] // the flags are chosen independently
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mix {
-    /// Kinds of work.
-    pub kinds: Vec<Kind>,
-    /// Commands on registers.
-    #[serde(deserialize_with = "registers_named")]
+pub struct WorkloadMix {
+    /// The enabled workloads.
+    pub kinds: Vec<WorkloadKind>,
+    /// The enabled commands of the register workload.
+    #[serde(deserialize_with = "deserialize_register_commands")]
     pub registers: Vec<&'static str>,
-    /// Commands on keys that end.
-    #[serde(deserialize_with = "short_named")]
-    pub short: Vec<&'static str>,
-    /// Whether some values have kilobytes.
+    /// The enabled commands of the expiry workload.
+    #[serde(deserialize_with = "deserialize_expiry_commands")]
+    pub expiry: Vec<&'static str>,
+    /// Whether some values are a few kilobytes long.
     pub kilobytes: bool,
-    /// Whether a few values need several parcels.
-    pub parcels: bool,
-    /// Of a hundred values, how many need several parcels whatever else is drawn.
-    #[serde(default, skip_serializing_if = "is_none")]
+    /// Whether a few values are large enough to need several proposals.
+    pub large_values: bool,
+    /// The percentage of values that need several proposals, regardless of the other settings.
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub big_percent: u64,
-    /// Of a hundred WATCHes, how many stand in one pipeline with what follows them.
-    #[serde(default, skip_serializing_if = "is_none")]
-    pub piped_watch_percent: u64,
-    /// Of a hundred waits for an element, how many last for seconds.
-    #[serde(default, skip_serializing_if = "is_none")]
+    /// The percentage of `WATCH` commands that are pipelined with the commands after them.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub pipelined_watch_percent: u64,
+    /// The percentage of blocking pops that wait for several seconds.
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub long_wait_percent: u64,
-    /// How many bytes lie between two offsets that SETRANGE may draw; 0 is one. A short command then makes a long value.
-    #[serde(default, skip_serializing_if = "is_none")]
-    pub far_bytes: u64,
-    /// Of a hundred reads of registers and of keys that end, how many may be stale.
-    #[serde(default, skip_serializing_if = "is_none")]
+    /// `SETRANGE` offsets are multiples of this many bytes. 0 is treated as 1. A large stride lets
+    /// a short command create a long value.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub setrange_stride_bytes: u64,
+    /// The percentage of reads in the register and expiry workloads that may be stale.
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub stale_percent: u64,
-    /// Requests that a pipeline holds at the most.
+    /// The maximum number of requests in a pipeline.
     pub depth_max: u64,
-    /// Whether some connections speak RESP3.
+    /// Whether some connections use RESP3.
     pub resp3: bool,
 }
 
-impl Mix {
-    /// Each kind and each command is there in every second seed, and always one at least.
-    pub fn draw(draws: &mut Draws) -> Self {
+impl WorkloadMix {
+    /// Generates a random mix. Each workload and command is included with a probability of 50%, and
+    /// no list is left empty.
+    pub fn generate(rng: &mut SimRng) -> Self {
         Self {
-            kinds: some(draws, &Kind::ALL),
-            registers: some(draws, &REGISTER_COMMANDS),
-            short: some(draws, &EXPIRY_COMMANDS),
-            kilobytes: draws.chance(30),
-            parcels: draws.chance(10),
+            kinds: random_subset(rng, &WorkloadKind::ALL),
+            registers: random_subset(rng, &REGISTER_COMMANDS),
+            expiry: random_subset(rng, &EXPIRY_COMMANDS),
+            kilobytes: rng.chance(30),
+            large_values: rng.chance(10),
             big_percent: 0,
-            piped_watch_percent: 0,
+            pipelined_watch_percent: 0,
             long_wait_percent: 0,
-            far_bytes: 0,
+            setrange_stride_bytes: 0,
             stale_percent: 0,
-            depth_max: if draws.chance(15) { 50 } else { 6 },
-            resp3: draws.chance(30),
+            depth_max: if rng.chance(15) { 50 } else { 6 },
+            resp3: rng.chance(30),
         }
     }
 
-    /// All there is, with small values.
-    pub fn everything() -> Self {
+    /// Returns a mix of all ordinary workloads and commands, with small values.
+    pub fn all_workloads() -> Self {
         Self {
-            kinds: Kind::ALL.to_vec(),
+            kinds: WorkloadKind::ALL.to_vec(),
             registers: REGISTER_COMMANDS.to_vec(),
-            short: EXPIRY_COMMANDS.to_vec(),
+            expiry: EXPIRY_COMMANDS.to_vec(),
             kilobytes: false,
-            parcels: false,
+            large_values: false,
             big_percent: 0,
-            piped_watch_percent: 0,
+            pipelined_watch_percent: 0,
             long_wait_percent: 0,
-            far_bytes: 0,
+            setrange_stride_bytes: 0,
             stale_percent: 0,
             depth_max: 6,
             resp3: false,
         }
     }
 
-    /// Whether the model can follow the clients (`model/mod.rs`), or a state machine takes its place.
-    pub fn is_followed(&self) -> bool {
-        !self
-            .kinds
-            .iter()
-            .any(|kind| matches!(kind, Kind::Drawn | Kind::Oversized | Kind::Settings))
+    /// Returns whether the independent model (`model/mod.rs`) supports all workloads. Otherwise the
+    /// real state machine serves as the model.
+    pub fn is_modeled(&self) -> bool {
+        !self.kinds.iter().any(|kind| {
+            matches!(
+                kind,
+                WorkloadKind::Generated | WorkloadKind::Oversized | WorkloadKind::Settings
+            )
+        })
     }
 
-    /// How many bytes a value is made longer by.
-    pub fn padding(&self, draws: &mut Draws) -> usize {
-        if self.big_percent > 0 && draws.chance(self.big_percent) {
-            return draws.between(300_000, 600_000) as usize;
+    /// Returns a random number of padding bytes for a value.
+    pub fn padding(&self, rng: &mut SimRng) -> usize {
+        if self.big_percent > 0 && rng.chance(self.big_percent) {
+            return rng.between(300_000, 600_000) as usize;
         }
-        let bytes = match draws.below(1000) {
-            0..10 if self.parcels => draws.between(100_000, 600_000),
-            10..87 if self.kilobytes => draws.between(1000, 4000),
+        let bytes = match rng.below(1000) {
+            0..10 if self.large_values => rng.between(100_000, 600_000),
+            10..87 if self.kilobytes => rng.between(1000, 4000),
             _ => 0,
         };
         bytes as usize
     }
 }
 
-// What serde asks for: a reference.
+// serde passes the value by reference.
 #[allow(clippy::trivially_copy_pass_by_ref)]
-fn is_none(percent: &u64) -> bool {
+fn is_zero(percent: &u64) -> bool {
     *percent == 0
 }
 
-fn registers_named<'de, D: Deserializer<'de>>(
+fn deserialize_register_commands<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<&'static str>, D::Error> {
-    named(deserializer, &REGISTER_COMMANDS)
+    deserialize_commands(deserializer, &REGISTER_COMMANDS)
 }
 
-fn short_named<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<&'static str>, D::Error> {
-    named(deserializer, &EXPIRY_COMMANDS)
+fn deserialize_expiry_commands<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<&'static str>, D::Error> {
+    deserialize_commands(deserializer, &EXPIRY_COMMANDS)
 }
 
-/// Names that are in a list.
-fn named<'de, D: Deserializer<'de>>(
+/// Deserializes a list of command names, each of which must be in `all`.
+fn deserialize_commands<'de, D: Deserializer<'de>>(
     deserializer: D,
     all: &[&'static str],
 ) -> Result<Vec<&'static str>, D::Error> {
     let names = Vec::<String>::deserialize(deserializer)?;
     let known = |name: &String| all.iter().find(|known| **known == name.as_str()).copied();
-    let unknown = |name: &String| D::Error::custom(format!("no command is called {name}"));
+    let unknown = |name: &String| D::Error::custom(format!("unknown command {name}"));
     names.iter().map(|name| known(name).ok_or_else(|| unknown(name))).collect()
 }
 
-fn some<T: Copy>(draws: &mut Draws, all: &[T]) -> Vec<T> {
-    let some: Vec<T> = all.iter().copied().filter(|_| draws.chance(50)).collect();
-    if some.is_empty() { vec![draws.pick(all)] } else { some }
+fn random_subset<T: Copy>(rng: &mut SimRng, all: &[T]) -> Vec<T> {
+    let chosen: Vec<T> = all.iter().copied().filter(|_| rng.chance(50)).collect();
+    if chosen.is_empty() { vec![rng.pick(all)] } else { chosen }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Nothing is in every seed, everything is in some, and never is there nothing to do.
     #[test]
-    fn every_kind_is_drawn_and_left_out() {
-        let mixes: Vec<Mix> = (0..60).map(|seed| Mix::draw(&mut Draws::new(seed, "m"))).collect();
-        for kind in Kind::ALL {
+    fn each_workload_is_sometimes_included_and_sometimes_omitted() {
+        let mixes: Vec<WorkloadMix> =
+            (0..60).map(|seed| WorkloadMix::generate(&mut SimRng::new(seed, "m"))).collect();
+        for kind in WorkloadKind::ALL {
             let with = mixes.iter().filter(|mix| mix.kinds.contains(&kind)).count();
             assert!((10..50).contains(&with), "{kind:?}: {with}");
         }
-        let empty =
-            |mix: &Mix| mix.kinds.is_empty() || mix.registers.is_empty() || mix.short.is_empty();
+        let empty = |mix: &WorkloadMix| {
+            mix.kinds.is_empty() || mix.registers.is_empty() || mix.expiry.is_empty()
+        };
         assert!(!mixes.iter().any(empty));
     }
 }

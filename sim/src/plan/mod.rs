@@ -1,8 +1,10 @@
-//! A plan: all that decides a run. A scenario expands a seed into one; a run follows it to the letter; a plan file holds it, so that a
-//! failure can be replayed, cut down and kept when scenarios have changed.
+//! A plan holds everything that determines a run. A scenario expands a seed into a plan, and a run
+//! follows it exactly. A plan can be saved to a file, so that a failure can be replayed and
+//! minimized even after the scenarios have changed.
 //!
-//! A plan file is lines of JSON: the head first, then one line a fault. A line that is left out leaves all others as they
-//! were: what a fault draws while it holds comes from a stream of its own, named by its number.
+//! A plan file is in JSON Lines format: the header, followed by one line per fault. Removing a
+//! fault does not affect the others, because each fault has its own random stream, selected by its
+//! number.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,212 +14,222 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 mod fault;
-mod fit;
+mod injected_bug;
 mod mix;
-mod planted;
+mod validate;
 
-pub use fault::{DiskError, Fault, Files, Members, Planned, Target, Trouble, Ways, When, Whom};
-pub use fit::PlanError;
-pub use mix::{EXPIRY_COMMANDS, Kind, Mix, REGISTER_COMMANDS};
-pub use planted::Planted;
+pub use fault::{
+    CutDirection, CutFrom, DiskError, Fault, FileClass, Impairment, PlannedFault,
+    PlannedMemberChange, Target, Trigger,
+};
+pub use injected_bug::InjectedBug;
+pub use mix::{EXPIRY_COMMANDS, REGISTER_COMMANDS, WorkloadKind, WorkloadMix};
+pub use validate::PlanError;
 
-/// How many of the first clients of a connection storm request large replies and never read them.
+/// The number of clients at the start of a connection storm that request large replies and never
+/// read them.
 pub const GREEDY_CLIENTS: u64 = 2;
 
-/// Version of the plan's form and of what the simulator makes of it.
+/// The plan format version. It also covers how the simulator interprets a plan.
 pub const VERSION: u32 = 1;
 
-/// See the file's head.
+/// The settings and faults of one run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// Settings.
+    /// The settings of the run.
     #[serde(flatten)]
-    pub head: Head,
-    /// What breaks.
+    pub header: PlanHeader,
+    /// The faults to inject.
     #[serde(skip)]
-    pub faults: Vec<Planned>,
+    pub faults: Vec<PlannedFault>,
 }
 
 /// The settings of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Head {
-    /// `VERSION`.
+pub struct PlanHeader {
+    /// The format version, which must be `VERSION`.
     pub plan: u32,
-    /// The scenario that drew it.
+    /// The scenario that generated the plan.
     pub scenario: String,
-    /// Of all streams of chance.
+    /// The seed of all random streams.
     pub seed: u64,
-    /// Which promises must hold.
-    pub class: Class,
-    /// The nodes' clocks, one a node: there are as many nodes.
+    /// The fault class, which determines the guarantees that must hold.
+    pub class: FaultClass,
+    /// One clock per node. The length is the number of nodes.
     pub clocks: Vec<ClockPlan>,
-    /// Of these the last ones form no cluster: they wait to be added.
+    /// The number of spare nodes. They are the last nodes in the list, are not initial members, and
+    /// wait to be added.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub spares: u64,
-    /// How slow a message may be on a sound network.
+    /// The maximum message latency on a healthy network.
     pub latency_ms: u64,
-    /// Size of a segment file.
+    /// The size of a log segment file.
     pub segment_bytes: u64,
-    /// Bytes of log between two snapshots.
+    /// The number of bytes written to the log between two snapshots.
     pub snapshot_log_bytes: u64,
-    /// How long requests wait.
+    /// The request timeout of the nodes.
     pub request_timeout_ms: u64,
-    /// Pause between two rounds in which a node reads its disk again.
+    /// The pause between two scrubs of a node's disk.
     #[serde(default = "scrub_pause_ms", skip_serializing_if = "is_scrub_pause_ms")]
     pub scrub_pause_ms: u64,
-    /// Bytes that all data may take; 0 for any number.
+    /// The `maxmemory` setting in bytes, or 0 for no limit.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub maxmemory: u64,
-    /// Bytes of memory of the first node; the others have a sixth more. 0 for no limit.
+    /// The memory limit of the first node in bytes, or 0 for no limit. The limit of the other nodes
+    /// is one sixth higher.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub memory_limit: u64,
-    /// How many clients work.
+    /// The number of workload clients.
     pub clients: u64,
-    /// What they do.
-    pub mix: Mix,
-    /// How many steps each client takes, where that is limited.
+    /// The workloads that the clients run.
+    pub mix: WorkloadMix,
+    /// The maximum number of steps, for each client that has a limit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub steps: BTreeMap<String, u64>,
-    /// Steps that clients leave out, by client: ranges, both ends included.
+    /// The steps that each client skips, as inclusive ranges.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub skipped: BTreeMap<String, Vec<(u64, u64)>>,
-    /// When faults end and healing begins.
+    /// The time at which fault injection ends and the cluster is healed.
     pub heal_ms: u64,
-    /// Nodes that are not healed: whatever holds them then holds them to the end.
+    /// Nodes that are not healed. Their active faults last until the end of the run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned: Vec<u64>,
-    /// Nodes whose disks may rot or be exchanged: a minority, with the abandoned ones. If others are abandoned or have exchanged disks,
-    /// nothing is asked of them from then on but that they do no harm; otherwise they come back from rot.
+    /// Nodes whose disks may be corrupted or replaced. Together with the abandoned nodes, they must
+    /// be a minority. A corrupted node must recover, unless some node is abandoned or has had its
+    /// disk replaced. In that case the corrupted node only has to avoid violating safety.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub rotten: Vec<u64>,
+    pub corruptible: Vec<u64>,
 }
 
-/// So short that disks are read again while snapshots come and go.
+/// Short enough that scrubs overlap with the creation and removal of snapshots.
 pub(crate) const SCRUB_PAUSE_MS: u64 = 700;
 
 fn scrub_pause_ms() -> u64 {
     SCRUB_PAUSE_MS
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref)] // serde wants it so
+#[allow(clippy::trivially_copy_pass_by_ref)] // serde passes a reference
 fn is_scrub_pause_ms(ms: &u64) -> bool {
     *ms == SCRUB_PAUSE_MS
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref)] // serde wants it so
+#[allow(clippy::trivially_copy_pass_by_ref)] // serde passes a reference
 fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// A node's clock.
+/// The initial skew and drift of a node's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockPlan {
-    /// How far its wall clock is off at the start.
+    /// The offset of the wall clock at the start of the run.
     pub skew_ms: i64,
-    /// How many microseconds a second it gains.
+    /// Microseconds gained per second.
     pub drift_ppm: i64,
 }
 
-/// What may be broken, and with it which promises must hold.
+/// Limits the faults that a plan may contain, and thereby determines the guarantees that must hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Class {
-    /// Networks, processes, power, errors of disks; clocks are kept in time (skew, drift). All promises hold.
+pub enum FaultClass {
+    /// Network, process, power and disk errors, with bounded clock skew and drift. All guarantees
+    /// hold.
     BoundedClocks,
-    /// The same, and what lies on the disks of a minority rots. No other promise is weaker for it; a node whose disk was emptied or put
-    /// back may stop for good.
-    StorageRot,
-    /// The same, and any clock may say anything. All promises hold but those that speak of real time.
+    /// Adds disk corruption on a minority of nodes. All guarantees hold, except that a node whose
+    /// disk was wiped or restored may stop permanently.
+    StorageCorruption,
+    /// Adds arbitrary clock behavior. All guarantees hold except those about real time.
     WildClocks,
 }
 
-impl Class {
-    /// Whether clocks are true enough for promises about real time.
-    pub fn keeps_time(self) -> bool {
+impl FaultClass {
+    /// Returns whether clocks are accurate enough for the guarantees about real time.
+    pub fn has_bounded_clocks(self) -> bool {
         self != Self::WildClocks
     }
 
-    /// Its name in plan files.
+    /// Returns the name used in plan files.
     fn name(self) -> &'static str {
         match self {
             Self::BoundedClocks => "bounded-clocks",
-            Self::StorageRot => "storage-rot",
+            Self::StorageCorruption => "storage-corruption",
             Self::WildClocks => "wild-clocks",
         }
     }
 }
 
 impl Plan {
-    /// The text of a plan file.
+    /// Serializes the plan in the plan file format.
     ///
     /// # Panics
-    /// Never: all of it can be written as JSON.
+    /// Never, because every field can be serialized as JSON.
     pub fn to_text(&self) -> String {
-        let head = serde_json::to_string(&self.head).expect("a head is plain data");
-        let mut text = head + "\n";
+        let header = serde_json::to_string(&self.header).expect("a header is serializable");
+        let mut text = header + "\n";
         for fault in &self.faults {
-            text += &serde_json::to_string(fault).expect("a fault is plain data");
+            text += &serde_json::to_string(fault).expect("a fault is serializable");
             text.push('\n');
         }
         text
     }
 
-    /// Reads a plan file's text.
+    /// Parses and validates the text of a plan file.
     ///
     /// # Errors
-    /// Which line can't be read, and why; or what in the plan does not fit together.
+    /// Fails if a line cannot be parsed or the plan is inconsistent.
     pub fn from_text(text: &str) -> Result<Self, PlanError> {
         let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
-        let (_, head) = lines.next().ok_or(PlanError::Empty)?;
-        let head: Head = serde_json::from_str(head).map_err(|error| PlanError::Line(1, error))?;
-        if head.plan != VERSION {
-            return Err(PlanError::Version(head.plan));
+        let (_, first_line) = lines.next().ok_or(PlanError::Empty)?;
+        let header: PlanHeader =
+            serde_json::from_str(first_line).map_err(|error| PlanError::Line(1, error))?;
+        if header.plan != VERSION {
+            return Err(PlanError::Version(header.plan));
         }
-        let fault = |(at, line): (usize, &str)| {
-            serde_json::from_str(line).map_err(|error| PlanError::Line(at, error))
+        let fault = |(line_number, line): (usize, &str)| {
+            serde_json::from_str(line).map_err(|error| PlanError::Line(line_number, error))
         };
-        let plan = Self { head, faults: lines.map(fault).collect::<Result<_, _>>()? };
-        fit::check(&plan)?;
+        let plan = Self { header, faults: lines.map(fault).collect::<Result<_, _>>()? };
+        validate::check(&plan)?;
         Ok(plan)
     }
 
     /// Reads a plan file.
     ///
     /// # Errors
-    /// The file can't be read, or is no plan.
+    /// Fails if the file cannot be read or is not a valid plan.
     pub fn read(path: &Path) -> io::Result<Self> {
         let text = std::fs::read_to_string(path)?;
         Self::from_text(&text).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 
-    /// How many nodes there are.
+    /// Returns the number of nodes.
     pub fn nodes(&self) -> u64 {
-        self.head.clocks.len() as u64
+        self.header.clocks.len() as u64
     }
 
-    /// What the clients do, in words.
-    fn work(&self) -> String {
-        let kinds = self.head.mix.kinds.iter().map(|kind| format!("{kind:?}").to_lowercase());
+    /// Returns the names of the enabled workloads, separated by commas.
+    fn workload_names(&self) -> String {
+        let kinds = self.header.mix.kinds.iter().map(|kind| format!("{kind:?}").to_lowercase());
         kinds.collect::<Vec<_>>().join(", ")
     }
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let head = &self.head;
+        let header = &self.header;
         write!(
             f,
-            "scenario {}, seed {}: {} nodes, {} clients ({}), {} faults, latency up to {} ms, segments of {} bytes, requests wait {} ms",
-            head.scenario,
-            head.seed,
+            "scenario {}, seed {}: {} nodes, {} clients ({}), {} faults, latency up to {} ms, \
+             segments of {} bytes, request timeout {} ms",
+            header.scenario,
+            header.seed,
             self.nodes(),
-            head.clients,
-            self.work(),
+            header.clients,
+            self.workload_names(),
             self.faults.len(),
-            head.latency_ms,
-            head.segment_bytes,
-            head.request_timeout_ms
+            header.latency_ms,
+            header.segment_bytes,
+            header.request_timeout_ms
         )
     }
 }
@@ -225,14 +237,14 @@ impl fmt::Display for Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::disk::{IoKind, Moment};
+    use crate::ports::disk::{IoKind, IoPhase};
 
     fn plan() -> Plan {
-        let head = Head {
+        let header = PlanHeader {
             plan: VERSION,
             scenario: "swarm".to_owned(),
             seed: 7,
-            class: Class::BoundedClocks,
+            class: FaultClass::BoundedClocks,
             clocks: vec![ClockPlan { skew_ms: -3, drift_ppm: 100 }; 3],
             spares: 0,
             latency_ms: 5,
@@ -243,44 +255,49 @@ mod tests {
             maxmemory: 0,
             memory_limit: 0,
             clients: 4,
-            mix: Mix::everything(),
+            mix: WorkloadMix::all_workloads(),
             steps: BTreeMap::new(),
             skipped: BTreeMap::from([("c1".to_owned(), vec![(3, 5)])]),
             heal_ms: 12_000,
             abandoned: Vec::new(),
-            rotten: Vec::new(),
+            corruptible: Vec::new(),
         };
-        let cut =
-            Fault::Cut { node: Target::Leader, ways: Ways::Out, from: Whom::Peers, held: false };
+        let cut = Fault::Cut {
+            node: Target::Leader,
+            direction: CutDirection::Out,
+            from: CutFrom::Peers,
+            held: false,
+        };
         let kill = Fault::Kill { node: Target::Cause };
-        let on_io = When::Io {
+        let on_io = Trigger::Io {
             node: 2,
             kind: Some(IoKind::Sync),
-            files: Files::Snapshots,
+            files: FileClass::Snapshots,
             nth: 3,
-            moment: Moment::During,
+            moment: IoPhase::During,
         };
         let faults = vec![
-            Planned { number: 4, when: When::At(1500), lasts_ms: 700, fault: cut },
-            Planned { number: 9, when: on_io, lasts_ms: 100, fault: kill },
+            PlannedFault { number: 4, when: Trigger::At(1500), duration_ms: 700, fault: cut },
+            PlannedFault { number: 9, when: on_io, duration_ms: 100, fault: kill },
         ];
-        Plan { head, faults }
+        Plan { header, faults }
     }
 
-    /// What is written is read back, a line that is taken out takes out its fault alone, and wrong lines are named.
+    /// Also checks that removing a line removes only that fault, and that errors name the line.
     #[test]
-    fn plans_are_text() {
+    fn plan_round_trips_through_text() {
         let plan = plan();
         let text = plan.to_text();
-        assert_eq!(Plan::from_text(&text).expect("it is a plan"), plan);
+        assert_eq!(Plan::from_text(&text).expect("the plan is valid"), plan);
         let shorter: Vec<&str> = text.lines().take(2).collect();
-        let shorter = Plan::from_text(&shorter.join("\n")).expect("it is a plan");
-        assert_eq!((shorter.head, shorter.faults.as_slice()), (plan.head, &plan.faults[..1]));
-        let error =
-            Plan::from_text(&format!("{text}{{}}")).expect_err("that is no fault").to_string();
+        let shorter = Plan::from_text(&shorter.join("\n")).expect("the plan is valid");
+        assert_eq!((shorter.header, shorter.faults.as_slice()), (plan.header, &plan.faults[..1]));
+        let error = Plan::from_text(&format!("{text}{{}}"))
+            .expect_err("an empty object is not a fault")
+            .to_string();
         assert!(error.starts_with("line 4:"), "{error}");
         let error = Plan::from_text(&text.replace("\"plan\":1", "\"plan\":0"))
-            .expect_err("old")
+            .expect_err("the version is unsupported")
             .to_string();
         assert!(error.contains("version 0"), "{error}");
     }

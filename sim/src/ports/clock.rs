@@ -1,8 +1,9 @@
-//! The clock of a node: monotonic time from the simulation, running a little too fast or too slow; wall time with an offset
-//! that may jump. Rates change while it runs, and either hand may stand still; monotonic time never runs backwards.
+//! The simulated clock of a node. Monotonic time follows simulated time with some drift, and never
+//! goes backwards. Wall time adds an offset that can jump. The drift can change during a run, and
+//! either clock can be stopped.
 //!
-//! Whoever changes a rate, or stops or starts a hand, says when that is: the world stands outside the simulated hosts, where
-//! there is no present time.
+//! Methods that change the rate take the current time as an argument, because the world calls them
+//! from outside the simulated hosts, where turmoil provides no time.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -12,55 +13,58 @@ use steadfast_replication::ports::Clock;
 /// Wall time at the start of every simulation, in milliseconds since the Unix epoch.
 pub const EPOCH_MS: u64 = 1_800_000_000_000;
 
-/// How far wall clocks that are kept in time may be off, in milliseconds. Two of these must fit into what a careful holder of a lock
-/// leaves for drift (`workload/locks.rs`): after all nodes were down at once, log time goes on from one of them.
+/// The maximum skew of a bounded wall clock, in milliseconds. After a full outage, log time resumes
+/// from one of these clocks. The drift margin of a careful lock holder (`workload/locks.rs`) must
+/// therefore be at least twice this value.
 pub const SKEW_MS: u64 = 5;
-/// How many microseconds a second a clock gains or loses at the most.
+/// The maximum drift of a bounded clock, in microseconds per second.
 pub const DRIFT_PPM: u64 = 200;
 
-/// See the file's head. Clones are the same clock.
+/// The monotonic and wall clocks of one node. Clones share the same state.
 #[derive(Debug, Clone, Default)]
-pub struct SimClock(Arc<Mutex<Hands>>);
+pub struct SimClock(Arc<Mutex<ClockState>>);
 
-/// Monotonic time is a line that begins anew whenever its rate changes.
+/// Monotonic time is piecewise linear. A new segment starts whenever the rate changes.
 #[derive(Debug, Clone, Copy, Default)]
-struct Hands {
+struct ClockState {
     drift_ppm: i64,
-    /// Simulated time at which the present line began, and what the clock said then, in microseconds.
-    from: u64,
-    said: u64,
-    /// The latest that a host has read: it may be ahead of the world by less than a tick when the world changes something.
-    seen: u64,
+    /// The simulated time at the start of the current segment. `base_clock_us` is the clock's
+    /// reading at that time.
+    base_sim_us: u64,
+    base_clock_us: u64,
+    /// The latest reading returned to the host. When the world adjusts the clock, this reading can
+    /// be up to one tick ahead of the world's time.
+    last_read_us: u64,
     suspended: bool,
     wall_offset_ms: i64,
-    /// What the wall clock says as long as it stands still.
-    wall_stands_at: Option<u64>,
-    /// The planted bug of that kind: the machine's own time gets in.
-    strays: bool,
+    /// The reading of the wall clock while it is frozen.
+    frozen_wall_ms: Option<u64>,
+    /// Injected bug: the host's real time leaks into the wall clock.
+    leaks_host_time: bool,
 }
 
-impl Hands {
-    /// Monotonic time at a simulated time, in microseconds.
+impl ClockState {
+    /// Returns the monotonic time at the simulated time `now`, in microseconds.
     fn monotonic(&self, now: u64) -> u64 {
         if self.suspended {
-            return self.said.max(self.seen);
+            return self.base_clock_us.max(self.last_read_us);
         }
-        let micros = now.saturating_sub(self.from) as i64;
+        let micros = now.saturating_sub(self.base_sim_us) as i64;
         let gained =
             micros / 1_000_000 * self.drift_ppm + micros % 1_000_000 * self.drift_ppm / 1_000_000;
-        (self.said + u64::try_from(micros + gained).unwrap_or(0)).max(self.seen)
+        (self.base_clock_us + u64::try_from(micros + gained).unwrap_or(0)).max(self.last_read_us)
     }
 
     fn wall_ms(&self, now: u64) -> u64 {
-        let runs =
+        let running_ms =
             (EPOCH_MS + self.monotonic(now) / 1000).saturating_add_signed(self.wall_offset_ms);
-        self.wall_stands_at.unwrap_or(runs)
+        self.frozen_wall_ms.unwrap_or(running_ms)
     }
 
-    /// A new line begins.
-    fn bend(&mut self, now: u64) {
-        self.said = self.monotonic(now);
-        self.from = now.max(self.from);
+    /// Starts a new linear segment at `now`.
+    fn rebase(&mut self, now: u64) {
+        self.base_clock_us = self.monotonic(now);
+        self.base_sim_us = now.max(self.base_sim_us);
     }
 }
 
@@ -69,71 +73,73 @@ fn micros(time: Duration) -> u64 {
 }
 
 impl SimClock {
-    /// A clock that gains `drift_ppm` microseconds a second and is `offset_ms` off at the start.
+    /// Creates a clock that gains `drift_ppm` microseconds per second and has an initial wall clock
+    /// offset of `offset_ms`.
     pub fn new(drift_ppm: i64, offset_ms: i64) -> Self {
-        let hands = Hands { drift_ppm, wall_offset_ms: offset_ms, ..Hands::default() };
-        Self(Arc::new(Mutex::new(hands)))
+        let state = ClockState { drift_ppm, wall_offset_ms: offset_ms, ..ClockState::default() };
+        Self(Arc::new(Mutex::new(state)))
     }
 
-    /// The same with the planted bug of that kind, or without.
+    /// Enables or disables the injected bug that leaks the host's real time.
     #[must_use]
-    pub fn straying(self, strays: bool) -> Self {
-        self.hands().strays = strays;
+    pub fn with_host_time_leak(self, leaks_host_time: bool) -> Self {
+        self.state().leaks_host_time = leaks_host_time;
         self
     }
 
-    fn hands(&self) -> MutexGuard<'_, Hands> {
-        self.0.lock().expect("no holder of the clock panics")
+    fn state(&self) -> MutexGuard<'_, ClockState> {
+        self.0.lock().expect("the clock mutex is not poisoned")
     }
 
-    /// The wall clock jumps, whether it runs or stands still.
+    /// Moves the wall clock by `by_ms` milliseconds, even if it is frozen.
     pub fn jump(&self, by_ms: i64) {
-        let mut hands = self.hands();
-        hands.wall_offset_ms += by_ms;
-        hands.wall_stands_at = hands.wall_stands_at.map(|at| at.saturating_add_signed(by_ms));
+        let mut state = self.state();
+        state.wall_offset_ms += by_ms;
+        state.frozen_wall_ms = state.frozen_wall_ms.map(|at| at.saturating_add_signed(by_ms));
     }
 
-    /// From now on both clocks gain so many microseconds a second; less than none: they lose them.
+    /// Sets the drift of both clocks from `now` on, in microseconds per second. A negative drift
+    /// makes them slow.
     pub fn set_drift(&self, drift_ppm: i64, now: Duration) {
-        let mut hands = self.hands();
-        hands.bend(micros(now));
-        hands.drift_ppm = drift_ppm;
+        let mut state = self.state();
+        state.rebase(micros(now));
+        state.drift_ppm = drift_ppm;
     }
 
-    /// What both clocks gain now, in microseconds a second.
+    /// Returns the current drift in microseconds per second.
     pub fn drift_ppm(&self) -> i64 {
-        self.hands().drift_ppm
+        self.state().drift_ppm
     }
 
-    /// The wall clock stands still, or says again what it would have said without that.
+    /// Freezes or unfreezes the wall clock. Once unfrozen, it reads as if it had never stopped.
     pub fn freeze_wall(&self, frozen: bool, now: Duration) {
-        let mut hands = self.hands();
-        let wall = hands.wall_ms(micros(now));
-        hands.wall_stands_at = frozen.then_some(wall);
+        let mut state = self.state();
+        let wall = state.wall_ms(micros(now));
+        state.frozen_wall_ms = frozen.then_some(wall);
     }
 
-    /// Both clocks stand still (a suspended machine that does not know of it), or go on from where they stood.
+    /// Stops both clocks, as on a suspended machine, or resumes them from where they stopped.
     pub fn suspend(&self, suspended: bool, now: Duration) {
-        let mut hands = self.hands();
-        hands.bend(micros(now));
-        hands.suspended = suspended;
+        let mut state = self.state();
+        state.rebase(micros(now));
+        state.suspended = suspended;
     }
 
-    /// A host looks at it.
+    /// Reads the monotonic time on behalf of the host, and remembers the reading.
     fn read(&self, now: Duration) -> Duration {
-        let mut hands = self.hands();
-        hands.seen = hands.monotonic(micros(now));
-        Duration::from_micros(hands.seen)
+        let mut state = self.state();
+        state.last_read_us = state.monotonic(micros(now));
+        Duration::from_micros(state.last_read_us)
     }
 
-    /// Monotonic time at a simulated time.
+    /// Returns the monotonic time at the simulated time `now`.
     pub fn monotonic_at(&self, now: Duration) -> Duration {
-        Duration::from_micros(self.hands().monotonic(micros(now)))
+        Duration::from_micros(self.state().monotonic(micros(now)))
     }
 
-    /// Wall time at a simulated time, in milliseconds since the Unix epoch.
+    /// Returns the wall time at the simulated time `now`, in milliseconds since the Unix epoch.
     pub fn wall_ms_at(&self, now: Duration) -> u64 {
-        self.hands().wall_ms(micros(now))
+        self.state().wall_ms(micros(now))
     }
 }
 
@@ -143,14 +149,14 @@ impl Clock for SimClock {
     }
 
     fn wall_us(&self) -> u64 {
-        let stray = if self.hands().strays { stray_ms() } else { 0 };
-        (self.wall_ms_at(turmoil::sim_elapsed().unwrap_or_default()) + stray) * 1000
+        let leaked_ms = if self.state().leaks_host_time { host_time_noise_ms() } else { 0 };
+        (self.wall_ms_at(turmoil::sim_elapsed().unwrap_or_default()) + leaked_ms) * 1000
     }
 }
 
-/// A few milliseconds by which no run may be told from another.
-#[allow(clippy::disallowed_methods)] // a planted bug: it is what nothing else here may do
-fn stray_ms() -> u64 {
+/// Returns a few milliseconds derived from real time, which makes a run nondeterministic.
+#[allow(clippy::disallowed_methods)] // this injected bug breaks determinism on purpose
+fn host_time_noise_ms() -> u64 {
     const SPAN_MS: u64 = 4;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(0, |now| u64::from(now.subsec_micros()) % SPAN_MS)
@@ -159,13 +165,13 @@ fn stray_ms() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::draw::Draws;
+    use crate::base::rng::SimRng;
 
     const fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
     }
 
-    /// A drifting clock never runs backwards and drifts by its rate.
+    /// A drifting clock never goes backwards, and drifts at its configured rate.
     #[test]
     fn drift_is_monotonic() {
         for ppm in [-500, 0, 500, 50_000] {
@@ -181,20 +187,20 @@ mod tests {
         }
     }
 
-    /// Whatever is changed and when: monotonic time never steps back, and goes on at the new rate from where it was.
+    /// After any adjustment, monotonic time continues from its last value at the new rate.
     #[test]
-    fn changes_never_turn_it_back() {
+    fn adjustments_keep_time_monotonic() {
         for seed in 0..50 {
-            let mut draws = Draws::new(seed, "clock");
+            let mut rng = SimRng::new(seed, "clock");
             let clock = SimClock::new(0, 0);
             let mut last = Duration::ZERO;
             for at in 0..3000 {
-                match draws.below(40) {
-                    0 => clock.set_drift(draws.below(100_000) as i64 - 50_000, ms(at)),
-                    1 => clock.suspend(draws.chance(50), ms(at)),
-                    2 => clock.freeze_wall(draws.chance(50), ms(at)),
-                    3 => clock.jump(draws.below(2000) as i64 - 1000),
-                    // The world's present lies behind what the host has seen.
+                match rng.below(40) {
+                    0 => clock.set_drift(rng.below(100_000) as i64 - 50_000, ms(at)),
+                    1 => clock.suspend(rng.chance(50), ms(at)),
+                    2 => clock.freeze_wall(rng.chance(50), ms(at)),
+                    3 => clock.jump(rng.below(2000) as i64 - 1000),
+                    // The world's time is behind the host's last reading.
                     4 => clock.set_drift(-50_000, ms(at.saturating_sub(1))),
                     _ => {}
                 }
@@ -209,9 +215,10 @@ mod tests {
         assert_eq!(clock.monotonic_at(ms(3000)), ms(1000 + 1100 + 900));
     }
 
-    /// A suspended machine's clocks lag behind for good; a frozen wall clock does not, and monotonic time runs on meanwhile.
+    /// Suspended clocks lag permanently. A frozen wall clock catches up, and monotonic time keeps
+    /// running meanwhile.
     #[test]
-    fn hands_stand_still() {
+    fn suspend_loses_time_but_freeze_does_not() {
         let clock = SimClock::new(0, 7);
         clock.freeze_wall(true, ms(100));
         assert_eq!(clock.wall_ms_at(ms(500)), EPOCH_MS + 107);

@@ -1,36 +1,37 @@
-//! Whether anything that a process does still reaches the outside. Its disk, its streams and the process itself share one gate:
-//! once it is closed, all of them are dead at the same instant, and nothing that runs while the process is torn down has an
-//! effect.
+//! Controls whether a process can still affect the outside world. The process, its disk and its
+//! streams share one gate. Closing the gate stops all of them at the same instant, so that code
+//! running during teardown has no effect.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 const OPEN: u8 = 0;
 const CLOSED: u8 = 1;
-const DARK: u8 = 2;
+const POWERED_OFF: u8 = 2;
 
-/// See the file's head; open at first. Clones are the same gate.
+/// The liveness flag of a process. It starts open, and clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub struct Gate(Arc<AtomicU8>);
 
 impl Gate {
-    /// The process is dead. Its kernel lives on and tells the other sides when the streams are dropped.
+    /// Marks the process as dead. Its kernel is still running, so peers are notified when its
+    /// streams are dropped.
     pub fn close(&self) {
         self.0.fetch_max(CLOSED, Ordering::Relaxed);
     }
 
-    /// The machine is without power: nobody tells the other sides anything.
+    /// Marks the machine as powered off. Peers are not notified.
     pub fn cut_power(&self) {
-        self.0.fetch_max(DARK, Ordering::Relaxed);
+        self.0.fetch_max(POWERED_OFF, Ordering::Relaxed);
     }
 
-    /// Whether the process is dead.
+    /// Returns whether the process is dead.
     pub fn is_closed(&self) -> bool {
         self.0.load(Ordering::Relaxed) != OPEN
     }
 
-    /// Whether its machine is without power as well.
-    pub fn is_dark(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == DARK
+    /// Returns whether the machine has lost power.
+    pub fn is_powered_off(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == POWERED_OFF
     }
 }

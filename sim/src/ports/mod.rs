@@ -1,4 +1,4 @@
-//! What stands in for the outside of a node, and how it breaks: disk, network, clock, and the process itself.
+//! The simulated environment of a node and its faults: disk, network, clock and process control.
 
 pub mod clock;
 pub mod disk;

@@ -1,6 +1,6 @@
-//! A process that can be stopped and continued (SIGSTOP, a long garbage collection, a stalled machine): while paused nothing
-//! of it is polled; its timers run on, and all that became due fires when it continues. A process whose gate was closed under it
-//! has died in the middle of a turn: it is never polled again, and what that turn came to is not heard of.
+//! Pauses and resumes a process, as SIGSTOP or a stalled machine would. A paused process is not
+//! polled, but its timers keep running and fire when it resumes. If its gate closes during a poll,
+//! the result is discarded and the process is never polled again.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use crate::ports::gate::Gate;
 
-/// The switch.
+/// Controls whether a process is paused.
 #[derive(Debug, Default)]
 pub struct PauseSwitch {
     paused: Cell<bool>,
@@ -18,7 +18,7 @@ pub struct PauseSwitch {
 }
 
 impl PauseSwitch {
-    /// Stops or continues.
+    /// Pauses or resumes the process.
     pub fn set(&self, paused: bool) {
         self.paused.set(paused);
         if !paused && let Some(waker) = self.waker.borrow_mut().take() {
@@ -26,13 +26,13 @@ impl PauseSwitch {
         }
     }
 
-    /// Whether it is stopped.
+    /// Returns whether the process is paused.
     pub fn is_paused(&self) -> bool {
         self.paused.get()
     }
 }
 
-/// A future under a switch.
+/// A future that a `PauseSwitch` can pause.
 pub struct Pausable<F> {
     inner: Pin<Box<F>>,
     switch: Rc<PauseSwitch>,
@@ -40,14 +40,14 @@ pub struct Pausable<F> {
 }
 
 impl<F> Pausable<F> {
-    /// Puts `inner` under `switch`.
+    /// Wraps `inner` so that `switch` can pause it.
     pub fn new(inner: F, switch: Rc<PauseSwitch>) -> Self {
         Self { inner: Box::pin(inner), switch, gate: Gate::default() }
     }
 
-    /// It dies with this gate.
+    /// Permanently stops polling the future once `gate` is closed.
     #[must_use]
-    pub fn behind(self, gate: Gate) -> Self {
+    pub fn with_gate(self, gate: Gate) -> Self {
         Self { gate, ..self }
     }
 }
@@ -63,8 +63,8 @@ impl<F: Future> Future for Pausable<F> {
         if self.gate.is_closed() {
             return Poll::Pending;
         }
-        let turn = self.inner.as_mut().poll(context);
-        if self.gate.is_closed() { Poll::Pending } else { turn }
+        let result = self.inner.as_mut().poll(context);
+        if self.gate.is_closed() { Poll::Pending } else { result }
     }
 }
 
@@ -72,27 +72,25 @@ impl<F: Future> Future for Pausable<F> {
 mod tests {
     use super::*;
 
-    /// Nothing runs while paused; what was due runs on resume.
     #[test]
     fn nothing_runs_while_paused() {
         let switch = Rc::new(PauseSwitch::default());
         let ran = Rc::new(Cell::new(0));
         let counted = Rc::clone(&ran);
-        let mut work = Pausable::new(async move { counted.set(1) }, Rc::clone(&switch));
+        let mut future = Pausable::new(async move { counted.set(1) }, Rc::clone(&switch));
         let mut context = Context::from_waker(Waker::noop());
         switch.set(true);
-        assert!(Pin::new(&mut work).poll(&mut context).is_pending() && ran.get() == 0);
+        assert!(Pin::new(&mut future).poll(&mut context).is_pending() && ran.get() == 0);
         switch.set(false);
-        assert!(Pin::new(&mut work).poll(&mut context).is_ready() && ran.get() == 1);
+        assert!(Pin::new(&mut future).poll(&mut context).is_ready() && ran.get() == 1);
     }
 
-    /// Whoever dies in the middle of a turn neither ends nor runs again.
     #[test]
-    fn nothing_comes_of_a_dead_process() {
+    fn process_killed_during_poll_never_completes() {
         let gate = Gate::default();
-        let dies = gate.clone();
-        let work = async move { dies.close() };
-        let mut work = Pausable::new(work, Rc::default()).behind(gate);
+        let inner_gate = gate.clone();
+        let future = async move { inner_gate.close() };
+        let mut work = Pausable::new(future, Rc::default()).with_gate(gate);
         let mut context = Context::from_waker(Waker::noop());
         assert!(Pin::new(&mut work).poll(&mut context).is_pending());
         assert!(Pin::new(&mut work).poll(&mut context).is_pending());

@@ -1,11 +1,12 @@
-//! The faults of the swarm, over commands of all kinds: whatever a command does, it does it once, on every node, and its client is told.
+//! Swarm faults with commands of all kinds. Each command must take effect exactly once on every
+//! node, and its client must get the reply.
 
 use super::swarm;
-use crate::plan::{Kind, Plan};
+use crate::plan::{Plan, WorkloadKind};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);
-    plan.head.mix.kinds = vec![Kind::Drawn];
-    plan.head.mix.resp3 = false; // the reader of replies knows little of it
+    plan.header.mix.kinds = vec![WorkloadKind::Generated];
+    plan.header.mix.resp3 = false; // the reply parser has only limited RESP3 support
     plan
 }

@@ -1,26 +1,26 @@
-//! Clients wait for elements of queues while leaders end, stand still or are cut off, one after the other. Who came first is served
-//! first, once, whoever leads by then.
+//! Clients block on queues while successive leaders are killed, paused or partitioned. Waiters must
+//! be served exactly once and in arrival order, whichever node is the leader.
 
-use super::sketch::{FORMED_MS, Sketch, cut};
-use crate::plan::{Fault, Kind, Plan, Target, Ways, When};
+use super::builder::{FORMED_MS, PlanBuilder, cut};
+use crate::plan::{CutDirection, Fault, Plan, Target, Trigger, WorkloadKind};
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "blocked-pop-failover", 3);
-    sketch.work(&[Kind::Queues]);
-    sketch.head.request_timeout_ms = 5000; // what waits outlives each failover
-    sketch.head.mix.long_wait_percent = 50;
+    let mut builder = PlanBuilder::new(seed, "blocked-pop-failover", 3);
+    builder.set_workloads(&[WorkloadKind::Queues]);
+    builder.header.request_timeout_ms = 5000; // blocked commands outlast each failover
+    builder.header.mix.long_wait_percent = 50;
     let mut at = FORMED_MS;
-    while at + 1500 < sketch.head.heal_ms {
+    while at + 1500 < builder.header.heal_ms {
         let node = Target::Leader;
-        let fault = match sketch.draws.below(4) {
+        let fault = match builder.rng.below(4) {
             0 => Fault::Pause { node },
             1 => Fault::Kill { node },
             2 => Fault::PowerCut { node, silent: true },
-            _ => cut(node, Ways::Both),
+            _ => cut(node, CutDirection::Both),
         };
-        let lasts = sketch.draws.between(300, 1500);
-        sketch.add(When::At(at), lasts, fault);
-        at += lasts + sketch.draws.between(200, 1200);
+        let duration_ms = builder.rng.between(300, 1500);
+        builder.add(Trigger::At(at), duration_ms, fault);
+        at += duration_ms + builder.rng.between(200, 1200);
     }
-    sketch.plan()
+    builder.build()
 }

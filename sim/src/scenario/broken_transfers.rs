@@ -1,30 +1,39 @@
-//! Nodes are away until they need a snapshot, and then no stream to them lives long enough for a whole one: each goes on where the last one
-//! broke, unless there is a newer one by then.
+//! A node is unreachable for so long that it needs a snapshot. When it returns, its peer
+//! connections are repeatedly reset before the transfer can finish. Each transfer must resume where
+//! the previous one stopped, unless a newer snapshot exists.
 
-use super::sketch::{FORMED_MS, Sketch, cut};
-use crate::plan::{Fault, Plan, Target, Trouble, Ways, When};
-use crate::ports::net::Streams;
+use super::builder::{FORMED_MS, PlanBuilder, cut};
+use crate::plan::{CutDirection, Fault, Impairment, Plan, Target, Trigger};
+use crate::ports::net::StreamScope;
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "broken-transfers", 3);
-    // States of a hundred kilobytes, by short commands: the log goes through streams that carry no large one.
-    sketch.registers(&["SETRANGE", "SETRANGE", "APPEND", "STRLEN", "GETRANGE", "COPY", "DEL"]);
-    sketch.head.mix.far_bytes = 4000;
-    sketch.head.clients = 3; // each has much open when streams break: of more no order could be found
-    sketch.head.snapshot_log_bytes = sketch.draws.pick(&[8 << 10, 16 << 10, 32 << 10]);
-    sketch.head.heal_ms = 14_000;
+    let mut builder = PlanBuilder::new(seed, "broken-transfers", 3);
+    // Build a state of about 100 kB from short commands, because a large command would not get
+    // through between two resets.
+    builder.set_register_commands(&[
+        "SETRANGE", "SETRANGE", "APPEND", "STRLEN", "GETRANGE", "COPY", "DEL",
+    ]);
+    builder.header.mix.setrange_stride_bytes = 4000;
+    // with more clients, the resets would leave too many pending operations for the linearizability
+    // check
+    builder.header.clients = 3;
+    builder.header.snapshot_log_bytes = builder.rng.pick(&[8 << 10, 16 << 10, 32 << 10]);
+    builder.header.heal_ms = 14_000;
     let mut at = FORMED_MS;
-    while at + 4000 < sketch.head.heal_ms {
-        let node = Target::Node(sketch.node());
-        let away = sketch.draws.between(800, 2000);
-        let fault =
-            if sketch.draws.chance(50) { Fault::Kill { node } } else { cut(node, Ways::Both) };
-        sketch.add(When::At(at), away, fault);
-        let trouble = Trouble::Reset(sketch.draws.pick(&[20_000, 40_000, 80_000]));
-        let lasts = sketch.draws.between(1000, 2500);
-        let breaks = Fault::Streams { node, over: Streams::Peers, trouble };
-        sketch.add(When::At(at + away - 100), lasts, breaks);
-        at += away + lasts + sketch.draws.between(100, 800);
+    while at + 4000 < builder.header.heal_ms {
+        let node = Target::Node(builder.random_node());
+        let down_ms = builder.rng.between(800, 2000);
+        let fault = if builder.rng.chance(50) {
+            Fault::Kill { node }
+        } else {
+            cut(node, CutDirection::Both)
+        };
+        builder.add(Trigger::At(at), down_ms, fault);
+        let impairment = Impairment::Reset(builder.rng.pick(&[20_000, 40_000, 80_000]));
+        let duration_ms = builder.rng.between(1000, 2500);
+        let resets = Fault::Streams { node, scope: StreamScope::Peers, impairment };
+        builder.add(Trigger::At(at + down_ms - 100), duration_ms, resets);
+        at += down_ms + duration_ms + builder.rng.between(100, 800);
     }
-    sketch.plan()
+    builder.build()
 }

@@ -1,11 +1,11 @@
-//! Nothing breaks. What is found here is a false alarm, or a bug that needs no fault at all.
+//! No faults. A violation here is either a false positive or a bug that occurs in normal operation.
 
-use crate::base::draw::Draws;
+use crate::base::rng::SimRng;
 use crate::plan::Plan;
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut draws = Draws::new(seed, "calm");
-    let mut head = super::head(seed, &mut draws, 3);
-    head.request_timeout_ms = 5000; // nothing waits that long
-    Plan { head, faults: Vec::new() }
+    let mut rng = SimRng::new(seed, "calm");
+    let mut header = super::default_header(seed, &mut rng, 3);
+    header.request_timeout_ms = 5000; // no request should take this long
+    Plan { header, faults: Vec::new() }
 }

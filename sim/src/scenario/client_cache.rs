@@ -1,29 +1,35 @@
-//! Clients that keep copies of what they read, while others write and keys end: under the faults of the swarm, and on followers that are
-//! cut off from their peers again and again, for so long that they need a snapshot, and so briefly that their clients stay.
+//! Clients cache the values that they read, while other clients write and keys expire. One scenario
+//! uses swarm faults. The other repeatedly partitions followers from their peers, long enough that
+//! they need a snapshot but not so long that their clients disconnect.
 
-use super::sketch::{FORMED_MS, Sketch, cut};
+use super::builder::{FORMED_MS, PlanBuilder, cut};
 use super::swarm;
-use crate::plan::{Kind, Plan, Target, Ways, When};
+use crate::plan::{CutDirection, Plan, Target, Trigger, WorkloadKind};
 
-const WORK: [Kind; 4] = [Kind::Copies, Kind::Copies, Kind::Registers, Kind::Expiry];
+const WORKLOADS: [WorkloadKind; 4] = [
+    WorkloadKind::ClientCache,
+    WorkloadKind::ClientCache,
+    WorkloadKind::Registers,
+    WorkloadKind::Expiry,
+];
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);
-    plan.head.mix.kinds = WORK.to_vec();
+    plan.header.mix.kinds = WORKLOADS.to_vec();
     plan
 }
 
-pub(super) fn skip_changes(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "copies-behind", 3);
-    sketch.work(&WORK);
-    sketch.head.snapshot_log_bytes = 2048;
-    sketch.head.mix.kilobytes = true;
-    sketch.head.request_timeout_ms = 5000;
+pub(super) fn with_snapshots(seed: u64) -> Plan {
+    let mut builder = PlanBuilder::new(seed, "copies-behind", 3);
+    builder.set_workloads(&WORKLOADS);
+    builder.header.snapshot_log_bytes = 2048;
+    builder.header.mix.kilobytes = true;
+    builder.header.request_timeout_ms = 5000;
     let mut at = FORMED_MS;
-    while at + 1000 < sketch.head.heal_ms {
-        let lasts = sketch.draws.between(500, 1500);
-        sketch.add(When::At(at), lasts, cut(Target::Follower, Ways::Both));
-        at += lasts + sketch.draws.between(300, 1000);
+    while at + 1000 < builder.header.heal_ms {
+        let duration_ms = builder.rng.between(500, 1500);
+        builder.add(Trigger::At(at), duration_ms, cut(Target::Follower, CutDirection::Both));
+        at += duration_ms + builder.rng.between(300, 1000);
     }
-    sketch.plan()
+    builder.build()
 }

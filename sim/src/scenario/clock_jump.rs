@@ -1,71 +1,76 @@
-//! Wall clocks jump by minutes and hours, under leaders and under those who lead next. Log time must not notice, and wall time must
-//! follow a majority only.
+//! The wall clocks of current and future leaders jump by minutes or hours. Log time must not be
+//! affected, and wall time must follow only a majority of the clocks.
 
-use super::sketch::{FORMED_MS, Sketch, cut};
-use crate::plan::{Class, Fault, Kind, Plan, Target, Ways, When};
+use super::builder::{FORMED_MS, PlanBuilder, cut};
+use crate::plan::{CutDirection, Fault, FaultClass, Plan, Target, Trigger, WorkloadKind};
 
 const HOUR_MS: i64 = 3_600_000;
-/// The workloads that use TTLs, dates and stream ids.
-const TIMED: &[Kind] = &[Kind::Expiry, Kind::Fields, Kind::Locks, Kind::Jobs];
+/// The workloads that use TTLs, absolute timestamps and stream ids.
+const TIMED_WORKLOADS: &[WorkloadKind] =
+    &[WorkloadKind::Expiry, WorkloadKind::Fields, WorkloadKind::Locks, WorkloadKind::Jobs];
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "clock-jump", 3);
-    sketch.head.class = Class::WildClocks;
+    let mut builder = PlanBuilder::new(seed, "clock-jump", 3);
+    builder.header.class = FaultClass::WildClocks;
     let mut at = FORMED_MS;
-    while at + 2000 < sketch.head.heal_ms {
-        let node = sketch.draws.pick(&[Target::Leader, Target::Follower]);
-        let far = sketch.draws.pick(&[60_000, 3_600_000]);
-        let ms = if sketch.draws.chance(60) { far } else { -far };
-        let jumps = sketch.add(When::At(at), 0, Fault::ClockJump { node, ms });
-        let soon = sketch.draws.between(100, 400);
-        // Whoever leads next takes log time over.
-        let lasts = sketch.draws.between(1600, 2200);
-        sketch.after(jumps, soon, lasts, cut(Target::Leader, Ways::Both));
-        at += soon + lasts + sketch.draws.between(300, 800);
+    while at + 2000 < builder.header.heal_ms {
+        let node = builder.rng.pick(&[Target::Leader, Target::Follower]);
+        let distance_ms = builder.rng.pick(&[60_000, 3_600_000]);
+        let ms = if builder.rng.chance(60) { distance_ms } else { -distance_ms };
+        let jump = builder.add(Trigger::At(at), 0, Fault::ClockJump { node, ms });
+        let delay_ms = builder.rng.between(100, 400);
+        // Force a failover, so that a new leader takes over advancing log time.
+        let duration_ms = builder.rng.between(1600, 2200);
+        builder.add_after(jump, delay_ms, duration_ms, cut(Target::Leader, CutDirection::Both));
+        at += delay_ms + duration_ms + builder.rng.between(300, 800);
     }
-    sketch.plan()
+    builder.build()
 }
 
-/// A majority's clocks are set twice. Around the first time the leader may fail; after the second, wall time has time to converge.
+/// The clocks of a majority of the nodes are stepped twice. The leader may fail around the time of
+/// the first step. After the second step, the run continues long enough for wall time to converge.
 pub(super) fn majority_steps(seed: u64) -> Plan {
     let nodes = if seed % 4 == 3 { 1 } else { 3 };
-    let mut sketch = Sketch::new(seed, "clock-step", nodes);
-    sketch.head.class = Class::WildClocks;
-    sketch.head.heal_ms = 10_000;
-    sketch.work(TIMED);
-    let left_out = Some(sketch.node()).filter(|_| nodes > 1 && sketch.draws.chance(50));
+    let mut builder = PlanBuilder::new(seed, "clock-step", nodes);
+    builder.header.class = FaultClass::WildClocks;
+    builder.header.heal_ms = 10_000;
+    builder.set_workloads(TIMED_WORKLOADS);
+    let excluded = Some(builder.random_node()).filter(|_| nodes > 1 && builder.rng.chance(50));
     for at in [FORMED_MS + 500, 6_000] {
-        let ms = sketch.draws.pick(&[-2 * HOUR_MS, -60_000, -300, 300, 60_000, 8 * HOUR_MS]);
-        for id in (1..=nodes).filter(|id| Some(*id) != left_out) {
-            let when = When::At(at + sketch.draws.between(0, 300));
-            sketch.add(when, 0, Fault::ClockJump { node: Target::Node(id), ms });
+        let ms = builder.rng.pick(&[-2 * HOUR_MS, -60_000, -300, 300, 60_000, 8 * HOUR_MS]);
+        for id in (1..=nodes).filter(|id| Some(*id) != excluded) {
+            let when = Trigger::At(at + builder.rng.between(0, 300));
+            builder.add(when, 0, Fault::ClockJump { node: Target::Node(id), ms });
         }
     }
-    let fault = match sketch.draws.below(4) {
+    let fault = match builder.rng.below(4) {
         0 => Fault::PowerCutAll,
         1 => Fault::Kill { node: Target::Leader },
-        2 => cut(Target::Leader, Ways::Both),
-        _ => return sketch.plan(),
+        2 => cut(Target::Leader, CutDirection::Both),
+        _ => return builder.build(),
     };
-    let when = When::At(FORMED_MS + sketch.draws.between(400, 2500));
-    sketch.add(when, 1200, fault);
-    sketch.plan()
+    let when = Trigger::At(FORMED_MS + builder.rng.between(400, 2500));
+    builder.add(when, 1200, fault);
+    builder.build()
 }
 
-/// One clock is wrong from the start, and its node gets several chances to lead, also when no node remembers log time.
-pub(super) fn one_is_wrong(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "wrong-clock", 3);
-    sketch.head.class = Class::WildClocks;
-    sketch.work(TIMED);
-    let (node, ms) =
-        (Target::Node(sketch.node()), sketch.draws.pick(&[-HOUR_MS, HOUR_MS, 9000 * HOUR_MS]));
-    sketch.add(When::At(0), 0, Fault::ClockJump { node, ms });
+/// One clock is wrong from the start. Its node gets several chances to become the leader, including
+/// after all nodes have restarted and lost their log time.
+pub(super) fn wrong_clock(seed: u64) -> Plan {
+    let mut builder = PlanBuilder::new(seed, "wrong-clock", 3);
+    builder.header.class = FaultClass::WildClocks;
+    builder.set_workloads(TIMED_WORKLOADS);
+    let (node, ms) = (
+        Target::Node(builder.random_node()),
+        builder.rng.pick(&[-HOUR_MS, HOUR_MS, 9000 * HOUR_MS]),
+    );
+    builder.add(Trigger::At(0), 0, Fault::ClockJump { node, ms });
     for at in [FORMED_MS + 500, 5_000] {
-        if sketch.draws.chance(70) {
-            sketch.add(When::At(at), 200, Fault::PowerCutAll);
+        if builder.rng.chance(70) {
+            builder.add(Trigger::At(at), 200, Fault::PowerCutAll);
         } else {
-            sketch.add(When::At(at), 1600, cut(Target::Leader, Ways::Both));
+            builder.add(Trigger::At(at), 1600, cut(Target::Leader, CutDirection::Both));
         }
     }
-    sketch.plan()
+    builder.build()
 }

@@ -1,51 +1,59 @@
-//! The state of one node, or of all, diverges, and nodes are killed or cut off while it is being replaced.
+//! The state of one node or of all nodes diverges, and nodes are killed or partitioned during the
+//! repair.
 
-use super::sketch::{FORMED_MS, Sketch, cut};
-use crate::plan::{Fault, Plan, Target, Trouble, Ways, When};
-use crate::ports::net::Streams;
+use super::builder::{FORMED_MS, PlanBuilder, cut};
+use crate::plan::{CutDirection, Fault, Impairment, Plan, Target, Trigger};
+use crate::ports::net::StreamScope;
 
-/// One node diverges, up to twice, and it or another node has trouble around the time of the repair.
+/// A node's state diverges, and that node or another one fails around the time of the repair. This
+/// happens once or twice per run.
 pub(super) fn one_node(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "divergence", if seed % 4 == 3 { 5 } else { 3 });
-    for round in 0..sketch.draws.between(1, 2) {
-        let node = Target::Node(sketch.node());
-        let at = FORMED_MS + round * 3000 + sketch.draws.below(500);
-        let diverges = sketch.add(When::At(at), 0, Fault::Diverge { node });
+    let mut builder = PlanBuilder::new(seed, "divergence", if seed % 4 == 3 { 5 } else { 3 });
+    for round in 0..builder.rng.between(1, 2) {
+        let node = Target::Node(builder.random_node());
+        let at = FORMED_MS + round * 3000 + builder.rng.below(500);
+        let diverges = builder.add(Trigger::At(at), 0, Fault::Diverge { node });
         if seed.is_multiple_of(2) {
-            // The transfer of the snapshot then lasts long enough for a fault to interrupt it.
-            let slow = Fault::Streams { node, over: Streams::Peers, trouble: Trouble::Glue(150) };
-            sketch.after(diverges, 0, 2000, slow);
+            // Slow down the snapshot transfer, so that a fault can interrupt it.
+            let slow = Fault::Streams {
+                node,
+                scope: StreamScope::Peers,
+                impairment: Impairment::Coalesce(150),
+            };
+            builder.add_after(diverges, 0, 2000, slow);
         }
-        let other = Target::Node(sketch.node());
-        let fault = match sketch.draws.below(5) {
+        let other = Target::Node(builder.random_node());
+        let fault = match builder.rng.below(5) {
             0 | 1 => Fault::Kill { node },
             2 => Fault::PowerCut { node, silent: false },
             3 => Fault::Kill { node: other },
-            _ => cut(other, Ways::Both),
+            _ => cut(other, CutDirection::Both),
         };
-        let (after_ms, lasts_ms) = (sketch.draws.between(200, 1200), sketch.draws.between(20, 600));
-        sketch.after(diverges, after_ms, lasts_ms, fault);
+        let (after_ms, duration_ms) =
+            (builder.rng.between(200, 1200), builder.rng.between(20, 600));
+        builder.add_after(diverges, after_ms, duration_ms, fault);
     }
-    sketch.plan()
+    builder.build()
 }
 
-/// No state has a majority: each of two or three voters has its own, or one of three is down while the two others differ.
+/// No majority agrees on the state. Either all voters (two or three) have different states, or one
+/// of three voters is down while the other two disagree.
 pub(super) fn no_majority(seed: u64) -> Plan {
     let nodes = if seed.is_multiple_of(3) { 2 } else { 3 };
-    let mut sketch = Sketch::new(seed, "no-majority", nodes);
-    let at = FORMED_MS + sketch.draws.between(200, 700);
+    let mut builder = PlanBuilder::new(seed, "no-majority", nodes);
+    let at = FORMED_MS + builder.rng.between(200, 700);
     if seed % 3 == 1 {
-        let down = sketch.node();
-        let down_ms = sketch.draws.between(2500, 5000);
-        sketch.add(When::At(at - 100), down_ms, Fault::Kill { node: Target::Node(down) });
-        sketch.add(When::At(at), 0, Fault::Diverge { node: Target::Node(down % 3 + 1) });
-        return sketch.plan();
+        let down = builder.random_node();
+        let down_ms = builder.rng.between(2500, 5000);
+        builder.add(Trigger::At(at - 100), down_ms, Fault::Kill { node: Target::Node(down) });
+        builder.add(Trigger::At(at), 0, Fault::Diverge { node: Target::Node(down % 3 + 1) });
+        return builder.build();
     }
     for id in 1..=nodes {
-        sketch.add(When::At(at), 0, Fault::Diverge { node: Target::Node(id) });
+        builder.add(Trigger::At(at), 0, Fault::Diverge { node: Target::Node(id) });
     }
-    let node = sketch.draws.pick(&[Target::Leader, Target::Follower]);
-    let (after_ms, lasts_ms) = (sketch.draws.below(1200), sketch.draws.between(20, 1500));
-    sketch.add(When::At(at + after_ms), lasts_ms, Fault::PowerCut { node, silent: false });
-    sketch.plan()
+    let node = builder.rng.pick(&[Target::Leader, Target::Follower]);
+    let (after_ms, duration_ms) = (builder.rng.below(1200), builder.rng.between(20, 1500));
+    builder.add(Trigger::At(at + after_ms), duration_ms, Fault::PowerCut { node, silent: false });
+    builder.build()
 }

@@ -1,10 +1,15 @@
-//! The faults of the swarm, over clients that ask for the fencing tokens of their locks.
+//! Swarm faults with clients that request fencing tokens for their locks.
 
 use super::swarm;
-use crate::plan::{Kind, Plan};
+use crate::plan::{Plan, WorkloadKind};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);
-    plan.head.mix.kinds = vec![Kind::Fences, Kind::Fences, Kind::Fences, Kind::Counters];
+    plan.header.mix.kinds = vec![
+        WorkloadKind::Fences,
+        WorkloadKind::Fences,
+        WorkloadKind::Fences,
+        WorkloadKind::Counters,
+    ];
     plan
 }

@@ -1,10 +1,15 @@
-//! The faults of the swarm, over hashes whose fields end, and keys that do.
+//! Swarm faults with expiring hash fields and keys.
 
 use super::swarm;
-use crate::plan::{Kind, Plan};
+use crate::plan::{Plan, WorkloadKind};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);
-    plan.head.mix.kinds = vec![Kind::Fields, Kind::Fields, Kind::Fields, Kind::Expiry];
+    plan.header.mix.kinds = vec![
+        WorkloadKind::Fields,
+        WorkloadKind::Fields,
+        WorkloadKind::Fields,
+        WorkloadKind::Expiry,
+    ];
     plan
 }

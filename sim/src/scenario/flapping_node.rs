@@ -1,16 +1,17 @@
-//! A follower is cut off and comes back, again and again, for longer than an election takes. The cluster goes on under the same leader.
+//! A follower is repeatedly partitioned for longer than an election timeout. The leader must not
+//! change.
 
-use super::sketch::{FORMED_MS, Sketch, cut};
-use crate::plan::{Plan, Target, Ways, When};
+use super::builder::{FORMED_MS, PlanBuilder, cut};
+use crate::plan::{CutDirection, Plan, Target, Trigger};
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "flapping-node", 3);
-    let ways = sketch.draws.pick(&[Ways::Both, Ways::Both, Ways::In]);
-    let mut at = FORMED_MS + sketch.draws.between(0, 500);
-    while at + 2500 < sketch.head.heal_ms {
-        let lasts = sketch.draws.between(1500, 2200);
-        sketch.add(When::At(at), lasts, cut(Target::Follower, ways));
-        at += lasts + sketch.draws.between(100, 600);
+    let mut builder = PlanBuilder::new(seed, "flapping-node", 3);
+    let direction = builder.rng.pick(&[CutDirection::Both, CutDirection::Both, CutDirection::In]);
+    let mut at = FORMED_MS + builder.rng.between(0, 500);
+    while at + 2500 < builder.header.heal_ms {
+        let duration_ms = builder.rng.between(1500, 2200);
+        builder.add(Trigger::At(at), duration_ms, cut(Target::Follower, direction));
+        at += duration_ms + builder.rng.between(100, 600);
     }
-    sketch.plan()
+    builder.build()
 }

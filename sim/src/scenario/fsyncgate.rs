@@ -1,20 +1,20 @@
-//! A sync fails, the system takes the lost pages for clean, and soon the power goes: whoever confirmed what that sync was for is found
-//! out.
+//! A sync fails, the kernel marks the unwritten pages as clean, and the power fails soon
+//! afterwards. This catches a node that acknowledges writes whose sync failed.
 
-use super::sketch::{FORMED_MS, Sketch};
-use crate::plan::{DiskError, Fault, Plan, Target, When};
+use super::builder::{FORMED_MS, PlanBuilder};
+use crate::plan::{DiskError, Fault, Plan, Target, Trigger};
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "fsyncgate", 3);
+    let mut builder = PlanBuilder::new(seed, "fsyncgate", 3);
     let mut at = FORMED_MS;
-    while at + 1000 < sketch.head.heal_ms {
-        let node = Target::Node(sketch.node());
+    while at + 1000 < builder.header.heal_ms {
+        let node = Target::Node(builder.random_node());
         let error = Fault::DiskError { node, error: DiskError::Sync };
-        let fails = sketch.add(When::At(at), 0, error);
-        let soon = sketch.draws.between(10, 120);
-        let silent = sketch.draws.chance(50);
-        sketch.after(fails, soon, 300, Fault::PowerCut { node, silent });
-        at += sketch.draws.between(700, 1500);
+        let fails = builder.add(Trigger::At(at), 0, error);
+        let delay_ms = builder.rng.between(10, 120);
+        let silent = builder.rng.chance(50);
+        builder.add_after(fails, delay_ms, 300, Fault::PowerCut { node, silent });
+        at += builder.rng.between(700, 1500);
     }
-    sketch.plan()
+    builder.build()
 }

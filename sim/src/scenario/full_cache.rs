@@ -1,14 +1,15 @@
-//! The faults of the swarm, in a cache that is flooded with lock-like entries and expiring lists. No write is refused for memory, and the
-//! lock, the queue and the keys of `evict-protect-keys` stay.
+//! Swarm faults in a cache that is flooded with lock-like entries and expiring lists. No write may
+//! be rejected for lack of memory. The lock, the queue and the keys in `evict-protect-keys` must
+//! not be evicted.
 
 use super::swarm;
-use crate::plan::{Kind, Plan};
+use crate::plan::{Plan, WorkloadKind};
 use crate::workload::cache;
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);
-    plan.head.maxmemory = cache::MAXMEMORY;
-    // A lock is held for as long as many other steps take.
-    plan.head.mix.kinds = [vec![Kind::Cache; 15], vec![Kind::Locks]].concat();
+    plan.header.maxmemory = cache::MAXMEMORY;
+    // A step of the lock workload takes much longer than a step of the cache workload.
+    plan.header.mix.kinds = [vec![WorkloadKind::Cache; 15], vec![WorkloadKind::Locks]].concat();
     plan
 }

@@ -1,25 +1,26 @@
-//! The leader's disk is full for a moment, and it hands leadership over to a peer that does not answer; so it goes on leading, after it
-//! has refused what came in between.
+//! The leader's disk is briefly full, so it starts a leadership transfer, but the target does not
+//! respond. The leader rejects the proposals that arrive during the transfer, and then remains the
+//! leader.
 
-use super::sketch::{FORMED_MS, Sketch, hold};
-use crate::plan::{Fault, Plan, Target, When};
+use super::builder::{FORMED_MS, PlanBuilder, hold};
+use crate::plan::{Fault, Plan, Target, Trigger};
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "full-disk", 3);
+    let mut builder = PlanBuilder::new(seed, "full-disk", 3);
     let mut at = FORMED_MS;
-    while at + 1500 < sketch.head.heal_ms {
-        let free_bytes = sketch.draws.pick(&[0, 500, 3000]);
-        let lasts = sketch.draws.between(50, 600);
+    while at + 1500 < builder.header.heal_ms {
+        let free_bytes = builder.rng.pick(&[0, 500, 3000]);
+        let duration_ms = builder.rng.between(50, 600);
         let full = Fault::DiskFull { node: Target::Leader, free_bytes };
-        let full = sketch.add(When::At(at), lasts, full);
-        let silence = sketch.draws.between(300, 900);
-        let fault = match sketch.draws.below(3) {
+        let full = builder.add(Trigger::At(at), duration_ms, full);
+        let silence = builder.rng.between(300, 900);
+        let fault = match builder.rng.below(3) {
             0 => Fault::Pause { node: Target::Follower },
             1 => Fault::SlowDisk { node: Target::Follower, ms: 300 },
             _ => hold(Target::Leader),
         };
-        sketch.after(full, 0, silence, fault);
-        at += sketch.draws.between(900, 1600);
+        builder.add_after(full, 0, silence, fault);
+        at += builder.rng.between(900, 1600);
     }
-    sketch.plan()
+    builder.build()
 }

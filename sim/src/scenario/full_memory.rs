@@ -1,16 +1,23 @@
-//! The faults of the swarm, in a cluster whose memory is always full: whatever is written, something else has to go. The lock stays: it
-//! exceeds the share of lock-like keys here, but `evict-protect-keys` names it.
+//! Swarm faults in a cluster whose memory is always full, so that every write causes an eviction.
+//! The lock takes up more than the share of memory allowed for lock-like keys. It still must not be
+//! evicted, because it is listed in `evict-protect-keys`.
 
 use super::swarm;
-use crate::plan::{Kind, Plan};
+use crate::plan::{Plan, WorkloadKind};
 
-/// Less than the keys take that clients use here.
-const BYTES: u64 = 380;
+/// A limit too small to hold all of the workloads' keys.
+const MAXMEMORY_BYTES: u64 = 380;
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);
-    plan.head.maxmemory = BYTES;
-    // What no key may miss, counters and money say, and what the judges without a log take for lost, registers do.
-    plan.head.mix.kinds = vec![Kind::Expiry, Kind::Expiry, Kind::Locks, Kind::Watched];
+    plan.header.maxmemory = MAXMEMORY_BYTES;
+    // Counters and account balances cannot tolerate eviction, and the checkers that do not use the
+    // log would report an evicted register as a lost write.
+    plan.header.mix.kinds = vec![
+        WorkloadKind::Expiry,
+        WorkloadKind::Expiry,
+        WorkloadKind::Locks,
+        WorkloadKind::WatchedExpiry,
+    ];
     plan
 }

@@ -1,12 +1,13 @@
-//! The faults of the swarm, over jobs in a stream that a group of workers shares, who wait for them, some of them for long.
+//! Swarm faults with a job queue on a stream. The workers of a consumer group block for jobs,
+//! sometimes for a long time.
 
 use super::swarm;
-use crate::plan::{Kind, Plan};
+use crate::plan::{Plan, WorkloadKind};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);
-    plan.head.mix.kinds = vec![Kind::Jobs];
-    plan.head.mix.long_wait_percent = 20;
-    plan.head.mix.resp3 = false; // there the reply of a group is a map
+    plan.header.mix.kinds = vec![WorkloadKind::Jobs];
+    plan.header.mix.long_wait_percent = 20;
+    plan.header.mix.resp3 = false; // in RESP3, XREADGROUP replies with a map
     plan
 }

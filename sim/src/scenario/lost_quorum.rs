@@ -1,34 +1,41 @@
-//! Two of three nodes are gone for long, the leader among them, and clients ask whoever is left where to go.
+//! Two of three nodes, including the leader, are down for a long time, and clients query the
+//! remaining node for the leader's address.
 
-use super::sketch::{FORMED_MS, Sketch};
-use crate::plan::{Fault, Kind, Plan, Target, When};
+use super::builder::{FORMED_MS, PlanBuilder};
+use crate::plan::{Fault, Plan, Target, Trigger, WorkloadKind};
 
-/// When the faults end: each lasts until everybody must know of it, and then some time.
+/// The time at which faults end. Each fault lasts well beyond the time that nodes need to detect
+/// it.
 const LONG_MS: u64 = 24_000;
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "lost-quorum", 3);
-    sketch.work(&[Kind::Seekers, Kind::Seekers, Kind::Counters, Kind::Registers]);
-    sketch.head.request_timeout_ms = 800;
-    sketch.head.mix.stale_percent = 50;
-    sketch.head.heal_ms = LONG_MS;
+    let mut builder = PlanBuilder::new(seed, "lost-quorum", 3);
+    builder.set_workloads(&[
+        WorkloadKind::Discovery,
+        WorkloadKind::Discovery,
+        WorkloadKind::Counters,
+        WorkloadKind::Registers,
+    ]);
+    builder.header.request_timeout_ms = 800;
+    builder.header.mix.stale_percent = 50;
+    builder.header.heal_ms = LONG_MS;
     let mut at = FORMED_MS;
     while at + 7500 < LONG_MS {
-        let lasts = sketch.draws.between(4500, 7000);
-        // Whoever goes second may have been elected meanwhile.
-        let between = sketch.draws.pick(&[0, 0, 50, 1500]);
-        let first = ends(&mut sketch, Target::Leader);
-        let second = ends(&mut sketch, Target::Follower);
-        let first = sketch.add(When::At(at), lasts, first);
-        sketch.after(first, between, lasts, second);
-        at += between + lasts + sketch.draws.between(500, 1500);
+        let duration_ms = builder.rng.between(4500, 7000);
+        // The second node to fail may have been elected in the meantime.
+        let gap_ms = builder.rng.pick(&[0, 0, 50, 1500]);
+        let first = random_stop(&mut builder, Target::Leader);
+        let second = random_stop(&mut builder, Target::Follower);
+        let first = builder.add(Trigger::At(at), duration_ms, first);
+        builder.add_after(first, gap_ms, duration_ms, second);
+        at += gap_ms + duration_ms + builder.rng.between(500, 1500);
     }
-    sketch.plan()
+    builder.build()
 }
 
-/// With a word to its peers, or without.
-fn ends(sketch: &mut Sketch, node: Target) -> Fault {
-    match sketch.draws.below(3) {
+/// Returns a fault that stops the node, with or without closing its connections.
+fn random_stop(builder: &mut PlanBuilder, node: Target) -> Fault {
+    match builder.rng.below(3) {
         0 => Fault::Kill { node },
         1 => Fault::PowerCut { node, silent: false },
         _ => Fault::PowerCut { node, silent: true },

@@ -1,74 +1,75 @@
-//! Scenarios: each expands a seed into a plan. What is drawn here is drawn before the run begins; the run follows the plan.
+//! Scenarios. Each scenario expands a seed into a plan. All random choices in this module are made
+//! before the run starts, and the run then follows the plan.
 
 use std::collections::BTreeMap;
 
-use crate::base::draw::Draws;
-use crate::plan::{Class, ClockPlan, Head, Mix, Plan, SCRUB_PAUSE_MS, VERSION};
+use crate::base::rng::SimRng;
+use crate::plan::{ClockPlan, FaultClass, Plan, PlanHeader, SCRUB_PAUSE_MS, VERSION, WorkloadMix};
 use crate::ports::clock::{DRIFT_PPM, SKEW_MS};
 
 mod all_commands;
 mod big_values;
 mod blocked_pop_failover;
 mod broken_transfers;
+mod builder;
 mod calm;
 mod changing_settings;
 mod client_cache;
-mod clinging_leader;
 mod clock_jump;
+mod connection_storms;
 mod corrupted;
 mod divergence;
-mod expiry_handover;
+mod expiry_failover;
 mod fencing;
 mod fields;
 mod figure_8;
 mod flapping_node;
-mod flushed_state;
+mod flush_during_snapshot;
 mod fsyncgate;
 mod full_cache;
 mod full_disk;
 mod full_memory;
 pub(crate) mod interrupted_formation;
 mod jobs;
+mod leader_without_quorum;
 mod leases;
-mod listeners;
 mod lock_under_gc;
-mod lone_node;
 mod lost_quorum;
 mod members;
 mod no_ops;
 mod oversized;
+mod pause_after_restart;
 mod paused_leader_read;
-mod paused_newcomer;
 mod power_cut_all;
+mod pubsub;
 mod random_writes;
+mod rolling_upgrade;
 mod silent_gateway;
-mod sketch;
+mod single_node;
 mod slow_disks;
 mod slow_follower;
 mod slow_leader;
-mod slow_rounds;
+mod slow_read_index;
 mod snapshot_churn;
 mod split_votes;
-mod storms;
 mod swarm;
 mod torn_snapshot;
 mod torn_tail;
-mod upgrade_roulette;
-mod watched_deadlines;
+mod watched_expiry;
 
-pub(crate) use sketch::FORMED_MS;
+pub(crate) use builder::FORMED_MS;
 
-/// The scenario of any faults at any time.
+/// The name of the scenario that injects random faults at random times.
 pub const SWARM: &str = "swarm";
 
-/// A scenario.
+/// A named generator of plans.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
-    /// Its name on the command line.
+    /// The name on the command line.
     pub name: &'static str,
-    /// What it is about, for people.
-    pub story: &'static str,
-    /// Expands a seed.
+    /// A one-line description for users.
+    pub description: &'static str,
+    /// Expands a seed into a plan.
     plan: fn(u64) -> Plan,
 }
 
@@ -76,407 +77,430 @@ pub struct Scenario {
 pub const ALL: &[Scenario] = &[
     Scenario {
         name: SWARM,
-        story: "any faults at any time; each seed draws which kinds of faults and of work exist at all",
+        description: "random faults at random times; each seed enables a random subset of faults and \
+             workloads",
         plan: swarm::plan,
     },
     Scenario {
         name: "calm",
-        story: "nothing breaks: no election after the first, no refusal, no open outcome",
+        description: "no faults; expects a single election, no rejected requests and no unknown outcomes",
         plan: calm::plan,
     },
     Scenario {
-        name: "listeners",
-        story: "the faults of the swarm, over clients that publish messages and listen to them",
-        plan: listeners::plan,
+        name: "pubsub",
+        description: "swarm faults with clients that publish and subscribe",
+        plan: pubsub::plan,
     },
     Scenario {
-        name: "copies",
-        story: "the faults of the swarm, over clients that keep copies of what they read until they are told that these are old",
+        name: "client-cache",
+        description: "swarm faults with clients that cache values until they receive an invalidation",
         plan: client_cache::plan,
     },
     Scenario {
         name: "all-commands",
-        story: "the faults of the swarm, over commands of all kinds, drawn from the command table",
+        description: "swarm faults with random commands generated from the command table",
         plan: all_commands::plan,
     },
     Scenario {
         name: "changing-settings",
-        story: "the faults of the swarm, over high databases and trimmed streams, while clients and restarts change their settings",
+        description: "swarm faults with high database numbers and trimmed streams, while clients and \
+             restarts change the related settings",
         plan: changing_settings::plan,
     },
     Scenario {
         name: "fencing",
-        story: "the faults of the swarm, over clients that ask for the fencing tokens of their locks",
+        description: "swarm faults with clients that request fencing tokens for their locks",
         plan: fencing::plan,
     },
     Scenario {
         name: NO_OPS,
-        story: "the faults of the swarm, over clients many of whose writes change nothing",
+        description: "swarm faults with many writes that change nothing",
         plan: no_ops::plan,
     },
     Scenario {
         name: "fields",
-        story: "the faults of the swarm, over hashes whose fields end",
+        description: "swarm faults with expiring hash fields",
         plan: fields::plan,
     },
     Scenario {
         name: "jobs",
-        story: "the faults of the swarm, over jobs in a stream, and workers of a group who wait for them, and take over from those who are slow",
+        description: "swarm faults with a consumer group whose workers block for jobs and claim them from \
+             slow workers",
         plan: jobs::plan,
     },
     Scenario {
         name: "full-memory",
-        story: "the faults of the swarm, over keys that are evicted all the time; locks are not",
+        description: "swarm faults with constant eviction; locks must not be evicted",
         plan: full_memory::plan,
     },
     Scenario {
         name: "full-cache",
-        story: "the faults of the swarm, with a flood of lock-like cache entries and expiring lists beside a lock and a queue",
+        description: "swarm faults with a flood of lock-like cache entries and expiring lists, alongside a \
+             lock and a queue",
         plan: full_cache::plan,
     },
     Scenario {
         name: "oversized",
-        story: "the faults of the swarm, with requests that need more memory than the nodes have",
+        description: "swarm faults with requests that need more memory than the nodes have",
         plan: oversized::plan,
     },
     Scenario {
         name: "power-cut-all",
-        story: "all machines lose power at once, again and again",
+        description: "all machines repeatedly lose power at the same time",
         plan: power_cut_all::plan,
     },
     Scenario {
         name: "paused-leader-read",
-        story: "a leader stands still while another is elected, and then meets the reads that waited for it",
+        description: "the leader is paused while another is elected, and resumes with reads waiting",
         plan: paused_leader_read::plan,
     },
     Scenario {
         name: "lease-cut-off",
-        story: "a leader is cut off while its lease runs, after answers that came late or writes that its own disk took late",
-        plan: leases::is_cut_off,
+        description: "the leader is partitioned during its lease, after delayed replies or slow disk writes",
+        plan: leases::partitioned_leader,
     },
     Scenario {
         name: "transfer-in-lease",
-        story: "a leader hands over, its word comes late, and just then it is cut off",
-        plan: leases::hands_over,
+        description: "a leadership transfer is delayed, and the leader is partitioned just as it takes \
+             effect",
+        plan: leases::leadership_transfer,
     },
     Scenario {
         name: "restart-in-lease",
-        story: "a voter that has just answered the leader starts again, and is asked for its vote",
+        description: "a voter restarts right after renewing the leader's lease, and is asked for its vote",
         plan: leases::voter_restarts,
     },
     Scenario {
         name: "lease-at-election",
-        story: "leaders change over a slow network, and the next one does not know yet what is committed",
-        plan: leases::follows_another,
+        description: "leaders change on a slow network, so a new leader does not yet know the commit index",
+        plan: leases::new_leader,
     },
     Scenario {
-        name: "upgrade-roulette",
-        story: "nodes get the next release and the present one again, and its semantics level begins once all have it",
-        plan: upgrade_roulette::plan,
+        name: "rolling-upgrade",
+        description: "nodes are upgraded and downgraded; the new semantics level takes effect once all are \
+             upgraded",
+        plan: rolling_upgrade::plan,
     },
     Scenario {
         name: "figure-8",
-        story: "leaders of later terms overwrite what lies on most nodes: figure 8 of the Raft paper",
+        description: "leaders of later terms overwrite entries stored on a majority (figure 8 of the Raft \
+             paper)",
         plan: figure_8::plan,
     },
     Scenario {
         name: "blocked-pop-failover",
-        story: "clients wait for elements of queues while one leader after the other is lost",
+        description: "clients block on queues while successive leaders fail",
         plan: blocked_pop_failover::plan,
     },
     Scenario {
         name: "silent-gateway",
-        story: "nodes are gone for longer than a session while clients wait and listen on them",
+        description: "nodes with blocked clients and subscribers are unreachable for longer than the \
+             session timeout",
         plan: silent_gateway::plan,
     },
     Scenario {
         name: "lost-quorum",
-        story: "most nodes are gone, and clients ask those that are left where the leader is",
+        description: "a majority is down, and clients query the remaining nodes for the leader's address",
         plan: lost_quorum::plan,
     },
     Scenario {
         name: "fsyncgate",
-        story: "a sync fails, and then the power goes",
+        description: "a sync fails, and then the node loses power",
         plan: fsyncgate::plan,
     },
     Scenario {
         name: "torn-tail",
-        story: "the power goes while records longer than a sector are written",
+        description: "nodes lose power while writing records longer than a sector",
         plan: torn_tail::plan,
     },
     Scenario {
         name: "torn-snapshot",
-        story: "a process ends while it writes a snapshot",
+        description: "nodes crash while writing a snapshot",
         plan: torn_snapshot::plan,
     },
     Scenario {
         name: "snapshot-churn",
-        story: "snapshots at every turn, and nodes that are away or end meanwhile",
+        description: "frequent snapshots while nodes are partitioned or lose power",
         plan: snapshot_churn::plan,
     },
     Scenario {
         name: "broken-transfers",
-        story: "nodes need a snapshot, and no stream to them lives for as long as one takes",
+        description: "nodes need a snapshot, but their connections are reset before a transfer can finish",
         plan: broken_transfers::plan,
     },
     Scenario {
         name: "full-disk",
-        story: "a leader without space hands over to a peer that does not answer",
+        description: "a leader with a full disk transfers leadership to a peer that does not respond",
         plan: full_disk::plan,
     },
     Scenario {
-        name: "storms",
-        story: "nothing breaks, and hundreds of clients connect at once, again and again, most of them to no good",
-        plan: storms::plan,
+        name: "connection-storms",
+        description: "repeated bursts of hundreds of connections, most of them misbehaving, and no other \
+             faults",
+        plan: connection_storms::plan,
     },
     Scenario {
         name: "bit-rot",
-        story: "a node's log rots when the two others need it most",
-        plan: corrupted::rots,
+        description: "a node's log is corrupted while the other two depend on it",
+        plan: corrupted::bit_rot,
     },
     Scenario {
         name: "lost-tail",
-        story: "a node's last segment is deleted when the two others need it most",
-        plan: corrupted::loses_tail,
+        description: "a node's last log segment is deleted while the other two depend on it",
+        plan: corrupted::lost_tail,
     },
     Scenario {
-        name: "minority-rot",
-        story: "logs and snapshots of a minority rot again and again, and are made good by the others, who have troubles of their own",
-        plan: corrupted::minority_rots,
+        name: "minority-corruption",
+        description: "a minority's logs and snapshots are repeatedly corrupted and repaired while the \
+             other nodes also fail",
+        plan: corrupted::minority_corruption,
     },
     Scenario {
         name: "forgotten-term",
-        story: "a node forgets that it has voted a leader out, and hears nobody but that leader",
-        plan: corrupted::forgets_a_term,
+        description: "a node loses its record of a newer term, and can reach only the old leader",
+        plan: corrupted::forgotten_term,
     },
     Scenario {
-        name: "back-in-time",
-        story: "a node's volume is rolled back when the two others need it most",
-        plan: corrupted::is_rolled_back,
+        name: "volume-rollback",
+        description: "a node's volume is rolled back while the other two depend on it",
+        plan: corrupted::volume_rollback,
     },
     Scenario {
-        name: "found-out",
-        story: "a follower's volume is rolled back, and passes for the member's until the leader speaks to it",
-        plan: corrupted::is_found_out,
+        name: "rollback-detected",
+        description: "a follower's volume is rolled back, which goes undetected until the leader contacts \
+             it",
+        plan: corrupted::rollback_detected,
     },
     Scenario {
-        name: "rotten-snapshot",
-        story: "the snapshot that a follower needs rots on the leader's disk, and nobody writes any more",
-        plan: corrupted::snapshot_rots,
+        name: "corrupt-snapshot",
+        description: "the snapshot that a follower needs is corrupted on the leader's disk, and writes \
+             have stopped",
+        plan: corrupted::corrupt_snapshot,
     },
     Scenario {
-        name: "rot-during-start",
-        story: "a member's snapshot is damaged while the member starts from it",
-        plan: corrupted::snapshot_rots_during_start,
+        name: "corruption-at-startup",
+        description: "a node's snapshot is corrupted during startup",
+        plan: corrupted::corruption_at_startup,
     },
     Scenario {
-        name: "copied-back",
-        story: "a node's directory is replaced by a copy of it when the two others need it most",
-        plan: corrupted::is_copied_back,
+        name: "restored-copy",
+        description: "a node's data directory is replaced by an old copy while the other two depend on it",
+        plan: corrupted::restored_copy,
     },
     Scenario {
         name: "wiped-disk",
-        story: "a node's disk is wiped when the two others need it most",
-        plan: corrupted::is_wiped,
+        description: "a node's disk is wiped while the other two depend on it",
+        plan: corrupted::wiped_disk,
     },
     Scenario {
         name: "divergence",
-        story: "the state of a node diverges, and nodes are killed or cut off while it is being replaced",
+        description: "a node's state diverges, and nodes are killed or partitioned during the repair",
         plan: divergence::one_node,
     },
     Scenario {
         name: "no-majority",
-        story: "the states of the voters differ, and none of them has a majority",
+        description: "the voters' states diverge, and no majority agrees",
         plan: divergence::no_majority,
     },
     Scenario {
-        name: "member-carousel",
-        story: "nodes join, go and take each other's places, while others end, stand still or are cut off",
-        plan: members::carousel,
+        name: "membership-churn",
+        description: "members are added, removed and replaced while nodes are killed, paused or partitioned",
+        plan: members::churn,
     },
     Scenario {
-        name: "strangers",
-        story: "a node is away until the two others have been replaced",
-        plan: members::strangers,
+        name: "all-peers-replaced",
+        description: "a node is unreachable until both of its peers have been replaced",
+        plan: members::all_peers_replaced,
     },
     Scenario {
         name: "cut-while-joint",
-        story: "a node takes another's place, and just then the leader is heard by the new one only",
+        description: "while a member is being replaced, the leader's messages reach only the new member",
         plan: members::cut_while_joint,
     },
     Scenario {
         name: interrupted_formation::NAME,
-        story: "nodes are killed or lose power while they share a generated secret and form their cluster",
+        description: "nodes are killed or lose power while they share a generated secret and form their cluster",
         plan: interrupted_formation::plan,
     },
     Scenario {
-        name: "wiped-founder",
-        story: "the node that began a cluster by itself gets an empty disk, and starts with its old flags",
-        plan: members::wiped_founder,
+        name: "wiped-initial-member",
+        description: "the node that bootstrapped the cluster restarts with an empty disk and its original \
+             flags",
+        plan: members::wiped_initial_member,
     },
     Scenario {
-        name: "shrinks",
-        story: "of two nodes one goes, and the other ends while it writes down that it is alone",
-        plan: members::shrinks,
+        name: "shrink-to-one",
+        description: "one of two nodes is removed, and the other is killed while it persists the change",
+        plan: members::shrink_to_one,
     },
     Scenario {
         name: "clock-jump",
-        story: "wall clocks jump by hours and leaders change; log time does not notice",
+        description: "wall clocks jump by hours and leaders change; log time must not be affected",
         plan: clock_jump::plan,
     },
     Scenario {
         name: "clock-step",
-        story: "the clocks of a majority are set by minutes or hours; wall time follows them, and TTLs do not change",
+        description: "a majority's clocks are stepped by minutes or hours; wall time must follow, and TTLs \
+             must not change",
         plan: clock_jump::majority_steps,
     },
     Scenario {
         name: "wrong-clock",
-        story: "one clock of three is hours off while leaders change and all nodes lose power; the cluster's time ignores it",
-        plan: clock_jump::one_is_wrong,
+        description: "one of three clocks is off by hours while leaders change and all nodes lose power; \
+             the cluster must ignore it",
+        plan: clock_jump::wrong_clock,
     },
     Scenario {
-        name: "expiry-handover",
-        story: "fast and slow clocks, at the limits of what is kept in time, take log time over from each other",
-        plan: expiry_handover::plan,
+        name: "expiry-failover",
+        description: "leadership moves between clocks with the maximum allowed skew and drift",
+        plan: expiry_failover::plan,
     },
     Scenario {
         name: "lock-under-gc",
-        story: "locks on nodes that stand still now and then",
+        description: "clients hold locks while nodes are paused",
         plan: lock_under_gc::plan,
     },
     Scenario {
-        name: "paused-newcomer",
-        story: "a node stands still before it has heard anything, and then hears what is old",
-        plan: paused_newcomer::plan,
+        name: "pause-after-restart",
+        description: "a node is paused right after a restart, and then receives stale messages",
+        plan: pause_after_restart::plan,
     },
     Scenario {
-        name: "clinging-leader",
-        story: "a leader reaches one node only, for good, and that node is needed by the others",
-        plan: clinging_leader::plan,
+        name: "leader-without-quorum",
+        description: "a permanent partition leaves the leader with one follower, whose vote the other \
+             nodes need",
+        plan: leader_without_quorum::plan,
     },
     Scenario {
         name: "flapping-node",
-        story: "a follower comes and goes; nobody is to be elected for it",
+        description: "a follower is repeatedly partitioned; this must not cause an election",
         plan: flapping_node::plan,
     },
     Scenario {
         name: "split-votes",
-        story: "several stand for leader in one term, and voters lose power right after their vote",
+        description: "several candidates campaign in one term, and voters lose power right after voting",
         plan: split_votes::plan,
     },
     Scenario {
         name: "slow-disks",
-        story: "all disks are slower than an election timeout; nobody is to be elected for it",
+        description: "syncs on all disks take longer than an election timeout; this must not cause an \
+             election",
         plan: slow_disks::plan,
     },
     Scenario {
         name: "slow-leader",
-        story: "the leader's disk stays slow; another node must take over",
+        description: "the leader's disk stays slow; another node must take over",
         plan: slow_leader::plan,
     },
     Scenario {
         name: "slow-follower",
-        story: "a follower's disk is slow; it is behind all the time, and needs no snapshot for it",
+        description: "a follower with a slow disk always lags, but must not need a snapshot",
         plan: slow_follower::plan,
     },
     Scenario {
-        name: "slow-rounds",
-        story: "read indexes are asked for over a slow network, again and again",
-        plan: slow_rounds::plan,
+        name: "slow-read-index",
+        description: "read index requests are retried over a slow network",
+        plan: slow_read_index::plan,
     },
     Scenario {
         name: "big-values",
-        story: "values in several parcels, and nodes that end right after a snapshot",
+        description: "values span several proposals, and nodes are killed right after a snapshot",
         plan: big_values::plan,
     },
     Scenario {
-        name: "watched-deadlines",
-        story: "keys end while they are watched; WATCH in one pipeline with what follows",
-        plan: watched_deadlines::plan,
+        name: "watched-expiry",
+        description: "keys expire while they are watched, and WATCH is pipelined with the following \
+             commands",
+        plan: watched_expiry::plan,
     },
     Scenario {
-        name: "lone-node",
-        story: "a node on its own starts again and again on a slow disk",
-        plan: lone_node::plan,
+        name: "single-node",
+        description: "a single node with a slow disk restarts repeatedly",
+        plan: single_node::plan,
     },
     Scenario {
-        name: "flushed-state",
-        story: "databases are flushed, and keys change, while snapshots of them are written",
-        plan: flushed_state::plan,
+        name: "flush-during-snapshot",
+        description: "databases are flushed and keys change while snapshots are being written",
+        plan: flush_during_snapshot::plan,
     },
     Scenario {
         name: "random-writes",
-        story: "scripts write what they draw by chance, and nodes start again",
+        description: "scripts write random values while nodes restart",
         plan: random_writes::plan,
     },
     Scenario {
-        name: "copies-behind",
-        story: "followers need snapshots again and again, and their clients stay, with copies of what has changed meanwhile",
-        plan: client_cache::skip_changes,
+        name: "client-cache-snapshots",
+        description: "followers repeatedly install snapshots while their clients cache keys that have \
+             changed",
+        plan: client_cache::with_snapshots,
     },
 ];
 
-/// The one of that name.
-pub fn named(name: &str) -> Option<&'static Scenario> {
+/// Returns the scenario with the given name.
+pub fn find(name: &str) -> Option<&'static Scenario> {
     ALL.iter().find(|scenario| scenario.name == name)
 }
 
-/// The scenario in which writes that change nothing are answered without the log, whatever the seed.
+/// The name of the scenario in which no-op writes bypass the log for every seed.
 pub const NO_OPS: &str = "no-ops";
 
 impl Scenario {
-    /// Whether it is made for one thing: neither the swarm nor calm.
+    /// Returns whether the scenario targets a specific situation. All scenarios except `swarm` and
+    /// `calm` do.
     pub fn is_designed(&self) -> bool {
         ![SWARM, "calm"].contains(&self.name)
     }
 
-    /// The plan of a seed.
+    /// Returns the plan for `seed`.
     pub fn plan(&self, seed: u64) -> Plan {
         let mut plan = (self.plan)(seed);
-        self.name.clone_into(&mut plan.head.scenario);
+        self.name.clone_into(&mut plan.header.scenario);
         plan
     }
 }
 
-/// When faults end, unless a scenario says otherwise.
+/// The default time at which faults end.
 const HEAL_MS: u64 = 12_000;
 
-/// The settings that most scenarios begin with: so many nodes, clocks that are kept in time, all kinds of work.
-fn head(seed: u64, draws: &mut Draws, nodes: u64) -> Head {
-    let small = draws.chance(85); // big files are never cut off, nor does a snapshot ever travel
-    Head {
+/// Returns the header that most scenarios start from, with `nodes` nodes, bounded clocks and a
+/// random workload mix.
+fn default_header(seed: u64, rng: &mut SimRng, nodes: u64) -> PlanHeader {
+    // with large limits, the log is never compacted and no snapshot is transferred
+    let small = rng.chance(85);
+    PlanHeader {
         plan: VERSION,
         scenario: String::new(),
         seed,
-        class: Class::BoundedClocks,
-        clocks: (0..nodes).map(|_| kept_clock(draws)).collect(),
+        class: FaultClass::BoundedClocks,
+        clocks: (0..nodes).map(|_| bounded_clock(rng)).collect(),
         spares: 0,
-        latency_ms: draws.between(1, 15),
+        latency_ms: rng.between(1, 15),
         segment_bytes: if small { 4096 } else { 1 << 20 },
         snapshot_log_bytes: if small { 8 * 1024 } else { 4 << 20 },
-        // Sometimes shorter than the faults last, so that requests time out in every state.
-        request_timeout_ms: draws.pick(&[800, 1500, 5000]),
+        // The timeout is sometimes shorter than the faults, so that requests time out at every
+        // stage.
+        request_timeout_ms: rng.pick(&[800, 1500, 5000]),
         scrub_pause_ms: SCRUB_PAUSE_MS,
-        clients: draws.between(4, 6),
+        clients: rng.between(4, 6),
         maxmemory: 0,
         memory_limit: 0,
-        mix: Mix {
-            stale_percent: Draws::new(seed, "stale reads").pick(&[0, 0, 10, 40]),
-            ..Mix::draw(draws)
+        mix: WorkloadMix {
+            stale_percent: SimRng::new(seed, "stale reads").pick(&[0, 0, 10, 40]),
+            ..WorkloadMix::generate(rng)
         },
         steps: BTreeMap::new(),
         skipped: BTreeMap::new(),
         heal_ms: HEAL_MS,
         abandoned: Vec::new(),
-        rotten: Vec::new(),
+        corruptible: Vec::new(),
     }
 }
 
-/// A clock that is kept in time; its rate is always a little off.
-fn kept_clock(draws: &mut Draws) -> ClockPlan {
+/// Returns a clock with a random skew and drift within the allowed bounds.
+fn bounded_clock(rng: &mut SimRng) -> ClockPlan {
     ClockPlan {
-        skew_ms: draws.between(0, 2 * SKEW_MS) as i64 - SKEW_MS as i64,
-        drift_ppm: draws.below(2 * DRIFT_PPM) as i64 - DRIFT_PPM as i64,
+        skew_ms: rng.between(0, 2 * SKEW_MS) as i64 - SKEW_MS as i64,
+        drift_ppm: rng.below(2 * DRIFT_PPM) as i64 - DRIFT_PPM as i64,
     }
 }
 
@@ -485,23 +509,21 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    /// A seed gives one plan, other seeds give others, and every plan can be written and read.
     #[test]
-    fn plans_repeat() {
+    fn plans_are_deterministic_and_round_trip() {
         for scenario in ALL {
             let plans: Vec<Plan> = (0..40).map(|seed| scenario.plan(seed)).collect();
             for (seed, plan) in (0..).zip(&plans) {
                 assert_eq!(scenario.plan(seed), *plan, "{} {seed}", scenario.name);
-                assert_eq!(&Plan::from_text(&plan.to_text()).expect("it is a plan"), plan);
+                assert_eq!(&Plan::from_text(&plan.to_text()).expect("the plan parses"), plan);
             }
             assert!(plans.windows(2).all(|pair| pair[0].to_text() != pair[1].to_text()));
         }
     }
 
-    /// The swarm draws every kind of fault, and some seeds without any.
     #[test]
-    fn the_swarm_is_wide() {
-        let swarm = named("swarm").expect("it is there");
+    fn swarm_covers_every_fault_family() {
+        let swarm = find("swarm").expect("the scenario exists");
         let plans: Vec<Plan> = (0..300).map(|seed| swarm.plan(seed)).collect();
         let families: BTreeSet<&str> = plans
             .iter()
@@ -509,6 +531,6 @@ mod tests {
             .collect();
         assert_eq!(families.len(), swarm::FAMILIES, "{families:?}");
         assert!(plans.iter().any(|plan| plan.faults.is_empty()));
-        assert!(plans.iter().any(|plan| !plan.head.abandoned.is_empty()));
+        assert!(plans.iter().any(|plan| !plan.header.abandoned.is_empty()));
     }
 }

@@ -1,20 +1,22 @@
-//! A leader stands still for longer than an election takes, and is cut off from its peers for a little longer than that. What its
-//! clients asked in the meantime is the first thing that it sees; what it would answer by itself is old.
+//! The leader is paused for longer than an election takes, and its peer traffic is held back a
+//! little longer. When it resumes, its state is stale, and it receives client reads before any
+//! message from its peers.
 
-use super::sketch::{FORMED_MS, Sketch, hold};
-use crate::plan::{Fault, Plan, Target, When};
+use super::builder::{FORMED_MS, PlanBuilder, hold};
+use crate::plan::{Fault, Plan, Target, Trigger};
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "paused-leader-read", 3);
-    sketch.registers(&["GET", "SET", "MGET", "STRLEN"]);
-    sketch.head.request_timeout_ms = 5000; // reads must not be too old to be answered
+    let mut builder = PlanBuilder::new(seed, "paused-leader-read", 3);
+    builder.set_register_commands(&["GET", "SET", "MGET", "STRLEN"]);
+    builder.header.request_timeout_ms = 5000; // reads must not time out before they are answered
     let mut at = FORMED_MS;
-    while at + 3000 < sketch.head.heal_ms {
-        let lasts = sketch.draws.between(1500, 2500);
-        let pause = sketch.add(When::At(at), lasts, Fault::Pause { node: Target::Leader });
-        let longer = lasts + sketch.draws.between(20, 400);
-        sketch.add(When::After { fault: pause, ms: 0 }, longer, hold(Target::Leader));
-        at += longer + sketch.draws.between(300, 900);
+    while at + 3000 < builder.header.heal_ms {
+        let duration_ms = builder.rng.between(1500, 2500);
+        let pause =
+            builder.add(Trigger::At(at), duration_ms, Fault::Pause { node: Target::Leader });
+        let hold_ms = duration_ms + builder.rng.between(20, 400);
+        builder.add(Trigger::After { fault: pause, ms: 0 }, hold_ms, hold(Target::Leader));
+        at += hold_ms + builder.rng.between(300, 900);
     }
-    sketch.plan()
+    builder.build()
 }

@@ -1,18 +1,18 @@
-//! Scripts write what they draw by chance, and nodes start again: all replicas must draw the same, however much of the log each has
-//! executed since its start.
+//! Scripts write random values while nodes restart. All replicas must generate the same values,
+//! regardless of how much of the log each has applied since its restart.
 
-use super::sketch::{FORMED_MS, Sketch};
-use crate::plan::{Fault, Kind, Plan, Target, When};
+use super::builder::{FORMED_MS, PlanBuilder};
+use crate::plan::{Fault, Plan, Target, Trigger, WorkloadKind};
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "random-writes", 3);
-    sketch.work(&[Kind::Random, Kind::Counters]);
-    sketch.head.heal_ms = 5000;
+    let mut builder = PlanBuilder::new(seed, "random-writes", 3);
+    builder.set_workloads(&[WorkloadKind::Random, WorkloadKind::Counters]);
+    builder.header.heal_ms = 5000;
     for round in 0..2 {
-        let at = FORMED_MS + round * 1500 + sketch.draws.between(0, 500);
-        let node = Target::Node(sketch.node());
-        let lasts = sketch.draws.between(50, 700);
-        sketch.add(When::At(at), lasts, Fault::Kill { node });
+        let at = FORMED_MS + round * 1500 + builder.rng.between(0, 500);
+        let node = Target::Node(builder.random_node());
+        let duration_ms = builder.rng.between(50, 700);
+        builder.add(Trigger::At(at), duration_ms, Fault::Kill { node });
     }
-    sketch.plan()
+    builder.build()
 }

@@ -1,28 +1,34 @@
-//! Nodes on which clients wait and listen are gone, or cut off, for longer than a session. Nothing is kept for them, and those that live
-//! all the same go on.
+//! Nodes with blocked clients and subscribers are down or partitioned for longer than the session
+//! timeout. The cluster must drop their waiters and subscriptions, and nodes that were only
+//! partitioned must recover.
 
-use super::sketch::{FORMED_MS, Sketch, cut};
-use crate::plan::{Fault, Kind, Plan, Target, Ways, When};
+use super::builder::{FORMED_MS, PlanBuilder, cut};
+use crate::plan::{CutDirection, Fault, Plan, Target, Trigger, WorkloadKind};
 
-/// When the faults end: each needs room for a session.
+/// The time at which faults end. It leaves enough time for several sessions to expire.
 const LONG_MS: u64 = 20_000;
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "silent-gateway", 3);
-    sketch.work(&[Kind::Queues, Kind::Queues, Kind::Messages, Kind::Counters]);
-    sketch.head.request_timeout_ms = 800;
-    sketch.head.heal_ms = LONG_MS;
-    sketch.head.mix.long_wait_percent = 20;
+    let mut builder = PlanBuilder::new(seed, "silent-gateway", 3);
+    builder.set_workloads(&[
+        WorkloadKind::Queues,
+        WorkloadKind::Queues,
+        WorkloadKind::Messages,
+        WorkloadKind::Counters,
+    ]);
+    builder.header.request_timeout_ms = 800;
+    builder.header.heal_ms = LONG_MS;
+    builder.header.mix.long_wait_percent = 20;
     let mut at = FORMED_MS;
     while at + 3000 < LONG_MS {
-        let node = sketch.draws.pick(&[Target::Follower, Target::Follower, Target::Leader]);
-        let lasts = sketch.draws.between(2500, 9000);
-        let fault = match sketch.draws.below(3) {
-            0 => cut(node, Ways::Both),
+        let node = builder.rng.pick(&[Target::Follower, Target::Follower, Target::Leader]);
+        let duration_ms = builder.rng.between(2500, 9000);
+        let fault = match builder.rng.below(3) {
+            0 => cut(node, CutDirection::Both),
             _ => Fault::Kill { node },
         };
-        sketch.add(When::At(at), lasts, fault);
-        at += lasts + sketch.draws.between(500, 1500);
+        builder.add(Trigger::At(at), duration_ms, fault);
+        at += duration_ms + builder.rng.between(500, 1500);
     }
-    sketch.plan()
+    builder.build()
 }

@@ -1,21 +1,26 @@
-//! The disk of one follower is slow, and all others write on: it is always behind. Streams break now and then, so that it is sent anew what
-//! it has not confirmed. It gets the log, and never a snapshot.
+//! One follower has a slow disk and always lags behind the others. Connections are reset
+//! occasionally, so the leader resends unacknowledged entries. The follower must catch up from the
+//! log and never need a snapshot.
 
-use super::sketch::{FORMED_MS, Sketch};
-use crate::plan::{Fault, Kind, Plan, Target, Trouble, When};
-use crate::ports::net::Streams;
+use super::builder::{FORMED_MS, PlanBuilder};
+use crate::plan::{Fault, Impairment, Plan, Target, Trigger, WorkloadKind};
+use crate::ports::net::StreamScope;
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "slow-follower", 3);
-    sketch.work(&[Kind::Counters, Kind::Registers]);
-    sketch.head.snapshot_log_bytes = 64 << 10;
-    sketch.head.request_timeout_ms = 5000;
-    sketch.head.heal_ms = 14_000;
-    let lasts = sketch.head.heal_ms - FORMED_MS;
-    let ms = sketch.draws.between(800, 1600);
-    sketch.add(When::At(FORMED_MS), lasts, Fault::SlowDisk { node: Target::Follower, ms });
-    let trouble = Trouble::Reset(sketch.draws.pick(&[30_000, 60_000]));
-    let breaks = Fault::Streams { node: Target::Leader, over: Streams::Peers, trouble };
-    sketch.add(When::At(FORMED_MS), lasts, breaks);
-    sketch.plan()
+    let mut builder = PlanBuilder::new(seed, "slow-follower", 3);
+    builder.set_workloads(&[WorkloadKind::Counters, WorkloadKind::Registers]);
+    builder.header.snapshot_log_bytes = 64 << 10;
+    builder.header.request_timeout_ms = 5000;
+    builder.header.heal_ms = 14_000;
+    let duration_ms = builder.header.heal_ms - FORMED_MS;
+    let ms = builder.rng.between(800, 1600);
+    builder.add(
+        Trigger::At(FORMED_MS),
+        duration_ms,
+        Fault::SlowDisk { node: Target::Follower, ms },
+    );
+    let impairment = Impairment::Reset(builder.rng.pick(&[30_000, 60_000]));
+    let resets = Fault::Streams { node: Target::Leader, scope: StreamScope::Peers, impairment };
+    builder.add(Trigger::At(FORMED_MS), duration_ms, resets);
+    builder.build()
 }

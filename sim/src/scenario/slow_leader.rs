@@ -1,21 +1,27 @@
-//! The leader's disk becomes slow for good. The other two nodes could serve every client, so the leader must transfer its leadership.
+//! The leader's disk becomes permanently slow. The other two nodes could serve every client, so the
+//! leader must transfer its leadership.
 
-use super::sketch::Sketch;
-use crate::plan::{Fault, Kind, Plan, Target, Ways, When, Whom};
+use super::builder::PlanBuilder;
+use crate::plan::{CutDirection, CutFrom, Fault, Plan, Target, Trigger, WorkloadKind};
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "slow-leader", 3);
-    sketch.work(&[Kind::Counters]); // many writes stay open, and only counters can be checked then
-    let slow = sketch.node();
-    sketch.head.abandoned = vec![slow];
-    sketch.head.heal_ms = 13_000; // the run must last until the transfer is due
-    // An election while the other two cannot reach each other usually makes this node the leader.
+    let mut builder = PlanBuilder::new(seed, "slow-leader", 3);
+    builder.set_workloads(&[WorkloadKind::Counters]); // with so many writes in flight, only counters can be checked
+    let slow = builder.random_node();
+    builder.header.abandoned = vec![slow];
+    builder.header.heal_ms = 13_000; // the run must last until the transfer is due
+    // Force an election while the other two nodes cannot reach each other. This usually makes
+    // `slow` the leader.
     let [one, other] = [1, 2].map(|by| (slow + by - 1) % 3 + 1);
-    let (node, from) = (Target::Node(one), Whom::Node(other));
-    sketch.add(When::At(1500), 4000, Fault::Cut { node, ways: Ways::Both, from, held: false });
-    let lasts = sketch.draws.between(2000, 2500);
-    sketch.add(When::At(1700), lasts, Fault::Pause { node: Target::Leader });
-    let ms = sketch.draws.between(1500, 2500);
-    sketch.add(When::At(6000), 60_000, Fault::SlowDisk { node: Target::Node(slow), ms });
-    sketch.plan()
+    let (node, from) = (Target::Node(one), CutFrom::Node(other));
+    builder.add(
+        Trigger::At(1500),
+        4000,
+        Fault::Cut { node, direction: CutDirection::Both, from, held: false },
+    );
+    let duration_ms = builder.rng.between(2000, 2500);
+    builder.add(Trigger::At(1700), duration_ms, Fault::Pause { node: Target::Leader });
+    let ms = builder.rng.between(1500, 2500);
+    builder.add(Trigger::At(6000), 60_000, Fault::SlowDisk { node: Target::Node(slow), ms });
+    builder.build()
 }

@@ -1,33 +1,35 @@
-//! Any faults at any time. Each seed first draws which families of faults exist in it at all: bugs hide where some kind of trouble is
-//! missing as much as where it comes (swarm testing, Groce et al. 2012). One seed in ten has none, one in ten exactly one.
+//! Random faults at random times. Each seed first selects the fault families that it uses, because
+//! some bugs appear only when certain faults are absent (swarm testing, Groce et al. 2012). One
+//! seed in ten has no faults, and one in ten has exactly one family.
 
-use crate::base::draw::Draws;
+use crate::base::rng::SimRng;
 use crate::plan::{
-    Class, ClockPlan, DiskError, Fault, Files, Plan, Planned, Target, Trouble, Ways, When, Whom,
+    ClockPlan, CutDirection, CutFrom, DiskError, Fault, FaultClass, FileClass, Impairment, Plan,
+    PlannedFault, Target, Trigger,
 };
-use crate::ports::disk::{Back, IoKind, Moment, Rot};
-use crate::ports::net::Streams;
+use crate::ports::disk::{DiskCorruption, IoKind, IoPhase, RestoreMode};
+use crate::ports::net::StreamScope;
 
-/// How slow a message may be while a network is slow, at the most.
+/// The maximum message delay on a slow network.
 const SLOW_NETWORK_MS_MAX: u64 = 300;
-/// How much longer a sync takes on a slow disk, at the most.
+/// The maximum extra time that a sync takes on a slow disk.
 const SLOW_DISK_MS_MAX: u64 = 300;
-/// How far a wall clock may be off or jump where clocks are wild.
+/// The maximum offset or jump of a wall clock in the `WildClocks` class.
 const WILD_MS: u64 = 3_600_000;
-/// How many kinds of faults there are in reports (`Fault::family`).
+/// The number of fault families in reports (`Fault::family`).
 #[cfg(test)]
 pub(super) const FAMILIES: usize = 31;
 
-/// A family of faults that a seed may have.
+/// A family of faults that a seed can enable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Family {
+enum FaultFamily {
     Stop,
     StopAtIo,
-    AllPower,
+    PowerCutAll,
     Partition,
     OneWay,
     Hold,
-    Late,
+    LateMessage,
     Flap,
     CutClients,
     SlowNetwork,
@@ -35,7 +37,7 @@ enum Family {
     SlowDisk,
     DiskError,
     DiskFull,
-    Spoil,
+    Corruption,
     Streams,
     Storm,
     ClockJump,
@@ -44,223 +46,235 @@ enum Family {
     Suspend,
 }
 
-impl Family {
-    /// Whether it breaks what clocks that are kept in time promise.
-    fn is_wild(self) -> bool {
+impl FaultFamily {
+    /// Returns whether the family violates the bounds on clock skew and drift.
+    fn needs_wild_clocks(self) -> bool {
         matches!(self, Self::ClockJump | Self::ClockRate | Self::ClockFrozen | Self::Suspend)
     }
 }
 
-/// Each family, its share of the seeds in percent, whether it needs peers.
-const ALL: [(Family, u64, bool); 21] = [
-    (Family::Stop, 55, false),
-    (Family::StopAtIo, 30, false),
-    (Family::AllPower, 35, false),
-    (Family::Partition, 50, true),
-    (Family::OneWay, 30, true),
-    (Family::Hold, 25, true),
-    (Family::Late, 25, true),
-    (Family::Flap, 20, true),
-    (Family::CutClients, 25, false),
-    (Family::SlowNetwork, 25, true),
-    (Family::Pause, 40, false),
-    (Family::SlowDisk, 40, false),
-    (Family::DiskError, 25, false),
-    (Family::DiskFull, 20, false),
-    (Family::Spoil, 20, true),
-    (Family::Streams, 40, true),
-    (Family::Storm, 15, false),
-    // Where clocks are wild:
-    (Family::ClockJump, 80, false),
-    (Family::ClockRate, 40, false),
-    (Family::ClockFrozen, 30, false),
-    (Family::Suspend, 30, false),
+/// `(family, percent, needs_peers)`. `percent` is the share of seeds that enable the family.
+/// `needs_peers` is set if the family requires more than one node.
+const FAMILY_WEIGHTS: [(FaultFamily, u64, bool); 21] = [
+    (FaultFamily::Stop, 55, false),
+    (FaultFamily::StopAtIo, 30, false),
+    (FaultFamily::PowerCutAll, 35, false),
+    (FaultFamily::Partition, 50, true),
+    (FaultFamily::OneWay, 30, true),
+    (FaultFamily::Hold, 25, true),
+    (FaultFamily::LateMessage, 25, true),
+    (FaultFamily::Flap, 20, true),
+    (FaultFamily::CutClients, 25, false),
+    (FaultFamily::SlowNetwork, 25, true),
+    (FaultFamily::Pause, 40, false),
+    (FaultFamily::SlowDisk, 40, false),
+    (FaultFamily::DiskError, 25, false),
+    (FaultFamily::DiskFull, 20, false),
+    (FaultFamily::Corruption, 20, true),
+    (FaultFamily::Streams, 40, true),
+    (FaultFamily::Storm, 15, false),
+    // Only in the `WildClocks` class:
+    (FaultFamily::ClockJump, 80, false),
+    (FaultFamily::ClockRate, 40, false),
+    (FaultFamily::ClockFrozen, 30, false),
+    (FaultFamily::Suspend, 30, false),
 ];
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut draws = Draws::new(seed, "swarm");
-    let nodes = draws.pick(&[1, 3, 3, 3, 3, 3, 3, 3, 5, 1]);
-    let mut head = super::head(seed, &mut draws, nodes);
-    let wild = draws.chance(25);
-    let mut families = families(&mut draws, nodes > 1);
+    let mut rng = SimRng::new(seed, "swarm");
+    let nodes = rng.pick(&[1, 3, 3, 3, 3, 3, 3, 3, 5, 1]);
+    let mut header = super::default_header(seed, &mut rng, nodes);
+    let wild = rng.chance(25);
+    let mut families = families(&mut rng, nodes > 1);
     if wild {
-        head.class = Class::WildClocks;
-        head.clocks.iter_mut().for_each(|clock| *clock = wild_clock(&mut draws));
+        header.class = FaultClass::WildClocks;
+        header.clocks.iter_mut().for_each(|clock| *clock = wild_clock(&mut rng));
     } else {
-        families.retain(|family| !family.is_wild());
+        families.retain(|family| !family.needs_wild_clocks());
     }
-    if families.contains(&Family::Spoil) {
-        head.class = if wild { Class::WildClocks } else { Class::StorageRot };
-        head.rotten = minority(&mut draws, nodes);
-    } else if nodes > 1 && draws.chance(30) {
-        // A quorum must do, with the rest as broken as it is then.
-        head.abandoned = minority(&mut draws, nodes);
+    if families.contains(&FaultFamily::Corruption) {
+        header.class = if wild { FaultClass::WildClocks } else { FaultClass::StorageCorruption };
+        header.corruptible = minority(&mut rng, nodes);
+    } else if nodes > 1 && rng.chance(30) {
+        // Faults on abandoned nodes never heal, and the remaining quorum must make progress.
+        header.abandoned = minority(&mut rng, nodes);
     }
-    let mut swarm = Swarm {
-        pace_ms: draws.pick(&[300, 600, 1200, 2500]),
-        draws: Draws::new(seed, "faults"),
+    let mut swarm = SwarmBuilder {
+        pace_ms: rng.pick(&[300, 600, 1200, 2500]),
+        rng: SimRng::new(seed, "faults"),
         nodes,
-        rotten: head.rotten.clone(),
+        corruptible: header.corruptible.clone(),
         faults: Vec::new(),
     };
-    let mut at = swarm.draws.between(500, 2500);
-    while at < head.heal_ms && !families.is_empty() {
+    let mut at = swarm.rng.between(500, 2500);
+    while at < header.heal_ms && !families.is_empty() {
         swarm.add(&families, at);
-        at += swarm.draws.between(100, swarm.pace_ms);
+        at += swarm.rng.between(100, swarm.pace_ms);
     }
-    Plan { head, faults: swarm.faults }
+    Plan { header, faults: swarm.faults }
 }
 
-fn families(draws: &mut Draws, peers: bool) -> Vec<Family> {
-    let possible = || ALL.iter().filter(|(_, _, needs_peers)| peers || !needs_peers);
-    match draws.below(10) {
+fn families(rng: &mut SimRng, peers: bool) -> Vec<FaultFamily> {
+    let possible = || FAMILY_WEIGHTS.iter().filter(|(_, _, needs_peers)| peers || !needs_peers);
+    match rng.below(10) {
         0 => Vec::new(),
         1 => {
-            let possible: Vec<Family> = possible().map(|(family, ..)| *family).collect();
-            vec![draws.pick(&possible)]
+            let possible: Vec<FaultFamily> = possible().map(|(family, ..)| *family).collect();
+            vec![rng.pick(&possible)]
         }
         _ => possible()
-            .filter(|(_, percent, _)| draws.chance(*percent))
+            .filter(|(_, percent, _)| rng.chance(*percent))
             .map(|(family, ..)| *family)
             .collect(),
     }
 }
 
-/// Some nodes without which there is a quorum.
-fn minority(draws: &mut Draws, nodes: u64) -> Vec<u64> {
-    let count = draws.between(1, (nodes - 1) / 2);
-    let first = draws.below(nodes);
+/// Returns a random minority of the nodes.
+fn minority(rng: &mut SimRng, nodes: u64) -> Vec<u64> {
+    let count = rng.between(1, (nodes - 1) / 2);
+    let first = rng.below(nodes);
     let mut minority: Vec<u64> = (0..count).map(|at| (first + at) % nodes + 1).collect();
     minority.sort_unstable();
     minority
 }
 
-fn wild_clock(draws: &mut Draws) -> ClockPlan {
+fn wild_clock(rng: &mut SimRng) -> ClockPlan {
     ClockPlan {
-        skew_ms: draws.below(2 * WILD_MS) as i64 - WILD_MS as i64,
-        ..super::kept_clock(draws)
+        skew_ms: rng.below(2 * WILD_MS) as i64 - WILD_MS as i64,
+        ..super::bounded_clock(rng)
     }
 }
 
-struct Swarm {
-    draws: Draws,
+struct SwarmBuilder {
+    rng: SimRng,
     nodes: u64,
-    /// Nodes whose disks may rot.
-    rotten: Vec<u64>,
+    /// The nodes whose disks may be corrupted.
+    corruptible: Vec<u64>,
     pace_ms: u64,
-    faults: Vec<Planned>,
+    faults: Vec<PlannedFault>,
 }
 
-impl Swarm {
-    fn push(&mut self, when: When, lasts_ms: u64, fault: Fault) {
+impl SwarmBuilder {
+    fn push(&mut self, when: Trigger, duration_ms: u64, fault: Fault) {
         let number = self.faults.len() as u32 + 1;
-        self.faults.push(Planned { number, when, lasts_ms, fault });
+        self.faults.push(PlannedFault { number, when, duration_ms, fault });
     }
 
-    fn some_time(&mut self) -> u64 {
-        self.draws.between(50, self.pace_ms * 8 / 5)
+    fn random_duration(&mut self) -> u64 {
+        self.rng.between(50, self.pace_ms * 8 / 5)
     }
 
-    /// Mostly any node; now and then whoever leads.
+    /// Returns a random node, or sometimes the current leader or a follower.
     fn target(&mut self) -> Target {
-        match self.draws.below(10) {
+        match self.rng.below(10) {
             0..2 => Target::Leader,
             2 => Target::Follower,
-            _ => Target::Node(self.draws.between(1, self.nodes)),
+            _ => Target::Node(self.rng.between(1, self.nodes)),
         }
     }
 
     fn stop(&mut self, node: Target) -> Fault {
-        match self.draws.below(4) {
+        match self.rng.below(4) {
             0..2 => Fault::Kill { node },
             2 => Fault::PowerCut { node, silent: false },
             _ => Fault::PowerCut { node, silent: true },
         }
     }
 
-    /// Whom a partition separates a node from.
-    fn whom(&mut self) -> Whom {
-        match self.draws.below(10) {
-            0..2 => Whom::Node(self.draws.between(1, self.nodes)),
-            2..4 => Whom::All,
-            _ => Whom::Peers,
+    /// Returns the other side of a partition.
+    fn random_cut_from(&mut self) -> CutFrom {
+        match self.rng.below(10) {
+            0..2 => CutFrom::Node(self.rng.between(1, self.nodes)),
+            2..4 => CutFrom::All,
+            _ => CutFrom::Peers,
         }
     }
 
-    fn add(&mut self, families: &[Family], at: u64) {
-        let (node, lasts_ms, when) = (self.target(), self.some_time(), When::At(at));
-        match self.draws.pick(families) {
-            Family::Stop => {
-                let in_order = self.draws.chance(20);
-                let fault = if in_order { Fault::End { node } } else { self.stop(node) };
-                self.push(when, lasts_ms, fault);
+    fn add(&mut self, families: &[FaultFamily], at: u64) {
+        let (node, duration_ms, when) = (self.target(), self.random_duration(), Trigger::At(at));
+        match self.rng.pick(families) {
+            FaultFamily::Stop => {
+                let graceful = self.rng.chance(20);
+                let fault = if graceful { Fault::Shutdown { node } } else { self.stop(node) };
+                self.push(when, duration_ms, fault);
             }
-            Family::StopAtIo => self.add_stop_at_io(lasts_ms),
-            Family::AllPower => self.push(when, lasts_ms, Fault::PowerCutAll),
-            Family::Partition => {
-                let from = self.whom();
-                self.push(when, lasts_ms, Fault::Cut { node, ways: Ways::Both, from, held: false });
+            FaultFamily::StopAtIo => self.add_stop_at_io(duration_ms),
+            FaultFamily::PowerCutAll => self.push(when, duration_ms, Fault::PowerCutAll),
+            FaultFamily::Partition => {
+                let from = self.random_cut_from();
+                self.push(
+                    when,
+                    duration_ms,
+                    Fault::Cut { node, direction: CutDirection::Both, from, held: false },
+                );
             }
-            Family::OneWay => {
-                let ways = self.draws.pick(&[Ways::Out, Ways::In]);
-                let from = self.whom();
-                self.push(when, lasts_ms, Fault::Cut { node, ways, from, held: false });
+            FaultFamily::OneWay => {
+                let direction = self.rng.pick(&[CutDirection::Out, CutDirection::In]);
+                let from = self.random_cut_from();
+                self.push(when, duration_ms, Fault::Cut { node, direction, from, held: false });
             }
-            Family::Hold => {
-                let from = self.whom();
-                self.push(when, lasts_ms, Fault::Cut { node, ways: Ways::Both, from, held: true });
+            FaultFamily::Hold => {
+                let from = self.random_cut_from();
+                self.push(
+                    when,
+                    duration_ms,
+                    Fault::Cut { node, direction: CutDirection::Both, from, held: true },
+                );
             }
-            Family::Late => self.add_late_message(),
-            Family::Flap => self.add_flapping(node, at),
-            Family::CutClients => {
-                let ways = self.draws.pick(&[Ways::Both, Ways::Out, Ways::In]);
-                let cut = Fault::Cut { node, ways, from: Whom::Clients, held: false };
-                self.push(when, lasts_ms, cut);
+            FaultFamily::LateMessage => self.add_late_message(),
+            FaultFamily::Flap => self.add_flapping(node, at),
+            FaultFamily::CutClients => {
+                let direction =
+                    self.rng.pick(&[CutDirection::Both, CutDirection::Out, CutDirection::In]);
+                let cut = Fault::Cut { node, direction, from: CutFrom::Clients, held: false };
+                self.push(when, duration_ms, cut);
             }
-            Family::SlowNetwork => {
-                let ms = self.draws.between(20, SLOW_NETWORK_MS_MAX);
-                self.push(when, lasts_ms, Fault::SlowNetwork { node, ms });
+            FaultFamily::SlowNetwork => {
+                let ms = self.rng.between(20, SLOW_NETWORK_MS_MAX);
+                self.push(when, duration_ms, Fault::SlowNetwork { node, ms });
             }
-            Family::Pause => self.push(when, lasts_ms, Fault::Pause { node }),
-            Family::SlowDisk => {
-                let ms = self.draws.between(1, SLOW_DISK_MS_MAX);
-                self.push(when, lasts_ms, Fault::SlowDisk { node, ms });
+            FaultFamily::Pause => self.push(when, duration_ms, Fault::Pause { node }),
+            FaultFamily::SlowDisk => {
+                let ms = self.rng.between(1, SLOW_DISK_MS_MAX);
+                self.push(when, duration_ms, Fault::SlowDisk { node, ms });
             }
-            Family::DiskError => {
-                let error = self.disk_error();
+            FaultFamily::DiskError => {
+                let error = self.random_disk_error();
                 self.push(when, 0, Fault::DiskError { node, error });
             }
-            Family::DiskFull => {
-                let free_bytes = self.draws.pick(&[0, 1000, 20_000]);
-                self.push(when, lasts_ms, Fault::DiskFull { node, free_bytes });
+            FaultFamily::DiskFull => {
+                let free_bytes = self.rng.pick(&[0, 1000, 20_000]);
+                self.push(when, duration_ms, Fault::DiskFull { node, free_bytes });
             }
-            Family::Spoil => self.add_spoil(when, lasts_ms),
-            Family::Streams => {
-                let over = self.draws.pick(&[Streams::All, Streams::Peers, Streams::Clients]);
-                let trouble = self.trouble();
-                self.push(when, lasts_ms, Fault::Streams { node, over, trouble });
+            FaultFamily::Corruption => self.add_corruption(when, duration_ms),
+            FaultFamily::Streams => {
+                let scope =
+                    self.rng.pick(&[StreamScope::All, StreamScope::Peers, StreamScope::Clients]);
+                let impairment = self.random_impairment();
+                self.push(when, duration_ms, Fault::Streams { node, scope, impairment });
             }
-            Family::Storm => {
-                let visitors = self.draws.pick(&[20, 100, 500]);
-                self.push(when, lasts_ms, Fault::Storm { node, visitors });
+            FaultFamily::Storm => {
+                let clients = self.rng.pick(&[20, 100, 500]);
+                self.push(when, duration_ms, Fault::Storm { node, clients });
             }
-            Family::ClockRate => {
-                let ppm = self.draws.below(100_000) as i64 - 50_000;
-                self.push(when, lasts_ms, Fault::ClockRate { node, ppm });
+            FaultFamily::ClockRate => {
+                let ppm = self.rng.below(100_000) as i64 - 50_000;
+                self.push(when, duration_ms, Fault::ClockRate { node, ppm });
             }
-            Family::ClockFrozen => self.push(when, lasts_ms, Fault::ClockFrozen { node }),
-            Family::Suspend => self.push(when, lasts_ms, Fault::Suspend { node }),
-            Family::ClockJump => {
-                let most = self.draws.pick(&[10, 1000, WILD_MS]);
-                let ms = self.draws.below(2 * most) as i64 - most as i64;
+            FaultFamily::ClockFrozen => self.push(when, duration_ms, Fault::ClockFrozen { node }),
+            FaultFamily::Suspend => self.push(when, duration_ms, Fault::Suspend { node }),
+            FaultFamily::ClockJump => {
+                let max = self.rng.pick(&[10, 1000, WILD_MS]);
+                let ms = self.rng.below(2 * max) as i64 - max as i64;
                 self.push(when, 0, Fault::ClockJump { node, ms });
             }
         }
     }
 
-    /// A message of some type, and what its sender sends after it, is late by up to several election timeouts.
+    /// Delays a message of a random type, and its sender's later messages, by up to several
+    /// election timeouts.
     fn add_late_message(&mut self) {
-        let (kind, most) = self.draws.pick(&[
+        let (kind, max) = self.rng.pick(&[
             ("MsgTimeoutNow", 2),
             ("MsgRequestVote", 4),
             ("MsgRequestVoteResponse", 4),
@@ -270,87 +284,100 @@ impl Swarm {
             ("MsgAppendResponse", 200),
             ("MsgHeartbeatResponse", 200),
         ]);
-        let nth = self.draws.between(1, most);
-        let lasts_ms = self.draws.between(100, 5000);
-        let (node, ways, from) = (Target::Cause, Ways::Out, Whom::Peers);
-        let when = When::Message { kind: kind.to_owned(), nth };
-        self.push(when, lasts_ms, Fault::Cut { node, ways, from, held: true });
+        let nth = self.rng.between(1, max);
+        let duration_ms = self.rng.between(100, 5000);
+        let (node, direction, from) = (Target::Cause, CutDirection::Out, CutFrom::Peers);
+        let when = Trigger::Message { kind: kind.to_owned(), nth };
+        self.push(when, duration_ms, Fault::Cut { node, direction, from, held: true });
     }
 
-    /// A stop at some operation of a disk; now and then once more while the node recovers from it.
-    fn add_stop_at_io(&mut self, lasts_ms: u64) {
-        let node = self.draws.between(1, self.nodes);
+    /// Stops a node at a random disk operation, and sometimes again during its recovery.
+    fn add_stop_at_io(&mut self, duration_ms: u64) {
+        let node = self.rng.between(1, self.nodes);
         let kinds =
             [None, None, None, Some(IoKind::Sync), Some(IoKind::Rename), Some(IoKind::Create)];
-        let kind = self.draws.pick(&kinds);
-        let files = self.draws.pick(&[Files::Any, Files::Any, Files::Segments, Files::Snapshots]);
-        let rare = kind.is_some_and(|kind| kind != IoKind::Sync) || files == Files::Snapshots;
-        let nth = self.draws.between(1, if rare { 6 } else { 300 });
-        let moment = self.draws.pick(&[Moment::Before, Moment::During, Moment::After]);
+        let kind = self.rng.pick(&kinds);
+        let files = self.rng.pick(&[
+            FileClass::Any,
+            FileClass::Any,
+            FileClass::Segments,
+            FileClass::Snapshots,
+        ]);
+        let rare = kind.is_some_and(|kind| kind != IoKind::Sync) || files == FileClass::Snapshots;
+        let nth = self.rng.between(1, if rare { 6 } else { 300 });
+        let moment = self.rng.pick(&[IoPhase::Before, IoPhase::During, IoPhase::After]);
         let fault = self.stop(Target::Cause);
-        self.push(When::Io { node, kind, files, nth, moment }, lasts_ms.min(300), fault);
-        if self.draws.chance(30) {
-            let nth = self.draws.between(1, 25);
+        self.push(Trigger::Io { node, kind, files, nth, moment }, duration_ms.min(300), fault);
+        if self.rng.chance(30) {
+            let nth = self.rng.between(1, 25);
             let fault = self.stop(Target::Cause);
-            let when = When::Io { node, kind: None, files: Files::Any, nth, moment };
+            let when = Trigger::Io { node, kind: None, files: FileClass::Any, nth, moment };
             self.push(when, 100, fault);
         }
     }
 
-    fn disk_error(&mut self) -> DiskError {
-        match self.draws.below(8) {
+    fn random_disk_error(&mut self) -> DiskError {
+        match self.rng.below(8) {
             0..3 => DiskError::Sync,
-            3..5 => DiskError::Write(self.draws.below(100)),
+            3..5 => DiskError::Write(self.rng.below(100)),
             5 => DiskError::Read,
             6 => DiskError::Denied,
             _ => DiskError::TooManyFiles,
         }
     }
 
-    fn trouble(&mut self) -> Trouble {
-        match self.draws.below(8) {
-            0 => Trouble::Split(self.draws.pick(&[1, 3, 50, 1000])),
-            1 => Trouble::Glue(self.draws.between(5, 200)),
-            2 => Trouble::Rate(self.draws.pick(&[5_000, 50_000, 500_000])),
-            3 => Trouble::Tail(self.draws.between(1, 60)),
-            4 => Trouble::Bimodal(self.draws.between(1, 20)),
-            5 => Trouble::Stalled,
-            6 => Trouble::Silent,
-            _ => Trouble::Reset(self.draws.pick(&[100, 1000, 20_000])),
+    fn random_impairment(&mut self) -> Impairment {
+        match self.rng.below(8) {
+            0 => Impairment::Split(self.rng.pick(&[1, 3, 50, 1000])),
+            1 => Impairment::Coalesce(self.rng.between(5, 200)),
+            2 => Impairment::Rate(self.rng.pick(&[5_000, 50_000, 500_000])),
+            3 => Impairment::ExponentialDelay(self.rng.between(1, 60)),
+            4 => Impairment::BimodalDelay(self.rng.between(1, 20)),
+            5 => Impairment::Stalled,
+            6 => Impairment::Silent,
+            _ => Impairment::Reset(self.rng.pick(&[100, 1000, 20_000])),
         }
     }
 
-    fn add_spoil(&mut self, when: When, lasts_ms: u64) {
-        let fault = self.spoil();
+    fn add_corruption(&mut self, when: Trigger, duration_ms: u64) {
+        let fault = self.random_corruption();
         let node = fault.target().unwrap_or(Target::Leader);
-        self.push(when, lasts_ms, fault);
-        // Rot is found when it is read, which is when the node starts.
-        let ms = self.draws.between(1, 500);
-        let soon = When::After { fault: self.faults.len() as u32, ms };
-        self.push(soon, 200, Fault::Kill { node });
+        self.push(when, duration_ms, fault);
+        // Restart the node, because corruption is detected when the files are read at startup.
+        let ms = self.rng.between(1, 500);
+        let kill_trigger = Trigger::After { fault: self.faults.len() as u32, ms };
+        self.push(kill_trigger, 200, Fault::Kill { node });
     }
 
-    /// What lies on a disk rots, or is exchanged. Only nodes that may, have it happen to them.
-    fn spoil(&mut self) -> Fault {
-        let node = Target::Node(self.draws.pick(&self.rotten));
-        match self.draws.below(10) {
+    /// Returns a fault that corrupts, wipes or restores the disk of a corruptible node.
+    fn random_corruption(&mut self) -> Fault {
+        let node = Target::Node(self.rng.pick(&self.corruptible));
+        match self.rng.below(10) {
             0..2 => Fault::Wipe { node },
-            2..4 => Fault::PutBack { node, way: Back::Copied },
+            2..4 => Fault::RestoreBackup { node, mode: RestoreMode::Copied },
             _ => {
-                let rot = self.draws.pick(&[Rot::BitFlip, Rot::BadSectors, Rot::ZeroedSector]);
-                let files = self.draws.pick(&[Files::Segments, Files::Segments, Files::Snapshots]);
-                Fault::Rot { node, rot, files }
+                let kind = self.rng.pick(&[
+                    DiskCorruption::BitFlip,
+                    DiskCorruption::BadSectors,
+                    DiskCorruption::ZeroedSector,
+                ]);
+                let files = self.rng.pick(&[
+                    FileClass::Segments,
+                    FileClass::Segments,
+                    FileClass::Snapshots,
+                ]);
+                Fault::Corruption { node, kind, files }
             }
         }
     }
 
-    /// Cut off and healed again and again, at about the pace of elections.
+    /// Repeatedly partitions and reconnects a node, with a period close to the election timeout.
     fn add_flapping(&mut self, node: Target, at: u64) {
-        let (period, times) = (self.draws.pick(&[150, 300, 500, 1000]), self.draws.between(3, 12));
-        let ways = self.draws.pick(&[Ways::Both, Ways::Out, Ways::In]);
+        let (period, times) = (self.rng.pick(&[150, 300, 500, 1000]), self.rng.between(3, 12));
+        let direction = self.rng.pick(&[CutDirection::Both, CutDirection::Out, CutDirection::In]);
         for flap in 0..times {
-            let when = When::At(at + flap * period);
-            let cut = Fault::Cut { node, ways, from: Whom::Peers, held: false };
+            let when = Trigger::At(at + flap * period);
+            let cut = Fault::Cut { node, direction, from: CutFrom::Peers, held: false };
             self.push(when, period / 2, cut);
         }
     }

@@ -1,28 +1,28 @@
-//! The power goes, or the process ends, while a snapshot is being written; what is found there afterwards is half of one.
+//! A node loses power or is killed while it writes a snapshot, which leaves a partial file.
 
-use super::sketch::Sketch;
-use crate::plan::{Fault, Files, Plan, Target, When};
-use crate::ports::disk::{IoKind, Moment};
+use super::builder::PlanBuilder;
+use crate::plan::{Fault, FileClass, Plan, Target, Trigger};
+use crate::ports::disk::{IoKind, IoPhase};
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "torn-snapshot", 3);
-    sketch.head.mix.kilobytes = true;
-    sketch.head.snapshot_log_bytes = sketch.draws.pick(&[2048, 4096, 8192]);
+    let mut builder = PlanBuilder::new(seed, "torn-snapshot", 3);
+    builder.header.mix.kilobytes = true;
+    builder.header.snapshot_log_bytes = builder.rng.pick(&[2048, 4096, 8192]);
     for node in 1..=3 {
         for _ in 0..3 {
-            let nth = sketch.draws.between(2, 12);
-            let moment = sketch.draws.pick(&[Moment::Before, Moment::During, Moment::After]);
-            let kind = sketch.draws.pick(&[Some(IoKind::Write), Some(IoKind::Sync), None]);
-            let when = When::Io { node, kind, files: Files::Snapshots, nth, moment };
-            let lasts = sketch.draws.between(50, 400);
+            let nth = builder.rng.between(2, 12);
+            let moment = builder.rng.pick(&[IoPhase::Before, IoPhase::During, IoPhase::After]);
+            let kind = builder.rng.pick(&[Some(IoKind::Write), Some(IoKind::Sync), None]);
+            let when = Trigger::Io { node, kind, files: FileClass::Snapshots, nth, moment };
+            let duration_ms = builder.rng.between(50, 400);
             let node = Target::Cause;
-            let fault = if sketch.draws.chance(50) {
+            let fault = if builder.rng.chance(50) {
                 Fault::Kill { node }
             } else {
                 Fault::PowerCut { node, silent: false }
             };
-            sketch.add(when, lasts, fault);
+            builder.add(when, duration_ms, fault);
         }
     }
-    sketch.plan()
+    builder.build()
 }

@@ -1,24 +1,24 @@
-//! The power goes while records of the log are on their way to the disk: some of their sectors are there, others are not. The
-//! values are longer than a sector.
+//! A node loses power while log records are being synced, so only some of their sectors reach the
+//! disk. Values are longer than a sector.
 
-use super::sketch::Sketch;
-use crate::plan::{Fault, Files, Plan, Target, When};
-use crate::ports::disk::{IoKind, Moment};
+use super::builder::PlanBuilder;
+use crate::plan::{Fault, FileClass, Plan, Target, Trigger};
+use crate::ports::disk::{IoKind, IoPhase};
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let mut sketch = Sketch::new(seed, "torn-tail", 3);
-    sketch.registers(&["SET", "GETSET", "GET", "MSET"]);
-    sketch.head.mix.kilobytes = true;
-    sketch.head.segment_bytes = 1 << 20;
+    let mut builder = PlanBuilder::new(seed, "torn-tail", 3);
+    builder.set_register_commands(&["SET", "GETSET", "GET", "MSET"]);
+    builder.header.mix.kilobytes = true;
+    builder.header.segment_bytes = 1 << 20;
     for node in 1..=3 {
         for _ in 0..4 {
-            let nth = sketch.draws.between(20, 120);
-            let moment = sketch.draws.pick(&[Moment::Before, Moment::During]);
-            let (kind, files) = (Some(IoKind::Sync), Files::Segments);
-            let when = When::Io { node, kind, files, nth, moment };
-            let lasts = sketch.draws.between(50, 400);
-            sketch.add(when, lasts, Fault::PowerCut { node: Target::Cause, silent: false });
+            let nth = builder.rng.between(20, 120);
+            let moment = builder.rng.pick(&[IoPhase::Before, IoPhase::During]);
+            let (kind, files) = (Some(IoKind::Sync), FileClass::Segments);
+            let when = Trigger::Io { node, kind, files, nth, moment };
+            let duration_ms = builder.rng.between(50, 400);
+            builder.add(when, duration_ms, Fault::PowerCut { node: Target::Cause, silent: false });
         }
     }
-    sketch.plan()
+    builder.build()
 }

@@ -1,36 +1,37 @@
-//! The proof of determinism: each seed runs twice, in processes with other surroundings, and both must give the same events. Where they
-//! do not, both run again and the first event that differs is shown with those before it.
+//! Checks determinism. Each seed runs twice, in processes with different environments, and both
+//! runs must produce the same events. If they do not, both are repeated and the first differing
+//! event is shown with its context.
 
-use super::outcome::Outcome;
-use super::sweep::{Setting, events, one, sweep};
-use super::{Exit, ToolError, progress::Progress};
+use super::outcome::RunOutcome;
+use super::sweep::{RunOptions, run_one, run_with_trace, sweep};
+use super::{ExitStatus, ToolError, progress::Progress};
 use crate::scenario::Scenario;
 
-/// Events shown before the first that differs.
-const SHOWN: usize = 10;
-/// Bytes that make the second process's environment, and with it its stack, another one.
+/// The number of events shown before the first difference.
+const CONTEXT_EVENTS: usize = 10;
+/// The minimum padding added to the second process's environment, which shifts its stack.
 const PADDING: usize = 3000;
 
-/// Runs seeds twice.
+/// Runs each seed twice and prints any differences.
 ///
 /// # Errors
-/// Runs can't be started.
-pub fn twins(
+/// Fails if a run cannot be started.
+pub fn check_determinism(
     scenario: &Scenario,
     seeds: std::ops::Range<u64>,
     jobs: usize,
-) -> Result<Exit, ToolError> {
-    let mut progress = Progress::new("twins", Some(seeds.end - seeds.start));
-    let (mut pairs, mut unequal) = (0, Vec::new());
-    let setting = Setting { jobs, ..Setting::default() };
+) -> Result<ExitStatus, ToolError> {
+    let mut progress = Progress::new("diff", Some(seeds.end - seeds.start));
+    let (mut pairs, mut diverged) = (0, Vec::new());
+    let options = RunOptions { jobs, ..RunOptions::default() };
     let mut failed = Ok(());
-    sweep(seeds.map(|seed| scenario.plan(seed)), &setting, |plan, first| {
-        match one(plan, &other_surroundings(plan.head.seed)) {
+    sweep(seeds.map(|seed| scenario.plan(seed)), &options, |plan, first| {
+        match run_one(plan, &perturbed_options(plan.header.seed)) {
             Ok(second) => {
                 pairs += 1;
                 progress.step(&second);
                 if differ(&first, &second) {
-                    unequal.push(plan.clone());
+                    diverged.push(plan.clone());
                 }
                 true
             }
@@ -41,46 +42,49 @@ pub fn twins(
         }
     })?;
     failed?;
-    progress.end();
-    outputln!("{pairs} seeds run twice, {} pairs differ", unequal.len());
-    for plan in &unequal {
-        outputln!("seed {} is not the same twice:", plan.head.seed);
-        let other = other_surroundings(plan.head.seed);
-        let (one, other) = (events(plan, &Setting::default())?, events(plan, &other)?);
-        outputln!("{}", difference(&one, &other));
+    progress.finish();
+    outputln!("{pairs} seeds run twice, {} pairs differ", diverged.len());
+    for plan in &diverged {
+        outputln!("seed {} is not deterministic:", plan.header.seed);
+        let other = perturbed_options(plan.header.seed);
+        let (one, other) =
+            (run_with_trace(plan, &RunOptions::default())?, run_with_trace(plan, &other)?);
+        outputln!("{}", first_difference(&one, &other));
     }
-    Ok(if unequal.is_empty() { Exit::Clean } else { Exit::Differs })
+    Ok(if diverged.is_empty() { ExitStatus::Success } else { ExitStatus::Nondeterministic })
 }
 
-/// Whether two runs of a plan are not the same, or one of them says nothing.
-pub(super) fn differ(first: &Outcome, second: &Outcome) -> bool {
-    let part = (&first.ladder, &first.trace_hash) != (&second.ladder, &second.trace_hash);
-    let verdicts = [first, second].iter().all(|outcome| outcome.has_verdict());
-    part || !verdicts || first.violations != second.violations
+/// Returns whether two runs of a plan differ, or whether either run did not complete.
+pub(super) fn differ(first: &RunOutcome, second: &RunOutcome) -> bool {
+    let hashes_differ = (&first.hash_checkpoints, &first.trace_hash)
+        != (&second.hash_checkpoints, &second.trace_hash);
+    let both_completed = [first, second].iter().all(|outcome| outcome.is_complete());
+    hashes_differ || !both_completed || first.violations != second.violations
 }
 
-/// Another address layout comes with every process; another environment and another place of the heap's blocks come from here.
-pub(super) fn other_surroundings(seed: u64) -> Setting {
+/// Returns options that perturb the environment and heap of the second process. Every process
+/// already gets a different address layout.
+pub(super) fn perturbed_options(seed: u64) -> RunOptions {
     let pad = "x".repeat(PADDING + seed as usize % PADDING);
-    let surroundings = vec![
+    let env = vec![
         ("STEADFAST_SIM_PADDING".to_owned(), pad),
         ("MALLOC_PERTURB_".to_owned(), (seed % 255 + 1).to_string()),
         ("TZ".to_owned(), "Pacific/Chatham".to_owned()),
     ];
-    Setting { surroundings, ..Setting::default() }
+    RunOptions { env, ..RunOptions::default() }
 }
 
-/// Where two lists of events part.
-pub fn difference(one: &str, other: &str) -> String {
+/// Describes the first difference between two lists of events.
+pub fn first_difference(one: &str, other: &str) -> String {
     let (one, other): (Vec<&str>, Vec<&str>) = (one.lines().collect(), other.lines().collect());
     let same = one.iter().zip(&other).take_while(|(a, b)| a == b).count();
     if same == one.len() && same == other.len() {
-        return "they are the same this time: what differs comes and goes".to_owned();
+        return "the repeated runs are identical; the difference is intermittent".to_owned();
     }
-    let before = one.get(same.saturating_sub(SHOWN)..same).unwrap_or_default();
+    let before = one.get(same.saturating_sub(CONTEXT_EVENTS)..same).unwrap_or_default();
     let before: String = before.iter().flat_map(|line| ["    ", line, "\n"]).collect();
-    let text = format!("they are the same for {same} events, of which the last are:\n{before}");
-    let at = |lines: &[&str]| lines.get(same).copied().unwrap_or("(nothing more)").to_owned();
+    let text = format!("the first {same} events are identical, ending with:\n{before}");
+    let at = |lines: &[&str]| lines.get(same).copied().unwrap_or("(end of trace)").to_owned();
     text + &format!("  - {}\n  + {}", at(&one), at(&other))
 }
 
@@ -88,12 +92,11 @@ pub fn difference(one: &str, other: &str) -> String {
 mod tests {
     use super::*;
 
-    /// The first line that differs is shown, with those before it.
     #[test]
-    fn differences_are_shown() {
-        let text = difference("a\nb\nc", "a\nb\nd");
+    fn first_difference_is_shown_with_context() {
+        let text = first_difference("a\nb\nc", "a\nb\nd");
         assert!(text.contains("    b\n") && text.ends_with("  - c\n  + d"), "{text}");
-        assert!(difference("a", "a\nb").ends_with("  - (nothing more)\n  + b"));
-        assert!(difference("a", "a").starts_with("they are the same this time"));
+        assert!(first_difference("a", "a\nb").ends_with("  - (end of trace)\n  + b"));
+        assert!(first_difference("a", "a").starts_with("the repeated runs are identical"));
     }
 }

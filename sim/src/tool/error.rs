@@ -1,4 +1,4 @@
-//! Why a command of the tool cannot be carried out.
+//! Errors of the command-line tool.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,41 +6,43 @@ use std::path::{Path, PathBuf};
 use crate::plan::PlanError;
 use crate::scenario;
 
-/// Why a command cannot be carried out. The tool prints it and exits with [`Exit::Impossible`](super::Exit::Impossible).
+/// An error that prevents a command from running. The tool prints it and exits with
+/// [`ExitStatus::Error`](super::ExitStatus::Error).
 #[derive(Debug, thiserror::Error)]
 pub enum ToolError {
-    /// A file or folder cannot be read or written.
+    /// A file or directory cannot be read or written.
     #[error("{}: {}", .0.display(), .1)]
     File(PathBuf, #[source] io::Error),
     /// The process for a run cannot be started.
-    #[error("a run can't be started: {0}")]
+    #[error("failed to start a run: {0}")]
     Start(#[source] io::Error),
     /// A plan is not valid.
     #[error(transparent)]
     Plan(#[from] PlanError),
-    /// The line with this number in a file of outcomes is not valid.
-    #[error("{}:{}: no outcome: {}", .0.display(), .1, .2)]
+    /// A line in a file of outcomes is invalid. The fields are the path, the line number and the
+    /// parse error.
+    #[error("{}:{}: invalid outcome: {}", .0.display(), .1, .2)]
     Outcome(PathBuf, usize, #[source] serde_json::Error),
     /// No scenario has this name.
-    #[error("no scenario is called {0}; there are: {names}", names = scenario_names())]
+    #[error("unknown scenario {0}; available scenarios: {names}", names = scenario_names())]
     UnknownScenario(String),
     /// No injected bug has this name.
-    #[error("no planted bug is called {0}; see: canary list")]
+    #[error("unknown bug {0}; run `canary list` to see the available bugs")]
     UnknownBug(String),
     /// The simulator was built without the feature `canaries`.
     #[error(
-        "this build holds no planted bugs. Build the simulator with them: \
-         cargo run --release --bin steadfast-sim --features canaries -- canary run --all"
+        "this build does not include injected bugs. Enable them with: cargo run --release --bin \
+         steadfast-sim --features canaries -- canary run --all"
     )]
     BuiltWithoutBugs,
     /// This value of `--seeds` is not a range.
-    #[error("--seeds {0}: a range looks like 0..1000")]
+    #[error("--seeds {0}: expected a range such as 0..1000")]
     MalformedRange(String),
     /// This value of `--seeds` is an empty range.
-    #[error("--seeds {0}: there is no seed in this range; the end is not part of it")]
+    #[error("--seeds {0}: the range is empty (its end is exclusive)")]
     EmptyRange(String),
     /// The plan to minimize does not fail.
-    #[error("all promises hold in this plan: there is nothing to minimize")]
+    #[error("the plan passes all checks, so there is nothing to minimize")]
     NothingToMinimize,
 }
 

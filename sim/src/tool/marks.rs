@@ -1,5 +1,6 @@
-//! How far runs get into the product: for each mark (`steadfast_core::base::coverage`) how many seeds reached it, and which had seeds
-//! enough for their rarity and were never reached. From seeds that are run now, or from outcomes that `run --json` wrote.
+//! Reports coverage marks (`steadfast_core::base::coverage`). The report shows how many runs
+//! reached each mark, and which marks were never reached even though there were enough runs for
+//! their rarity. The outcomes come from new runs or from the output of `run --json`.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -7,40 +8,40 @@ use std::path::{Path, PathBuf};
 
 use steadfast_core::base::coverage::{Mark, Rarity};
 
-use super::outcome::Outcome;
+use super::outcome::RunOutcome;
 use super::progress::Progress;
-use super::runs::Runs;
-use super::sweep::{Setting, sweep};
-use super::{Exit, ToolError, replay_command};
+use super::runs::RunSelection;
+use super::sweep::{RunOptions, sweep};
+use super::{ExitStatus, ToolError, replay_command};
 use crate::scenario;
 
-/// Where outcomes come from.
+/// The source of the outcomes to evaluate.
 #[derive(Debug)]
-pub enum Source {
-    /// From runs that are done now, so many at once.
-    Runs(Runs, usize),
-    /// From lines of JSON, as `run --json` writes them.
+pub enum OutcomeSource {
+    /// Runs the selected seeds, with the given number of parallel jobs.
+    Runs(RunSelection, usize),
+    /// A file written by `run --json`.
     File(PathBuf),
 }
 
-/// What the marks of many runs came to.
+/// The coverage marks reached by a set of runs.
 #[derive(Debug, Default)]
-pub struct Tally {
-    /// Runs of the swarm.
+pub struct MarkCoverage {
+    /// The number of swarm runs.
     swarm: u64,
-    /// Runs of each scenario that is made for one thing.
+    /// The number of runs of each targeted scenario.
     designed: BTreeMap<&'static str, u64>,
-    /// By the mark's name: runs that reached it, and how often in all.
+    /// For each mark name, the number of runs that reached it and the total number of hits.
     reached: BTreeMap<String, (u64, u64)>,
 }
 
-impl Tally {
-    /// One more run. One without a verdict says nothing.
-    pub fn add(&mut self, outcome: &Outcome) {
+impl MarkCoverage {
+    /// Adds the marks of one run. A run that did not complete is ignored.
+    pub fn add(&mut self, outcome: &RunOutcome) {
         if outcome.events == 0 {
             return;
         }
-        let known = scenario::named(&outcome.scenario);
+        let known = scenario::find(&outcome.scenario);
         if let Some(scenario) = known.filter(|scenario| scenario.is_designed()) {
             *self.designed.entry(scenario.name).or_default() += 1;
         }
@@ -52,14 +53,15 @@ impl Tally {
         }
     }
 
-    /// Runs of the swarm.
-    pub fn seeds_of_swarm(&self) -> u64 {
+    /// Returns the number of swarm runs.
+    pub fn swarm_runs(&self) -> u64 {
         self.swarm
     }
 
-    /// Whether a mark of this rarity had runs enough: two that reach it are expected by then. Of those that need a scenario made for them
-    /// nobody says which: all must have run.
-    fn is_due(&self, rarity: Rarity) -> bool {
+    /// Returns whether there were enough runs that about two of them should have reached a mark of
+    /// this rarity. Marks that need a targeted scenario do not specify which one, so they are
+    /// expected only after all targeted scenarios have run.
+    fn is_expected(&self, rarity: Rarity) -> bool {
         let mut designed = scenario::ALL.iter().filter(|scenario| scenario.is_designed());
         match rarity {
             Rarity::Common => self.swarm >= 200,
@@ -69,33 +71,37 @@ impl Tally {
         }
     }
 
-    /// Runs that reached a mark, and how often in all.
-    fn of(&self, mark: Mark) -> (u64, u64) {
+    /// Returns the number of runs that reached `mark`, and the total number of hits.
+    fn counts_of(&self, mark: Mark) -> (u64, u64) {
         self.reached.get(mark.name()).copied().unwrap_or_default()
     }
 
-    /// Marks that had seeds enough and were never reached.
+    /// Returns the marks that were never reached despite enough runs.
     pub fn missing(&self) -> Vec<Mark> {
-        let due = |mark: &Mark| self.is_due(mark.rarity());
-        Mark::ALL.iter().copied().filter(|mark| due(mark) && self.of(*mark).0 == 0).collect()
+        let expected = |mark: &Mark| self.is_expected(mark.rarity());
+        Mark::ALL
+            .iter()
+            .copied()
+            .filter(|mark| expected(mark) && self.counts_of(*mark).0 == 0)
+            .collect()
     }
 
-    /// What is missing, as sentences.
-    pub fn missing_texts(&self) -> Vec<String> {
-        let text = |mark: Mark| format!("no seed reached {}: {}", mark.name(), mark.story());
+    /// Returns a message for each missing mark.
+    pub fn missing_messages(&self) -> Vec<String> {
+        let text = |mark: Mark| format!("no seed reached {}: {}", mark.name(), mark.description());
         self.missing().into_iter().map(text).collect()
     }
 
-    /// A line a mark, the rarest first.
+    /// Formats a table with one line per mark, rarest first.
     pub fn table(&self) -> String {
         let mut rows: Vec<(Mark, (u64, u64))> =
-            Mark::ALL.iter().map(|mark| (*mark, self.of(*mark))).collect();
+            Mark::ALL.iter().map(|mark| (*mark, self.counts_of(*mark))).collect();
         rows.sort_by_key(|(mark, (seeds, total))| (*seeds, *total, mark.name()));
         let lines = rows.into_iter().map(|(mark, (seeds, total))| {
             let found = if seeds == 0 { "NEVER".to_owned() } else { format!("{seeds}") };
-            let (name, story, rarity) = (mark.name(), mark.story(), mark.rarity());
+            let (name, description, rarity) = (mark.name(), mark.description(), mark.rarity());
             format!(
-                "{name:27} {found:>6} of {} runs, {total:>7} times, {rarity:?}: {story}\n",
+                "{name:27} {found:>6} of {} runs, {total:>7} times, {rarity:?}: {description}\n",
                 self.swarm + self.designed.values().sum::<u64>()
             )
         });
@@ -103,53 +109,61 @@ impl Tally {
     }
 }
 
-/// Runs seeds or reads outcomes, and prints the table.
+/// Runs seeds or reads outcomes, and prints the coverage table.
 ///
 /// # Errors
-/// Runs can't be started, or the file can't be read.
-pub fn marks(source: &Source) -> Result<Exit, ToolError> {
-    let mut tally = Tally::default();
+/// Fails if a run cannot be started or the file cannot be read.
+pub fn report_coverage(source: &OutcomeSource) -> Result<ExitStatus, ToolError> {
+    let mut coverage = MarkCoverage::default();
     let failed = match source {
-        Source::Runs(runs, jobs) => run_now(runs, *jobs, &mut tally)?,
-        Source::File(path) => read(path, &mut tally)?,
+        OutcomeSource::Runs(runs, jobs) => run_seeds(runs, *jobs, &mut coverage)?,
+        OutcomeSource::File(path) => read_outcomes(path, &mut coverage)?,
     };
-    outputln!("{}", tally.table().trim_end());
-    let missing = tally.missing_texts();
-    missing.iter().for_each(|text| outputln!("these seeds prove too little: {text}"));
+    outputln!("{}", coverage.table().trim_end());
+    let missing = coverage.missing_messages();
+    missing.iter().for_each(|text| outputln!("insufficient coverage: {text}"));
     failed.iter().for_each(|text| outputln!("{text}"));
-    Ok(if missing.is_empty() && failed.is_empty() { Exit::Clean } else { Exit::Violated })
+    Ok(if missing.is_empty() && failed.is_empty() {
+        ExitStatus::Success
+    } else {
+        ExitStatus::Violated
+    })
 }
 
-/// Answers a line for each run that failed.
-fn run_now(runs: &Runs, jobs: usize, tally: &mut Tally) -> Result<Vec<String>, ToolError> {
-    let (_, plans, patience) = runs.plans();
+/// Runs the seeds and returns a message for each failed run.
+fn run_seeds(
+    runs: &RunSelection,
+    jobs: usize,
+    coverage: &mut MarkCoverage,
+) -> Result<Vec<String>, ToolError> {
+    let (_, plans, time_limit) = runs.plans();
     let mut progress = Progress::new(&runs.name(), runs.count());
     let mut failed = Vec::new();
-    let setting = Setting { jobs, ..Setting::default() };
-    let swept = sweep(plans, &setting, |plan, outcome| {
+    let options = RunOptions { jobs, ..RunOptions::default() };
+    let result = sweep(plans, &options, |plan, outcome| {
         progress.step(&outcome);
-        tally.add(&outcome);
-        if !outcome.is_clean() {
-            failed.push(format!("{}: {}", outcome.failure(), replay_command(plan, None)));
+        coverage.add(&outcome);
+        if !outcome.passed() {
+            failed.push(format!("{}: {}", outcome.failure_message(), replay_command(plan, None)));
         }
-        patience.is_none_or(|patience| progress.elapsed() < patience)
+        time_limit.is_none_or(|time_limit| progress.elapsed() < time_limit)
     });
-    swept?;
-    progress.end();
+    result?;
+    progress.finish();
     Ok(failed)
 }
 
-fn read(path: &Path, tally: &mut Tally) -> Result<Vec<String>, ToolError> {
-    let cannot = ToolError::at(path);
-    let file = std::io::BufReader::new(std::fs::File::open(path).map_err(cannot)?);
+fn read_outcomes(path: &Path, coverage: &mut MarkCoverage) -> Result<Vec<String>, ToolError> {
+    let file_error = ToolError::at(path);
+    let file = std::io::BufReader::new(std::fs::File::open(path).map_err(file_error)?);
     let mut failed = Vec::new();
     for (at, line) in file.lines().enumerate() {
-        let line = line.map_err(cannot)?;
-        let outcome: Outcome = serde_json::from_str(&line)
+        let line = line.map_err(file_error)?;
+        let outcome: RunOutcome = serde_json::from_str(&line)
             .map_err(|error| ToolError::Outcome(path.to_owned(), at + 1, error))?;
-        tally.add(&outcome);
-        if !outcome.is_clean() {
-            failed.push(outcome.failure());
+        coverage.add(&outcome);
+        if !outcome.passed() {
+            failed.push(outcome.failure_message());
         }
     }
     Ok(failed)
@@ -159,53 +173,54 @@ fn read(path: &Path, tally: &mut Tally) -> Result<Vec<String>, ToolError> {
 mod tests {
     use super::*;
 
-    fn tally(seeds: u64, reached: &[Mark]) -> Tally {
-        tally_of("swarm", seeds, reached)
+    fn coverage(seeds: u64, reached: &[Mark]) -> MarkCoverage {
+        coverage_of("swarm", seeds, reached)
     }
 
-    fn tally_of(scenario: &str, seeds: u64, reached: &[Mark]) -> Tally {
+    fn coverage_of(scenario: &str, seeds: u64, reached: &[Mark]) -> MarkCoverage {
         let marks = reached.iter().map(|mark| (mark.name().to_owned(), 3)).collect();
         let scenario = scenario.to_owned();
-        let outcome = Outcome { scenario, events: 1, marks, ..Outcome::default() };
-        let mut tally = Tally::default();
-        (0..seeds).for_each(|_| tally.add(&outcome));
-        tally
+        let outcome = RunOutcome { scenario, events: 1, marks, ..RunOutcome::default() };
+        let mut coverage = MarkCoverage::default();
+        (0..seeds).for_each(|_| coverage.add(&outcome));
+        coverage
     }
 
-    fn those(rarity: Rarity) -> Vec<Mark> {
+    fn marks_with(rarity: Rarity) -> Vec<Mark> {
         Mark::ALL.iter().copied().filter(|mark| mark.rarity() == rarity).collect()
     }
 
-    /// A mark is missed once there were seeds enough for it, and not before.
     #[test]
-    fn a_mark_is_missed_when_its_seeds_are_run() {
-        assert_eq!(tally(199, &[]).missing(), []);
-        assert_eq!(tally(200, &[]).missing(), those(Rarity::Common));
-        assert_eq!(tally(1999, &those(Rarity::Common)).missing(), []);
-        assert_eq!(tally(2000, &those(Rarity::Common)).missing(), those(Rarity::Rare));
-        let seeds_alone = Mark::ALL.len() - those(Rarity::Designed).len();
-        assert_eq!(tally(20_000, &[]).missing().len(), seeds_alone);
-        assert_eq!(tally_of("torn-tail", 2000, &[]).missing(), []);
-        let mut designed = Tally::default();
+    fn mark_is_missing_only_after_enough_runs() {
+        assert_eq!(coverage(199, &[]).missing(), []);
+        assert_eq!(coverage(200, &[]).missing(), marks_with(Rarity::Common));
+        assert_eq!(coverage(1999, &marks_with(Rarity::Common)).missing(), []);
+        assert_eq!(coverage(2000, &marks_with(Rarity::Common)).missing(), marks_with(Rarity::Rare));
+        let swarm_marks = Mark::ALL.len() - marks_with(Rarity::Designed).len();
+        assert_eq!(coverage(20_000, &[]).missing().len(), swarm_marks);
+        assert_eq!(coverage_of("torn-tail", 2000, &[]).missing(), []);
+        let mut designed = MarkCoverage::default();
         for scenario in scenario::ALL.iter().filter(|scenario| scenario.is_designed()) {
             assert_eq!(designed.missing(), []);
             designed.designed.insert(scenario.name, 4);
         }
-        assert_eq!(designed.missing(), those(Rarity::Designed));
-        assert_eq!(tally_of("calm", 20_000, &[]).missing(), []);
-        let texts = tally(200, &those(Rarity::Common)[1..]).missing_texts();
-        assert!(matches!(&texts[..], [only] if only.contains(those(Rarity::Common)[0].name())));
+        assert_eq!(designed.missing(), marks_with(Rarity::Designed));
+        assert_eq!(coverage_of("calm", 20_000, &[]).missing(), []);
+        let texts = coverage(200, &marks_with(Rarity::Common)[1..]).missing_messages();
+        assert!(
+            matches!(&texts[..], [only] if only.contains(marks_with(Rarity::Common)[0].name()))
+        );
     }
 
-    /// Runs without a verdict count for nothing; what was never reached stands on top, and is said so.
+    /// Runs that did not complete are not counted.
     #[test]
-    fn the_table_begins_with_what_was_never_reached() {
+    fn table_lists_unreached_marks_first() {
         let reached = &Mark::ALL[1..];
-        let mut tally = tally(2, reached);
-        tally.add(&Outcome::without_verdict("swarm", 7, "crashed", String::new()));
-        let table = tally.table();
+        let mut counts = coverage(2, reached);
+        counts.add(&RunOutcome::incomplete("swarm", 7, "crashed", String::new()));
+        let table = counts.table();
         assert_eq!(table.lines().count(), Mark::ALL.len());
-        let first = table.lines().next().expect("there is a line");
+        let first = table.lines().next().expect("the table is not empty");
         assert!(first.starts_with(Mark::ALL[0].name()) && first.contains("NEVER of 2 runs"));
         assert_eq!(table.matches("NEVER").count(), 1);
         assert_eq!(table.matches(" 6 times").count(), reached.len());

@@ -1,24 +1,25 @@
-//! What the command line does: one file a command, and what they share.
+//! The subcommands of the command-line tool, one per file, and their shared helpers.
 //!
-//! Exit codes: 0 all promises held; 1 one did not, or a sweep proves too little; 2 two runs of a seed differ; 3 a planted bug was
-//! not found; 4 what was asked for is not possible; 141 standard output was closed early.
+//! Exit codes: 0 if all checks passed; 1 if a check failed or coverage was insufficient; 2 if two
+//! runs of a seed differ; 3 if an injected bug was not detected; 4 if the command could not be
+//! carried out; 141 if standard output was closed early.
 
 use std::process::ExitCode;
 
-use crate::canary::{self, Entry};
-use crate::plan::{Plan, Planted};
+use crate::canary::{self, CanarySpec};
+use crate::plan::{InjectedBug, Plan};
 use crate::scenario;
 
 #[macro_use]
 pub mod output;
 
+pub mod canaries;
 pub mod diff;
 mod error;
-mod gates;
 pub mod marks;
 pub mod minimize;
+mod multi_run;
 pub mod outcome;
-pub mod planted;
 pub mod progress;
 pub mod replay;
 pub mod run;
@@ -27,54 +28,55 @@ pub mod sweep;
 
 pub use error::ToolError;
 
-/// How a command ended.
+/// The exit status of the tool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Exit {
-    /// All promises held.
-    Clean = 0,
-    /// One did not, or a sweep proves too little.
+pub enum ExitStatus {
+    /// All checks passed.
+    Success = 0,
+    /// A check failed, or a sweep had insufficient coverage.
     Violated = 1,
     /// Two runs of one plan differ.
-    Differs = 2,
-    /// A planted bug was not found.
-    NotFound = 3,
-    /// What was asked for makes no sense, or can't be done.
-    Impossible = 4,
-    /// The reader closed standard output. A shell reports the same status for a process that SIGPIPE has killed.
+    Nondeterministic = 2,
+    /// An injected bug was not detected.
+    BugNotFound = 3,
+    /// The command is invalid or could not be carried out.
+    Error = 4,
+    /// The reader closed standard output. A shell reports the same status for a process that
+    /// SIGPIPE has killed.
     PipeClosed = 141,
 }
 
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> Self {
+impl From<ExitStatus> for ExitCode {
+    fn from(exit: ExitStatus) -> Self {
         Self::from(exit as u8)
     }
 }
 
-/// The planted bug of that name, if this build can hold it.
+/// Looks up an injectable bug by name.
 ///
 /// # Errors
-/// There is none of that name, or the build can't.
-pub fn planted_named(name: &str) -> Result<&'static Entry, ToolError> {
-    if !canary::are_possible() {
+/// Fails if the name is unknown or the build does not include injected bugs.
+pub fn find_bug(name: &str) -> Result<&'static CanarySpec, ToolError> {
+    if !canary::are_compiled_in() {
         return Err(ToolError::BuiltWithoutBugs);
     }
     canary::named(name).ok_or_else(|| ToolError::UnknownBug(name.to_owned()))
 }
 
-/// As `planted_named`, where one may be asked for or not.
+/// Looks up an injectable bug if a name is given.
 ///
 /// # Errors
-/// As there.
-pub fn planted_option(name: Option<&str>) -> Result<Option<Planted>, ToolError> {
-    name.map(|name| planted_named(name).map(|entry| entry.planted)).transpose()
+/// See `find_bug`.
+pub fn find_optional_bug(name: Option<&str>) -> Result<Option<InjectedBug>, ToolError> {
+    name.map(|name| find_bug(name).map(|entry| entry.bug)).transpose()
 }
 
-/// A range such as 0..1000 that holds at least one seed.
+/// Parses a range of seeds such as `0..1000`.
 ///
 /// # Errors
-/// What is wrong with it.
-pub fn range(seeds: &str) -> Result<std::ops::Range<u64>, ToolError> {
+/// Fails if the range is malformed or empty.
+pub fn parse_seed_range(seeds: &str) -> Result<std::ops::Range<u64>, ToolError> {
     let parts: Option<(u64, u64)> =
         seeds.split_once("..").and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
     match parts {
@@ -84,16 +86,16 @@ pub fn range(seeds: &str) -> Result<std::ops::Range<u64>, ToolError> {
     }
 }
 
-/// How a person runs this plan again.
-pub fn replay_command(plan: &Plan, planted: Option<&str>) -> String {
-    let (scenario, seed) = (&plan.head.scenario, plan.head.seed);
-    let build = if planted.is_some() { " --features canaries" } else { "" };
-    let more = planted.map(|name| format!(" --planted {name}")).unwrap_or_default();
-    let from_seed = scenario::named(scenario).is_some_and(|known| known.plan(seed) == *plan);
-    let what = if from_seed {
+/// Returns the shell command that runs `plan` again.
+pub fn replay_command(plan: &Plan, bug: Option<&str>) -> String {
+    let (scenario, seed) = (&plan.header.scenario, plan.header.seed);
+    let features = if bug.is_some() { " --features canaries" } else { "" };
+    let bug_option = bug.map(|name| format!(" --bug {name}")).unwrap_or_default();
+    let from_seed = scenario::find(scenario).is_some_and(|known| known.plan(seed) == *plan);
+    let action = if from_seed {
         format!("run --scenario {scenario} --seed {seed}")
     } else {
         "replay PLAN".to_owned()
     };
-    format!("cargo run --release --bin steadfast-sim{build} -- {what}{more}")
+    format!("cargo run --release --bin steadfast-sim{features} -- {action}{bug_option}")
 }

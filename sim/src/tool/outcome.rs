@@ -1,93 +1,94 @@
-//! What is kept of a run: one line of JSON, by which runs in processes of their own report, and which `--json` prints.
+//! The summary of a run as one line of JSON. Child processes report their results in this format,
+//! and `--json` prints it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::fault_counts::Happened;
+use crate::base::fault_counts::FaultCounts;
 use crate::world::Report;
 
-/// Version of this form.
+/// The version of the JSON format.
 const SCHEMA: u32 = 1;
-/// What stands for a run that ended without a verdict.
+/// The check name reported for a run whose process exited without a result.
 pub const CRASHED: &str = "crashed";
-/// What stands for a run that did not end in time.
+/// The check name reported for a run that timed out.
 pub const TIMEOUT: &str = "timeout";
 
-/// See the file's head.
+/// The serializable summary of one run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outcome {
-    /// Version of this form.
+pub struct RunOutcome {
+    /// The version of the JSON format.
     pub schema: u32,
-    /// Version of the simulator.
+    /// The version of the simulator.
     pub version: String,
     /// The scenario.
     pub scenario: String,
     /// The seed.
     pub seed: u64,
-    /// Hash over the plan's text.
+    /// The hash of the plan's text.
     pub plan_hash: String,
-    /// Hash over all events.
+    /// The hash of all events.
     pub trace_hash: String,
-    /// Its rungs (`trace::RUNG_EVENTS`).
-    pub ladder: Vec<String>,
-    /// How many events there were.
+    /// The trace hash after every `trace::CHECKPOINT_EVENTS` events.
+    pub hash_checkpoints: Vec<String>,
+    /// The number of events.
     pub events: u64,
-    /// Simulated milliseconds.
+    /// The simulated duration in milliseconds.
     pub simulated_ms: u64,
-    /// Real milliseconds.
+    /// The real duration in milliseconds.
     pub wall_ms: u64,
-    /// Operations answered.
+    /// The number of operations that were executed and got a reply.
     pub answered: u64,
-    /// Operations refused.
-    pub refused: u64,
-    /// Operations that were left open.
+    /// The number of operations that were not applied.
+    pub rejected: u64,
+    /// The number of operations with an unknown outcome.
     pub unknown: u64,
     /// How many steps each client took.
     pub steps: BTreeMap<String, u64>,
-    /// How often what happened.
-    pub happened: Happened,
-    /// How often the product came by its marks, by name.
+    /// Counters of the faults and their effects.
+    pub fault_counts: FaultCounts,
+    /// The number of hits of each coverage mark, by name.
     #[serde(default)]
     pub marks: BTreeMap<String, u64>,
-    /// What did not hold.
-    pub violations: Vec<Found>,
+    /// The violations that were found.
+    pub violations: Vec<ReportedViolation>,
 }
 
-/// A promise that did not hold.
+/// The serializable form of a violation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
-    /// The check.
+pub struct ReportedViolation {
+    /// The name of the checker.
     pub check: String,
-    /// What it saw.
+    /// The description of the violation.
     pub text: String,
 }
 
-impl Outcome {
-    /// Of a run that took so long.
-    pub fn of(report: &Report, wall: Duration) -> Self {
-        let [answered, refused, unknown] = report.counts;
+impl RunOutcome {
+    /// Summarizes a run. `wall` is the real time that the run took.
+    pub fn from_report(report: &Report, wall: Duration) -> Self {
+        let [answered, rejected, unknown] = report.counts;
         let found = report.violations.iter();
         Self {
             schema: SCHEMA,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            scenario: report.plan.head.scenario.clone(),
-            seed: report.plan.head.seed,
+            scenario: report.plan.header.scenario.clone(),
+            seed: report.plan.header.seed,
             plan_hash: hex(twox_hash::XxHash3_128::oneshot(report.plan.to_text().as_bytes())),
             trace_hash: hex(report.hash),
-            ladder: report.ladder.iter().copied().map(hex).collect(),
+            hash_checkpoints: report.hash_checkpoints.iter().copied().map(hex).collect(),
             events: report.events.len() as u64,
             simulated_ms: report.simulated.as_millis() as u64,
             wall_ms: wall.as_millis() as u64,
             answered,
-            refused,
+            rejected,
             unknown,
             steps: report.steps.clone(),
-            happened: report.happened.clone(),
+            fault_counts: report.fault_counters.clone(),
             marks: report.marks.clone(),
             violations: found
-                .map(|violation| Found {
+                .map(|violation| ReportedViolation {
                     check: violation.check.to_owned(),
                     text: violation.text.clone(),
                 })
@@ -95,47 +96,47 @@ impl Outcome {
         }
     }
 
-    /// Of a run that said nothing: it crashed, or took too long.
-    pub fn without_verdict(scenario: &str, seed: u64, check: &str, text: String) -> Self {
-        let found = Found { check: check.to_owned(), text };
+    /// Creates the outcome of a run that crashed or timed out.
+    pub fn incomplete(scenario: &str, seed: u64, check: &str, text: String) -> Self {
+        let violation = ReportedViolation { check: check.to_owned(), text };
         Self {
             schema: SCHEMA,
             scenario: scenario.to_owned(),
             seed,
-            violations: vec![found],
+            violations: vec![violation],
             ..Self::default()
         }
     }
 
-    /// Whether the run came to its end.
-    pub fn has_verdict(&self) -> bool {
+    /// Returns whether the run completed.
+    pub fn is_complete(&self) -> bool {
         !self.trace_hash.is_empty()
     }
 
-    /// Whether all promises held.
-    pub fn is_clean(&self) -> bool {
+    /// Returns whether the run had no violations.
+    pub fn passed(&self) -> bool {
         self.violations.is_empty()
     }
 
-    /// Names of the checks that found something, the first first, each once.
+    /// Returns the distinct names of the checkers that found violations, in order.
     pub fn checks(&self) -> Vec<&str> {
         let mut checks: Vec<&str> = Vec::new();
-        for found in &self.violations {
-            if !checks.contains(&found.check.as_str()) {
-                checks.push(&found.check);
+        for violation in &self.violations {
+            if !checks.contains(&violation.check.as_str()) {
+                checks.push(&violation.check);
             }
         }
         checks
     }
 
-    /// That it failed, and by which checks, for people.
-    pub fn failure(&self) -> String {
+    /// Returns a message that names the failed seed and the checkers.
+    pub fn failure_message(&self) -> String {
         format!("seed {} failed ({})", self.seed, self.checks().join(", "))
     }
 
-    /// Operations in all.
+    /// Returns the total number of operations.
     pub fn operations(&self) -> u64 {
-        self.answered + self.refused + self.unknown
+        self.answered + self.rejected + self.unknown
     }
 }
 

@@ -1,58 +1,58 @@
-//! A progress line on a terminal; nothing elsewhere.
+//! Shows a progress line if standard error is a terminal.
 
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use super::outcome::Outcome;
+use super::outcome::RunOutcome;
 
-/// See the file's head. Also knows how fast it goes.
+/// Tracks and displays the progress and speed of a sweep.
 pub struct Progress {
-    of: Option<u64>,
+    total: Option<u64>,
     done: u64,
     failed: u64,
     simulated: Duration,
-    since: Instant,
-    what: String,
+    started_at: Instant,
+    label: String,
 }
 
 impl Progress {
-    /// For so many runs, if that is known.
-    #[allow(clippy::disallowed_methods)] // the person's own time, outside every simulation
-    pub fn new(what: &str, of: Option<u64>) -> Self {
+    /// Creates a progress line. `total` is the number of runs, if it is known.
+    #[allow(clippy::disallowed_methods)] // real time, outside the simulation
+    pub fn new(label: &str, total: Option<u64>) -> Self {
         let (done, failed, simulated) = (0, 0, Duration::ZERO);
-        Self { of, done, failed, simulated, since: Instant::now(), what: what.to_owned() }
+        Self { total, done, failed, simulated, started_at: Instant::now(), label: label.to_owned() }
     }
 
-    /// One more.
-    pub fn step(&mut self, outcome: &Outcome) {
+    /// Counts one finished run and redraws the line.
+    pub fn step(&mut self, outcome: &RunOutcome) {
         self.done += 1;
-        self.failed += u64::from(!outcome.is_clean());
+        self.failed += u64::from(!outcome.passed());
         self.simulated += Duration::from_millis(outcome.simulated_ms);
         let mut out = std::io::stderr();
         if out.is_terminal() {
-            // A progress line that can't be shown is no failure.
+            // A failure to draw the line is harmless.
             let _ = write!(out, "\r{} ", self.line());
             let _ = out.flush();
         }
     }
 
-    /// How long it has taken so far.
+    /// Returns the real time since the start.
     pub fn elapsed(&self) -> Duration {
-        self.since.elapsed()
+        self.started_at.elapsed()
     }
 
-    /// How far it has got, and how fast.
+    /// Formats the progress and the speed.
     pub fn line(&self) -> String {
         const WIDTH: u64 = 20;
         let seconds = self.elapsed().as_secs_f64().max(0.001);
-        let bar = self.of.map_or_else(String::new, |of| {
-            let full = (self.done * WIDTH / of.max(1)) as usize;
+        let bar = self.total.map_or_else(String::new, |total| {
+            let full = (self.done * WIDTH / total.max(1)) as usize;
             format!("{}{} ", "#".repeat(full), "-".repeat(WIDTH as usize - full))
         });
-        let of = self.of.map(|of| format!("/{of}")).unwrap_or_default();
+        let total = self.total.map(|total_runs| format!("/{total_runs}")).unwrap_or_default();
         format!(
-            "{} {bar}{}{of} seeds, {:.0}/min, {:.0}x real time, {} failed",
-            self.what,
+            "{} {bar}{}{total} seeds, {:.0}/min, {:.0}x real time, {} failed",
+            self.label,
             self.done,
             self.done as f64 * 60.0 / seconds,
             self.simulated.as_secs_f64() / seconds,
@@ -60,11 +60,11 @@ impl Progress {
         )
     }
 
-    /// The line is over.
-    pub fn end(&self) {
+    /// Clears the line.
+    pub fn finish(&self) {
         let mut out = std::io::stderr();
         if out.is_terminal() {
-            let _ = out.write_all(b"\r\x1b[K"); // as above
+            let _ = out.write_all(b"\r\x1b[K"); // a failure is harmless
         }
     }
 }

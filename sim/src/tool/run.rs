@@ -1,126 +1,128 @@
-//! Sweeps of a scenario over many seeds.
+//! Runs scenarios over many seeds.
 
 use std::path::PathBuf;
 
-use super::marks::Tally;
-use super::outcome::Outcome;
+use super::marks::MarkCoverage;
+use super::outcome::RunOutcome;
 use super::progress::Progress;
-use super::runs::Runs;
-use super::sweep::{Setting, sweep};
-use super::{Exit, ToolError, planted_option, replay_command};
-use crate::base::fault_counts::Happened;
+use super::runs::RunSelection;
+use super::sweep::{RunOptions, sweep};
+use super::{ExitStatus, ToolError, find_optional_bug, replay_command};
+use crate::base::fault_counts::FaultCounts;
 use crate::plan::Plan;
 
-/// A sweep of so many seeds of the swarm must have met everything that can happen (`base/fault_counts.rs`).
+/// In a sweep with at least this many swarm seeds, every required event must occur (see
+/// `base/fault_counts.rs`).
 const LONG_SWEEP_SEEDS: u64 = 200;
 
-/// What a sweep is to do.
+/// The parameters of a sweep.
 #[derive(Debug)]
 pub struct Sweep {
-    /// What is run.
-    pub runs: Runs,
-    /// How.
-    pub setting: Setting,
-    /// Each outcome as a line of JSON on standard output, and nothing else.
+    /// The scenarios and seeds to run.
+    pub runs: RunSelection,
+    /// The options for the child processes.
+    pub options: RunOptions,
+    /// Whether to print only the outcomes, each as one line of JSON.
     pub json: bool,
-    /// Where plans of failures are put.
+    /// The directory for the plans of failed runs.
     pub plans: Option<PathBuf>,
-    /// End at the first failure.
+    /// Whether to stop at the first failure.
     pub until_failure: bool,
 }
 
-/// Runs it.
+/// Runs a sweep and prints its results.
 ///
 /// # Errors
-/// The planted bug is not possible, runs can't be started, or plans can't be written.
-pub fn run(wanted: &Sweep) -> Result<Exit, ToolError> {
-    planted_option(wanted.setting.planted.as_deref())?;
-    let (first, plans, patience) = wanted.runs.plans();
-    let mut progress = Progress::new(&wanted.runs.name(), wanted.runs.count());
-    let mut totals = Totals::default();
-    let swept = sweep(plans, &wanted.setting, |plan, outcome| {
+/// Fails if the requested bug is not available, a run cannot be started, or a plan cannot be
+/// written.
+pub fn run(request: &Sweep) -> Result<ExitStatus, ToolError> {
+    find_optional_bug(request.options.bug.as_deref())?;
+    let (first, plans, time_limit) = request.runs.plans();
+    let mut progress = Progress::new(&request.runs.name(), request.runs.count());
+    let mut totals = SweepTotals::default();
+    let result = sweep(plans, &request.options, |plan, outcome| {
         progress.step(&outcome);
-        if wanted.json {
-            outputln!("{}", serde_json::to_string(&outcome).expect("an outcome is plain data"));
+        if request.json {
+            outputln!("{}", serde_json::to_string(&outcome).expect("an outcome is serializable"));
         }
         totals.add(plan, outcome);
-        let is_over = patience.is_some_and(|patience| progress.elapsed() >= patience);
-        let has_failed = wanted.until_failure && !totals.failed.is_empty();
-        !is_over && !has_failed
+        let is_timed_out = time_limit.is_some_and(|time_limit| progress.elapsed() >= time_limit);
+        let has_failed = request.until_failure && !totals.failed.is_empty();
+        !is_timed_out && !has_failed
     });
-    swept?;
-    progress.end();
-    if let Some(folder) = &wanted.plans {
-        totals.keep_plans(folder)?;
+    result?;
+    progress.finish();
+    if let Some(directory) = &request.plans {
+        totals.save_failed_plans(directory)?;
     }
-    let is_whole = wanted.setting.planted.is_none();
-    let missing = if is_whole { totals.missing() } else { Vec::new() };
-    if !wanted.json {
+    let checks_coverage = request.options.bug.is_none();
+    let missing = if checks_coverage { totals.missing() } else { Vec::new() };
+    if !request.json {
         outputln!("from seed {first}: {}", progress.line());
-        totals.print(wanted.setting.planted.as_deref());
-        missing.iter().for_each(|text| outputln!("this sweep proves too little: {text}"));
+        totals.print(request.options.bug.as_deref());
+        missing.iter().for_each(|text| outputln!("insufficient coverage: {text}"));
     }
     let clean = totals.failed.is_empty() && missing.is_empty();
-    Ok(if clean { Exit::Clean } else { Exit::Violated })
+    Ok(if clean { ExitStatus::Success } else { ExitStatus::Violated })
 }
 
-/// What the runs of a sweep came to together.
+/// The accumulated results of a sweep.
 #[derive(Default)]
-pub(super) struct Totals {
+pub(super) struct SweepTotals {
     seeds: u64,
     operations: u64,
-    least_operations: Option<u64>,
+    min_operations: Option<u64>,
     events: u64,
-    happened: Happened,
-    marks: Tally,
-    failed: Vec<(Plan, Outcome)>,
+    fault_counts: FaultCounts,
+    marks: MarkCoverage,
+    failed: Vec<(Plan, RunOutcome)>,
 }
 
-impl Totals {
-    /// One more run.
-    pub(super) fn add(&mut self, plan: &Plan, outcome: Outcome) {
+impl SweepTotals {
+    /// Adds the outcome of one run.
+    pub(super) fn add(&mut self, plan: &Plan, outcome: RunOutcome) {
         self.seeds += 1;
         self.operations += outcome.operations();
-        let least = self.least_operations.unwrap_or(u64::MAX).min(outcome.operations());
-        self.least_operations = Some(least);
+        let min = self.min_operations.unwrap_or(u64::MAX).min(outcome.operations());
+        self.min_operations = Some(min);
         self.events += outcome.events;
-        self.happened.add(&outcome.happened);
+        self.fault_counts.add(&outcome.fault_counts);
         self.marks.add(&outcome);
-        if !outcome.is_clean() {
+        if !outcome.passed() {
             self.failed.push((plan.clone(), outcome));
         }
     }
 
-    /// What so many seeds should have met and did not.
+    /// Returns a message for each coverage goal that the sweep should have met but did not.
     pub(super) fn missing(&self) -> Vec<String> {
-        let is_long = self.marks.seeds_of_swarm() >= LONG_SWEEP_SEEDS;
-        let happened = if is_long { self.happened.missing() } else { Vec::new() };
-        let happened = happened.into_iter().map(str::to_owned);
-        let vain = self.happened.too_often();
-        happened.chain(vain).chain(self.marks.missing_texts()).collect()
+        let is_long = self.marks.swarm_runs() >= LONG_SWEEP_SEEDS;
+        let fault_counts = if is_long { self.fault_counts.missing() } else { Vec::new() };
+        let missing_events = fault_counts.into_iter().map(str::to_owned);
+        let undecided = self.fault_counts.undecided_error();
+        missing_events.chain(undecided).chain(self.marks.missing_messages()).collect()
     }
 
-    fn print(&self, planted: Option<&str>) {
+    fn print(&self, bug: Option<&str>) {
         outputln!(
-            "{} seeds run, {} failed; {} operations, at least {} in a seed; {} events",
+            "{} seeds run, {} failed; {} operations, at least {} per seed; {} events",
             self.seeds,
             self.failed.len(),
             self.operations,
-            self.least_operations.unwrap_or(0),
+            self.min_operations.unwrap_or(0),
             self.events
         );
-        outputln!("{}", self.happened.readable());
+        outputln!("{}", self.fault_counts.summary());
         for (plan, outcome) in &self.failed {
-            outputln!("{}: {}", outcome.failure(), replay_command(plan, planted));
+            outputln!("{}: {}", outcome.failure_message(), replay_command(plan, bug));
         }
     }
 
-    fn keep_plans(&self, folder: &std::path::Path) -> Result<(), ToolError> {
-        let cannot = ToolError::at(folder);
-        std::fs::create_dir_all(folder).map_err(cannot)?;
+    fn save_failed_plans(&self, directory: &std::path::Path) -> Result<(), ToolError> {
+        let file_error = ToolError::at(directory);
+        std::fs::create_dir_all(directory).map_err(file_error)?;
         for (plan, outcome) in &self.failed {
             let name = format!("{}-{}.plan", outcome.scenario, outcome.seed);
-            std::fs::write(folder.join(name), plan.to_text()).map_err(cannot)?;
+            std::fs::write(directory.join(name), plan.to_text()).map_err(file_error)?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Which plans a sweep runs: scenarios, and seeds of each.
+//! Selects the scenarios and seeds of a sweep.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -6,40 +6,40 @@ use super::ToolError;
 use crate::plan::Plan;
 use crate::scenario::{self, Scenario};
 
-/// The word for all scenarios that are made for one thing: all but the first two.
+/// The name that selects all targeted scenarios, meaning every scenario except `swarm` and `calm`.
 pub const DESIGNED: &str = "designed";
 
-/// Which seeds.
+/// The seeds to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Seeds {
-    /// These.
+    /// A fixed range.
     Range(std::ops::Range<u64>),
-    /// New ones, for so long.
+    /// Fresh seeds, until this much real time has passed.
     For(Duration),
 }
 
-/// Scenarios, and seeds of each.
+/// A set of scenarios and the seeds to run for each.
 #[derive(Debug, Clone)]
-pub struct Runs {
-    /// The scenarios; one at the least.
+pub struct RunSelection {
+    /// The scenarios. Never empty.
     pub scenarios: Vec<&'static Scenario>,
     /// The seeds.
     pub seeds: Seeds,
 }
 
-impl Runs {
-    /// The first seed, the plans, and for how long they are run if not all are.
+impl RunSelection {
+    /// Returns the first seed, the plans, and the time limit if there is one.
     pub fn plans(&self) -> (u64, impl Iterator<Item = Plan> + '_, Option<Duration>) {
-        let (range, patience) = match &self.seeds {
+        let (range, time_limit) = match &self.seeds {
             Seeds::Range(range) => (range.clone(), None),
-            Seeds::For(patience) => (new_seeds(), Some(*patience)),
+            Seeds::For(duration) => (new_seeds(), Some(*duration)),
         };
         let first = range.start;
-        let of_seed = |seed| self.scenarios.iter().map(move |scenario| scenario.plan(seed));
-        (first, range.flat_map(of_seed), patience)
+        let plans_of_seed = |seed| self.scenarios.iter().map(move |scenario| scenario.plan(seed));
+        (first, range.flat_map(plans_of_seed), time_limit)
     }
 
-    /// How many plans there are, if that is known.
+    /// Returns the number of plans, if it is known in advance.
     pub fn count(&self) -> Option<u64> {
         match &self.seeds {
             Seeds::Range(range) => Some((range.end - range.start) * self.scenarios.len() as u64),
@@ -47,7 +47,7 @@ impl Runs {
         }
     }
 
-    /// What to call them.
+    /// Returns a label for the progress line.
     pub fn name(&self) -> String {
         match &self.scenarios[..] {
             [one] => one.name.to_owned(),
@@ -56,26 +56,27 @@ impl Runs {
     }
 }
 
-/// Seeds that nobody has run: each sweep without a range breaks new ground.
-#[allow(clippy::disallowed_methods)] // the person's own time, outside every simulation
+/// Returns a seed range that starts at the current Unix time in milliseconds, so that each sweep
+/// tries different seeds.
+#[allow(clippy::disallowed_methods)] // real time, outside the simulation
 fn new_seeds() -> std::ops::Range<u64> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let first = now.as_millis() as u64;
     first..u64::MAX
 }
 
-/// The scenario of that name.
+/// Looks up a scenario by name.
 ///
 /// # Errors
-/// There is none.
+/// Fails if the name is unknown.
 pub fn scenario_named(name: &str) -> Result<&'static Scenario, ToolError> {
-    scenario::named(name).ok_or_else(|| ToolError::UnknownScenario(name.to_owned()))
+    scenario::find(name).ok_or_else(|| ToolError::UnknownScenario(name.to_owned()))
 }
 
-/// The scenarios of these names, with commas between them; `designed` stands for all that are made for one thing.
+/// Looks up a comma-separated list of scenarios. `designed` expands to all targeted scenarios.
 ///
 /// # Errors
-/// There is none of one of the names.
+/// Fails if any name is unknown.
 pub fn scenarios_named(names: &str) -> Result<Vec<&'static Scenario>, ToolError> {
     let mut scenarios = Vec::new();
     for name in names.split(',') {
@@ -92,7 +93,6 @@ pub fn scenarios_named(names: &str) -> Result<Vec<&'static Scenario>, ToolError>
 mod tests {
     use super::*;
 
-    /// Names, a list of names, and the word for most of them; each seed of each scenario has its plan.
     #[test]
     fn scenarios_are_chosen_by_name() {
         let chosen = |names| scenarios_named(names).map(|all| all.len()).ok();
@@ -101,11 +101,11 @@ mod tests {
         assert_eq!(chosen("designed"), Some(scenario::ALL.len() - 2));
         assert_eq!(chosen("calm,designed,swarm"), Some(scenario::ALL.len()));
         assert!(chosen("swarm,").is_none() && chosen("nothing").is_none());
-        let scenarios = scenarios_named("swarm,calm").expect("both are there");
-        let runs = Runs { scenarios, seeds: Seeds::Range(3..5) };
-        let (first, plans, patience) = runs.plans();
-        let plans: Vec<_> = plans.map(|plan| (plan.head.scenario, plan.head.seed)).collect();
-        assert_eq!((first, patience, runs.count()), (3, None, Some(4)));
+        let scenarios = scenarios_named("swarm,calm").expect("both scenarios exist");
+        let runs = RunSelection { scenarios, seeds: Seeds::Range(3..5) };
+        let (first, plans, time_limit) = runs.plans();
+        let plans: Vec<_> = plans.map(|plan| (plan.header.scenario, plan.header.seed)).collect();
+        assert_eq!((first, time_limit, runs.count()), (3, None, Some(4)));
         let expected = [("swarm", 3), ("calm", 3), ("swarm", 4), ("calm", 4)];
         assert_eq!(plans, expected.map(|(name, seed)| (name.to_owned(), seed)));
     }

@@ -1,5 +1,5 @@
-//! Many runs, each in a process of its own, so that none sees anything of another; several at once. A plan goes in by standard
-//! input, an outcome comes back as a line of JSON.
+//! Runs many plans in parallel, each in its own process for isolation. A child reads its plan from
+//! standard input and prints its outcome as one line of JSON.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -8,47 +8,48 @@ use std::process::{Child, Command, Stdio};
 use super::ToolError;
 use crate::plan::Plan;
 
-use super::outcome::{CRASHED, Outcome};
+use super::outcome::{CRASHED, RunOutcome};
 
-/// How runs are run.
+/// Options for running plans in child processes.
 #[derive(Debug, Clone, Default)]
-pub struct Setting {
-    /// How many at once; 0 counts as 1.
+pub struct RunOptions {
+    /// The number of parallel runs. 0 is treated as 1.
     pub jobs: usize,
-    /// The planted bug, by name.
-    pub planted: Option<String>,
-    /// Set in the processes' environment, and by no means to be seen in a run.
-    pub surroundings: Vec<(String, String)>,
+    /// The name of the bug to inject.
+    pub bug: Option<String>,
+    /// Extra environment variables for the child processes. They must not affect a run.
+    pub env: Vec<(String, String)>,
 }
 
-/// Runs plans in their order; `each` sees each with its outcome and ends the sweep by answering false.
+/// Runs `plans` and passes each plan with its outcome to the callback, in order. The sweep stops
+/// when the callback returns false.
 ///
 /// # Errors
-/// The own program can't be started again.
+/// Fails if a child process cannot be started.
 pub fn sweep(
     plans: impl IntoIterator<Item = Plan>,
-    setting: &Setting,
-    each: impl FnMut(&Plan, Outcome) -> bool,
+    options: &RunOptions,
+    on_outcome: impl FnMut(&Plan, RunOutcome) -> bool,
 ) -> Result<(), ToolError> {
-    run_all(plans, setting, each).map_err(ToolError::Start)
+    run_all(plans, options, on_outcome).map_err(ToolError::Start)
 }
 
 fn run_all(
     plans: impl IntoIterator<Item = Plan>,
-    setting: &Setting,
-    mut each: impl FnMut(&Plan, Outcome) -> bool,
+    options: &RunOptions,
+    mut on_outcome: impl FnMut(&Plan, RunOutcome) -> bool,
 ) -> io::Result<()> {
     let mut plans = plans.into_iter();
     let mut running: VecDeque<(Plan, Child)> = VecDeque::new();
-    let mut going_on = true;
-    while going_on {
-        while running.len() < setting.jobs.max(1) {
+    let mut keep_going = true;
+    while keep_going {
+        while running.len() < options.jobs.max(1) {
             let Some(plan) = plans.next() else { break };
-            let child = start(&plan, setting, true)?;
+            let child = spawn_run(&plan, options, true)?;
             running.push_back((plan, child));
         }
         let Some((plan, child)) = running.pop_front() else { break };
-        going_on = each(&plan, wait(&plan, child)?);
+        keep_going = on_outcome(&plan, wait_for_outcome(&plan, child)?);
     }
     for (_, mut child) in running {
         child.kill()?;
@@ -57,30 +58,30 @@ fn run_all(
     Ok(())
 }
 
-/// Runs one plan.
+/// Runs one plan in a child process.
 ///
 /// # Errors
-/// As `sweep`.
-pub fn one(plan: &Plan, setting: &Setting) -> Result<Outcome, ToolError> {
-    let run = || wait(plan, start(plan, setting, true)?);
+/// See `sweep`.
+pub fn run_one(plan: &Plan, options: &RunOptions) -> Result<RunOutcome, ToolError> {
+    let run = || wait_for_outcome(plan, spawn_run(plan, options, true)?);
     run().map_err(ToolError::Start)
 }
 
-/// All that the run of a plan prints: its events and its verdict.
+/// Runs one plan in a child process, and returns its printed events and summary.
 ///
 /// # Errors
-/// As `sweep`.
-pub fn events(plan: &Plan, setting: &Setting) -> Result<String, ToolError> {
-    let run = || start(plan, setting, false)?.wait_with_output();
-    let ended = run().map_err(ToolError::Start)?;
-    Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
+/// See `sweep`.
+pub fn run_with_trace(plan: &Plan, options: &RunOptions) -> Result<String, ToolError> {
+    let run = || spawn_run(plan, options, false)?.wait_with_output();
+    let output = run().map_err(ToolError::Start)?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn start(plan: &Plan, setting: &Setting, json: bool) -> io::Result<Child> {
+fn spawn_run(plan: &Plan, options: &RunOptions, json: bool) -> io::Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["replay", "-"]).arg(if json { "--json" } else { "--trace" });
-    command.args(setting.planted.iter().flat_map(|name| ["--planted", name.as_str()]));
-    command.envs(setting.surroundings.iter().map(|(name, value)| (name, value)));
+    command.args(options.bug.iter().flat_map(|name| ["--bug", name.as_str()]));
+    command.envs(options.env.iter().map(|(name, value)| (name, value)));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = command.spawn()?;
     if let Some(stdin) = &mut child.stdin {
@@ -90,14 +91,14 @@ fn start(plan: &Plan, setting: &Setting, json: bool) -> io::Result<Child> {
     Ok(child)
 }
 
-fn wait(plan: &Plan, mut child: Child) -> io::Result<Outcome> {
+fn wait_for_outcome(plan: &Plan, mut child: Child) -> io::Result<RunOutcome> {
     let mut text = String::new();
     if let Some(stdout) = &mut child.stdout {
         stdout.read_to_string(&mut text)?;
     }
     let status = child.wait()?;
     Ok(serde_json::from_str(text.trim()).unwrap_or_else(|_| {
-        let what = format!("the run ended with {status} and without a verdict");
-        Outcome::without_verdict(&plan.head.scenario, plan.head.seed, CRASHED, what)
+        let message = format!("the run exited without a result ({status})");
+        RunOutcome::incomplete(&plan.header.scenario, plan.header.seed, CRASHED, message)
     }))
 }

@@ -1,4 +1,4 @@
-//! The events of a run: what they are made of, how they read, and the bytes of which the trace's hash is made.
+//! The events of a run, their text form, and their input to the trace hash.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use steadfast_replication::wire::RaftMessage;
 
-/// Whom an event belongs to.
+/// The participant that an event belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Who {
-    /// What breaks, and the run as a whole.
+pub enum Actor {
+    /// The simulator itself. Used for faults and for events that concern the whole run.
     World,
     /// A node, by its id.
     Node(u64),
@@ -17,94 +17,94 @@ pub enum Who {
     Client(u64),
 }
 
-/// One thing that happened.
+/// One event in the trace.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Event {
     /// Simulated time.
     pub at: Duration,
-    /// To whom.
-    pub who: Who,
-    /// What.
-    pub what: What,
+    /// The participant that the event belongs to.
+    pub actor: Actor,
+    /// The kind of event and its details.
+    pub kind: EventKind,
 }
 
-/// See `Event`.
+/// The kind of an `Event` and its details.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum What {
-    /// Something that only people read.
+pub enum EventKind {
+    /// A free-form note that is only displayed.
     Note(String),
-    /// A fault of the plan begins to hold (`Some` says what it does), or is over.
+    /// A fault of the plan begins or ends.
     Fault {
-        /// Its number in the plan.
+        /// The number of the fault in the plan.
         number: u32,
-        /// What it does; none: it is over.
+        /// The description of the fault when it begins, or `None` when it ends.
         begins: Option<String>,
     },
     /// The process of a node starts.
-    Starts,
-    /// Its data directory is open.
+    Started,
+    /// The node has opened its data directory.
     Opened {
-        /// The start's incarnation.
+        /// The node's new incarnation.
         incarnation: u64,
     },
-    /// The process is gone, and how.
-    Gone(String),
-    /// A message of raft was handed to the network.
-    Sent(Message),
-    /// A message of raft came.
-    Received(Message),
-    /// Something was done with the disk.
+    /// The process has stopped, for this reason.
+    Stopped(String),
+    /// A Raft message was sent.
+    Sent(TracedMessage),
+    /// A Raft message was received.
+    Received(TracedMessage),
+    /// A disk operation.
     Disk {
-        /// What: `write`, `sync`, `rename` and so on.
+        /// The operation, such as `write`, `sync` or `rename`.
         kind: &'static str,
-        /// The file.
+        /// The file name.
         file: String,
-        /// How many bytes, where that means something.
+        /// The number of bytes, if applicable.
         bytes: u64,
     },
     /// An entry was applied.
     Applied {
-        /// Its index.
+        /// The index of the entry.
         index: u64,
-        /// Its term.
+        /// The term of the entry.
         term: u64,
-        /// Length of its payload.
+        /// The length of the payload.
         bytes: usize,
-        /// The state's digest after it.
+        /// The state digest after the entry.
         digest: u128,
     },
-    /// A snapshot replaced the state, or the state came from the disk.
+    /// The state was loaded from disk or replaced by a snapshot.
     Restored {
-        /// Index of the state.
+        /// The log index of the state.
         index: u64,
         /// The state's digest.
         digest: u128,
     },
 }
 
-/// What a trace keeps of a message of raft.
+/// The fields of a Raft message that the trace records.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Message {
+pub struct TracedMessage {
     /// The sender.
     pub from: u64,
     /// The receiver.
     pub to: u64,
-    /// Raft's number of its type.
+    /// The message type, as numbered in eraftpb.
     pub kind: i32,
-    /// Its term.
+    /// The term of the message.
     pub term: u64,
-    /// Index: of the entry before those it carries, or the one it confirms.
+    /// The index that precedes the entries in an append, or the acknowledged index in a response.
     pub index: u64,
-    /// How many entries it carries.
+    /// The number of entries.
     pub entries: usize,
-    /// The commit index that it tells.
+    /// The commit index in the message.
     pub commit: u64,
-    /// Whether it refuses.
+    /// Whether the message is a rejection.
     pub reject: bool,
 }
 
-/// Types of raft's messages, by their number in eraftpb.
-const KINDS: [&str; 19] = [
+/// The names of the Raft message types, indexed by their number in eraftpb.
+const MESSAGE_TYPES: [&str; 19] = [
     "MsgHup",
     "MsgBeat",
     "MsgPropose",
@@ -126,9 +126,9 @@ const KINDS: [&str; 19] = [
     "MsgRequestPreVoteResponse",
 ];
 
-impl Message {
-    /// What is kept of a message.
-    pub fn of(message: &RaftMessage) -> Self {
+impl TracedMessage {
+    /// Extracts the traced fields of a Raft message.
+    pub fn from_raft(message: &RaftMessage) -> Self {
         Self {
             from: message.from,
             to: message.to,
@@ -141,19 +141,19 @@ impl Message {
         }
     }
 
-    /// Raft's name of its type.
+    /// Returns the name of the message type.
     pub fn name(&self) -> &'static str {
         let at = usize::try_from(self.kind).ok();
-        at.and_then(|at| KINDS.get(at).copied()).unwrap_or("unknown")
+        at.and_then(|at| MESSAGE_TYPES.get(at).copied()).unwrap_or("unknown")
     }
 
-    /// The number of a type by its name.
+    /// Returns the number of the message type called `name`.
     pub fn kind_named(name: &str) -> Option<i32> {
-        KINDS.iter().position(|kind| *kind == name).map(|at| at as i32)
+        MESSAGE_TYPES.iter().position(|kind| *kind == name).map(|at| at as i32)
     }
 }
 
-impl fmt::Display for Message {
+impl fmt::Display for TracedMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { from, to, term, index, entries, commit, .. } = self;
         write!(f, "{} n{from}->n{to} term {term}", self.name())?;
@@ -165,11 +165,11 @@ impl fmt::Display for Message {
         if *commit > 0 {
             write!(f, " commit {commit}")?;
         }
-        if self.reject { f.write_str(" refused") } else { Ok(()) }
+        if self.reject { f.write_str(" rejected") } else { Ok(()) }
     }
 }
 
-impl fmt::Display for Who {
+impl fmt::Display for Actor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::World => f.pad("sim"),
@@ -179,15 +179,15 @@ impl fmt::Display for Who {
     }
 }
 
-impl fmt::Display for What {
+impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Note(text) => f.write_str(text),
             Self::Fault { number, begins: Some(text) } => write!(f, "fault {number}: {text}"),
-            Self::Fault { number, begins: None } => write!(f, "fault {number} is over"),
-            Self::Starts => f.write_str("starts"),
+            Self::Fault { number, begins: None } => write!(f, "fault {number} ends"),
+            Self::Started => f.write_str("starts"),
             Self::Opened { incarnation } => write!(f, "opened, incarnation {incarnation}"),
-            Self::Gone(how) => f.write_str(how),
+            Self::Stopped(reason) => f.write_str(reason),
             Self::Sent(message) => write!(f, "sent {message}"),
             Self::Received(message) => write!(f, "received {message}"),
             Self::Disk { kind, file, bytes } => write!(f, "{kind} {file} ({bytes} bytes)"),
@@ -204,21 +204,22 @@ impl fmt::Display for What {
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (seconds, micros) = (self.at.as_secs(), self.at.subsec_micros());
-        write!(f, "{seconds:>6}.{micros:06} {:<3} {}", self.who, self.what)
+        write!(f, "{seconds:>6}.{micros:06} {:<3} {}", self.actor, self.kind)
     }
 }
 
-/// Collects what `Hash` feeds it: the bytes of an event, the same on every machine of one width and byte order.
+/// Collects the bytes that `Hash` produces for an event. They are the same on all machines with the
+/// same word size and byte order.
 #[derive(Debug, Default)]
-pub(super) struct Bytes(pub(super) Vec<u8>);
+pub(super) struct HashInput(pub(super) Vec<u8>);
 
-impl Hasher for Bytes {
+impl Hasher for HashInput {
     fn write(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
 
     fn finish(&self) -> u64 {
-        self.0.len() as u64 // nobody asks: the bytes are hashed together
+        self.0.len() as u64 // unused, because the collected bytes are hashed separately
     }
 }
 
@@ -226,9 +227,8 @@ impl Hasher for Bytes {
 mod tests {
     use super::*;
 
-    /// Messages read as people speak of them, and their types are found by name.
     #[test]
-    fn messages_are_readable() {
+    fn messages_are_formatted_and_types_found_by_name() {
         let raft = RaftMessage {
             msg_type: 3,
             from: 1,
@@ -236,28 +236,27 @@ mod tests {
             term: 4,
             index: 6,
             commit: 5,
-            entries: vec![steadfast_replication::wire::Entry::default(); 2],
+            entries: vec![steadfast_replication::wire::RaftEntry::default(); 2],
             ..RaftMessage::default()
         };
-        let message = Message::of(&raft);
+        let message = TracedMessage::from_raft(&raft);
         assert_eq!(message.to_string(), "MsgAppend n1->n2 term 4 entries 7..8 commit 5");
-        assert_eq!(Message::kind_named(message.name()), Some(3));
-        assert_eq!(Message { kind: 77, ..message }.name(), "unknown");
+        assert_eq!(TracedMessage::kind_named(message.name()), Some(3));
+        assert_eq!(TracedMessage { kind: 77, ..message }.name(), "unknown");
     }
 
-    /// Events that differ in anything feed different bytes.
     #[test]
-    fn events_differ_in_their_bytes() {
+    fn different_events_have_different_hash_input() {
         let bytes = |event: &Event| {
-            let mut bytes = Bytes::default();
+            let mut bytes = HashInput::default();
             event.hash(&mut bytes);
             bytes.0
         };
-        let event = Event { at: Duration::ZERO, who: Who::Node(1), what: What::Starts };
+        let event = Event { at: Duration::ZERO, actor: Actor::Node(1), kind: EventKind::Started };
         let other = [
             Event { at: Duration::from_millis(1), ..event.clone() },
-            Event { who: Who::Client(1), ..event.clone() },
-            Event { what: What::Gone("is killed".to_owned()), ..event.clone() },
+            Event { actor: Actor::Client(1), ..event.clone() },
+            Event { kind: EventKind::Stopped("is killed".to_owned()), ..event.clone() },
         ];
         assert!(other.iter().all(|other| bytes(other) != bytes(&event)));
         assert_eq!(bytes(&event), bytes(&event.clone()));

@@ -1,5 +1,6 @@
-//! What happened in a run, event by event, with a rolling hash over all of them. No addresses, no wall clock, no thread names: the
-//! same seed gives the same events. A ladder of the hash, one rung every so many events, shows where two runs part.
+//! The event trace of a run, with a rolling hash of all events. Events contain no addresses, real
+//! time or thread names, so the same seed gives the same trace. Periodic checkpoints of the hash
+//! show where two runs diverge.
 
 use std::hash::Hash;
 use std::sync::{Arc, Mutex};
@@ -11,21 +12,21 @@ use crate::base::heap;
 
 mod event;
 
-pub use event::{Event, Message, What, Who};
+pub use event::{Actor, Event, EventKind, TracedMessage};
 
-/// Events between two rungs of the ladder.
-pub const RUNG_EVENTS: usize = 1024;
+/// The number of events between two hash checkpoints.
+pub const CHECKPOINT_EVENTS: usize = 1024;
 
-/// See the file's head.
+/// The events of a run and their rolling hash.
 #[derive(Debug, Default)]
 pub struct Trace {
     events: Vec<Event>,
     hash: u128,
-    ladder: Vec<u128>,
-    buffer: event::Bytes,
+    hash_checkpoints: Vec<u128>,
+    buffer: event::HashInput,
 }
 
-/// Shared by all parts of a run.
+/// The trace shared by all parts of a run.
 pub type SharedTrace = Arc<Mutex<Trace>>;
 
 impl Trace {
@@ -36,72 +37,78 @@ impl Trace {
         event.hash(&mut self.buffer);
         self.hash = XxHash3_128::oneshot(&self.buffer.0);
         self.events.push(event);
-        if self.events.len().is_multiple_of(RUNG_EVENTS) {
-            self.ladder.push(self.hash);
+        if self.events.len().is_multiple_of(CHECKPOINT_EVENTS) {
+            self.hash_checkpoints.push(self.hash);
         }
     }
 
-    /// All events so far.
+    /// Returns all events so far.
     pub fn events(&self) -> &[Event] {
         &self.events
     }
 
-    /// Hash over all events.
+    /// Returns the hash of all events so far.
     pub fn hash(&self) -> u128 {
         self.hash
     }
 
-    /// The hash after each `RUNG_EVENTS` events.
-    pub fn ladder(&self) -> &[u128] {
-        &self.ladder
+    /// Returns the hash after every `CHECKPOINT_EVENTS` events.
+    pub fn hash_checkpoints(&self) -> &[u128] {
+        &self.hash_checkpoints
     }
 
-    /// Takes the events out.
+    /// Removes and returns all events.
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
     }
 }
 
-/// Adds an event at the present simulated time.
-pub fn note(trace: &SharedTrace, who: Who, what: What) {
+/// Adds an event at the current simulated time.
+pub fn record_event(trace: &SharedTrace, actor: Actor, kind: EventKind) {
     let at = turmoil::sim_elapsed().unwrap_or_default();
-    note_at(trace, at, who, what);
+    record_event_at(trace, at, actor, kind);
 }
 
-/// Adds an event of the world, which stands outside the simulated time.
-pub fn note_at(trace: &SharedTrace, at: Duration, who: Who, what: What) {
-    let _turn = heap::outside();
-    trace.lock().expect("no holder of the trace panics").push(Event { at, who, what });
+/// Adds an event at the time `at`. The world uses this because it runs outside the simulated hosts.
+pub fn record_event_at(trace: &SharedTrace, at: Duration, actor: Actor, kind: EventKind) {
+    let _owner = heap::untracked();
+    trace.lock().expect("the trace mutex is not poisoned").push(Event { at, actor, kind });
 }
 
-/// Bytes as a person reads them: printable ones as they are, long ones cut with their length.
+/// Formats bytes for display, with unprintable bytes escaped. Long input is truncated and followed
+/// by its full length.
 pub fn readable(bytes: &[u8]) -> String {
-    const SHOWN: usize = 40;
-    let text = bytes.get(..SHOWN.min(bytes.len())).unwrap_or_default().escape_ascii().to_string();
-    if bytes.len() > SHOWN { format!("{text}..({})", bytes.len()) } else { text }
+    const MAX_SHOWN_BYTES: usize = 40;
+    let text = bytes
+        .get(..MAX_SHOWN_BYTES.min(bytes.len()))
+        .unwrap_or_default()
+        .escape_ascii()
+        .to_string();
+    if bytes.len() > MAX_SHOWN_BYTES { format!("{text}..({})", bytes.len()) } else { text }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Equal events give equal hashes and ladders; one that differs changes every rung behind it and none before.
+    /// A differing event changes all later checkpoints and no earlier ones.
     #[test]
-    fn the_ladder_shows_where_runs_part() {
+    fn checkpoints_show_where_runs_diverge() {
         let run = |odd: usize| {
             let mut trace = Trace::default();
-            for at in 0..3 * RUNG_EVENTS {
+            for at in 0..3 * CHECKPOINT_EVENTS {
                 let text = if at == odd { "odd" } else { "even" };
-                let what = What::Note(text.to_owned());
-                trace.push(Event { at: Duration::ZERO, who: Who::World, what });
+                let kind = EventKind::Note(text.to_owned());
+                trace.push(Event { at: Duration::ZERO, actor: Actor::World, kind });
             }
-            (trace.hash(), trace.ladder().to_vec())
+            (trace.hash(), trace.hash_checkpoints().to_vec())
         };
-        let (hash, ladder) = run(usize::MAX);
-        assert_eq!(run(usize::MAX), (hash, ladder.clone()));
-        let (other, parted) = run(RUNG_EVENTS + 5);
+        let (hash, hash_checkpoints) = run(usize::MAX);
+        assert_eq!(run(usize::MAX), (hash, hash_checkpoints.clone()));
+        let (other, diverged) = run(CHECKPOINT_EVENTS + 5);
         assert_ne!(hash, other);
-        let equal: Vec<bool> = ladder.iter().zip(&parted).map(|(a, b)| a == b).collect();
+        let equal: Vec<bool> =
+            hash_checkpoints.iter().zip(&diverged).map(|(a, b)| a == b).collect();
         assert_eq!(equal, [true, false, false]);
     }
 }

@@ -1,13 +1,14 @@
-//! What is to be drawn, in layers, and what may be left out when it is too much: the least important first, evenly over the run.
+//! Collects the elements of the drawing in layers. If there are too many, the lowest-priority
+//! elements are downsampled evenly across the run.
 
 use std::collections::BTreeMap;
 
-use super::svg::Element;
+use super::svg::SvgElement;
 
-/// From the back to the front.
+/// The drawing layers, from back to front.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Layer {
-    Ground,
+    Background,
     Wall,
     Log,
     Message,
@@ -16,69 +17,77 @@ pub(super) enum Layer {
     Note,
 }
 
-/// How much a reader would miss it.
+/// The importance of an element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
-    /// It is always drawn.
-    Must,
-    /// It is close to what matters.
-    Near,
-    /// It is one of many.
-    Far,
+pub(super) enum Priority {
+    /// Always drawn.
+    Required,
+    /// Close to the violation or to a fault.
+    High,
+    /// Omitted first.
+    Low,
 }
 
 #[derive(Debug)]
-struct Item {
+struct CanvasItem {
     layer: Layer,
-    rank: Rank,
+    priority: Priority,
     kind: &'static str,
     svg: String,
 }
 
-/// See the file's head.
+/// The elements of a drawing, and counts of the omitted ones.
 #[derive(Debug, Default)]
 pub(super) struct Canvas {
-    items: Vec<Item>,
-    left_out: BTreeMap<&'static str, usize>,
+    items: Vec<CanvasItem>,
+    omitted: BTreeMap<&'static str, usize>,
 }
 
 impl Canvas {
-    /// Something that is always drawn.
-    pub(super) fn add(&mut self, layer: Layer, element: Element) {
-        self.items.push(Item { layer, rank: Rank::Must, kind: "", svg: element.done() });
+    /// Adds an element that is always drawn.
+    pub(super) fn add(&mut self, layer: Layer, element: SvgElement) {
+        self.items.push(CanvasItem {
+            layer,
+            priority: Priority::Required,
+            kind: "",
+            svg: element.render(),
+        });
     }
 
-    /// Something that may be left out; `kind` names it in the plural.
-    pub(super) fn add_some(
+    /// Adds an element that may be omitted. `kind` is its plural name for the page footer.
+    pub(super) fn add_optional(
         &mut self,
-        (layer, rank): (Layer, Rank),
+        (layer, priority): (Layer, Priority),
         kind: &'static str,
-        element: Element,
+        element: SvgElement,
     ) {
-        self.items.push(Item { layer, rank, kind, svg: element.done() });
+        self.items.push(CanvasItem { layer, priority, kind, svg: element.render() });
     }
 
-    /// Something that was left out from the first.
-    pub(super) fn leave_out(&mut self, kind: &'static str, many: usize) {
-        *self.left_out.entry(kind).or_default() += many;
+    /// Counts elements that the caller has chosen not to draw.
+    pub(super) fn count_omitted(&mut self, kind: &'static str, count: usize) {
+        *self.omitted.entry(kind).or_default() += count;
     }
 
-    /// The drawing within a budget of elements, and how many of what it lacks.
+    /// Returns the SVG, downsampled to `budget` elements, and the number of omitted elements of
+    /// each kind.
     pub(super) fn finish(self, budget: usize) -> (String, BTreeMap<&'static str, usize>) {
-        let Self { items, mut left_out } = self;
-        let count = |rank: Rank| items.iter().filter(|item| item.rank == rank).count();
-        let mut room = budget.saturating_sub(count(Rank::Must));
-        let mut kept: Vec<Item> = Vec::new();
-        let shares = [Rank::Must, Rank::Near, Rank::Far].map(|rank| {
-            let all = count(rank);
-            let share = if rank == Rank::Must { all } else { all.min(room) };
-            room -= if rank == Rank::Must { 0 } else { share };
+        let Self { items, mut omitted } = self;
+        let count =
+            |priority: Priority| items.iter().filter(|item| item.priority == priority).count();
+        let mut remaining = budget.saturating_sub(count(Priority::Required));
+        let mut kept: Vec<CanvasItem> = Vec::new();
+        let shares = [Priority::Required, Priority::High, Priority::Low].map(|priority| {
+            let all = count(priority);
+            let share = if priority == Priority::Required { all } else { all.min(remaining) };
+            remaining -= if priority == Priority::Required { 0 } else { share };
             (all, share)
         });
         let mut seen = [0_usize; 3];
         for item in items {
-            let rank = item.rank as usize;
-            let (Some((all, share)), Some(seen)) = (shares.get(rank), seen.get_mut(rank)) else {
+            let priority = item.priority as usize;
+            let (Some((all, share)), Some(seen)) = (shares.get(priority), seen.get_mut(priority))
+            else {
                 continue;
             };
             let keep = *seen * share / all != (*seen + 1) * share / all;
@@ -86,13 +95,13 @@ impl Canvas {
             if keep {
                 kept.push(item);
             } else {
-                *left_out.entry(item.kind).or_default() += 1;
+                *omitted.entry(item.kind).or_default() += 1;
             }
         }
         kept.sort_by_key(|item| item.layer);
         let lines: Vec<String> = kept.into_iter().map(|item| item.svg).collect();
-        left_out.retain(|_, many| *many > 0);
-        (lines.join("\n"), left_out)
+        omitted.retain(|_, count| *count > 0);
+        (lines.join("\n"), omitted)
     }
 }
 
@@ -100,25 +109,27 @@ impl Canvas {
 mod tests {
     use super::*;
 
-    /// The least important goes first, evenly; what must be there stays; layers lie as they should; the rest is counted.
     #[test]
-    fn a_budget_is_kept() {
+    fn lowest_priority_is_downsampled_evenly_to_fit_budget() {
         let mut canvas = Canvas::default();
         for at in 0..100 {
-            let tick = |class: &str| Element::new("i").num("x", f64::from(at)).class(class);
-            canvas.add_some((Layer::Mark, Rank::Far), "ticks", tick("far"));
-            canvas.add_some((Layer::Mark, Rank::Near), "arrows", tick("near"));
-            canvas.add(Layer::Ground, tick("must"));
+            let tick = |class: &str| SvgElement::new("i").num("x", f64::from(at)).class(class);
+            canvas.add_optional((Layer::Mark, Priority::Low), "ticks", tick("far"));
+            canvas.add_optional((Layer::Mark, Priority::High), "arrows", tick("near"));
+            canvas.add(Layer::Background, tick("must"));
         }
-        canvas.leave_out("dots", 3);
-        canvas.leave_out("none", 0);
-        let (svg, left_out) = canvas.finish(210);
+        canvas.count_omitted("dots", 3);
+        canvas.count_omitted("none", 0);
+        let (svg, omitted) = canvas.finish(210);
         let count = |class: &str| svg.matches(class).count();
         assert_eq!((count("must"), count("near"), count("far")), (100, 100, 10));
-        assert_eq!(left_out, [("dots", 3), ("ticks", 90)].into());
-        let first = svg.find("near").expect("it is there");
-        assert!(svg.rfind("must").is_some_and(|last| last < first), "the ground lies behind");
-        let halves = svg.split_once("x=\"50\" class=\"near\"").expect("it is there");
+        assert_eq!(omitted, [("dots", 3), ("ticks", 90)].into());
+        let first = svg.find("near").expect("the element is drawn");
+        assert!(
+            svg.rfind("must").is_some_and(|last| last < first),
+            "the background is drawn first"
+        );
+        let halves = svg.split_once("x=\"50\" class=\"near\"").expect("the element is drawn");
         assert_eq!(halves.0.matches("far").count(), 5, "evenly");
     }
 }

@@ -1,5 +1,6 @@
-//! A run as a page that a person can read: what was promised and not kept, what broke before it, and a drawing of all nodes and clients
-//! with what led to it at full ink. One file without anything from outside; the same report gives the same bytes.
+//! Renders a run as a web page: the violation, the injected faults, and a timeline of all nodes and
+//! clients in which the causal cone is highlighted. The page is one self-contained file, and the
+//! same report always produces the same bytes.
 
 use std::time::Duration;
 
@@ -18,62 +19,64 @@ mod roles;
 mod sample;
 mod scene;
 mod spans;
-mod story;
+mod summary;
 mod svg;
 mod wire;
 
 use axis::seconds;
 use canvas::{Canvas, Layer};
 use scene::Scene;
-use svg::{Element, escape, px};
+use svg::{SvgElement, escape, px};
 
-/// Most elements of a drawing; of a failure there is more to see.
-const BUDGET: usize = 4_000;
-const BUDGET_OF_FAILURES: usize = 7_000;
+/// The maximum number of elements in a drawing. Failed runs have a higher limit.
+const MAX_ELEMENTS: usize = 4_000;
+const MAX_ELEMENTS_ON_FAILURE: usize = 7_000;
 const STYLE: &str = include_str!("style.css");
-/// A click pins what was clicked: its name becomes the address's fragment.
+/// Highlights the clicked element by making its id the URL fragment.
 const SCRIPT: &str = "document.addEventListener('click',e=>{const t=e.target.closest('svg [id]');\
 if(t&&!e.target.closest('a'))location.hash=t.id})";
-/// Height of the lanes' names.
-const NAMES: f64 = 30.0;
-/// Height of a piece of the drawing on paper, as a share of its width: A4 across.
-const SLICE: f64 = 0.66;
+/// The height of the row of lane names.
+const NAMES_HEIGHT: f64 = 30.0;
+/// The height of a printed slice of the drawing relative to its width, for A4 landscape.
+const PRINT_SLICE_RATIO: f64 = 0.66;
 
-/// The page of a run. `command` replays it.
+/// Returns the HTML page for a run. `command` is the command line that replays the run.
 pub fn page(report: &Report, command: &str) -> String {
     let scene = Scene::new(report);
-    let held = scene.subject.is_none();
-    let budget = if held { BUDGET } else { BUDGET_OF_FAILURES };
-    let (drawing, left_out) = drawing(&scene).finish(budget);
-    let title = report.violations.first().map_or("every promise held", |first| first.check);
+    let passed = scene.subject.is_none();
+    let budget = if passed { MAX_ELEMENTS } else { MAX_ELEMENTS_ON_FAILURE };
+    let (drawing, omitted) = drawing(&scene).finish(budget);
+    let title = report.violations.first().map_or("all checks passed", |first| first.check);
     let title = escape(title);
-    let left_out: Vec<String> =
-        left_out.iter().map(|(kind, many)| format!("{many} {kind}")).collect();
-    let left_out = if left_out.is_empty() {
+    let omitted_counts: Vec<String> =
+        omitted.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+    let omitted = if omitted_counts.is_empty() {
         String::new()
     } else {
-        format!("<p class=\"run\">Not drawn one by one: {}.</p>\n", escape(&left_out.join(", ")))
+        format!(
+            "<p class=\"run\">Omitted or merged for readability: {}.</p>\n",
+            escape(&omitted_counts.join(", "))
+        )
     };
-    let (scenario, seed) = (escape(&report.plan.head.scenario), report.plan.head.seed);
-    let head = story::head(&scene, command) + &story::legend(&scene);
-    let class = if held { "whole" } else { "failed" };
+    let (scenario, seed) = (escape(&report.plan.header.scenario), report.plan.header.seed);
+    let head = summary::header(&scene, command) + &summary::legend(&scene);
+    let class = if passed { "whole" } else { "failed" };
     let (width, height) = (px(scene.width), px(scene.height()));
-    let (names, slices) = (names(&scene), slices(&scene));
+    let (names, print_slices) = (names(&scene), slices(&scene));
     format!(
-        "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width\">\n\
-         <meta name=\"color-scheme\" content=\"light dark\">\n\
-         <title>{scenario}, seed {seed}: {title}</title>\n<style>\n{STYLE}</style>\n</head>\n\
-         <body>\n<header>\n{head}</header>\n<main style=\"min-width:{width}px\">\n\
-         <svg class=\"names\" viewBox=\"0 0 {width} {NAMES}\" width=\"{width}\">\n\
-         <g id=\"names\">{names}</g>\n</svg>\n\
-         <svg class=\"run\" viewBox=\"0 0 {width} {height}\" width=\"{width}\">\n{PATTERNS}\
-         <g id=\"drawing\" class=\"{class}\">\n{drawing}\n</g>\n</svg>\n</main>\n\
-         {slices}<footer>{left_out}</footer>\n<script>{SCRIPT}</script>\n</body>\n</html>\n"
+        "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta \
+         name=\"viewport\" content=\"width=device-width\">\n<meta name=\"color-scheme\" \
+         content=\"light dark\">\n<title>{scenario}, seed {seed}: \
+         {title}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<header>\n{head}</header>\n<main \
+         style=\"min-width:{width}px\">\n<svg class=\"names\" viewBox=\"0 0 {width} \
+         {NAMES_HEIGHT}\" width=\"{width}\">\n<g id=\"names\">{names}</g>\n</svg>\n<svg \
+         class=\"run\" viewBox=\"0 0 {width} {height}\" width=\"{width}\">\n{PATTERNS}<g \
+         id=\"drawing\" \
+         class=\"{class}\">\n{drawing}\n</g>\n</svg>\n</main>\n{print_slices}<footer>{omitted}</footer>\n<script>{SCRIPT}</script>\n</body>\n</html>\n"
     )
 }
 
-/// Hatching; what looks alike without colour must differ in it.
+/// Hatch patterns, which keep areas distinguishable without colour.
 const PATTERNS: &str = "<defs>\
 <pattern id=\"hatch\" width=\"5\" height=\"5\" patternUnits=\"userSpaceOnUse\" patternTransform=\"rotate(45)\">\
 <path d=\"M0 0V5\" class=\"hatching\"/></pattern>\
@@ -82,7 +85,7 @@ const PATTERNS: &str = "<defs>\
 
 fn drawing(scene: &Scene<'_>) -> Canvas {
     let mut canvas = Canvas::default();
-    time(scene, &mut canvas);
+    draw_time_axis(scene, &mut canvas);
     lanes::draw(scene, &mut canvas);
     arrows::draw(scene, &mut canvas);
     clients::draw(scene, &mut canvas);
@@ -91,57 +94,60 @@ fn drawing(scene: &Scene<'_>) -> Canvas {
     canvas
 }
 
-/// The axis: moments, breaks, and the moment of the failure across all lanes.
-fn time(scene: &Scene<'_>, canvas: &mut Canvas) {
+/// Draws the time labels, the axis breaks, and a line across all lanes at the time of the
+/// violation.
+fn draw_time_axis(scene: &Scene<'_>, canvas: &mut Canvas) {
     let right = scene.notes_x - 14.0;
-    let wished: Vec<Duration> = scene.notes.iter().map(|note| note.at).collect();
-    for (y, at) in scene.axis.labels(&wished, 12.0, 40.0) {
-        canvas.add(Layer::Ground, Element::line((54.0, y), (60.0, y)).class("grid"));
-        canvas.add(Layer::Ground, Element::text(50.0, y + 3.0, &seconds(at)).class("time"));
+    let note_times: Vec<Duration> = scene.notes.iter().map(|note| note.at).collect();
+    for (y, at) in scene.axis.labels(&note_times, 12.0, 40.0) {
+        canvas.add(Layer::Background, SvgElement::line((54.0, y), (60.0, y)).class("grid"));
+        canvas.add(Layer::Background, SvgElement::text(50.0, y + 3.0, &seconds(at)).class("time"));
     }
-    for (top, bottom, quiet) in &scene.axis.breaks {
+    for (top, bottom, idle) in &scene.axis.breaks {
         let y = f64::midpoint(*top, *bottom);
         let zigzag = format!("M{} {}l4 -4l4 8l4 -8l4 8l4 -4", px(54.0), px(y));
-        let tip = format!("{} with nothing to tell", seconds(*quiet));
-        canvas.add(Layer::Ground, Element::path(&zigzag).class("break").title(&tip));
+        let tip = format!("{} without notable events", seconds(*idle));
+        canvas.add(Layer::Background, SvgElement::path(&zigzag).class("break").title(&tip));
     }
     if let Some(subject) = &scene.subject {
         let y = scene.y(subject.at);
-        canvas.add(Layer::Note, Element::line((54.0, y), (right, y)).class("verdict-line"));
+        canvas.add(Layer::Note, SvgElement::line((54.0, y), (right, y)).class("verdict-line"));
     }
 }
 
-/// The drawing cut into pieces that fit on paper, each under the names of its lanes; a screen does not show them.
+/// Returns the drawing cut into page-sized slices, each headed by the lane names. The slices are
+/// shown only in print.
 fn slices(scene: &Scene<'_>) -> String {
     let (width, height) = (scene.width, scene.height());
-    let step = width * SLICE - NAMES;
+    let step = width * PRINT_SLICE_RATIO - NAMES_HEIGHT;
     let mut html = String::from("<div class=\"paper\">\n");
     let mut top = 0.0;
-    while top + scene::ROW < height {
+    while top + scene::ROW_HEIGHT < height {
         let part = step.min(height - top);
-        let names = format!("<use href=\"#names\" y=\"{}\"/>", px(top - NAMES));
-        let view = format!("0 {} {} {}", px(top - NAMES), px(width), px(part + NAMES));
-        // Nothing of the piece before may show behind the names.
-        let cut = Element::rect(0.0, top - NAMES * 2.0, width, NAMES * 2.0);
-        let cut = cut.class("cover").done();
+        let names = format!("<use href=\"#names\" y=\"{}\"/>", px(top - NAMES_HEIGHT));
+        let view =
+            format!("0 {} {} {}", px(top - NAMES_HEIGHT), px(width), px(part + NAMES_HEIGHT));
+        // Cover the part of the previous slice that would show behind the lane names.
+        let cut = SvgElement::rect(0.0, top - NAMES_HEIGHT * 2.0, width, NAMES_HEIGHT * 2.0);
+        let cut = cut.class("cover").render();
         html.extend(["<svg viewBox=\"", &view, "\"><use href=\"#drawing\"/>", &cut, &names]);
         html += "</svg>\n";
-        top += step - scene::ROW; // no line may be cut in two
+        top += step - scene::ROW_HEIGHT; // overlap the slices, so that every note appears in full
     }
     html + "</div>\n"
 }
 
-/// The names of the lanes, which stay in view.
+/// Returns the row of lane names, which stays visible while scrolling.
 fn names(scene: &Scene<'_>) -> String {
-    let mut names = vec![Element::text(50.0, 20.0, "time").class("time")];
-    for (who, x) in &scene.lanes {
-        names.push(Element::text(*x, 20.0, &who.to_string()).class("name"));
+    let mut names = vec![SvgElement::text(50.0, 20.0, "time").class("time")];
+    for (actor, x) in &scene.lanes {
+        names.push(SvgElement::text(*x, 20.0, &actor.to_string()).class("name"));
     }
-    names.push(Element::text(scene.notes_x, 20.0, "what happened").class("head"));
+    names.push(SvgElement::text(scene.notes_x, 20.0, "events").class("head"));
     for id in scene.nodes() {
-        names.push(Element::text(scene.log_x(id), 20.0, &format!("log n{id}")).class("head"));
+        names.push(SvgElement::text(scene.log_x(id), 20.0, &format!("n{id} log")).class("head"));
     }
-    names.into_iter().map(Element::done).collect::<Vec<_>>().join("\n")
+    names.into_iter().map(SvgElement::render).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
@@ -150,15 +156,14 @@ mod tests {
 
     const COMMAND: &str = "cargo run --release --bin steadfast-sim -- replay a<b.plan";
 
-    /// The page says what was broken and by what, has each lane, stays itself, and lets nothing of the run out of its place.
     #[test]
-    fn a_page_is_whole() {
+    fn page_is_complete_deterministic_and_escaped() {
         let report = sample::report();
         let page = page(&report, COMMAND);
         assert_eq!(page, super::page(&report, COMMAND));
-        let has = |text: &str| assert!(page.contains(text), "it lacks {text}");
-        has("<b>promise</b>: a node broke its word");
-        has("n2 confirmed entry 7 in term 1; after the power cut its log ends at 5");
+        let has = |text: &str| assert!(page.contains(text), "the page lacks {text}");
+        has("<b>persistence</b>: a node lost an entry or a vote");
+        has("n2 acknowledged entry 7 in term 1, but after a power cut its log ends at 5");
         has(
             "<li value=\"4\"><time>1.500 s</time> the leader (n1) is cut off from its peers, for 0.300 s.",
         );
@@ -175,18 +180,18 @@ mod tests {
         has("3 sectors</text>");
         has("6\u{2013}7 lost</text>");
         has("SET key &lt;&amp;&gt;");
-        assert!(!page.contains("<&"), "what a run says is escaped");
+        assert!(!page.contains("<&"), "text from the run is escaped");
     }
 
-    /// Every element that is opened is closed, in order; void elements of HTML stand only in the head.
+    /// Void HTML elements appear only in the head, so every element of the body must be closed.
     #[test]
-    fn elements_are_nested() {
+    fn elements_are_properly_nested() {
         let page = page(&sample::report(), COMMAND);
-        let body = page.split_once("<body>").expect("it has a body").1;
-        let body = body.split_once("<script>").expect("it has a script").0;
+        let body = page.split_once("<body>").expect("the page has a body").1;
+        let body = body.split_once("<script>").expect("the page has a script").0;
         let mut open: Vec<&str> = Vec::new();
         for tag in body.split('<').skip(1) {
-            let (tag, _) = tag.split_once('>').expect("every tag ends");
+            let (tag, _) = tag.split_once('>').expect("every tag is terminated");
             if let Some(name) = tag.strip_prefix('/') {
                 assert_eq!(open.pop(), Some(name));
             } else if !tag.ends_with('/') {
@@ -196,9 +201,8 @@ mod tests {
         assert!(open.is_empty(), "{open:?}");
     }
 
-    /// Names in the drawing are unique, and every reference meets one.
     #[test]
-    fn references_meet() {
+    fn ids_are_unique_and_links_resolve() {
         let page = page(&sample::report(), COMMAND);
         let values = |key: &str| -> Vec<String> {
             let all = page.split(key).skip(1).filter_map(|rest| rest.split('"').next());
@@ -212,35 +216,35 @@ mod tests {
         assert!(targets.iter().all(|target| unique.contains(target)), "{targets:?} {ids:?}");
     }
 
-    /// Without a violation there is no cone: all is at normal ink, and said so.
     #[test]
-    fn a_run_that_held_has_no_cone() {
+    fn passing_run_has_no_cone() {
         let mut report = sample::report();
         report.violations.clear();
         let page = page(&report, COMMAND);
-        assert!(page.contains("Every promise held."));
+        assert!(page.contains("All checks passed."));
         assert!(!page.contains(" faint\"") && !page.contains(" cone\""));
     }
 
-    /// A long run stays within the budget, and the page counts what it lacks.
     #[test]
-    fn a_long_run_is_thinned_out() {
+    fn large_run_is_downsampled_to_fit_budget() {
         let mut report = sample::report();
         report.violations.clear();
         let heartbeat = wire::message("MsgHeartbeat", 1, 3, 1, 0);
         let append = wire::message("MsgAppend", 1, 2, 1, 0);
         for at in 0..9_000 {
             let at = Duration::from_millis(2500 + at);
-            let who = crate::trace::Who::Node(1);
+            let actor = crate::trace::Actor::Node(1);
             for message in [&heartbeat, &append] {
-                let what = crate::trace::What::Sent(message.clone());
-                report.events.push(crate::trace::Event { at, who, what });
+                let kind = crate::trace::EventKind::Sent(message.clone());
+                report.events.push(crate::trace::Event { at, actor, kind });
             }
         }
         let page = page(&report, COMMAND);
         let drawn = page.matches("<path ").count() + page.matches("<line ").count();
-        assert!(drawn < BUDGET + 200, "{drawn} elements");
-        assert!(page.contains("Not drawn one by one:") && page.contains(" heartbeats, "));
+        assert!(drawn < MAX_ELEMENTS + 200, "{drawn} elements");
+        assert!(
+            page.contains("Omitted or merged for readability:") && page.contains(" heartbeats, ")
+        );
         assert!(page.len() < 3 << 20);
     }
 }

@@ -1,212 +1,214 @@
-//! The run told in lines beside the lanes, each at its time: faults, starts and ends of processes, who leads, and every step of the
-//! causal cone. The axis makes room for them.
+//! The notes shown beside the lanes: faults, process starts and stops, leader changes, and every
+//! event in the causal cone. Each note is placed at the time of its event, and the axis reserves
+//! space for it.
 
 use std::time::Duration;
 
 use super::canvas::{Canvas, Layer};
-use super::roles::Role;
-use super::scene::{ROW, Scene};
+use super::roles::NodeRole;
+use super::scene::{ROW_HEIGHT, Scene};
 use super::spans::losses;
-use super::svg::{Element, px, shortened};
-use super::wire::{Fate, Flight};
-use crate::trace::{Message, What, Who};
+use super::svg::{SvgElement, px, truncate_text};
+use super::wire::{DeliveryStatus, Flight};
+use crate::trace::{Actor, EventKind, TracedMessage};
 
-/// Longest note, in characters.
-const LONGEST: usize = 60;
-/// Faults that are shorter have no note for their end.
-const SHORT: Duration = Duration::from_secs(1);
+/// The maximum length of a note.
+const MAX_NOTE_CHARS: usize = 60;
+/// Faults shorter than this get no note for their end.
+const SHORT_FAULT: Duration = Duration::from_secs(1);
 
-/// One line.
+/// One line of text beside the lanes.
 #[derive(Debug)]
 pub(super) struct Note {
     pub(super) at: Duration,
-    /// To whose lane it belongs.
-    pub(super) who: Who,
+    /// The lane that the note belongs to.
+    pub(super) actor: Actor,
     pub(super) text: String,
     pub(super) class: &'static str,
-    /// The id of what it speaks of.
+    /// The id of the SVG element that the note links to.
     pub(super) target: Option<String>,
 }
 
-/// All notes, by time.
+/// Returns all notes, sorted by time.
 pub(super) fn notes(scene: &Scene<'_>) -> Vec<Note> {
     let mut notes = Vec::new();
-    world(scene, &mut notes);
-    leaders(scene, &mut notes);
-    messages(scene, &mut notes);
-    operations(scene, &mut notes);
+    add_event_notes(scene, &mut notes);
+    add_leader_notes(scene, &mut notes);
+    add_message_notes(scene, &mut notes);
+    add_operation_notes(scene, &mut notes);
     if let (Some(subject), Some(violation)) = (&scene.subject, scene.report.violations.first()) {
         let text = format!("violation: {}", violation.check);
-        notes.push(note(subject.at, Who::World, text, "verdict"));
+        notes.push(note(subject.at, Actor::World, text, "verdict"));
     }
     notes.sort_by_key(|note| note.at);
     notes.dedup_by(|one, other| one.at == other.at && one.text == other.text);
     notes
 }
 
-fn note(at: Duration, who: Who, text: String, class: &'static str) -> Note {
-    Note { at, who, text, class, target: None }
+fn note(at: Duration, actor: Actor, text: String, class: &'static str) -> Note {
+    Note { at, actor, text, class, target: None }
 }
 
-/// Faults, starts and ends, and what of the disk and the state machine is in the cone.
-fn world(scene: &Scene<'_>, notes: &mut Vec<Note>) {
+/// Adds notes for faults, starts and stops, and for the disk and state machine events in the cone.
+fn add_event_notes(scene: &Scene<'_>, notes: &mut Vec<Note>) {
     for (at, event) in scene.report.events.iter().enumerate() {
         let is_in_cone = scene.cone.events.contains(&at);
         let class = if is_in_cone { "cone" } else { "plain" };
-        let who = event.who;
-        let (text, class) = match &event.what {
-            What::Fault { number, begins: None } => {
+        let actor = event.actor;
+        let (text, class) = match &event.kind {
+            EventKind::Fault { number, begins: None } => {
                 if is_short(scene, *number, event.at) {
                     continue;
                 }
-                (format!("fault {number} is over"), "fault")
+                (format!("fault {number} ends"), "fault")
             }
-            What::Fault { number, begins: Some(text) } => {
+            EventKind::Fault { number, begins: Some(text) } => {
                 let begun = scene.spans.iter();
                 let mut begun =
                     begun.filter(|span| (span.number, span.from) == (*number, event.at));
                 let text = begun.next().map_or(text.as_str(), |span| span.text.as_str());
                 (format!("fault {number}: {text}"), "fault")
             }
-            What::Starts => (format!("{who} starts"), class),
-            What::Gone(how) => match losses(how) {
-                lost if !lost.is_empty() => (format!("{who} loses power, and {lost}"), class),
-                _ if is_told(scene, who, event.at) => continue,
-                _ => (format!("{who} {how}"), class),
+            EventKind::Started => (format!("{actor} starts"), class),
+            EventKind::Stopped(reason) => match losses(reason) {
+                lost if !lost.is_empty() => (format!("{actor} loses power; lost: {lost}"), class),
+                _ if is_stopped_by_fault(scene, actor, event.at) => continue,
+                _ => (format!("{actor} {reason}"), class),
             },
-            What::Note(text) if who == Who::World && text.contains("healed") => {
+            EventKind::Note(text) if actor == Actor::World && text.contains("healed") => {
                 (text.clone(), "fault")
             }
-            What::Restored { index, .. } if is_in_cone => {
-                (format!("{who} has restored its state up to entry {index}"), class)
+            EventKind::Restored { index, .. } if is_in_cone => {
+                (format!("{actor} restores its state up to entry {index}"), class)
             }
-            What::Applied { index, term, .. } if is_in_cone => {
-                (format!("{who} applies entry {index} of term {term}"), class)
+            EventKind::Applied { index, term, .. } if is_in_cone => {
+                (format!("{actor} applies entry {index} of term {term}"), class)
             }
-            What::Disk { kind, file, bytes } if is_in_cone && is_subject(scene, who) => {
+            EventKind::Disk { kind, file, bytes } if is_in_cone && is_subject(scene, actor) => {
                 let bytes = if *bytes > 0 { format!(", {bytes} bytes") } else { String::new() };
-                (format!("{who} {kind} {file}{bytes}"), class)
+                (format!("{actor} {kind} {file}{bytes}"), class)
             }
             _ => continue,
         };
-        let is_drawn = is_in_cone && event.what != What::Starts;
+        let is_drawn = is_in_cone && event.kind != EventKind::Started;
         let target = is_drawn.then(|| format!("e{at}"));
-        notes.push(Note { target, ..note(event.at, who, text, class) });
+        notes.push(Note { target, ..note(event.at, actor, text, class) });
     }
 }
 
-/// Whether a fault was over so soon that its wall or bracket says enough.
-fn is_short(scene: &Scene<'_>, number: u32, over: Duration) -> bool {
+/// Returns whether a fault was so short that its end needs no note.
+fn is_short(scene: &Scene<'_>, number: u32, ended_at: Duration) -> bool {
     let mut spans = scene.spans.iter().filter(|span| span.number == number);
-    spans.any(|span| span.to == Some(over) && over.saturating_sub(span.from) < SHORT)
+    spans.any(|span| span.to == Some(ended_at) && ended_at.saturating_sub(span.from) < SHORT_FAULT)
 }
 
-/// Whether the note of a fault says already that a process is gone.
-fn is_told(scene: &Scene<'_>, who: Who, at: Duration) -> bool {
-    let Who::Node(id) = who else { return false };
+/// Returns whether a fault's note already reports that the process stopped.
+fn is_stopped_by_fault(scene: &Scene<'_>, actor: Actor, at: Duration) -> bool {
+    let Actor::Node(id) = actor else { return false };
     scene.spans.iter().any(|span| span.is_stop() && span.from == at && span.nodes.contains(&id))
 }
 
-fn is_subject(scene: &Scene<'_>, who: Who) -> bool {
-    let Who::Node(id) = who else { return false };
+fn is_subject(scene: &Scene<'_>, actor: Actor) -> bool {
+    let Actor::Node(id) = actor else { return false };
     scene.subject.as_ref().is_some_and(|subject| subject.nodes.contains(&id))
 }
 
-fn leaders(scene: &Scene<'_>, notes: &mut Vec<Note>) {
-    for (id, stretches) in &scene.roles {
-        for stretch in stretches.iter().filter(|stretch| stretch.role == Role::Leader) {
-            let text = format!("n{id} leads in term {}", stretch.term);
-            notes.push(note(stretch.from, Who::Node(*id), text, "plain"));
+fn add_leader_notes(scene: &Scene<'_>, notes: &mut Vec<Note>) {
+    for (id, periods) in &scene.roles {
+        for period in periods.iter().filter(|candidate| candidate.role == NodeRole::Leader) {
+            let text = format!("n{id} is the leader in term {}", period.term);
+            notes.push(note(period.from, Actor::Node(*id), text, "plain"));
         }
     }
 }
 
-fn messages(scene: &Scene<'_>, notes: &mut Vec<Note>) {
+fn add_message_notes(scene: &Scene<'_>, notes: &mut Vec<Note>) {
     for flight in &scene.flights {
-        let came = match flight.fate {
-            Fate::Came(at) => scene.cone.events.contains(&at),
+        let received = match flight.delivery {
+            DeliveryStatus::Received(at) => scene.cone.events.contains(&at),
             _ => false,
         };
-        if !came && !scene.cone.events.contains(&flight.sent) {
+        if !received && !scene.cone.events.contains(&flight.sent) {
             continue;
         }
         let Some(event) = scene.report.events.get(flight.sent) else { continue };
-        let text = told(flight);
+        let text = describe_flight(flight);
         let target = Some(format!("e{}", flight.sent));
-        notes.push(Note { target, ..note(event.at, event.who, text, "cone") });
+        notes.push(Note { target, ..note(event.at, event.actor, text, "cone") });
     }
 }
 
-fn told(flight: &Flight<'_>) -> String {
-    let Message { from, to, term, .. } = flight.message;
-    let end = match flight.fate {
-        Fate::Lost => ", lost",
-        Fate::UnderWay => ", under way",
-        Fate::Came(_) => "",
+fn describe_flight(flight: &Flight<'_>) -> String {
+    let TracedMessage { from, to, term, .. } = flight.message;
+    let end = match flight.delivery {
+        DeliveryStatus::Lost => ", lost",
+        DeliveryStatus::InFlight => ", in flight",
+        DeliveryStatus::Received(_) => "",
     };
-    format!("n{from} \u{2192} n{to}  {}, term {term}{end}", words(flight.message))
+    format!("n{from} \u{2192} n{to}  {}, term {term}{end}", describe_message(flight.message))
 }
 
-/// A message in plain words.
-pub(super) fn words(message: &Message) -> String {
-    let Message { index, entries, reject, .. } = message;
+/// Returns a short description of a Raft message.
+pub(super) fn describe_message(message: &TracedMessage) -> String {
+    let TracedMessage { index, entries, reject, .. } = message;
     match (message.name(), *reject) {
         ("MsgAppend", _) if *entries == 1 => format!("entry {}", index + 1),
         ("MsgAppend", _) if *entries > 1 => {
             format!("entries {}\u{2013}{}", index + 1, index + *entries as u64)
         }
         ("MsgAppend", _) => format!("probe at {index}"),
-        ("MsgAppendResponse", false) => format!("confirms up to {index}"),
-        ("MsgAppendResponse", true) => format!("refuses after {index}"),
-        ("MsgRequestVote", _) => "asks for a vote".to_owned(),
-        ("MsgRequestPreVote", _) => "asks for a pre-vote".to_owned(),
-        ("MsgRequestVoteResponse", false) => "grants its vote".to_owned(),
-        ("MsgRequestVoteResponse", true) => "refuses its vote".to_owned(),
-        ("MsgRequestPreVoteResponse", false) => "grants its pre-vote".to_owned(),
-        ("MsgRequestPreVoteResponse", true) => "refuses its pre-vote".to_owned(),
+        ("MsgAppendResponse", false) => format!("acknowledges up to {index}"),
+        ("MsgAppendResponse", true) => format!("rejects entries after {index}"),
+        ("MsgRequestVote", _) => "requests a vote".to_owned(),
+        ("MsgRequestPreVote", _) => "requests a pre-vote".to_owned(),
+        ("MsgRequestVoteResponse", false) => "grants the vote".to_owned(),
+        ("MsgRequestVoteResponse", true) => "rejects the vote".to_owned(),
+        ("MsgRequestPreVoteResponse", false) => "grants the pre-vote".to_owned(),
+        ("MsgRequestPreVoteResponse", true) => "rejects the pre-vote".to_owned(),
         ("MsgSnapshot", _) => "snapshot".to_owned(),
         (name, _) => name.trim_start_matches("Msg").to_owned(),
     }
 }
 
-fn operations(scene: &Scene<'_>, notes: &mut Vec<Note>) {
+fn add_operation_notes(scene: &Scene<'_>, notes: &mut Vec<Note>) {
     for at in &scene.cone.operations {
         let Some(operation) = scene.report.operations.get(*at) else { continue };
         let number = operation.client.trim_start_matches('c').parse().unwrap_or_default();
-        let who = Who::Client(number);
+        let actor = Actor::Client(number);
         let is_named =
             scene.subject.as_ref().is_some_and(|subject| subject.operations.contains(at));
         let class = if is_named { "named" } else { "cone" };
         let (client, node) = (&operation.client, operation.connection.node);
-        let asks = format!("{client} \u{2192} n{node}  {}", operation.request.readable());
+        let request = format!("{client} \u{2192} n{node}  {}", operation.request.readable());
         let mut line = |at: Duration, text: String| {
             let target = Some(format!("o{number}-{}", operation.invoked.as_micros()));
-            notes.push(Note { target, ..note(at, who, text, class) });
+            notes.push(Note { target, ..note(at, actor, text, class) });
         };
-        line(operation.invoked, asks);
+        line(operation.invoked, request);
         if let Some(returned) = operation.returned {
             line(returned, format!("{client} \u{2190} n{node}  {}", operation.outcome.readable()));
         }
     }
 }
 
-/// Where each note stands: at its time, or as soon below as there is room.
-pub(super) fn places(scene: &Scene<'_>) -> Vec<f64> {
-    let mut free = 0.0;
-    let place = |note: &Note| {
-        let y = f64::max(scene.y(note.at), free);
-        free = y + ROW;
+/// Returns the y coordinate of each note. A note is placed at its event's time, or in the next free
+/// row if that position is taken.
+pub(super) fn y_positions(scene: &Scene<'_>) -> Vec<f64> {
+    let mut next_free_y = 0.0;
+    let position = |note: &Note| {
+        let y = f64::max(scene.y(note.at), next_free_y);
+        next_free_y = y + ROW_HEIGHT;
         y
     };
-    scene.notes.iter().map(place).collect()
+    scene.notes.iter().map(position).collect()
 }
 
-/// Draws them, each with a hair line from its lane.
+/// Draws the notes, each with a thin line from its lane.
 pub(super) fn draw(scene: &Scene<'_>, canvas: &mut Canvas) {
-    for (note, y) in scene.notes.iter().zip(places(scene)) {
+    for (note, y) in scene.notes.iter().zip(y_positions(scene)) {
         let at = scene.y(note.at);
         let x = scene.notes_x;
-        let from = scene.x(note.who).map_or(x - 10.0, |lane| lane + 9.0);
+        let from = scene.x(note.actor).map_or(x - 10.0, |lane| lane + 9.0);
         let bend = format!(
             "M{} {}H{}L{} {}H{}",
             px(from),
@@ -216,11 +218,12 @@ pub(super) fn draw(scene: &Scene<'_>, canvas: &mut Canvas) {
             px(y),
             px(x - 3.0)
         );
-        canvas.add(Layer::Ground, Element::path(&bend).class(&format!("hair {}", note.class)));
-        let text = Element::text(x, y + 3.5, &shortened(&note.text, LONGEST));
+        canvas
+            .add(Layer::Background, SvgElement::path(&bend).class(&format!("hair {}", note.class)));
+        let text = SvgElement::text(x, y + 3.5, &truncate_text(&note.text, MAX_NOTE_CHARS));
         let text = text.class(&format!("note {}", note.class)).title(&note.text);
         let text = match &note.target {
-            Some(target) => Element::new("a").set("href", &format!("#{target}")).holds(text),
+            Some(target) => SvgElement::new("a").set("href", &format!("#{target}")).child(text),
             None => text,
         };
         canvas.add(Layer::Note, text);

@@ -1,4 +1,5 @@
-//! All that the drawing needs to know, found once: who stands where, what happened to whom, and how time runs down the page.
+//! The data that the drawing code needs, computed once: the lane positions, the faults, roles and
+//! messages, and the time axis.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,46 +7,47 @@ use std::time::Duration;
 use super::axis::{Axis, Scale};
 use super::cone::{self, Cone, Subject};
 use super::notes::{self, Note};
-use super::roles::{self, Stretch};
-use super::spans::{self, Span};
+use super::roles::{self, RolePeriod};
+use super::spans::{self, FaultSpan};
 use super::wire::{self, Flight};
 use crate::history::Operation;
-use crate::trace::{What, Who};
+use crate::trace::{Actor, EventKind};
 use crate::world::Report;
 
-/// The last time before a failure, in full detail.
-const WINDOW: Duration = Duration::from_secs(3);
-/// The end of it, in finer detail still.
-const CLOSE: Duration = Duration::from_millis(500);
-/// Between two knots that a run without a failure has anyway while its clients work.
-const STRIDE: Duration = Duration::from_millis(250);
-/// This close to a fault's begin or end things are kept when others are thinned out.
+/// The period before a violation that is drawn in full detail.
+const DETAIL_WINDOW: Duration = Duration::from_secs(3);
+/// The last part of the detail window, which is drawn at a larger scale.
+const FINE_WINDOW: Duration = Duration::from_millis(500);
+/// The interval between evenly spaced knots in a passing run. These knots are added only while
+/// clients are active.
+const KNOT_INTERVAL: Duration = Duration::from_millis(250);
+/// Elements this close to the start or end of a fault are kept when others are omitted.
 const NEAR_FAULT: Duration = Duration::from_millis(250);
-/// Room between the upper edge and the first moment.
-const TOP: f64 = 16.0;
-/// Room for one note.
-pub(super) const ROW: f64 = 14.0;
-/// Where the first lane's middle is, and how far lanes are apart.
-const FIRST: f64 = 214.0;
+/// The space above time zero, in pixels.
+const TOP_MARGIN: f64 = 16.0;
+/// The height of one note.
+pub(super) const ROW_HEIGHT: f64 = 14.0;
+/// The x coordinate of the middle of the first lane.
+const FIRST_LANE_X: f64 = 214.0;
 const NODE_PITCH: f64 = 164.0;
 const CLIENT_PITCH: f64 = 36.0;
 const NOTES_WIDTH: f64 = 350.0;
-/// Width of a node's log column.
+/// The width of a node's log column.
 pub(super) const LOG_WIDTH: f64 = 64.0;
 const LOG_PITCH: f64 = 82.0;
 
-/// See the file's head.
+/// A report with its analysis and layout.
 pub(super) struct Scene<'a> {
     pub(super) report: &'a Report,
     pub(super) flights: Vec<Flight<'a>>,
-    pub(super) roles: BTreeMap<u64, Vec<Stretch>>,
-    pub(super) spans: Vec<Span>,
+    pub(super) roles: BTreeMap<u64, Vec<RolePeriod>>,
+    pub(super) spans: Vec<FaultSpan>,
     pub(super) subject: Option<Subject>,
     pub(super) cone: Cone,
     pub(super) notes: Vec<Note>,
     pub(super) axis: Axis,
-    /// Where each node's and each client's lane is.
-    pub(super) lanes: BTreeMap<Who, f64>,
+    /// The x coordinate of each node's and each client's lane.
+    pub(super) lanes: BTreeMap<Actor, f64>,
     pub(super) notes_x: f64,
     pub(super) logs_x: f64,
     pub(super) width: f64,
@@ -61,16 +63,16 @@ impl<'a> Scene<'a> {
         let cone = subject
             .as_ref()
             .map_or_else(Cone::default, |subject| cone::cone(report, &flights, subject));
-        let (nodes, clients) = (report.plan.nodes(), report.plan.head.clients);
+        let (nodes, clients) = (report.plan.nodes(), report.plan.header.clients);
         let mut lanes = BTreeMap::new();
-        let mut x = FIRST;
+        let mut x = FIRST_LANE_X;
         for id in 1..=nodes {
-            lanes.insert(Who::Node(id), x);
+            lanes.insert(Actor::Node(id), x);
             x += NODE_PITCH;
         }
         x -= NODE_PITCH / 2.0 - 14.0;
         for number in 1..=clients {
-            lanes.insert(Who::Client(number), x);
+            lanes.insert(Actor::Client(number), x);
             x += CLIENT_PITCH;
         }
         let notes_x = x + 8.0;
@@ -85,7 +87,10 @@ impl<'a> Scene<'a> {
             subject,
             cone,
             notes: Vec::new(),
-            axis: Axis::new(TOP, &BTreeMap::new(), |_| Scale { root: 1.0, longest: 1.0 }),
+            axis: Axis::new(TOP_MARGIN, &BTreeMap::new(), |_| Scale {
+                px_per_sqrt_ms: 1.0,
+                max_step: 1.0,
+            }),
             lanes,
             notes_x,
             logs_x,
@@ -98,56 +103,61 @@ impl<'a> Scene<'a> {
     }
 
     fn axis(&self) -> Axis {
-        let mut demands: BTreeMap<Duration, f64> = BTreeMap::new();
+        let mut min_heights: BTreeMap<Duration, f64> = BTreeMap::new();
         for note in &self.notes {
-            *demands.entry(note.at).or_default() += ROW;
+            *min_heights.entry(note.at).or_default() += ROW_HEIGHT;
         }
         for span in &self.spans {
-            demands.entry(span.from).or_default();
-            demands.extend(span.to.map(|to| (to, 0.0)).filter(|(to, _)| !demands.contains_key(to)));
+            min_heights.entry(span.from).or_default();
+            min_heights.extend(
+                span.to.map(|to| (to, 0.0)).filter(|(to, _)| !min_heights.contains_key(to)),
+            );
         }
         for operation in &self.report.operations {
             for at in std::iter::once(operation.invoked).chain(operation.returned) {
                 if self.is_in_window(at) {
-                    demands.entry(at).or_default();
+                    min_heights.entry(at).or_default();
                 }
             }
         }
         if self.subject.is_none() {
             let mut last = Duration::ZERO;
             for at in self.report.operations.iter().map(|operation| operation.invoked) {
-                if at >= last + STRIDE {
-                    demands.entry(at).or_default();
+                if at >= last + KNOT_INTERVAL {
+                    min_heights.entry(at).or_default();
                     last = at;
                 }
             }
         }
-        demands.entry(self.end).or_default();
-        let (fine, detail) =
-            (Scale { root: 2.8, longest: 44.0 }, Scale { root: 0.7, longest: 40.0 });
-        let quick = Scale { root: 1.2, longest: 34.0 };
-        let whole = Scale { root: 2.2, longest: 96.0 };
-        Axis::new(TOP, &demands, |at| match self.subject {
+        min_heights.entry(self.end).or_default();
+        let (fine, detail) = (
+            Scale { px_per_sqrt_ms: 2.8, max_step: 44.0 },
+            Scale { px_per_sqrt_ms: 0.7, max_step: 40.0 },
+        );
+        let coarse = Scale { px_per_sqrt_ms: 1.2, max_step: 34.0 };
+        let whole = Scale { px_per_sqrt_ms: 2.2, max_step: 96.0 };
+        Axis::new(TOP_MARGIN, &min_heights, |at| match self.subject {
             None => whole,
-            Some(_) if self.is_close(at) => fine,
+            Some(_) if self.is_in_fine_window(at) => fine,
             Some(_) if self.is_in_window(at) => detail,
-            Some(_) => quick,
+            Some(_) => coarse,
         })
     }
 
-    /// Whether a moment is in the time before the failure that is drawn in full.
+    /// Returns whether `at` is within `DETAIL_WINDOW` before the violation.
     pub(super) fn is_in_window(&self, at: Duration) -> bool {
         let subject = self.subject.as_ref();
-        subject.is_some_and(|subject| at <= subject.at && at + WINDOW >= subject.at)
+        subject.is_some_and(|subject| at <= subject.at && at + DETAIL_WINDOW >= subject.at)
     }
 
-    /// Whether a moment is right before the failure.
-    pub(super) fn is_close(&self, at: Duration) -> bool {
+    /// Returns whether `at` is within `FINE_WINDOW` before the violation.
+    pub(super) fn is_in_fine_window(&self, at: Duration) -> bool {
         let subject = self.subject.as_ref();
-        self.is_in_window(at) && subject.is_some_and(|subject| at + CLOSE >= subject.at)
+        self.is_in_window(at) && subject.is_some_and(|subject| at + FINE_WINDOW >= subject.at)
     }
 
-    /// Whether a moment matters more than most.
+    /// Returns whether `at` is shortly before the violation or, in a passing run, near the start or
+    /// end of a fault.
     pub(super) fn is_near(&self, at: Duration) -> bool {
         let close = |moment: Duration| at.abs_diff(moment) <= NEAR_FAULT;
         self.is_in_window(at)
@@ -155,8 +165,9 @@ impl<'a> Scene<'a> {
                 && self.spans.iter().any(|span| close(span.from) || span.to.is_some_and(close))
     }
 
-    /// The class of something that lies outside the cone, if there is a cone.
-    pub(super) fn faint(&self, is_in_cone: bool) -> &'static str {
+    /// Returns the CSS class suffix that highlights an element inside the cone or fades one outside
+    /// it.
+    pub(super) fn emphasis_class(&self, is_in_cone: bool) -> &'static str {
         match (&self.subject, is_in_cone) {
             (None, _) => "",
             (Some(_), true) => " cone",
@@ -164,17 +175,17 @@ impl<'a> Scene<'a> {
         }
     }
 
-    pub(super) fn x(&self, who: Who) -> Option<f64> {
-        self.lanes.get(&who).copied()
+    pub(super) fn x(&self, actor: Actor) -> Option<f64> {
+        self.lanes.get(&actor).copied()
     }
 
     pub(super) fn y(&self, at: Duration) -> f64 {
         self.axis.y(at)
     }
 
-    /// Height of the drawing, which ends below the last note.
+    /// Returns the height of the drawing, including the last note.
     pub(super) fn height(&self) -> f64 {
-        let last = notes::places(self).last().copied().unwrap_or(0.0);
+        let last = notes::y_positions(self).last().copied().unwrap_or(0.0);
         self.axis.bottom().max(last) + 24.0
     }
 
@@ -186,15 +197,15 @@ impl<'a> Scene<'a> {
         1..=self.report.plan.nodes()
     }
 
-    /// The operations of a client, with their places.
+    /// Returns the operations of a client, with their indexes in the report.
     pub(super) fn operations(&self, client: u64) -> Vec<(usize, &'a Operation)> {
         let name = format!("c{client}");
         let all = self.report.operations.iter().enumerate();
         all.filter(|(_, operation)| operation.client == name).collect()
     }
 
-    /// Whether the run kept any message of raft.
+    /// Returns whether the run recorded any Raft messages.
     pub(super) fn has_messages(&self) -> bool {
-        self.report.events.iter().any(|event| matches!(event.what, What::Sent(_)))
+        self.report.events.iter().any(|event| matches!(event.kind, EventKind::Sent(_)))
     }
 }

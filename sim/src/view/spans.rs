@@ -1,88 +1,92 @@
-//! The faults of a run with their times and the nodes that they struck. A fault that names its node by what it was, such as the leader,
-//! is resolved from the messages before it as the world does, or from who died by it.
+//! The faults of a run, with their times and the nodes that they affected. A symbolic target such
+//! as "the leader" is resolved from the nodes that the fault stopped, if any. Otherwise it is
+//! resolved from the preceding messages, in the same way as during the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::plan::{Fault, Plan, Planned, When};
-use crate::trace::{Event, What, Who};
+use crate::plan::{Fault, Plan, PlannedFault, Trigger};
+use crate::trace::{Actor, Event, EventKind};
 
-/// A fault under way.
+/// A fault and the period during which it was active.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Span {
+pub(super) struct FaultSpan {
     pub(super) number: u32,
     pub(super) from: Duration,
-    /// None: only the end of the run.
+    /// The time at which the fault ended, or `None` if it lasted until the end of the run.
     pub(super) to: Option<Duration>,
-    /// What it does, with the node's name.
+    /// A description of the fault that includes the node's name.
     pub(super) text: String,
     pub(super) fault: Option<Fault>,
-    /// Whom it struck; none, if nobody can tell.
+    /// The affected nodes. Empty if they cannot be determined.
     pub(super) nodes: Vec<u64>,
-    /// What it did to each node at once, such as what a disk lost.
+    /// The immediate effects on each node, such as lost sectors.
     pub(super) outcome: Vec<String>,
 }
 
-/// How the texts of faults call nodes that have no name there.
-const CALLED: [&str; 3] = ["the leader", "a follower", "the node that did it"];
+/// The phrases that fault descriptions use for targets that are not node ids.
+const TARGET_PHRASES: [&str; 3] = ["the leader", "a follower", "the triggering node"];
 
-/// What the world watches in order to find a fault's node.
+/// Tracks the messages that determine a fault's target.
 #[derive(Debug, Default)]
-struct Watched {
-    leads: Vec<(u64, u64)>,
+struct TargetTracker {
+    leaders: Vec<(u64, u64)>,
     last_sender: BTreeMap<&'static str, u64>,
 }
 
-impl Watched {
-    fn sees(&mut self, what: &What) {
-        let What::Sent(message) = what else { return };
+impl TargetTracker {
+    fn observe(&mut self, kind: &EventKind) {
+        let EventKind::Sent(message) = kind else { return };
         self.last_sender.insert(message.name(), message.from);
-        let leads = matches!(message.name(), "MsgAppend" | "MsgHeartbeat") && !message.reject;
-        if leads && !self.leads.iter().any(|(term, _)| *term == message.term) {
-            self.leads.push((message.term, message.from));
+        let is_from_leader =
+            matches!(message.name(), "MsgAppend" | "MsgHeartbeat") && !message.reject;
+        if is_from_leader && !self.leaders.iter().any(|(term, _)| *term == message.term) {
+            self.leaders.push((message.term, message.from));
         }
     }
 
     fn leader(&self) -> Option<u64> {
-        self.leads.last().map(|(_, node)| *node)
+        self.leaders.last().map(|(_, node)| *node)
     }
 
-    fn cause(&self, planned: Option<&Planned>) -> Option<u64> {
+    fn cause(&self, planned: Option<&PlannedFault>) -> Option<u64> {
         match &planned?.when {
-            When::Leads(_) => self.leader(),
-            When::Message { kind, .. } => self.last_sender.get(kind.as_str()).copied(),
-            When::Io { node, .. } => Some(*node),
+            Trigger::LeaderElected(_) => self.leader(),
+            Trigger::Message { kind, .. } => self.last_sender.get(kind.as_str()).copied(),
+            Trigger::Io { node, .. } => Some(*node),
             _ => None,
         }
     }
 }
 
-/// All faults that began, in that order.
-pub(super) fn spans(plan: &Plan, events: &[Event]) -> Vec<Span> {
-    let mut watched = Watched::default();
-    let mut spans: Vec<Span> = Vec::new();
-    let mut down: Vec<BTreeSet<u64>> = Vec::new(); // whom each has stopped until now
+/// Returns all faults that started, in order.
+pub(super) fn spans(plan: &Plan, events: &[Event]) -> Vec<FaultSpan> {
+    let mut tracker = TargetTracker::default();
+    let mut spans: Vec<FaultSpan> = Vec::new();
+    // for each fault, the nodes that it stopped and that have not restarted
+    let mut down: Vec<BTreeSet<u64>> = Vec::new();
     for (at, event) in events.iter().enumerate() {
-        watched.sees(&event.what);
-        match &event.what {
-            What::Fault { number, begins: Some(text) } => {
-                let died = died_by(events.get(at + 1..).unwrap_or_default(), event.at);
-                let span = span(plan, &watched, (*number, event.at, text), &died);
+        tracker.observe(&event.kind);
+        match &event.kind {
+            EventKind::Fault { number, begins: Some(text) } => {
+                let stopped = stopped_at(events.get(at + 1..).unwrap_or_default(), event.at);
+                let span = span(plan, &tracker, (*number, event.at, text), &stopped);
                 let ids = span.nodes.iter().filter(|_| span.is_stop());
                 down.push(ids.copied().collect());
                 spans.push(span);
             }
-            What::Fault { number, begins: None } => {
+            EventKind::Fault { number, begins: None } => {
                 let begun = spans.iter_mut().rev().find(|span| span.number == *number);
                 if let Some(span) = begun {
                     span.to = Some(event.at);
                 }
             }
-            What::Starts => {
-                let Who::Node(id) = event.who else { continue };
+            EventKind::Started => {
+                let Actor::Node(id) = event.actor else { continue };
                 for (span, down) in spans.iter_mut().zip(&mut down) {
                     if down.remove(&id) {
-                        span.to = Some(event.at); // of a loss of power everywhere the last start is the end
+                        // if several nodes lost power, the last restart ends the fault
+                        span.to = Some(event.at);
                     }
                 }
             }
@@ -92,87 +96,90 @@ pub(super) fn spans(plan: &Plan, events: &[Event]) -> Vec<Span> {
     spans
 }
 
-/// Who died at this moment, and how, before the next fault began.
-fn died_by(events: &[Event], at: Duration) -> Vec<(u64, &str)> {
+/// Returns the nodes that were stopped at time `at`, before the next fault started, each with the
+/// reason.
+fn stopped_at(events: &[Event], at: Duration) -> Vec<(u64, &str)> {
     let same = events.iter().take_while(|event| {
-        event.at == at && !matches!(event.what, What::Fault { begins: Some(_), .. })
+        event.at == at && !matches!(event.kind, EventKind::Fault { begins: Some(_), .. })
     });
-    let died = same.filter_map(|event| match (event.who, &event.what) {
-        (Who::Node(id), What::Gone(how)) if !how.starts_with("ended") => Some((id, how.as_str())),
+    let stopped = same.filter_map(|event| match (event.actor, &event.kind) {
+        (Actor::Node(id), EventKind::Stopped(reason)) if !reason.starts_with("exited") => {
+            Some((id, reason.as_str()))
+        }
         _ => None,
     });
-    died.collect()
+    stopped.collect()
 }
 
 fn span(
     plan: &Plan,
-    watched: &Watched,
+    tracker: &TargetTracker,
     (number, from, text): (u32, Duration, &str),
-    died: &[(u64, &str)],
-) -> Span {
+    stopped: &[(u64, &str)],
+) -> FaultSpan {
     let planned = plan.faults.iter().find(|planned| planned.number == number);
     let fault = planned.map(|planned| planned.fault.clone());
     let named = named_nodes(text, plan.nodes()).first().copied();
-    let called = CALLED.iter().position(|name| text.contains(name));
-    let node = match called {
-        Some(0) => watched.leader(),
-        Some(1) => watched.leader().map(|id| id % plan.nodes().max(1) + 1),
-        Some(_) => watched.cause(planned),
+    let phrase = TARGET_PHRASES.iter().position(|name| text.contains(name));
+    let node = match phrase {
+        Some(0) => tracker.leader(),
+        Some(1) => tracker.leader().map(|id| id % plan.nodes().max(1) + 1),
+        Some(_) => tracker.cause(planned),
         None => named,
     };
-    let stops = fault.as_ref().is_some_and(ends_processes);
-    let died = if stops { died } else { &[] };
+    let stops = fault.as_ref().is_some_and(stops_processes);
+    let died = if stops { stopped } else { &[] };
     let mut nodes: Vec<u64> = died.iter().map(|(id, _)| *id).collect();
     if nodes.is_empty() {
         nodes.extend(node);
     }
     let mut text = text.to_owned();
-    if let (Some(called), [id]) = (called.and_then(|at| CALLED.get(at)), nodes.as_slice()) {
+    if let (Some(called), [id]) = (phrase.and_then(|at| TARGET_PHRASES.get(at)), nodes.as_slice()) {
         text = text.replacen(called, &format!("{called} (n{id})"), 1);
     }
-    let lost = |(id, how): &(u64, &str)| {
-        let lost = losses(how);
+    let lost = |(id, reason): &(u64, &str)| {
+        let lost = losses(reason);
         (!lost.is_empty()).then(|| format!("n{id} loses {lost}"))
     };
     let outcome = died.iter().filter_map(lost).collect();
-    Span { number, from, to: None, text, fault, nodes, outcome }
+    FaultSpan { number, from, to: None, text, fault, nodes, outcome }
 }
 
-/// What a loss of power took, in words; empty if it took nothing.
-pub(super) fn losses(how: &str) -> String {
-    let lost = [("sectors_lost ", "sector"), ("names_lost ", "name")].map(|(key, what)| {
-        let digits = how.split_once(key).map_or("", |(_, rest)| rest);
+/// Describes the data that a power cut lost. Returns an empty string if nothing was lost.
+pub(super) fn losses(reason: &str) -> String {
+    let lost = [("sectors_lost ", "sector"), ("names_lost ", "file name")].map(|(key, unit)| {
+        let digits = reason.split_once(key).map_or("", |(_, rest)| rest);
         let digits: String = digits.chars().take_while(char::is_ascii_digit).collect();
-        (digits.parse().unwrap_or(0_u64), what)
+        (digits.parse().unwrap_or(0_u64), unit)
     });
-    let counted = |(many, what): &(u64, &str)| {
-        let plural = if *many == 1 { "" } else { "s" };
-        (*many > 0).then(|| format!("{many} {what}{plural}"))
+    let counted = |(count, unit): &(u64, &str)| {
+        let plural = if *count == 1 { "" } else { "s" };
+        (*count > 0).then(|| format!("{count} {unit}{plural}"))
     };
     lost.iter().filter_map(counted).collect::<Vec<_>>().join(", ")
 }
 
-/// The nodes that a text names, in its order.
+/// Returns the nodes named in `text`, in order of appearance.
 pub(super) fn named_nodes(text: &str, nodes: u64) -> Vec<u64> {
     let mut seen = BTreeSet::new();
-    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric());
     let ids = words.filter_map(|word| word.strip_prefix('n')?.parse().ok());
     ids.filter(|id| (1..=nodes).contains(id) && seen.insert(*id)).collect()
 }
 
-impl Span {
-    /// Whether the node is cut off in one way or another.
+impl FaultSpan {
+    /// Returns whether the fault is a partition.
     pub(super) fn is_cut(&self) -> bool {
         matches!(self.fault, Some(Fault::Cut { .. }))
     }
 
-    /// Whether it ends processes.
+    /// Returns whether the fault stops processes.
     pub(super) fn is_stop(&self) -> bool {
-        self.fault.as_ref().is_some_and(ends_processes)
+        self.fault.as_ref().is_some_and(stops_processes)
     }
 
-    /// Whether it is over as soon as it has begun.
-    pub(super) fn is_moment(&self) -> bool {
+    /// Returns whether the fault has no duration.
+    pub(super) fn is_instant(&self) -> bool {
         matches!(self.fault, Some(Fault::ClockJump { .. }))
     }
 
@@ -180,37 +187,37 @@ impl Span {
         matches!(self.fault, Some(Fault::Pause { .. }))
     }
 
-    /// Few words for its place in the drawing.
-    pub(super) fn short(&self) -> String {
-        use crate::plan::{Ways, Whom};
+    /// Returns a short label for the drawing.
+    pub(super) fn short_label(&self) -> String {
+        use crate::plan::{CutDirection, CutFrom};
         match &self.fault {
-            Some(Fault::Cut { ways, from, held, .. }) => {
+            Some(Fault::Cut { direction, from, held, .. }) => {
                 let from = match from {
-                    Whom::Peers => "peers".to_owned(),
-                    Whom::Clients => "clients".to_owned(),
-                    Whom::All => "all".to_owned(),
-                    Whom::Node(id) => format!("n{id}"),
+                    CutFrom::Peers => "peers".to_owned(),
+                    CutFrom::Clients => "clients".to_owned(),
+                    CutFrom::All => "all".to_owned(),
+                    CutFrom::Node(id) => format!("n{id}"),
                 };
-                let way = match ways {
-                    Ways::Both => "cut from",
-                    Ways::Out => "unheard by",
-                    Ways::In => "deaf to",
+                let verb = match direction {
+                    CutDirection::Both => "cut off from",
+                    CutDirection::Out => "can't send to",
+                    CutDirection::In => "can't receive from",
                 };
                 let held = if *held { ", held" } else { "" };
-                format!("{way} {from}{held}")
+                format!("{verb} {from}{held}")
             }
-            Some(Fault::SlowNetwork { ms, .. }) => format!("links \u{2264}{ms} ms"),
+            Some(Fault::SlowNetwork { ms, .. }) => format!("latency \u{2264}{ms} ms"),
             Some(Fault::SlowDisk { ms, .. }) => format!("syncs +{ms} ms"),
             Some(Fault::ClockJump { ms, .. }) => format!("clock {ms:+} ms"),
             Some(fault) => fault.family().replace('-', " "),
-            None => super::svg::shortened(&self.text, 18),
+            None => super::svg::truncate_text(&self.text, 18),
         }
     }
 }
 
-fn ends_processes(fault: &Fault) -> bool {
-    use Fault::{End, Kill, PowerCut, PowerCutAll};
-    matches!(fault, End { .. } | Kill { .. } | PowerCut { .. } | PowerCutAll)
+fn stops_processes(fault: &Fault) -> bool {
+    use Fault::{Kill, PowerCut, PowerCutAll, Shutdown};
+    matches!(fault, Shutdown { .. } | Kill { .. } | PowerCut { .. } | PowerCutAll)
 }
 
 #[cfg(test)]
@@ -218,59 +225,60 @@ mod tests {
     use super::super::sample;
     use super::*;
 
-    /// Faults have their times and their nodes: by name, by who led, or by who died.
     #[test]
-    fn faults_are_resolved() {
+    fn fault_times_and_nodes_are_resolved() {
         let report = sample::report();
         let spans = spans(&report.plan, &report.events);
-        let short: Vec<String> = spans.iter().map(Span::short).collect();
-        assert_eq!(short, ["cut from peers", "power cut", "pause"]);
+        let labels: Vec<String> = spans.iter().map(FaultSpan::short_label).collect();
+        assert_eq!(labels, ["cut off from peers", "power cut", "pause"]);
         let nodes: Vec<&[u64]> = spans.iter().map(|span| span.nodes.as_slice()).collect();
         assert_eq!(nodes, [&[1], &[2], &[3]]);
         assert_eq!(spans[0].text, "the leader (n1) is cut off from its peers");
         assert!(spans[0].to.is_some_and(|to| to > spans[0].from));
         assert_eq!(spans[1].outcome, ["n2 loses 3 sectors"]);
-        assert_eq!(spans[2].to, None, "nothing ended it");
+        assert_eq!(spans[2].to, None, "the fault never ends");
     }
 
-    /// A node that loses power while it is down was struck twice, and its start ends both; of two nodes the last start counts.
+    /// A node can lose power while it is already down, and its restart ends both faults. A fault
+    /// that stopped two nodes ends at the later restart.
     #[test]
-    fn a_start_ends_all_stops() {
+    fn restart_ends_all_stop_faults_of_a_node() {
         let mut report = sample::report();
         let mut planned = report.plan.faults[1].clone();
         planned.fault = Fault::PowerCutAll;
-        report.plan.faults.push(Planned { number: 12, ..planned });
-        let event = |at, who, what| Event { at: Duration::from_millis(at), who, what };
+        report.plan.faults.push(PlannedFault { number: 12, ..planned });
+        let event = |at, actor, kind| Event { at: Duration::from_millis(at), actor, kind };
         let begins = Some("all machines lose power".to_owned());
-        let gone =
-            || What::Gone("loses power while it is down: sectors_lost 0, names_lost 0".to_owned());
+        let gone = || {
+            EventKind::Stopped(
+                "loses power while it is down: sectors_lost 0, names_lost 0".to_owned(),
+            )
+        };
         let starts = report.events.iter().position(|event| event.at.as_millis() == 2400);
-        let starts = starts.expect("n2 starts then");
+        let starts = starts.expect("n2 restarts at that time");
         let more = [
-            event(2000, Who::World, What::Fault { number: 12, begins }),
-            event(2000, Who::Node(1), gone()),
-            event(2000, Who::Node(2), gone()),
+            event(2000, Actor::World, EventKind::Fault { number: 12, begins }),
+            event(2000, Actor::Node(1), gone()),
+            event(2000, Actor::Node(2), gone()),
         ];
         report.events.splice(starts..starts, more);
-        report.events.push(event(2600, Who::Node(1), What::Starts));
-        report.events.push(event(2700, Who::Node(2), What::Starts));
+        report.events.push(event(2600, Actor::Node(1), EventKind::Started));
+        report.events.push(event(2700, Actor::Node(2), EventKind::Started));
         let spans = spans(&report.plan, &report.events);
         let ends = |at: usize| spans[at].to.map(|to| to.as_millis());
         assert_eq!((ends(1), ends(3)), (Some(2400), Some(2600)));
         assert_eq!(spans[3].nodes, [1, 2]);
     }
 
-    /// Losses are told in words, if there are any.
     #[test]
-    fn losses_are_words() {
-        assert_eq!(losses("loses power: sectors_lost 8, names_lost 1"), "8 sectors, 1 name");
+    fn losses_are_described() {
+        assert_eq!(losses("loses power: sectors_lost 8, names_lost 1"), "8 sectors, 1 file name");
         assert_eq!(losses("loses power: sectors_lost 0, names_lost 0"), "");
         assert_eq!(losses("is killed"), "");
     }
 
-    /// Names of nodes are found in texts, each once, and only of nodes that there are.
     #[test]
-    fn nodes_are_found_by_name() {
+    fn existing_nodes_are_parsed_once_each() {
         assert_eq!(named_nodes("c1 on n2: n1->n2, n9 and nine", 3), [2, 1]);
     }
 }

@@ -1,75 +1,73 @@
-//! Elements of SVG as text: everything that comes from a run is escaped, and numbers have one decimal at the most, so that a page is the
-//! same bytes on every machine.
+//! Builds SVG elements as text. All text from a run is escaped. Numbers have at most one decimal,
+//! so that a page has the same bytes on every machine.
 
-/// Longest text that is shown on hover, in characters.
-const LONGEST: usize = 240;
+/// The maximum length of a tooltip.
+const MAX_TOOLTIP_CHARS: usize = 240;
 
-/// Text for an element or an attribute. What XML forbids becomes the replacement character.
+/// Escapes text for use in an element or an attribute. Control characters other than newline and
+/// tab become U+FFFD.
 pub(super) fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
+    for c in text.chars() {
+        match c {
             '&' => out.push_str("&amp;"),
             '<' => out.push_str("&lt;"),
             '>' => out.push_str("&gt;"),
             '"' => out.push_str("&quot;"),
             '\'' => out.push_str("&#39;"),
-            '\n' | '\t' => out.push(letter),
-            letter if letter.is_control() => out.push('\u{fffd}'),
-            letter => out.push(letter),
+            '\n' | '\t' => out.push(c),
+            c if c.is_control() => out.push('\u{fffd}'),
+            c => out.push(c),
         }
     }
     out
 }
 
-/// The beginning of a text, with an ellipsis if it is cut.
-pub(super) fn shortened(text: &str, longest: usize) -> String {
-    if text.chars().count() <= longest {
+/// Truncates `text` to `max_chars` characters, ending in an ellipsis if it was longer.
+pub(super) fn truncate_text(text: &str, max_chars: usize) -> String {
+    if text.chars().count() <= max_chars {
         return text.to_owned();
     }
-    let head: String = text.chars().take(longest.saturating_sub(1)).collect();
+    let head: String = text.chars().take(max_chars.saturating_sub(1)).collect();
     head + "\u{2026}"
 }
 
-/// A number of pixels.
+/// Formats a number of pixels with at most one decimal.
 pub(super) fn px(value: f64) -> String {
     let text = format!("{value:.1}");
     let text = text.strip_suffix(".0").unwrap_or(&text);
     if text == "-0" { "0".to_owned() } else { text.to_owned() }
 }
 
-/// One element.
+/// An SVG element under construction.
 #[derive(Debug)]
-pub(super) struct Element {
+pub(super) struct SvgElement {
     name: &'static str,
     attributes: String,
-    inside: String,
+    content: String,
 }
 
-impl Element {
+impl SvgElement {
     pub(super) fn new(name: &'static str) -> Self {
-        Self { name, attributes: String::new(), inside: String::new() }
+        Self { name, attributes: String::new(), content: String::new() }
     }
 
-    /// A line.
     pub(super) fn line(from: (f64, f64), to: (f64, f64)) -> Self {
         Self::new("line").num("x1", from.0).num("y1", from.1).num("x2", to.0).num("y2", to.1)
     }
 
-    /// A rectangle, by its corner and its size.
+    /// Creates a rectangle from its top left corner and its size.
     pub(super) fn rect(x: f64, y: f64, width: f64, height: f64) -> Self {
         Self::new("rect").num("x", x).num("y", y).num("width", width).num("height", height)
     }
 
-    /// A path.
     pub(super) fn path(path: &str) -> Self {
         Self::new("path").set("d", path)
     }
 
-    /// A line of text.
     pub(super) fn text(x: f64, y: f64, text: &str) -> Self {
         let mut element = Self::new("text").num("x", x).num("y", y);
-        element.inside = escape(text);
+        element.content = escape(text);
         element
     }
 
@@ -86,24 +84,28 @@ impl Element {
         self.set("class", class)
     }
 
-    /// What is shown on hover.
+    /// Adds a tooltip.
     pub(super) fn title(mut self, text: &str) -> Self {
-        self.inside.extend(["<title>", &escape(&shortened(text, LONGEST)), "</title>"]);
+        self.content.extend([
+            "<title>",
+            &escape(&truncate_text(text, MAX_TOOLTIP_CHARS)),
+            "</title>",
+        ]);
         self
     }
 
-    /// Puts another element inside.
-    pub(super) fn holds(mut self, other: Self) -> Self {
-        self.inside += &other.done();
+    /// Appends a child element.
+    pub(super) fn child(mut self, other: Self) -> Self {
+        self.content += &other.render();
         self
     }
 
-    pub(super) fn done(self) -> String {
-        let Self { name, attributes, inside } = self;
-        if inside.is_empty() {
+    pub(super) fn render(self) -> String {
+        let Self { name, attributes, content } = self;
+        if content.is_empty() {
             format!("<{name}{attributes}/>")
         } else {
-            format!("<{name}{attributes}>{inside}</{name}>")
+            format!("<{name}{attributes}>{content}</{name}>")
         }
     }
 }
@@ -112,24 +114,22 @@ impl Element {
 mod tests {
     use super::*;
 
-    /// Nothing that a run says can leave its element.
     #[test]
-    fn text_stays_text() {
+    fn text_and_attributes_are_escaped() {
         let hostile = "<script>'a' & \"b\"\u{0}</script>";
         let safe = "&lt;script&gt;&#39;a&#39; &amp; &quot;b&quot;\u{fffd}&lt;/script&gt;";
         assert_eq!(escape(hostile), safe);
-        let element = Element::text(1.0, -0.01, hostile).set("class", "\"><b>").title("a<b");
-        let due = format!(
+        let element = SvgElement::text(1.0, -0.01, hostile).set("class", "\"><b>").title("a<b");
+        let expected = format!(
             "<text x=\"1\" y=\"0\" class=\"&quot;&gt;&lt;b&gt;\">{safe}<title>a&lt;b</title></text>"
         );
-        assert_eq!(element.done(), due);
-        assert_eq!(Element::new("g").holds(Element::new("path")).done(), "<g><path/></g>");
+        assert_eq!(element.render(), expected);
+        assert_eq!(SvgElement::new("g").child(SvgElement::new("path")).render(), "<g><path/></g>");
     }
 
-    /// Long texts are cut between characters, not bytes.
     #[test]
-    fn long_texts_are_cut() {
-        assert_eq!(shortened("\u{e4}\u{f6}\u{fc}", 3), "\u{e4}\u{f6}\u{fc}");
-        assert_eq!(shortened("\u{e4}\u{f6}\u{fc}\u{df}", 3), "\u{e4}\u{f6}\u{2026}");
+    fn truncation_respects_character_boundaries() {
+        assert_eq!(truncate_text("\u{e4}\u{f6}\u{fc}", 3), "\u{e4}\u{f6}\u{fc}");
+        assert_eq!(truncate_text("\u{e4}\u{f6}\u{fc}\u{df}", 3), "\u{e4}\u{f6}\u{2026}");
     }
 }

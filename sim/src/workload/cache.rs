@@ -1,30 +1,32 @@
-//! A cache that is always full: entries set with `NX` and a TTL, and lists with a TTL, beside keys that must never be evicted. The model
-//! knows no `OOM` and ignores the eviction of a protected key, so a refused write and a lost key both contradict it.
+//! A cache that is always full. Clients write entries with `NX` and a TTL, lists with a TTL, and
+//! keys that must never be evicted. The model never returns `OOM` and never evicts a protected key,
+//! so both a rejected write and a lost protected key are violations.
 
-use super::Work;
+use super::WorkloadClient;
 use crate::history::Request;
 use crate::history::value::{Value, argv};
 use crate::model::{PROTECTED_PREFIX, lists};
 
-/// The `maxmemory` for this workload. A twentieth of it is enough for the lock of `locks.rs`, and for no cache entry: the model cannot
-/// follow an entry that becomes protected between its choice and its eviction.
+/// The `maxmemory` for this workload, in bytes. One twentieth of it is enough for the lock in
+/// `locks.rs`, but too small for any cache entry. This matters because the model cannot handle an
+/// entry that becomes protected after it was chosen for eviction.
 pub const MAXMEMORY: u64 = 2400;
 
-impl Work {
+impl WorkloadClient {
     pub(super) async fn use_cache(&mut self) {
-        let entry = format!("cache:{}", self.draws.below(24)).into_bytes();
-        let ttl = self.draws.pick(&[500, 5_000, 60_000]).to_string().into_bytes();
-        let token = self.fresh();
+        let entry = format!("cache:{}", self.rng.below(24)).into_bytes();
+        let ttl = self.rng.pick(&[500, 5_000, 60_000]).to_string().into_bytes();
+        let token = self.unique_value();
         let mut value = token.clone();
-        value.resize(self.draws.between(70, 600) as usize, b'x');
-        let number = self.draws.below(2).to_string();
+        value.resize(self.rng.between(70, 600) as usize, b'x');
+        let number = self.rng.below(2).to_string();
         let protected = [PROTECTED_PREFIX, number.as_bytes()].concat();
-        let request = match self.draws.below(20) {
+        let request = match self.rng.below(20) {
             0 => Request::command([b"SET", &protected, &token, b"PX", b"600000"]),
             1 => Request::command([b"EXISTS", &protected]),
             2 => return self.keep_backlog(&token).await,
             3..8 => {
-                let name = format!("window:{}", self.draws.below(8));
+                let name = format!("window:{}", self.rng.below(8));
                 let window = [lists::PREFIX, name.as_bytes()].concat();
                 let push = argv([b"RPUSH", &window, &value]);
                 Request::Transaction(vec![push, argv([b"PEXPIRE", &window, b"60000"])])
@@ -35,7 +37,7 @@ impl Work {
         self.call(request).await;
     }
 
-    /// Puts a job into a queue without a TTL, if that is empty. No client takes it out.
+    /// Pushes a job onto a queue without a TTL if the queue is empty. No client pops it.
     async fn keep_backlog(&mut self, job: &[u8]) {
         let backlog = [lists::PREFIX, b"backlog"].concat();
         if self.call(Request::command([b"LLEN", &backlog])).await.reply() == Some(&Value::Int(0)) {

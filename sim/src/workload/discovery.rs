@@ -1,22 +1,23 @@
-//! Clients that look for the leader before they do anything, as those do that were made for Sentinel or Redis Cluster. Any node may be
-//! asked, at any time. What it says is judged by who lived then (`check/directions.rs`).
+//! Leader discovery, as done by Sentinel and Redis Cluster clients. Any node may be queried at any
+//! time. Its reply is checked against the nodes that were alive at that time
+//! (`check/discovery.rs`).
 
-use super::{Work, now, operator};
-use crate::history::Direction;
+use super::{WorkloadClient, now, operator};
+use crate::history::DiscoveryReply;
 use crate::history::value::{Argv, argv};
 
-impl Work {
-    pub(super) async fn look_for_the_leader(&mut self) {
-        let node = self.draws.between(1, self.nodes);
-        let (question, asked) = (self.question(), now());
-        if let Some(said) = operator::ask(node, &question).await {
-            let direction = Direction { node, question, asked, answered: now(), said };
-            self.shared.borrow_mut().directions.push(direction);
+impl WorkloadClient {
+    pub(super) async fn discover_leader(&mut self) {
+        let node = self.rng.between(1, self.nodes);
+        let (query, sent_at) = (self.discovery_query(), now());
+        if let Some(reply) = operator::query(node, &query).await {
+            let record = DiscoveryReply { node, query, sent_at, received_at: now(), reply };
+            self.shared.borrow_mut().discovery_replies.push(record);
         }
     }
 
-    fn question(&mut self) -> Argv {
-        match self.draws.below(3) {
+    fn discovery_query(&mut self) -> Argv {
+        match self.rng.below(3) {
             0 => argv([b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", b"mymaster"]),
             1 => argv([b"CLUSTER", b"SLOTS"]),
             _ => argv([b"ROLE"]),

@@ -1,31 +1,33 @@
-//! Keys that end: set with short lives, prolonged, made to stay, and looked at around their end. Some are watched across it.
+//! Expiring keys. Clients set keys with short TTLs, extend or remove the TTLs, and read the keys
+//! around their expiry. Some keys are watched while they expire.
 
 use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{Mix, Work};
-use crate::base::draw::Draws;
+use super::{WorkloadClient, WorkloadMix};
+use crate::base::rng::SimRng;
 use crate::history::Request;
 use crate::history::value::argv;
 
-impl Work {
-    pub(super) async fn use_short_lives(&mut self) {
-        let depth = self.depth();
+impl WorkloadClient {
+    pub(super) async fn use_expiring_keys(&mut self) {
+        let depth = self.pipeline_depth();
         let requests = (0..depth)
             .map(|_| {
-                let value = self.fresh();
-                request(&self.mix, &mut self.draws, &value)
+                let value = self.unique_value();
+                request(&self.mix, &mut self.rng, &value)
             })
             .collect();
-        self.send(self.some_stale(requests)).await;
+        self.send(self.make_some_reads_stale(requests)).await;
     }
 
-    /// WATCH on a key that may end, or be deleted, before EXEC; now and then EXEC goes to another node, where nothing is watched.
-    pub(super) async fn watch_what_ends(&mut self) {
-        let (key, value, new) = (self.key("watched"), self.fresh(), self.fresh());
-        let ms = self.draws.between(20, 400).to_string();
-        match self.draws.below(4) {
+    /// Watches a key that may expire or be deleted before EXEC. Sometimes EXEC is sent to another
+    /// node, where nothing is watched.
+    pub(super) async fn watch_expiring_key(&mut self) {
+        let (key, value, new) = (self.key("watched"), self.unique_value(), self.unique_value());
+        let ms = self.rng.between(20, 400).to_string();
+        match self.rng.below(4) {
             0 => drop(self.call(Request::command([b"DEL", &key])).await),
             1 => {}
             _ => drop(
@@ -33,28 +35,29 @@ impl Work {
             ),
         }
         let watch = Request::command([b"WATCH", &key]);
-        let percent = self.mix.piped_watch_percent;
-        let watched = if percent > 0 && self.draws.chance(percent) {
-            // What stands behind WATCH must not take its place in the log before there is a precondition.
-            let behind = Request::command([b"INCR", b"tally"]);
-            self.send(vec![watch, behind]).await.into_iter().next()
+        let percent = self.mix.pipelined_watch_percent;
+        let watched = if percent > 0 && self.rng.chance(percent) {
+            // A command pipelined after WATCH must not enter the log before the WATCH precondition
+            // has been established.
+            let following = Request::command([b"INCR", b"tally"]);
+            self.send(vec![watch, following]).await.into_iter().next()
         } else {
             Some(self.call(watch).await)
         };
         if watched.is_none_or(|watched| watched.reply().is_none()) {
             return;
         }
-        if self.draws.chance(70) {
-            let span = self.draws.between(1, 400);
-            sleep(Duration::from_millis(span)).await;
+        if self.rng.chance(70) {
+            let pause_ms = self.rng.between(1, 400);
+            sleep(Duration::from_millis(pause_ms)).await;
         }
         self.call(Request::command([b"GET", &key])).await;
-        if self.draws.chance(8) {
-            let node = self.draws.between(1, self.nodes);
+        if self.rng.chance(8) {
+            let node = self.rng.between(1, self.nodes);
             self.client.move_to(node);
         }
         let calls = vec![argv([b"SET", &key, &new, b"PX", ms.as_bytes()]), argv([b"GET", &key])];
-        let request = if self.draws.chance(10) {
+        let request = if self.rng.chance(10) {
             Request::Discarded(calls)
         } else {
             Request::Transaction(calls)
@@ -63,12 +66,12 @@ impl Work {
     }
 }
 
-/// One request on keys that end; if it writes, then `value`.
-pub fn request(mix: &Mix, draws: &mut Draws, value: &[u8]) -> Request {
-    let key = format!("short:{}", draws.below(3)).into_bytes();
-    let ms = draws.between(1, 1500).to_string();
+/// Returns a random request on the expiring keys. If the request is a write, it writes `value`.
+pub fn request(mix: &WorkloadMix, rng: &mut SimRng, value: &[u8]) -> Request {
+    let key = format!("short:{}", rng.below(3)).into_bytes();
+    let ms = rng.between(1, 1500).to_string();
     let ms = ms.as_bytes();
-    match draws.pick(&mix.short) {
+    match rng.pick(&mix.expiry) {
         "SET PX" => Request::command([b"SET", &key, value, b"PX", ms]),
         "SET NX PX" => Request::command([b"SET", &key, value, b"NX", b"PX", ms]),
         "SET KEEPTTL" => Request::command([b"SET", &key, value, b"KEEPTTL"]),
@@ -83,7 +86,7 @@ pub fn request(mix: &Mix, draws: &mut Draws, value: &[u8]) -> Request {
         "TTL" => Request::command([b"TTL", &key]),
         "PEXPIRETIME" => Request::command([b"PEXPIRETIME", &key]),
         "EXISTS" => Request::command([b"EXISTS", &key, b"short:0"]),
-        "GETEX" if draws.chance(30) => Request::command([b"GETEX", &key, b"PERSIST"]),
+        "GETEX" if rng.chance(30) => Request::command([b"GETEX", &key, b"PERSIST"]),
         "GETEX" => Request::command([b"GETEX", &key, b"PX", ms]),
         "SETEX" => Request::command([b"SETEX", &key, b"1", value]),
         "PSETEX" => Request::command([b"PSETEX", &key, ms, value]),

@@ -1,36 +1,37 @@
-//! Fields of hashes that end: set, given ends, prolonged, made to stay, set anew, and looked at around their end. The witness judges them
-//! as it does keys.
+//! Expiring hash fields. Clients set and overwrite fields, add, extend and remove their TTLs, and
+//! read them around their expiry. The log checker treats them like expiring keys.
 
-use super::{Work, now};
-use crate::base::draw::Draws;
+use super::{WorkloadClient, now};
+use crate::base::rng::SimRng;
 use crate::check::log_time::real_ms;
 use crate::history::{HASH_PREFIX, Request};
 use crate::model::fields::FIELDS;
 
-impl Work {
+impl WorkloadClient {
     pub(super) async fn use_fields(&mut self) {
-        let depth = self.depth();
+        let depth = self.pipeline_depth();
         let requests = (0..depth)
             .map(|_| {
-                let value = self.fresh();
-                request(&mut self.draws, &value, real_ms(now()))
+                let value = self.unique_value();
+                request(&mut self.rng, &value, real_ms(now()))
             })
             .collect();
-        self.send(self.some_stale(requests)).await;
+        self.send(self.make_some_reads_stale(requests)).await;
     }
 }
 
-/// One request on fields that end; if it writes, then `value`. Ends that are times follow soon after `now_ms`, or have just passed.
-pub fn request(draws: &mut Draws, value: &[u8], now_ms: u64) -> Request {
-    let hash = [HASH_PREFIX, draws.below(3).to_string().as_bytes()].concat();
+/// Returns a random request on expiring fields. If the request is a write, it writes `value`.
+/// Absolute expiry times are shortly before or after `now_ms`.
+pub fn request(rng: &mut SimRng, value: &[u8], now_ms: u64) -> Request {
+    let hash = [HASH_PREFIX, rng.below(3).to_string().as_bytes()].concat();
     let hash = hash.as_slice();
-    let (one, other) = (draws.pick(&FIELDS), draws.pick(&FIELDS));
-    let ms = draws.between(1, 1500);
-    let at = (now_ms + ms - draws.below(200)).to_string();
+    let (one, other) = (rng.pick(&FIELDS), rng.pick(&FIELDS));
+    let ms = rng.between(1, 1500);
+    let at = (now_ms + ms - rng.below(200)).to_string();
     let (ms, at) = (ms.to_string(), at.as_bytes());
     let ms = ms.as_bytes();
-    let condition = draws.pick(&[&b"NX"[..], b"XX", b"GT", b"LT"]);
-    match draws.below(46) {
+    let condition = rng.pick(&[&b"NX"[..], b"XX", b"GT", b"LT"]);
+    match rng.below(46) {
         0..7 => Request::command([b"HSET", hash, one, value]),
         7 => Request::command([b"HSET", hash, one, value, other, value]),
         8 | 9 => Request::command([b"HINCRBY", hash, one, b"1"]),
@@ -51,7 +52,7 @@ pub fn request(draws: &mut Draws, value: &[u8], now_ms: u64) -> Request {
         35 => Request::command([b"HSETEX", hash, b"PX", ms, b"FIELDS", b"1", one, value]),
         36 => Request::command([b"HSETEX", hash, b"KEEPTTL", b"FIELDS", b"1", one, value]),
         37 => {
-            let only = draws.pick(&[&b"FNX"[..], b"FXX"]);
+            let only = rng.pick(&[&b"FNX"[..], b"FXX"]);
             let until = [b"HSETEX", hash, only, b"PXAT", at, b"FIELDS"];
             let pairs = [b"2", one, value, other, value];
             Request::Command([&until[..], &pairs].concat().into_iter().map(Vec::from).collect())

@@ -1,79 +1,85 @@
-//! A fixed-window rate limiter as people write it, by script and by MULTI: the first request of a window sets its end. In real time no
-//! window may begin before the one before it has ended, no place in a window may be given twice, and the counter never stays
-//! without an end.
+//! A typical fixed-window rate limiter, implemented both with a script and with MULTI. The first
+//! request of a window sets the counter's TTL. A window must not start before the previous one has
+//! expired in real time. No count may be returned twice in a window, and the counter must always
+//! have a TTL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::counters::number;
-use super::{Work, now};
+use super::counters::parse_counter;
+use super::{WorkloadClient, now};
 use crate::history::value::{Value, argv};
 use crate::history::{Outcome, Request};
 use crate::model::scripts;
-use crate::plan::Planted;
+use crate::plan::InjectedBug;
 
 const WINDOW_MS: u64 = 400;
-/// Share of a window that is counted on, in percent: the rest is for drift.
+/// The percentage of a window that clients rely on. The rest allows for clock drift.
 const TRUST_PERCENT: u64 = 95;
 
-/// The present window of each limiter, as all clients know it together.
+/// Tracks the current window of each limiter across all clients.
 #[derive(Debug, Default)]
-pub(super) struct Monitor(BTreeMap<&'static [u8], Window>);
+pub(super) struct LimiterMonitor(BTreeMap<&'static [u8], Window>);
 
 #[derive(Debug, Clone, Default)]
 struct Window {
-    /// When its first request was acknowledged.
+    /// The time at which the window's first request was acknowledged.
     began: Duration,
-    /// Until then it surely lasts.
+    /// The earliest time at which the window can end.
     until: Duration,
-    places: BTreeSet<i64>,
+    counts: BTreeSet<i64>,
 }
 
-impl Monitor {
-    /// A request that was sent at `sent` and answered at `now` got this place. Answers what is wrong with that.
-    fn placed(
+impl LimiterMonitor {
+    /// Records the count returned to a request that was sent at `sent` and answered at `now`.
+    /// Returns a description of the violation, if any.
+    fn record_count(
         &mut self,
         limiter: &'static [u8],
-        place: i64,
+        count: i64,
         (sent, now): (Duration, Duration),
     ) -> Option<String> {
         let window = self.0.entry(limiter).or_default();
-        if place == 1 {
+        if count == 1 {
             if sent <= window.began {
-                return None; // which of the two windows came first nobody can say
+                return None; // the order of the two windows is unknown
             }
-            let wrong = (now < window.until)
-                .then(|| format!("a window began before the last one ends, at {:?}", window.until));
+            let violation = (now < window.until).then(|| {
+                format!("a new window started before the previous one ended at {:?}", window.until)
+            });
             let until = sent + Duration::from_millis(WINDOW_MS * TRUST_PERCENT / 100);
-            *window = Window { began: now, until, places: BTreeSet::from([1]) };
-            return wrong;
+            *window = Window { began: now, until, counts: BTreeSet::from([1]) };
+            return violation;
         }
         let within = window.began < sent && now < window.until;
-        (within && !window.places.insert(place)).then(|| {
-            format!("place {place} was given twice in the window until {:?}", window.until)
+        (within && !window.counts.insert(count)).then(|| {
+            format!(
+                "count {count} was returned twice in the window that lasts until {:?}",
+                window.until
+            )
         })
     }
 }
 
-impl Work {
-    pub(super) async fn ask_limiter(&mut self) {
-        let by_script = self.draws.chance(50);
+impl WorkloadClient {
+    pub(super) async fn use_limiter(&mut self) {
+        let by_script = self.rng.chance(50);
         let limiter: &'static [u8] = if by_script { b"limit:script" } else { b"limit:multi" };
-        if self.draws.chance(25) {
+        if self.rng.chance(25) {
             let left = self.call(Request::command([b"PTTL", limiter])).await;
             if left.reply() == Some(&Value::Int(-1)) {
-                let text = format!("{}: {} has no end", self.name, limiter.escape_ascii());
+                let text = format!("{}: {} has no TTL", self.name, limiter.escape_ascii());
                 self.violated("limiter-stuck", text);
             }
             return;
         }
         let (ms, sent) = (WINDOW_MS.to_string(), now());
         let ms = ms.as_bytes();
-        if self.is_planted(Planted::LimiterInPieces) {
-            return self.ask_in_pieces(limiter, ms).await;
+        if self.is_injected(InjectedBug::NonAtomicLimiter) {
+            return self.use_non_atomic_limiter(limiter, ms).await;
         }
-        let seen = if self.is_planted(Planted::LimiterLooksFirst) {
-            self.call(Request::command([b"GET", limiter])).await.reply().and_then(number)
+        let seen = if self.is_injected(InjectedBug::LimiterReadsBeforeIncrement) {
+            self.call(Request::command([b"GET", limiter])).await.reply().and_then(parse_counter)
         } else {
             None
         };
@@ -83,25 +89,26 @@ impl Work {
             let set = argv([b"SET", limiter, b"0", b"PX", ms, b"NX"]);
             Request::Transaction(vec![set, argv([b"INCR", limiter])])
         };
-        let place = match self.call(request).await {
-            Outcome::Reply(Value::Int(place)) => place,
+        let count = match self.call(request).await {
+            Outcome::Reply(Value::Int(hits)) => hits,
             Outcome::Reply(Value::Array(replies)) => match replies.last() {
-                Some(Value::Int(place)) => *place,
+                Some(Value::Int(hits)) => *hits,
                 _ => return,
             },
             _ => return,
         };
-        let place = seen.map_or(place, |seen| seen + 1);
-        let wrong = self.shared.borrow_mut().limiter.placed(limiter, place, (sent, now()));
-        if let Some(text) = wrong.filter(|_| self.bounded_clocks) {
+        let hits = seen.map_or(count, |seen| seen + 1);
+        let violation = self.shared.borrow_mut().limiter.record_count(limiter, hits, (sent, now()));
+        if let Some(text) = violation.filter(|_| self.bounded_clocks) {
             self.violated("limiter-window", format!("{}: {text}", self.name));
         }
     }
 
-    /// The planted bug of a window that gets its end by a second request, which now and then is never sent.
-    async fn ask_in_pieces(&mut self, limiter: &'static [u8], ms: &[u8]) {
-        let place = self.call(Request::command([b"INCR", limiter])).await;
-        if place.reply() == Some(&Value::Int(1)) && !self.draws.chance(20) {
+    /// Implements the injected bug in which the window's TTL is set by a separate request, which is
+    /// sometimes skipped.
+    async fn use_non_atomic_limiter(&mut self, limiter: &'static [u8], ms: &[u8]) {
+        let count = self.call(Request::command([b"INCR", limiter])).await;
+        if count.reply() == Some(&Value::Int(1)) && !self.rng.chance(20) {
             self.call(Request::command([b"PEXPIRE", limiter, ms])).await;
         }
     }
@@ -115,22 +122,25 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// A window that begins too early and a place given twice are found; what may be of another window is not.
     #[test]
-    fn windows_and_places_are_held_apart() {
-        let with = |place: i64, sent: u64, now: u64| {
-            let mut monitor = Monitor::default();
-            assert_eq!(monitor.placed(b"l", 1, (at(1), at(10))), None);
-            assert_eq!(monitor.placed(b"l", 2, (at(20), at(30))), None);
-            assert_eq!(monitor.placed(b"m", 1, (at(20), at(30))), None, "it is another limiter");
-            monitor.placed(b"l", place, (at(sent), at(now))).is_some()
+    fn monitor_detects_early_windows_and_duplicate_counts() {
+        let with = |count: i64, sent: u64, now: u64| {
+            let mut monitor = LimiterMonitor::default();
+            assert_eq!(monitor.record_count(b"l", 1, (at(1), at(10))), None);
+            assert_eq!(monitor.record_count(b"l", 2, (at(20), at(30))), None);
+            assert_eq!(
+                monitor.record_count(b"m", 1, (at(20), at(30))),
+                None,
+                "limiters are independent"
+            );
+            monitor.record_count(b"l", count, (at(sent), at(now))).is_some()
         };
         assert!(with(1, 40, 50));
         assert!(!with(1, 40, 400));
-        assert!(!with(1, 5, 50), "it may be the first of the window before");
+        assert!(!with(1, 5, 50), "the request may have started the previous window");
         assert!(with(2, 40, 50));
         assert!(!with(3, 40, 50));
-        assert!(!with(2, 40, 390), "it may be the next window's");
-        assert!(!with(2, 5, 50), "it may be the last window's");
+        assert!(!with(2, 40, 390), "the count may belong to the next window");
+        assert!(!with(2, 5, 50), "the count may belong to the previous window");
     }
 }

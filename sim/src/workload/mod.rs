@@ -1,16 +1,17 @@
-//! What the clients do. Each kind of work is a file; a seed draws which kinds exist. The witness judges every operation; the kinds
-//! themselves hold the nodes only to what needs no log: counters that end exactly, locks that two never hold.
+//! The workloads of the simulated clients, one per file. Each seed enables a subset of them. The
+//! log checker verifies every operation. The workloads themselves check only properties that need
+//! no log, such as exact counter values and mutual exclusion of locks.
 
 mod appends;
 pub mod cache;
-pub mod calls;
 mod client_cache;
+pub mod controller;
 mod counters;
 mod discovery;
-mod drawn;
 pub mod expiry;
 mod fences;
 pub mod fields;
+mod generated;
 mod jobs;
 mod limiter;
 mod locks;
@@ -32,17 +33,17 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::base::Violation;
-use crate::base::draw::Draws;
+use crate::base::rng::SimRng;
 use crate::client::Client;
-use crate::history::{Direction, Outcome, Request};
-use crate::plan::{Kind, Mix, Planted};
+use crate::history::{DiscoveryReply, Outcome, Request};
+use crate::plan::{InjectedBug, WorkloadKind, WorkloadMix};
 
-/// The longest pause before a step, while there is work left.
+/// The maximum pause before a step while the client is below its minimum number of requests.
 const PAUSE_MS: u64 = 8;
-/// And afterwards, until everything is healed.
+/// The maximum pause before a step once the client has reached its minimum number of requests.
 const LATE_PAUSE_MS: u64 = 40;
-/// Every key that any kind of work touches, but for the own counters: the last thing that a client does is to read them.
-const KEYS: [&[u8]; 15] = [
+/// The keys that each client reads at the end of the run, in addition to its private counter.
+const FINAL_READ_KEYS: [&[u8]; 15] = [
     b"register:0",
     b"register:1",
     b"register:2",
@@ -60,91 +61,94 @@ const KEYS: [&[u8]; 15] = [
     b"watched:2",
 ];
 
-/// What all clients of a run know together. They share it outside the simulated world.
+/// The state that all clients of a run share outside the simulated network.
 #[derive(Debug, Default)]
-pub struct Shared {
-    counter: counters::Tally,
-    locks: locks::Monitor,
-    fences: fences::Monitor,
-    jobs: jobs::Monitor,
-    limiter: limiter::Monitor,
-    /// What was found.
+pub struct SharedClientState {
+    counter: counters::CounterBounds,
+    locks: locks::LockMonitor,
+    fences: fences::FenceMonitor,
+    jobs: jobs::JobMonitor,
+    limiter: limiter::LimiterMonitor,
+    /// The violations that the clients have detected.
     pub violations: Vec<Violation>,
-    /// Requests answered, refused, unknown.
+    /// The numbers of answered requests, rejected requests and requests with an unknown outcome.
     pub counts: [u64; 3],
-    /// How many clients there are.
+    /// The number of clients.
     pub clients: usize,
-    /// Nothing breaks any more.
+    /// Whether all faults have healed.
     pub healed: bool,
-    /// Nodes that will never be well again: clients go elsewhere.
+    /// The nodes that will never recover. Clients avoid them after healing.
     pub abandoned: Vec<u64>,
-    /// Causes of refusals and open outcomes after that, with how often and when last: a cluster in which nothing is broken has no
-    /// reason to go on refusing.
-    pub refused: BTreeMap<String, (u64, Duration)>,
-    /// What those were told who looked for the leader.
-    pub directions: Vec<Direction>,
-    /// Steps that each client took: what a reduced plan is limited to.
+    /// The causes of rejections and unknown outcomes after healing, each with its count and the
+    /// time of its last occurrence. A healthy cluster must stop rejecting requests.
+    pub failures_after_heal: BTreeMap<String, (u64, Duration)>,
+    /// The replies to leader discovery queries.
+    pub discovery_replies: Vec<DiscoveryReply>,
+    /// The number of steps that each client took. A minimized plan is limited to these numbers.
     pub steps: BTreeMap<String, u64>,
-    /// Changes of members that were made.
-    pub changed: u64,
-    /// Members that went when nothing broke any more.
-    pub late_departures: usize,
-    /// Clients that have read everything once more.
-    settled: usize,
-    /// Clients that have done all they were to do.
+    /// The number of completed membership changes.
+    pub membership_changes: u64,
+    /// The number of members that were removed after healing.
+    pub removals_after_heal: usize,
+    /// The number of clients that have completed their final read.
+    final_reads_done: usize,
+    /// The number of clients that have finished.
     pub finished: usize,
-    /// The nodes were asked at the end whether they serve, and what was found is among the violations: but for these, whose disks were
-    /// spoilt and which did not answer.
-    pub silent: Option<Vec<u64>>,
+    /// The nodes with corrupted disks that did not respond to the final probe. `None` until the
+    /// probe has finished. The probe's other failures are in `violations`.
+    pub unresponsive_nodes: Option<Vec<u64>>,
 }
 
-/// One client's work.
-pub struct Work {
-    /// The client.
+/// A simulated client that runs the workloads.
+pub struct WorkloadClient {
+    /// The connection to the cluster.
     pub client: Client,
-    /// Its name.
+    /// The client's name.
     pub name: String,
-    /// The run's seed: step n of this client draws from a stream of its own, so that no step changes another.
+    /// The seed of the run. Each step has its own random stream, so that skipping a step does not
+    /// change the others.
     pub seed: u64,
-    /// The stream of the present step.
-    pub draws: Draws,
-    /// The present step, and how many values it has made.
+    /// The random stream of the current step.
+    pub rng: SimRng,
+    /// `(step, values)`: the current step number, and how many unique values the step has
+    /// generated.
     pub at: (u64, u64),
-    /// What all know.
-    pub shared: Rc<RefCell<Shared>>,
-    /// Requests to be answered, at the least.
+    /// The state shared by all clients.
+    pub shared: Rc<RefCell<SharedClientState>>,
+    /// The minimum number of requests that must be answered.
     pub requests: u64,
-    /// Requests answered.
+    /// The number of requests answered so far.
     pub answered: u64,
-    /// Where given, the number of steps, whatever they hold.
+    /// If set, the exact number of steps to take, regardless of their outcomes.
     pub steps_max: Option<u64>,
-    /// Steps that are left out, as ranges with both their ends. They take their pause, so that times shift little.
+    /// Inclusive ranges of steps to skip. A skipped step still pauses, so that the timing changes
+    /// little.
     pub skipped: Vec<(u64, u64)>,
-    /// What it does.
-    pub mix: Mix,
-    /// How many nodes there are to go to.
+    /// The enabled workloads and their parameters.
+    pub mix: WorkloadMix,
+    /// The number of nodes.
     pub nodes: u64,
-    /// Whether clocks are true enough for the lock to be exclusive in real time.
+    /// Whether clocks are accurate enough for locks to be exclusive in real time.
     pub bounded_clocks: bool,
-    /// What is planted: some bugs are those of clients.
-    pub planted: Option<Planted>,
+    /// The injected bug, which may be a bug in the client.
+    pub bug: Option<InjectedBug>,
 }
 
 fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
-impl Work {
-    /// Does it all; what does not hold is left in `shared`.
+impl WorkloadClient {
+    /// Runs the client to completion, and records violations in `shared`.
     pub async fn run(mut self) {
-        let mut own = counters::Tally::default();
+        let mut private_counter = counters::CounterBounds::default();
         while self.has_more() {
             self.begin_step();
             let pause_ms = if self.answered < self.requests { PAUSE_MS } else { LATE_PAUSE_MS };
-            sleep(Duration::from_millis(self.draws.between(1, pause_ms))).await;
+            sleep(Duration::from_millis(self.rng.between(1, pause_ms))).await;
             let step = self.at.0;
             if !self.skipped.iter().any(|(from, to)| (*from..=*to).contains(&step)) {
-                self.step(&mut own).await;
+                self.step(&mut private_counter).await;
             }
         }
         while !self.shared.borrow().healed {
@@ -152,147 +156,151 @@ impl Work {
         }
         self.begin_step();
         self.shared.borrow_mut().steps.insert(self.name.clone(), self.at.0 - 1);
-        self.settle(&own).await;
+        self.final_read(&private_counter).await;
         let is_last = {
             let mut shared = self.shared.borrow_mut();
-            shared.settled += 1;
-            shared.settled == shared.clients
+            shared.final_reads_done += 1;
+            shared.final_reads_done == shared.clients
         };
         if is_last {
-            self.close().await;
+            self.final_write().await;
         }
         self.shared.borrow_mut().finished += 1;
     }
 
-    /// To the end of all faults: what is acknowledged between two of them must outlive the second.
+    /// Returns whether to take another step. Clients continue until all faults have healed, because
+    /// a write that is acknowledged between two faults must survive the second.
     fn has_more(&self) -> bool {
-        let is_due = self.answered < self.requests || !self.shared.borrow().healed;
-        self.steps_max.map_or(is_due, |max| self.at.0 < max)
+        let needs_more = self.answered < self.requests || !self.shared.borrow().healed;
+        self.steps_max.map_or(needs_more, |max| self.at.0 < max)
     }
 
     fn begin_step(&mut self) {
         self.at = (self.at.0 + 1, 0);
-        self.draws = Draws::new(self.seed, format!("{} step {}", self.name, self.at.0));
+        self.rng = SimRng::new(self.seed, format!("{} step {}", self.name, self.at.0));
     }
 
-    async fn step(&mut self, own: &mut counters::Tally) {
+    async fn step(&mut self, private_counter: &mut counters::CounterBounds) {
         self.leave_abandoned_node();
-        if self.draws.chance(2) {
-            let node = self.draws.between(1, self.nodes);
+        if self.rng.chance(2) {
+            let node = self.rng.between(1, self.nodes);
             self.client.move_to(node);
-            self.client.resp3 = self.mix.resp3 && self.draws.chance(50);
+            self.client.resp3 = self.mix.resp3 && self.rng.chance(50);
         }
-        self.client.reads_slowly = self.draws.chance(2);
-        match self.draws.pick(&self.mix.kinds) {
-            Kind::Counters => self.count(own).await,
-            Kind::Registers => self.use_registers().await,
-            Kind::Transactions => self.transfer().await,
-            Kind::Expiry => self.use_short_lives().await,
-            Kind::Locks => self.lock_cycle().await,
-            Kind::Appends => self.append().await,
-            Kind::Limiter => self.ask_limiter().await,
-            Kind::Watched => self.watch_what_ends().await,
-            Kind::Queues => self.use_queues().await,
-            Kind::Random => self.write_by_chance().await,
-            Kind::Flushes => self.fill_and_flush().await,
-            Kind::Messages => self.use_channels().await,
-            Kind::Copies => self.keep_copies().await,
-            Kind::Drawn => self.use_all_commands().await,
-            Kind::Oversized => self.send_oversized().await,
-            Kind::Cache => self.use_cache().await,
-            Kind::Settings => self.use_settings().await,
-            Kind::Seekers => self.look_for_the_leader().await,
-            Kind::Fences => self.fence().await,
-            Kind::Jobs => self.work_on_jobs().await,
-            Kind::Fields => self.use_fields().await,
+        self.client.reads_slowly = self.rng.chance(2);
+        match self.rng.pick(&self.mix.kinds) {
+            WorkloadKind::Counters => self.use_counters(private_counter).await,
+            WorkloadKind::Registers => self.use_registers().await,
+            WorkloadKind::Transactions => self.transfer().await,
+            WorkloadKind::Expiry => self.use_expiring_keys().await,
+            WorkloadKind::Locks => self.lock_cycle().await,
+            WorkloadKind::Appends => self.append().await,
+            WorkloadKind::Limiter => self.use_limiter().await,
+            WorkloadKind::WatchedExpiry => self.watch_expiring_key().await,
+            WorkloadKind::Queues => self.use_queues().await,
+            WorkloadKind::Random => self.write_random_values().await,
+            WorkloadKind::Flushes => self.fill_and_flush().await,
+            WorkloadKind::Messages => self.use_channels().await,
+            WorkloadKind::ClientCache => self.use_client_cache().await,
+            WorkloadKind::Generated => self.use_all_commands().await,
+            WorkloadKind::Oversized => self.send_oversized().await,
+            WorkloadKind::Cache => self.use_cache().await,
+            WorkloadKind::Settings => self.use_settings().await,
+            WorkloadKind::Discovery => self.discover_leader().await,
+            WorkloadKind::Fences => self.use_fencing_tokens().await,
+            WorkloadKind::Jobs => self.use_jobs().await,
+            WorkloadKind::Fields => self.use_fields().await,
         }
     }
 
-    /// One more write, at which every node shows all it holds (`check/final_state.rs`).
-    async fn close(&mut self) {
-        if self.mix.kinds.contains(&Kind::Jobs) {
+    /// Sends a final write. Every node reports its full state when it applies this write
+    /// (`check/final_state.rs`).
+    async fn final_write(&mut self) {
+        if self.mix.kinds.contains(&WorkloadKind::Jobs) {
             self.finish_jobs().await;
         }
-        self.client.ask_for_final_states();
-        let value = self.fresh();
+        self.client.request_final_states();
+        let value = self.unique_value();
         while self.call(Request::command([b"SET", b"end", &value])).await.reply().is_none() {
             sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// Reads everything once more, until there is an answer: what was acknowledged must still be there.
-    async fn settle(&mut self, own: &counters::Tally) {
-        let mut words = vec![b"MGET".to_vec()];
-        words.extend(KEYS.iter().map(|key| key.to_vec()));
-        words.push(self.own_counter());
+    /// Reads all keys, retrying until the read is answered. Every acknowledged write must still be
+    /// present.
+    async fn final_read(&mut self, private_counter: &counters::CounterBounds) {
+        let mut args = vec![b"MGET".to_vec()];
+        args.extend(FINAL_READ_KEYS.iter().map(|key| key.to_vec()));
+        args.push(self.private_counter_key());
         loop {
-            let outcome = self.call(Request::Command(words.clone())).await;
+            let outcome = self.call(Request::Command(args.clone())).await;
             if let Some(reply) = outcome.reply() {
-                self.judge_own_counter(own, reply);
+                self.check_private_counter(private_counter, reply);
                 return;
             }
             sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// A node that will never be well again is no place to wait at.
+    /// Moves to a healthy node if the current one will never recover.
     fn leave_abandoned_node(&mut self) {
         let shared = self.shared.borrow();
         if shared.healed && shared.abandoned.contains(&self.client.node()) {
-            let well = (1..=self.nodes).find(|node| !shared.abandoned.contains(node));
+            let healthy = (1..=self.nodes).find(|node| !shared.abandoned.contains(node));
             drop(shared);
-            self.client.move_to(well.unwrap_or(1));
+            self.client.move_to(healthy.unwrap_or(1));
         }
     }
 
     async fn call(&mut self, request: Request) -> Outcome {
         self.leave_abandoned_node();
         let outcome = self.client.call(request).await;
-        self.tally(&outcome);
-        self.step_aside(&outcome).await;
+        self.record_outcome(&outcome);
+        self.back_off(&outcome).await;
         outcome
     }
 
-    /// One pipeline, now and then cut off inside its last request. Answers what became of each request, nothing if it was cut off.
+    /// Sends a pipeline and returns the outcome of each request. Sometimes it disconnects in the
+    /// middle of the last request instead, and returns no outcomes.
     async fn send(&mut self, requests: Vec<Request>) -> Vec<Outcome> {
-        if self.draws.chance(4) {
-            let short = self.draws.between(1, 30) as usize;
-            let twice = self.is_planted(Planted::RequestTwice);
-            self.client.hang_up_inside(requests, short, twice).await;
+        if self.rng.chance(4) {
+            let missing_bytes = self.rng.between(1, 30) as usize;
+            let twice = self.is_injected(InjectedBug::DuplicateRequest);
+            self.client.disconnect_mid_request(requests, missing_bytes, twice).await;
             return Vec::new();
         }
         let outcomes = self.client.pipeline(requests).await;
-        outcomes.iter().for_each(|outcome| self.tally(outcome));
+        outcomes.iter().for_each(|outcome| self.record_outcome(outcome));
         if let Some(last) = outcomes.last() {
-            self.step_aside(last).await;
+            self.back_off(last).await;
         }
         outcomes
     }
 
-    /// Lets some reads be stale. They are drawn from a stream of their own.
-    fn some_stale(&self, requests: Vec<Request>) -> Vec<Request> {
-        let mut draws = Draws::new(self.seed, format!("{} stale reads {}", self.name, self.at.0));
+    /// Turns some reads into stale reads, using a separate random stream.
+    fn make_some_reads_stale(&self, requests: Vec<Request>) -> Vec<Request> {
+        let mut rng = SimRng::new(self.seed, format!("{} stale reads {}", self.name, self.at.0));
         let mut weaken = |request: Request| match request {
-            Request::Command(argv) if draws.chance(self.mix.stale_percent) => Request::Stale(argv),
+            Request::Command(argv) if rng.chance(self.mix.stale_percent) => Request::Stale(argv),
             other => other,
         };
         let requests = requests.into_iter();
         requests.map(|it| if it.is_read() { weaken(it) } else { it }).collect()
     }
 
-    /// Whoever is not served waits a little, as clients do, and often goes to another node.
-    async fn step_aside(&mut self, outcome: &Outcome) {
+    /// After a rejection, waits briefly and often moves to another node, as real clients do.
+    async fn back_off(&mut self, outcome: &Outcome) {
         if let Outcome::NotApplied(_) = outcome {
-            let pause = self.draws.between(20, 150);
+            let pause = self.rng.between(20, 150);
             sleep(Duration::from_millis(pause)).await;
-            if self.draws.chance(50) {
-                let node = self.draws.between(1, self.nodes);
+            if self.rng.chance(50) {
+                let node = self.rng.between(1, self.nodes);
                 self.client.move_to(node);
             }
         }
     }
 
-    fn tally(&mut self, outcome: &Outcome) {
+    fn record_outcome(&mut self, outcome: &Outcome) {
         self.answered += u64::from(outcome.reply().is_some());
         let mut shared = self.shared.borrow_mut();
         let (at, cause) = match outcome {
@@ -304,39 +312,39 @@ impl Work {
             *count += 1;
         }
         if let Some(cause) = cause.filter(|_| shared.healed) {
-            let refused = shared.refused.entry(cause.clone()).or_default();
-            *refused = (refused.0 + 1, now());
+            let failures_after_heal = shared.failures_after_heal.entry(cause.clone()).or_default();
+            *failures_after_heal = (failures_after_heal.0 + 1, now());
         }
     }
 
-    fn is_planted(&self, bug: Planted) -> bool {
-        self.planted == Some(bug)
+    fn is_injected(&self, bug: InjectedBug) -> bool {
+        self.bug == Some(bug)
     }
 
     fn violated(&self, check: &'static str, text: String) {
         self.shared.borrow_mut().violations.push(Violation::new(check, text));
     }
 
-    /// How many requests the next pipeline holds: mostly one.
-    fn depth(&mut self) -> u64 {
-        if self.draws.chance(60) { 1 } else { self.draws.between(2, self.mix.depth_max) }
+    /// Returns the number of requests for the next pipeline, which is usually 1.
+    fn pipeline_depth(&mut self) -> u64 {
+        if self.rng.chance(60) { 1 } else { self.rng.between(2, self.mix.depth_max) }
     }
 
-    /// One of three keys of a kind.
+    /// Returns one of the three keys with the prefix `kind`.
     fn key(&mut self, kind: &str) -> Vec<u8> {
-        format!("{kind}:{}", self.draws.below(3)).into_bytes()
+        format!("{kind}:{}", self.rng.below(3)).into_bytes()
     }
 
-    /// Such a value, sometimes a long one.
-    fn sized(&mut self) -> Vec<u8> {
-        let mut value = self.fresh();
-        let padding = self.mix.padding(&mut self.draws);
+    /// Returns a unique value, sometimes padded to a large size.
+    fn padded_value(&mut self) -> Vec<u8> {
+        let mut value = self.unique_value();
+        let padding = self.mix.padding(&mut self.rng);
         value.resize(value.len() + padding, b'.');
         value
     }
 
-    /// A value that nobody else writes: client, step and number name it.
-    fn fresh(&mut self) -> Vec<u8> {
+    /// Returns a unique value, made of the client's name, the step and a counter.
+    fn unique_value(&mut self) -> Vec<u8> {
         self.at.1 += 1;
         format!("{}:{}:{}", self.name, self.at.0, self.at.1).into_bytes()
     }

@@ -1,58 +1,63 @@
-//! Transactions that make small changes and then may ask for more memory than a node has. The reference state machine says what each must
-//! answer (`model/reference.rs`), and the memory checker finds a node that allocates before it refuses.
+//! Transactions that make small changes and then may request more memory than a node has. The
+//! reference state machine determines their replies (`model/reference.rs`). The memory checker
+//! catches a node that allocates the memory before it rejects the request.
 
-use super::Work;
+use super::WorkloadClient;
 use crate::history::Request;
 use crate::history::value::Argv;
 
-/// A length that exceeds the replicated budget in the scenario `oversized`, but fits into the memory of its larger nodes.
+/// A length that exceeds the replicated budget in the `oversized` scenario, but fits in the memory
+/// of the larger nodes.
 const BETWEEN_LIMITS_BYTES: u64 = 58 << 20;
-/// A length that fits on no node.
+/// A length that exceeds the memory of every node.
 const BEYOND_LIMITS_BYTES: u64 = 80 << 20;
 const FITTING_BYTES_MAX: u64 = 2000;
 
 // The scripts have no spaces, because spaces separate the arguments of a command.
 /// Writes `ARGV[1]` bytes, and tries to catch the error.
 const CAUGHT_WRITE: &str = "return(pcall(redis.call,'SETRANGE','large',ARGV[1],'x'))";
-/// Builds a string of `ARGV[1]` bytes. The last step is the largest, so a refusal costs little time.
+/// Builds a string of `ARGV[1]` bytes. The last step is the largest, so a rejection costs little
+/// time.
 const LONG_STRING: &str =
     "local\ts=('x'):rep(ARGV[1]/100);s=s..s..s..s..s;s=s..s..s..s;return#(s..s..s..s..s)";
-/// Stores the order of a table whose keys are objects, which must be the same on every replica.
+/// Stores a value that depends on the iteration order of a table whose keys are objects. The order
+/// must be the same on every replica.
 const KEY_ORDER: &str =
     "redis.call('SET','text',(select(2,next{[{}]=1,[{}]=2,[{}]=3,[{}]=4,a=5})))";
 
-impl Work {
+impl WorkloadClient {
     pub(super) async fn send_oversized(&mut self) {
-        let depth = self.depth();
+        let depth = self.pipeline_depth();
         let requests = (0..depth).map(|_| self.oversized_request()).collect();
         self.send(requests).await;
     }
 
     fn oversized_request(&mut self) -> Request {
-        // Few are oversized, because each takes a long time when an injected bug lets it allocate.
-        let length = match self.draws.below(80) {
+        // Only a few requests are oversized, because each one is slow when an injected bug lets it
+        // allocate.
+        let length = match self.rng.below(80) {
             0 => BETWEEN_LIMITS_BYTES,
             1 => BEYOND_LIMITS_BYTES,
-            _ => self.draws.below(FITTING_BYTES_MAX),
+            _ => self.rng.below(FITTING_BYTES_MAX),
         };
-        let large = match self.draws.below(5) {
+        let large = match self.rng.below(5) {
             0 => format!("SETRANGE large {length} x"),
             1 => format!("SETBIT large {} 1", 8 * length),
             2 => format!("EVAL {CAUGHT_WRITE} 0 {length}"),
             3 => format!("EVAL {LONG_STRING} 0 {length}"),
             _ => format!("BITFIELD large SET u8 #{length} 1"),
         };
-        let mut lines: Vec<String> =
-            (0..self.draws.below(5)).map(|_| self.small_change()).collect();
+        let mut lines: Vec<String> = (0..self.rng.below(5)).map(|_| self.small_change()).collect();
         lines.extend([large, self.small_change()]);
         let call = |line: &String| -> Argv { line.split(' ').map(Vec::from).collect() };
         Request::Transaction(lines.iter().map(call).collect())
     }
 
-    /// A change that a rollback must undo, or a read that shows whether it did.
+    /// Returns a change that a rollback must undo, or a read that shows whether the rollback
+    /// worked.
     fn small_change(&mut self) -> String {
-        let number = self.draws.below(8);
-        match self.draws.below(9) {
+        let number = self.rng.below(8);
+        match self.rng.below(9) {
             0 => "INCR total".to_owned(),
             1 => format!("SADD members {number}"),
             2 => format!("SREM members {number}"),

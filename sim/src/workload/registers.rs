@@ -1,38 +1,39 @@
-//! Single values: written, read and overwritten in pipelines, in which a write must neither overtake the reads before it nor be
-//! overtaken by those behind it. Transactions stand among them, and some are discarded.
+//! Registers. Clients write, read and overwrite single values in pipelines, where a write must not
+//! be reordered with the reads before or after it. The pipelines also contain transactions, some of
+//! which are discarded.
 
-use super::{Mix, Work};
-use crate::base::draw::Draws;
+use super::{WorkloadClient, WorkloadMix};
+use crate::base::rng::SimRng;
 use crate::history::Request;
 use crate::history::value::argv;
 use crate::model::scripts;
 
-impl Work {
+impl WorkloadClient {
     pub(super) async fn use_registers(&mut self) {
-        let depth = self.depth();
+        let depth = self.pipeline_depth();
         let requests = (0..depth)
             .map(|_| {
-                let value = self.sized();
-                request(&self.mix, &mut self.draws, &value)
+                let value = self.padded_value();
+                request(&self.mix, &mut self.rng, &value)
             })
             .collect();
-        self.send(self.some_stale(requests)).await;
+        self.send(self.make_some_reads_stale(requests)).await;
     }
 }
 
-fn key(draws: &mut Draws) -> Vec<u8> {
-    format!("register:{}", draws.below(3)).into_bytes()
+fn key(rng: &mut SimRng) -> Vec<u8> {
+    format!("register:{}", rng.below(3)).into_bytes()
 }
 
-/// One request on the registers; if it writes, then `value`.
-pub fn request(mix: &Mix, draws: &mut Draws, value: &[u8]) -> Request {
-    let (key, other) = (key(draws), key(draws));
-    let number = draws.between(0, 12);
+/// Returns a random request on the registers. If the request is a write, it writes `value`.
+pub fn request(mix: &WorkloadMix, rng: &mut SimRng, value: &[u8]) -> Request {
+    let (key, other) = (key(rng), key(rng));
+    let number = rng.between(0, 12);
     let is_by_script = number.is_multiple_of(4);
-    let offset = (number * mix.far_bytes.max(1)).to_string();
+    let offset = (number * mix.setrange_stride_bytes.max(1)).to_string();
     let number = number.to_string();
     let number = number.as_bytes();
-    match draws.pick(&mix.registers) {
+    match rng.pick(&mix.registers) {
         "SET" => Request::command([b"SET", &key, value]),
         "SET NX" => Request::command([b"SET", &key, value, b"NX"]),
         "SET XX GET" => Request::command([b"SET", &key, value, b"XX", b"GET"]),
@@ -53,7 +54,7 @@ pub fn request(mix: &Mix, draws: &mut Draws, value: &[u8]) -> Request {
         "SETRANGE" => Request::command([b"SETRANGE", &key, offset.as_bytes(), b"@@"]),
         "RENAME" => Request::command([b"RENAME", &key, &other]),
         "RENAMENX" => Request::command([b"RENAMENX", &key, &other]),
-        "COPY" if draws.chance(50) => Request::command([b"COPY", &key, &other, b"REPLACE"]),
+        "COPY" if rng.chance(50) => Request::command([b"COPY", &key, &other, b"REPLACE"]),
         "COPY" => Request::command([b"COPY", &key, &other]),
         "TYPE" => Request::command([b"TYPE", &key]),
         "MULTI" => Request::Transaction(vec![

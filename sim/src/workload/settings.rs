@@ -1,42 +1,44 @@
-//! Commands whose effect depends on replicated settings, and changes of those settings. The commands use databases above 15 and trim
-//! streams by whole nodes. The reference state machine says what each must answer (`model/reference.rs`).
+//! Commands whose effect depends on replicated settings, mixed with changes to those settings. The
+//! commands use databases above 15, and trim streams in whole stream nodes (`MAXLEN ~`). The
+//! reference state machine determines their replies (`model/reference.rs`).
 
-use super::Work;
+use super::WorkloadClient;
 use crate::history::Request;
 use crate::history::value::Argv;
 
 /// The databases that the clients use. Database 0 is left to the simulator's own keys.
 const DATABASES: [u64; 3] = [16, 256, 1023];
-/// Runs the command in `ARGV[2..]` in the database `ARGV[1]`. It has no spaces, because spaces separate the arguments of a command.
+/// Runs the command in `ARGV[2..]` in the database `ARGV[1]`. It has no spaces, because spaces
+/// separate the arguments of a command.
 const IN_DATABASE: &str = "redis.call('SELECT',ARGV[1]);return(redis.call(unpack(ARGV,2)))";
 
-impl Work {
+impl WorkloadClient {
     pub(super) async fn use_settings(&mut self) {
-        let depth = self.depth();
+        let depth = self.pipeline_depth();
         let requests = (0..depth).map(|_| self.settings_request()).collect();
         self.send(requests).await;
     }
 
     fn settings_request(&mut self) -> Request {
-        let lines: Vec<String> = match self.draws.below(20) {
-            0 => vec![format!("CONFIG SET stream-node-max-entries {}", self.draws.between(1, 6))],
-            1 => vec![format!("CONFIG SET databases {}", self.draws.pick(&[16, 1024, 1024, 1024]))],
-            _ => (0..self.draws.between(1, 3)).map(|_| self.high_database_command()).collect(),
+        let lines: Vec<String> = match self.rng.below(20) {
+            0 => vec![format!("CONFIG SET stream-node-max-entries {}", self.rng.between(1, 6))],
+            1 => vec![format!("CONFIG SET databases {}", self.rng.pick(&[16, 1024, 1024, 1024]))],
+            _ => (0..self.rng.between(1, 3)).map(|_| self.high_database_command()).collect(),
         };
         let call = |line: &String| -> Argv { line.split(' ').map(Vec::from).collect() };
         Request::Transaction(lines.iter().map(call).collect())
     }
 
     fn high_database_command(&mut self) -> String {
-        let (db, other) = (self.draws.pick(&DATABASES), self.draws.pick(&DATABASES));
-        let number = self.draws.below(4);
-        let command = match self.draws.below(40) {
+        let (db, other) = (self.rng.pick(&DATABASES), self.rng.pick(&DATABASES));
+        let number = self.rng.below(4);
+        let command = match self.rng.below(40) {
             0 => return format!("SWAPDB {db} {other}"),
             1 => "FLUSHDB".to_owned(),
             2..5 => format!("MOVE key:{number} {other}"),
             5..8 => format!("COPY events events DB {other} REPLACE"),
             8..13 => format!("INCR key:{number}"),
-            13..16 => format!("PEXPIRE key:{number} {}", self.draws.between(1, 500)),
+            13..16 => format!("PEXPIRE key:{number} {}", self.rng.between(1, 500)),
             16..19 => "DBSIZE".to_owned(),
             19..22 => format!("XTRIM events MAXLEN ~ {number}"),
             22..26 => "XLEN events".to_owned(),

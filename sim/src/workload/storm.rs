@@ -1,7 +1,9 @@
-//! Storms of clients: very many connect to one node at the same moment, and most of them behave badly. Some hang up at once, some inside
-//! a command, some ask and never read, and a few ask for very much and never read. Nobody is served worse for it for long: that is what
-//! the clients who work see to. Of the visitors themselves each whole reply must be one that the node may give, and where nothing else
-//! breaks whoever asks must be answered.
+//! Connection storms. Many clients connect to one node at the same time, and most of them
+//! misbehave: they disconnect immediately, stop in the middle of a command, or never read their
+//! replies. A few of them request very large replies.
+//!
+//! The regular clients verify that service is not degraded for long. Every complete reply to a
+//! storm client must be valid, and if there are no other faults, every request must be answered.
 
 use std::io;
 use std::time::Duration;
@@ -10,91 +12,100 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
 use crate::base::Violation;
-use crate::base::draw::Draws;
+use crate::base::rng::SimRng;
 use crate::client::{MALFORMED, read_reply};
 use crate::history::value::{Value, argv, encode_command};
 use crate::plan::GREEDY_CLIENTS;
 use crate::ports::net::ClientStream;
 
-/// Who stays this long after the storm and has no answer, was not served.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Commands that are sent by those who never read: more than what fits into a small output.
-const UNREAD: usize = 50;
-/// Enough to exceed the memory checker's limit if a node buffers all replies (injected bug `output-unbounded`). The node runs every
-/// one of these commands, so a larger number slows the simulator down.
+/// A client that still has no reply this long after the storm counts as not served.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The number of commands sent by a client that never reads. Their replies overflow a small output
+/// buffer.
+const UNREAD_COMMANDS: usize = 50;
+/// The number of commands sent by a greedy client. Their replies exceed the memory checker's limit
+/// if a node buffers all of them (injected bug `output-unbounded`). The node runs every one of
+/// these commands, so a larger number would slow down the simulator.
 const GREEDY_COMMANDS: usize = 200;
-/// The part of a command that is all some visitors send.
-const PART: &[u8] = b"*2\r\n$3\r\nGET\r\n$100\r\nregist";
+/// The incomplete command that some clients send.
+const PARTIAL_COMMAND: &[u8] = b"*2\r\n$3\r\nGET\r\n$100\r\nregist";
 
-/// A storm.
+/// A burst of connections to one node.
 #[derive(Debug, Clone, Copy)]
 pub struct Storm {
-    /// The node that it comes over.
+    /// The target node.
     pub node: u64,
-    /// How many connect.
-    pub visitors: u64,
-    /// How long they stay.
-    pub stays: Duration,
-    /// The fault's number, which names the streams of chance.
+    /// The number of clients that connect.
+    pub clients: u64,
+    /// The maximum time for which a client stays connected.
+    pub duration: Duration,
+    /// The fault's number, which selects the random streams.
     pub number: u32,
-    /// The cluster has formed, and nothing else breaks: whoever asks must be answered.
+    /// Whether every request must be answered, which is the case if the cluster has formed and
+    /// there are no other faults.
     pub strict: bool,
 }
 
 impl Storm {
-    /// Answers what the visitor was told, if it asked for something and stayed to hear it; that there was no answer is an error.
-    pub(super) async fn visit(self, visitor: u64, mut draws: Draws) -> Option<io::Result<Value>> {
-        let Self { node, stays, .. } = self;
+    /// Runs one client of the storm. Returns its reply, an error if it failed to connect or got no
+    /// reply, or `None` if it did not wait for a reply.
+    pub(super) async fn run_client(
+        self,
+        client_index: u64,
+        mut rng: SimRng,
+    ) -> Option<io::Result<Value>> {
+        let Self { node, duration, .. } = self;
         let connect = ClientStream::connect(node);
-        let mut stream = match timeout(stays + PATIENCE, connect).await {
+        let mut stream = match timeout(duration + REPLY_TIMEOUT, connect).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Some(Err(error)),
             Err(_) => return Some(Err(io::ErrorKind::TimedOut.into())),
         };
-        let stays = Duration::from_millis(draws.between(1, stays.as_millis() as u64));
+        let connected_for = Duration::from_millis(rng.between(1, duration.as_millis() as u64));
         let mut bytes = Vec::new();
-        match draws.below(5) {
-            _ if visitor < GREEDY_CLIENTS => {
-                // Each reply has about 200 kB and needs no other node.
+        match rng.below(5) {
+            _ if client_index < GREEDY_CLIENTS => {
+                // Each reply is about 200 kB and is produced locally.
                 let command = argv([b"COMMAND", b"DOCS"]);
                 (0..GREEDY_COMMANDS).for_each(|_| encode_command(&mut bytes, &command));
             }
-            0 => return None, // hangs up at once
-            1 => bytes.extend_from_slice(PART),
+            0 => return None, // disconnect immediately
+            1 => bytes.extend_from_slice(PARTIAL_COMMAND),
             2 => {
                 let command = argv([b"GET", b"nobody's"]);
-                (0..UNREAD).for_each(|_| encode_command(&mut bytes, &command));
+                (0..UNREAD_COMMANDS).for_each(|_| encode_command(&mut bytes, &command));
             }
             _ => {
                 encode_command(&mut bytes, &argv([b"PING"]));
-                let asked = async {
+                let exchange = async {
                     stream.write_all(&bytes).await?;
                     read_reply(&mut stream, &mut Vec::new(), false).await
                 };
-                let said = timeout(stays + PATIENCE, asked).await;
-                return Some(said.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())));
+                let reply = timeout(connected_for + REPLY_TIMEOUT, exchange).await;
+                return Some(reply.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())));
             }
         }
-        // Whether it is taken or not: this one does not look.
+        // This client ignores whether the write succeeds.
         let _ = stream.write_all(&bytes).await;
-        sleep(stays).await;
+        sleep(connected_for).await;
         None
     }
 
-    pub(super) fn judge(self, said: &io::Result<Value>) -> Option<Violation> {
+    pub(super) fn check_reply(self, reply: &io::Result<Value>) -> Option<Violation> {
         let Self { node, number, .. } = self;
-        let about = format!("a visitor of storm {number} that asked n{node}");
-        match said {
+        let subject = format!("a client of storm {number} on n{node}");
+        match reply {
             Ok(Value::Simple(text)) if text == "PONG" => None,
-            // Refused, where something breaks: it may be starting.
+            // With other faults an error is allowed, because the node may be starting.
             Ok(Value::Error(text)) if !self.strict && text != MALFORMED => None,
             Ok(other) => {
-                let text = format!("{about} was answered {}", other.readable());
+                let text = format!("{subject} received the unexpected reply {}", other.readable());
                 Some(Violation::new("protocol", text))
             }
-            Err(error) if self.strict => {
-                Some(Violation::new("service", format!("{about} was not answered: {error}")))
-            }
+            Err(error) if self.strict => Some(Violation::new(
+                "availability",
+                format!("{subject} received no reply: {error}"),
+            )),
             Err(_) => None,
         }
     }

@@ -1,37 +1,39 @@
-//! Transfers between accounts: with WATCH as redis-py's `transaction` does it, as a plain MULTI, and by a script that refuses an
-//! overdraft. What EXEC answers, and whether it may abort, is the witness's business. What needs no log is that nothing is made or lost:
-//! all accounts begin with nothing, and a look at all of them always sums to nothing.
+//! Transfers between accounts, done in three ways: with WATCH (like redis-py's `transaction`), with
+//! a plain MULTI, and with a script that rejects overdrafts. The log checker verifies each reply to
+//! EXEC, including whether an abort was allowed. This workload checks only that the total is
+//! conserved: all accounts start at zero, so they must always sum to zero.
 
-use super::Work;
+use super::WorkloadClient;
 use crate::history::Request;
 use crate::history::value::{Value, argv};
 use crate::model::scripts;
-use crate::plan::Planted;
+use crate::plan::InjectedBug;
 
-impl Work {
+impl WorkloadClient {
     pub(super) async fn transfer(&mut self) {
         let (from, to) = (self.key("account"), self.key("account"));
-        let by = self.draws.between(1, 9);
-        if self.draws.chance(15) {
-            self.sum_up().await;
+        let amount = self.rng.between(1, 9);
+        if self.rng.chance(15) {
+            self.check_total().await;
             return;
         }
-        if self.draws.chance(5) {
-            // Few instructions, that it may cost little; the honest scripts need fewer.
+        if self.rng.chance(5) {
+            // A low instruction limit keeps the runaway script cheap. The other scripts stay below
+            // it.
             let budget = argv([b"CONFIG", b"SET", b"script-instructions-max", b"1000000"]);
-            let (body, by) = (scripts::RUNAWAY.as_bytes(), by.to_string());
+            let (body, by) = (scripts::RUNAWAY.as_bytes(), amount.to_string());
             let runaway = Request::command([b"EVAL", body, b"1", &from, by.as_bytes()]);
             self.send(vec![Request::Transaction(vec![budget]), runaway]).await;
             return;
         }
-        if self.draws.chance(25) {
-            let by = by.to_string();
+        if self.rng.chance(25) {
+            let by = amount.to_string();
             let body = scripts::TRANSFER.as_bytes();
             self.call(Request::command([b"EVAL", body, b"2", &from, &to, by.as_bytes()])).await;
             return;
         }
-        if self.draws.chance(50) {
-            let (add, take) = (by.to_string(), format!("-{by}"));
+        if self.rng.chance(50) {
+            let (add, take) = (amount.to_string(), format!("-{amount}"));
             let calls = vec![
                 argv([b"INCRBY", &from, take.as_bytes()]),
                 argv([b"INCRBY", &to, add.as_bytes()]),
@@ -41,7 +43,7 @@ impl Work {
             return;
         }
         if from == to {
-            return; // two SETs of one key would make money
+            return; // two SETs of the same key would create money
         }
         let watch = self.call(Request::command([b"WATCH", &from, &to])).await;
         let watched_on = self.client.connection();
@@ -51,7 +53,7 @@ impl Work {
         };
         self.leave_abandoned_node();
         if watched_on.is_none() || self.client.connection() != watched_on {
-            return; // nothing is watched any more
+            return; // the WATCH was lost with the connection
         }
         let new = |at: usize, by: i64| {
             let old = match values.get(at) {
@@ -60,10 +62,10 @@ impl Work {
             };
             (old + by).to_string()
         };
-        let (left, right) = (new(0, -(by as i64)), new(1, by as i64));
+        let (left, right) = (new(0, -(amount as i64)), new(1, amount as i64));
         let calls =
             vec![argv([b"SET", &from, left.as_bytes()]), argv([b"SET", &to, right.as_bytes()])];
-        if self.is_planted(Planted::TransferInPieces) {
+        if self.is_injected(InjectedBug::NonAtomicTransfer) {
             for call in calls {
                 self.call(Request::Command(call)).await;
             }
@@ -72,34 +74,36 @@ impl Work {
         self.call(Request::Transaction(calls)).await;
     }
 
-    async fn sum_up(&mut self) {
+    async fn check_total(&mut self) {
         let all = Request::command([b"MGET", b"account:0", b"account:1", b"account:2"]);
         let outcome = self.call(all).await;
         if let Some(Value::Array(values)) = outcome.reply()
             && sum(values) != Some(0)
         {
-            self.violated("total", format!("{}: the accounts hold {values:?}", self.name));
+            self.violated(
+                "total-balance",
+                format!("{}: the account balances do not sum to zero: {values:?}", self.name),
+            );
         }
     }
 }
 
-/// What accounts hold together; none if one is no number.
+/// Returns the sum of the balances, or `None` if one is not a number.
 fn sum(values: &[Value]) -> Option<i64> {
-    let held = |value: &Value| match value {
+    let balance = |value: &Value| match value {
         Value::Nil => Some(0),
         Value::Bulk(text) => std::str::from_utf8(text).ok()?.parse().ok(),
         _ => None,
     };
-    values.iter().map(held).sum()
+    values.iter().map(balance).sum()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A missing account is empty, and what is no number is no sum.
     #[test]
-    fn accounts_are_summed() {
+    fn missing_account_is_zero_and_non_number_has_no_sum() {
         let bulk = |text: &str| Value::Bulk(text.into());
         assert_eq!(sum(&[bulk("5"), Value::Nil, bulk("-5")]), Some(0));
         assert_eq!(sum(&[bulk("5"), bulk("-4")]), Some(1));

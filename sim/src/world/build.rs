@@ -1,4 +1,4 @@
-//! Sets a plan's world up: the network, the nodes, the clients.
+//! Builds the world for a plan: the network, the nodes and the clients.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,149 +13,159 @@ use steadfast_replication::membership::Member;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::wire::PeerFrame;
 use steadfast_server::config::{Config, ServerMode};
-use steadfast_server::run::{Parts, Placement, run};
+use steadfast_server::run::{NodeDependencies, Placement, run};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 use turmoil::{Builder, Sim};
 
 use super::drive::DEADLINE;
-use super::expected_exits::Mishap;
-use super::stops::IN_ORDER;
+use super::expected_exits::RecentDiskError;
+use super::stops::CLEAN_EXIT;
 use super::{NodeHandle, World};
-use crate::base::draw::Draws;
-use crate::base::fault_counts::Happened;
+use crate::base::fault_counts::FaultCounts;
 use crate::base::heap;
+use crate::base::rng::SimRng;
 use crate::check::observer::NodeObserver;
-use crate::check::promise::Promises;
+use crate::check::persistence::PersistenceChecker;
 use crate::check::wall_time::ClockHistory;
-use crate::client::{Client, Notebook};
+use crate::client::{Client, Recorder};
 use crate::model::PROTECTED_PREFIX;
-use crate::plan::{ClockPlan, Head, Kind, Plan, Planted};
+use crate::plan::{ClockPlan, InjectedBug, Plan, PlanHeader, WorkloadKind};
 use crate::ports::clock::{EPOCH_MS, SimClock};
-use crate::ports::disk::SharedPlatter;
-use crate::ports::net::{CLIENT_PORT, Outside, PEER_PORT, Tap, TurmoilNet, Weather};
+use crate::ports::disk::SharedDiskImage;
+use crate::ports::net::{
+    CLIENT_PORT, NetworkConditions, NodeEnvironment, PEER_PORT, Tap, TurmoilNet,
+};
 use crate::ports::pause::Pausable;
 use crate::scenario::{NO_OPS, SWARM, interrupted_formation};
-use crate::trace::{Message, SharedTrace, What, Who, note};
-use crate::workload::calls::Attendant;
-use crate::workload::{Shared, Work};
+use crate::trace::{Actor, EventKind, SharedTrace, TracedMessage, record_event};
+use crate::workload::controller::ClientController;
+use crate::workload::{SharedClientState, WorkloadClient};
 
-/// The host of all clients: a host costs a turn of its own runtime in each millisecond, and all faults mean all clients.
+/// The host that runs all clients. A single host is enough because faults affect all clients alike.
+/// Each additional host would cost one runtime tick per simulated millisecond.
 pub(super) const CLIENTS: &str = "clients";
-/// Requests of all clients together that are to be answered, at the least.
-const REQUESTS: u64 = 1200;
-/// Of the planted bug of that kind.
-const READS_TO_PANIC: u32 = 50;
-/// How far ahead the clock of the planted bug of that kind is.
-const AHEAD_MS: i64 = 1000;
-/// The setting to which each start of a node gives another value, if the node states it.
+/// The minimum number of requests that must be answered, across all clients.
+const MIN_REQUESTS: u64 = 1200;
+/// The number of reads after which `InjectedBug::TaskPanics` panics.
+const READS_UNTIL_PANIC: u32 = 50;
+/// The clock offset of `InjectedBug::ClockAhead`.
+const CLOCK_AHEAD_MS: i64 = 1000;
+/// A setting that gets a different value at each restart, if the node configures it.
 const CHANGING_SETTING: &str = "stream-node-max-entries";
 
 impl World<'_> {
-    pub(super) fn new(plan: &Plan, notebook: &Notebook, planted: Option<Planted>) -> Self {
-        let head = &plan.head;
-        let mut sim = network(head);
+    pub(super) fn new(plan: &Plan, recorder: &Recorder, bug: Option<InjectedBug>) -> Self {
+        let header = &plan.header;
+        let mut sim = network(header);
         let count = plan.nodes();
-        let founders = count - head.spares;
-        let promises = Arc::new(Mutex::new(Promises::default()));
+        let initial_members = count - header.spares;
+        let persistence = Arc::new(Mutex::new(PersistenceChecker::default()));
         let nodes = (1..)
-            .zip(&head.clocks)
+            .zip(&header.clocks)
             .map(|(id, clock)| {
-                let config = config_of(id, plan);
+                let config = node_config(id, plan);
                 let handle = NodeHandle {
                     id,
                     name: format!("n{id}"),
-                    platter: SharedPlatter::default(),
-                    clock: clock_of(id, *clock, planted),
+                    image: SharedDiskImage::default(),
+                    clock: node_clock(id, *clock, bug),
                     switch: Rc::default(),
                     mounted: Rc::default(),
-                    ended: Rc::default(),
-                    bell: Rc::default(),
-                    leaving: None,
+                    exit_message: Rc::default(),
+                    shutdown_signal: Rc::default(),
+                    shutdown: None,
                     down_until: None,
-                    weather: Weather::default(),
-                    last_end: None,
-                    mishap: Mishap::default(),
+                    conditions: NetworkConditions::default(),
+                    last_exit: None,
+                    disk_error: RecentDiskError::default(),
                     armed: None,
                     next_release: Rc::default(),
                 };
-                let mut platter = handle.platter.lock();
-                platter.note_events(true);
-                platter.faults.sync_lies = planted == Some(Planted::SyncLies);
-                platter.delays = Some(Draws::new(head.seed, format!("syncs of n{id}")));
-                drop(platter);
-                let panics = planted == Some(Planted::TaskPanics);
-                let reads_to_panic = panics.then_some(READS_TO_PANIC);
-                let host = Host { seed: head.seed, reads_to_panic, config };
-                add_node(&mut sim, &handle, host, notebook, &promises);
+                let mut image = handle.image.lock();
+                image.record_events(true);
+                image.faults.sync_lies = bug == Some(InjectedBug::SyncLies);
+                image.delays = Some(SimRng::new(header.seed, format!("syncs of n{id}")));
+                drop(image);
+                let panics = bug == Some(InjectedBug::TaskPanics);
+                let reads_until_panic = panics.then_some(READS_UNTIL_PANIC);
+                let host = HostConfig { seed: header.seed, reads_until_panic, config };
+                add_node(&mut sim, &handle, host, recorder, &persistence);
                 handle
             })
             .collect();
-        let (calls, called) = unbounded_channel();
+        let (calls, call_receiver) = unbounded_channel();
         let world = Self {
             plan: plan.clone(),
             sim,
             nodes,
-            notebook: notebook.clone(),
-            promises,
-            broken: Vec::new(),
-            planted,
-            waiting: plan.faults.clone(),
-            begun: BTreeMap::new(),
-            faults: Vec::new(),
+            recorder: recorder.clone(),
+            persistence,
+            violations: Vec::new(),
+            bug,
+            pending_faults: plan.faults.clone(),
+            start_times: BTreeMap::new(),
+            active_faults: Vec::new(),
             calls,
-            called: Some(called),
-            asked_at: None,
-            held: BTreeSet::new(),
-            members: (1..=founders).collect(),
-            leavers: BTreeSet::new(),
-            changes_wanted: 0,
-            spoilt: BTreeMap::new(),
+            call_receiver: Some(call_receiver),
+            probed_at: None,
+            held_links: BTreeSet::new(),
+            members: (1..=initial_members).collect(),
+            removed_members: BTreeSet::new(),
+            changes_requested: 0,
+            damaged: BTreeMap::new(),
             backups: Vec::new(),
-            happened: Happened::default(),
+            fault_counters: FaultCounts::default(),
             clock_history: ClockHistory::default(),
         };
         world.note(plan.to_string());
         world
     }
 
-    pub(super) fn add_clients(&mut self, shared: &Rc<RefCell<Shared>>) -> usize {
-        let head = self.plan.head.clone();
+    pub(super) fn add_clients(&mut self, shared: &Rc<RefCell<SharedClientState>>) -> usize {
+        let header = self.plan.header.clone();
         let nodes = self.nodes.len() as u64;
-        let work = |at: u64| {
+        let worker = |at: u64| {
             let name = format!("c{}", at + 1);
-            Work {
-                client: Client::new(name.clone(), at % nodes + 1, self.notebook.clone()),
+            WorkloadClient {
+                client: Client::new(name.clone(), at % nodes + 1, self.recorder.clone()),
                 name: name.clone(),
-                seed: head.seed,
-                draws: Draws::new(head.seed, name.clone()),
+                seed: header.seed,
+                rng: SimRng::new(header.seed, name.clone()),
                 at: (0, 0),
                 shared: Rc::clone(shared),
-                requests: REQUESTS.div_ceil(head.clients),
+                requests: MIN_REQUESTS.div_ceil(header.clients),
                 answered: 0,
-                steps_max: head.steps.get(&name).copied(),
-                skipped: head.skipped.get(&name).cloned().unwrap_or_default(),
-                mix: head.mix.clone(),
+                steps_max: header.steps.get(&name).copied(),
+                skipped: header.skipped.get(&name).cloned().unwrap_or_default(),
+                mix: header.mix.clone(),
                 nodes,
-                bounded_clocks: head.class.keeps_time(),
-                planted: self.planted,
+                bounded_clocks: header.class.has_bounded_clocks(),
+                bug: self.bug,
             }
         };
-        let clients = head.clients as usize;
-        let works: Vec<Work> = (0..head.clients).map(work).collect();
+        let clients = header.clients as usize;
+        let workers: Vec<WorkloadClient> = (0..header.clients).map(worker).collect();
         let name = format!("c{}", clients + 1);
-        let attendant =
-            Attendant::new(head.seed, nodes, Rc::clone(shared), name, self.notebook.clone());
-        let called = self.called.take();
+        let controller = ClientController::new(
+            header.seed,
+            nodes,
+            Rc::clone(shared),
+            name,
+            self.recorder.clone(),
+        );
+        let call_receiver = self.call_receiver.take();
         self.sim.client(CLIENTS, async move {
-            let attends = called.map(|called| spawn_local(attendant.attend(called)));
-            let tasks: Vec<_> = works.into_iter().map(|work| spawn_local(work.run())).collect();
+            let controller_task =
+                call_receiver.map(|call_receiver| spawn_local(controller.run(call_receiver)));
+            let tasks: Vec<_> =
+                workers.into_iter().map(|worker| spawn_local(worker.run())).collect();
             for task in tasks {
                 task.await?;
             }
-            if let Some(attends) = attends {
-                attends.await?;
+            if let Some(controller_handle) = controller_task {
+                controller_handle.await?;
             }
             Ok(())
         });
@@ -163,232 +173,253 @@ impl World<'_> {
     }
 }
 
-/// The settings of a node.
-fn config_of(id: u64, plan: &Plan) -> Config {
-    let (head, count) = (&plan.head, plan.nodes());
-    let founders = count - head.spares;
+/// Returns the configuration of node `id`.
+fn node_config(id: u64, plan: &Plan) -> Config {
+    let (header, count) = (&plan.header, plan.nodes());
+    let initial_members = count - header.spares;
     let member = |id| Member { id, host: format!("n{id}"), port: PEER_PORT };
     Config {
         port: CLIENT_PORT,
-        protected_mode: false, // clients are other hosts
-        mode: ServerMode { cluster_enabled: true, ..ServerMode::default() }, // clients ask CLUSTER SLOTS
+        protected_mode: false, // clients connect from another host
+        // clients use CLUSTER SLOTS
+        mode: ServerMode { cluster_enabled: true, ..ServerMode::default() },
         node_id: id,
         members: match id {
             _ if count == 1 => Vec::new(),
-            id if id > founders => vec![member(id)],
-            _ => (1..=founders).map(member).collect(),
+            id if id > initial_members => vec![member(id)],
+            _ => (1..=initial_members).map(member).collect(),
         },
-        join: id > founders,
-        cluster_secret: configured_secret(head),
-        segment_bytes: head.segment_bytes,
-        snapshot_log_bytes: if log_grows(head) { 0 } else { head.snapshot_log_bytes },
-        snapshot_log_bytes_min: head.snapshot_log_bytes / LOG_GROWTH,
-        answers_no_ops: head.seed >= SHORT_FROM_SEED || head.scenario == NO_OPS,
-        memory_limit: head.memory_limit + if id == 1 { 0 } else { head.memory_limit / 6 },
-        held_log_bytes: held_log_bytes(head),
-        snapshot_step_bytes: snapshot_step_bytes(head),
-        snapshot_pace: snapshot_pace(head),
-        scrub_pause: Duration::from_millis(head.scrub_pause_ms),
-        request_timeout: Duration::from_millis(head.request_timeout_ms),
-        // Leases trust clocks: who does not, switches them off.
-        lease_reads: head.class.keeps_time(),
-        shared: shared_settings(head),
+        join: id > initial_members,
+        cluster_secret: configured_secret(header),
+        segment_bytes: header.segment_bytes,
+        snapshot_log_bytes: if uses_adaptive_snapshot_threshold(header) {
+            0
+        } else {
+            header.snapshot_log_bytes
+        },
+        snapshot_log_bytes_min: header.snapshot_log_bytes / ADAPTIVE_THRESHOLD_DIVISOR,
+        skip_noop_writes: header.seed >= LOW_MEMORY_FIRST_SEED || header.scenario == NO_OPS,
+        memory_limit: header.memory_limit + if id == 1 { 0 } else { header.memory_limit / 6 },
+        held_log_bytes: held_log_bytes(header),
+        snapshot_step_bytes: snapshot_step_bytes(header),
+        snapshot_pace: snapshot_pace(header),
+        scrub_pause: Duration::from_millis(header.scrub_pause_ms),
+        request_timeout: Duration::from_millis(header.request_timeout_ms),
+        // Leases rely on bounded clocks, so they are disabled without them.
+        lease_reads: header.class.has_bounded_clocks(),
+        replicated: replicated_settings(header),
         ..Config::default()
     }
 }
 
-/// Every other seed generates its secret. Nodes that join need a configured one. So do the early seeds with emptied disks: the injected
-/// bugs that they search for show only after authentication.
-fn configured_secret(head: &Head) -> ClusterSecret {
-    let may_generate = head.spares == 0 && (head.rotten.is_empty() || head.seed >= SHORT_FROM_SEED);
-    if may_generate && (head.seed % 2 == 1 || head.scenario == interrupted_formation::NAME) {
+/// Returns the cluster secret. For odd seeds the secret is empty, and the nodes generate one
+/// themselves. There are two exceptions. Joining nodes need a configured secret. Early seeds with
+/// wiped disks also need one, because the injected bugs that these seeds look for appear only after
+/// authentication.
+fn configured_secret(header: &PlanHeader) -> ClusterSecret {
+    let may_generate = header.spares == 0
+        && (header.corruptible.is_empty() || header.seed >= LOW_MEMORY_FIRST_SEED);
+    if may_generate && (header.seed % 2 == 1 || header.scenario == interrupted_formation::NAME) {
         return ClusterSecret::default();
     }
-    ClusterSecret::parse("the secret of the simulation").expect("it is one value")
+    ClusterSecret::parse("the secret of the simulation").expect("the secret is valid")
 }
 
-/// What all nodes are set to from the beginning.
-fn shared_settings(head: &Head) -> BTreeMap<&'static str, String> {
+/// Returns the initial cluster-wide settings.
+fn replicated_settings(header: &PlanHeader) -> BTreeMap<&'static str, String> {
     let mut policies = vec!["allkeys-lru", "allkeys-lfu", "allkeys-random"];
     let mut protected = "lock".to_owned();
-    if head.mix.kinds.contains(&Kind::Cache) {
+    if header.mix.kinds.contains(&WorkloadKind::Cache) {
         policies.extend(["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"]);
         protected = format!("{}*", String::from_utf8_lossy(PROTECTED_PREFIX));
     }
-    let policy = policies.get(head.seed as usize % policies.len()).copied().unwrap_or_default();
+    let policy = policies.get(header.seed as usize % policies.len()).copied().unwrap_or_default();
     let settings = [
-        ("maxmemory", head.maxmemory.to_string()),
+        ("maxmemory", header.maxmemory.to_string()),
         ("maxmemory-policy", policy.to_owned()),
         ("evict-protect-keys", protected),
     ];
-    let mut shared = if head.maxmemory > 0 { BTreeMap::from(settings) } else { BTreeMap::new() };
-    if head.mix.kinds.contains(&Kind::Settings) {
+    let mut shared = if header.maxmemory > 0 { BTreeMap::from(settings) } else { BTreeMap::new() };
+    if header.mix.kinds.contains(&WorkloadKind::Settings) {
         shared.extend([("databases", "1024".to_owned()), (CHANGING_SETTING, "1".to_owned())]);
     }
     shared
 }
 
-/// The settings of a node at its start with this number.
+/// Returns the configuration that a node uses when it starts for the `start`-th time.
 fn config_at_start(config: &Config, start: u64, is_next_release: bool) -> Config {
-    let level = SEMANTICS_LEVEL + u32::from(is_next_release);
-    let mut config = Config { level, ..config.clone() };
-    if let Some(value) = config.shared.get_mut(CHANGING_SETTING) {
+    let semantics_level = SEMANTICS_LEVEL + u32::from(is_next_release);
+    let mut config = Config { semantics_level, ..config.clone() };
+    if let Some(value) = config.replicated.get_mut(CHANGING_SETTING) {
         *value = (1 + start % 4).to_string();
     }
     config
 }
 
-/// A node's clock, with its planted bug.
-fn clock_of(id: u64, plan: ClockPlan, planted: Option<Planted>) -> SimClock {
-    let strays = planted == Some(Planted::MachineTime) && id == 1;
-    let ahead_ms = if planted == Some(Planted::ClockAhead) { AHEAD_MS } else { 0 };
-    SimClock::new(plan.drift_ppm, plan.skew_ms + ahead_ms).straying(strays)
+/// Creates the clock of a node, including any injected clock bug.
+fn node_clock(id: u64, plan: ClockPlan, bug: Option<InjectedBug>) -> SimClock {
+    let leaks_host_time = bug == Some(InjectedBug::HostTimeLeak) && id == 1;
+    let ahead_ms = if bug == Some(InjectedBug::ClockAhead) { CLOCK_AHEAD_MS } else { 0 };
+    SimClock::new(plan.drift_ppm, plan.skew_ms + ahead_ms).with_host_time_leak(leaks_host_time)
 }
 
-fn network<'a>(head: &Head) -> Sim<'a> {
+fn network<'a>(header: &PlanHeader) -> Sim<'a> {
     Builder::new()
-        .rng_seed(head.seed)
+        .rng_seed(header.seed)
         .epoch(SystemTime::UNIX_EPOCH + Duration::from_millis(EPOCH_MS))
         .simulation_duration(DEADLINE * 2)
         .tick_duration(Duration::from_millis(1))
         .min_message_latency(Duration::from_millis(0))
-        .max_message_latency(Duration::from_millis(head.latency_ms))
+        .max_message_latency(Duration::from_millis(header.latency_ms))
         .tcp_capacity(4096)
         .enable_random_order()
         .build()
 }
 
-/// What all starts of a node have in common.
+/// The parameters that stay the same across a node's restarts.
 #[derive(Clone)]
-struct Host {
+struct HostConfig {
     seed: u64,
-    reads_to_panic: Option<u32>,
+    reads_until_panic: Option<u32>,
     config: Config,
 }
 
-/// Adds a node: the product's own `run` with simulated parts, under a switch. A process that ends by itself stays gone until the
-/// world starts it again, as under a supervisor.
+/// Adds a node that runs the production `run` function with simulated dependencies and can be
+/// paused. A process that exits stays down until the world, acting as its supervisor, restarts it.
 fn add_node(
     sim: &mut Sim<'_>,
     handle: &NodeHandle,
-    host: Host,
-    notebook: &Notebook,
-    promises: &Arc<Mutex<Promises>>,
+    host: HostConfig,
+    recorder: &Recorder,
+    persistence: &Arc<Mutex<PersistenceChecker>>,
 ) {
-    let (id, platter, clock) = (handle.id, handle.platter.clone(), handle.clock.clone());
+    let (id, image, clock) = (handle.id, handle.image.clone(), handle.clock.clone());
     let (switch, mounted) = (Rc::clone(&handle.switch), Rc::clone(&handle.mounted));
-    let (ended, weather) = (Rc::clone(&handle.ended), handle.weather.clone());
-    let (bell, next_release) = (Rc::clone(&handle.bell), Rc::clone(&handle.next_release));
-    let (notebook, promises) = (notebook.clone(), Arc::clone(promises));
+    let (exit_slot, conditions) = (Rc::clone(&handle.exit_message), handle.conditions.clone());
+    let (shutdown_signal, next_release) =
+        (Rc::clone(&handle.shutdown_signal), Rc::clone(&handle.next_release));
+    let (shared_recorder, host_persistence) = (recorder.clone(), Arc::clone(persistence));
     let starts = RefCell::new(0);
     sim.host(handle.name.as_str(), move || {
         *starts.borrow_mut() += 1;
         let start: u64 = *starts.borrow();
-        let disk = platter.mount();
+        let disk = image.mount();
         *mounted.borrow_mut() = Some(disk.clone());
-        notebook.evidence.borrow_mut().applied.remove(&id);
+        shared_recorder.observations.borrow_mut().applied.remove(&id);
         let observer = NodeObserver {
             node: id,
-            evidence: Rc::clone(&notebook.evidence),
-            trace: SharedTrace::clone(&notebook.trace),
+            observations: Rc::clone(&shared_recorder.observations),
+            trace: SharedTrace::clone(&shared_recorder.trace),
         };
         let gate = disk.gate().clone();
-        let outside = Outside {
+        let environment = NodeEnvironment {
             seed: host.seed,
             node: id,
             start,
-            weather: weather.clone(),
+            conditions: conditions.clone(),
             gate: gate.clone(),
-            tap: Some(Arc::new(Wire(SharedTrace::clone(&notebook.trace)))),
+            tap: Some(Arc::new(RaftTracer(SharedTrace::clone(&shared_recorder.trace)))),
         };
-        let net = TurmoilNet::new(Arc::<Mutex<Promises>>::clone(&promises), host.reads_to_panic)
-            .within(outside);
-        let parts = Parts {
+        let net = TurmoilNet::new(
+            Arc::<Mutex<PersistenceChecker>>::clone(&host_persistence),
+            host.reads_until_panic,
+        )
+        .with_environment(environment);
+        let parts = NodeDependencies {
             net: net.clone(),
             peers: net,
             disk,
             clock: clock.clone(),
             process: Rc::new(()),
-            seed: crate::base::draw::draw(host.seed, "node", id * 1000 + start),
+            seed: crate::base::rng::random_at(host.seed, "node", id * 1000 + start),
             observer: Rc::new(observer),
             placement: Placement::Tasks,
-            predecessor: None,
+            initial_import: None,
             rdb_directory: None,
-            questions: None,
+            http_requests: None,
         };
         let config = config_at_start(&host.config, start, next_release.get());
-        let (switch, ended) = (Rc::clone(&switch), Rc::clone(&ended));
-        let (mounted, trace) = (Rc::clone(&mounted), SharedTrace::clone(&notebook.trace));
-        let (ring, rung) = oneshot::channel();
-        *bell.borrow_mut() = Some(ring);
+        let (switch, ended) = (Rc::clone(&switch), Rc::clone(&exit_slot));
+        let (mounted, trace) = (Rc::clone(&mounted), SharedTrace::clone(&shared_recorder.trace));
+        let (shutdown_sender, shutdown_receiver) = oneshot::channel();
+        *shutdown_signal.borrow_mut() = Some(shutdown_sender);
         async move {
-            note(&trace, Who::Node(id), What::Starts);
+            record_event(&trace, Actor::Node(id), EventKind::Started);
             let local = LocalSet::new();
-            let told_to_end = async {
-                if rung.await.is_err() {
+            let shutdown = async {
+                if shutdown_receiver.await.is_err() {
                     pending::<()>().await;
                 }
             };
-            let node = heap::Work::of(id, local.run_until(run(config, parts, told_to_end)));
-            let end = Pausable::new(node, switch).behind(gate).await;
+            let node = heap::TrackedFuture::new(id, local.run_until(run(config, parts, shutdown)));
+            let end = Pausable::new(node, switch).with_gate(gate).await;
             if let Some(disk) = mounted.borrow_mut().take() {
                 disk.kill();
             }
-            let how = end.map_or_else(|error| error.to_string(), |()| IN_ORDER.to_owned());
-            *ended.borrow_mut() = Some(how);
+            let exit_message =
+                end.map_or_else(|error| error.to_string(), |()| CLEAN_EXIT.to_owned());
+            *ended.borrow_mut() = Some(exit_message);
             pending().await
         }
     });
 }
 
-/// Notes down the messages of raft that pass.
-struct Wire(SharedTrace);
+/// Records Raft messages in the trace.
+struct RaftTracer(SharedTrace);
 
-impl Wire {
-    fn pass(&self, who: u64, body: &[u8], what: fn(Message) -> What) {
+impl RaftTracer {
+    fn record(&self, node_id: u64, body: &[u8], to_event: fn(TracedMessage) -> EventKind) {
         let frame = PeerFrame::decode(body).ok();
         if let Some(raft) = frame.and_then(|frame| frame.raft) {
-            note(&self.0, Who::Node(who), what(Message::of(&raft)));
+            record_event(&self.0, Actor::Node(node_id), to_event(TracedMessage::from_raft(&raft)));
         }
     }
 }
 
-impl Tap for Wire {
+impl Tap for RaftTracer {
     fn sent(&self, from: u64, _to: u64, body: &[u8]) {
-        self.pass(from, body, What::Sent);
+        self.record(from, body, EventKind::Sent);
     }
 
     fn received(&self, _from: u64, to: u64, body: &[u8]) {
-        self.pass(to, body, What::Received);
+        self.record(to, body, EventKind::Received);
     }
 }
 
-/// States are small here; a snapshot of one takes many steps nevertheless, and commands come between them.
-fn snapshot_step_bytes(head: &Head) -> usize {
-    let big = head.mix.parcels || head.mix.big_percent > 0;
-    if big { 32 << 10 } else { 256 << (head.seed % 5) }
+/// Returns a small step size, so that a snapshot of even a small state takes many steps and is
+/// interleaved with commands.
+fn snapshot_step_bytes(header: &PlanHeader) -> usize {
+    let big = header.mix.large_values || header.mix.big_percent > 0;
+    if big { 32 << 10 } else { 256 << (header.seed % 5) }
 }
 
-/// From this seed on the swarm has little memory every other time. Planted bugs are looked for in the seeds before it.
-/// Writes that change nothing are answered without the log from here on, too.
-const SHORT_FROM_SEED: u64 = 1000;
+/// Starting at this seed, every other swarm seed runs with little memory, and no-op writes bypass
+/// the log. Lower seeds are used to search for injected bugs.
+const LOW_MEMORY_FIRST_SEED: u64 = 1000;
 
-/// A log that grows with the state begins so many times shorter than another one: states are small here.
-const LOG_GROWTH: u64 = 8;
+/// The fixed snapshot threshold is divided by this value to get the minimum adaptive threshold,
+/// because simulated states are small.
+const ADAPTIVE_THRESHOLD_DIVISOR: u64 = 8;
 
-/// From the same seed on a snapshot of the swarm is due after as much log as the last one has, every third time.
-fn log_grows(head: &Head) -> bool {
-    head.seed >= SHORT_FROM_SEED && head.seed.is_multiple_of(3) && head.scenario == SWARM
+/// Returns whether the run uses the adaptive threshold, which triggers a snapshot once the log is
+/// as large as the last snapshot. This applies to every third swarm seed, starting at
+/// `LOW_MEMORY_FIRST_SEED`.
+fn uses_adaptive_snapshot_threshold(header: &PlanHeader) -> bool {
+    header.seed >= LOW_MEMORY_FIRST_SEED
+        && header.seed.is_multiple_of(3)
+        && header.scenario == SWARM
 }
 
-/// From the same seed on snapshots keep pace with writes. Before it they last for as many commands as can be.
-fn snapshot_pace(head: &Head) -> u64 {
-    if head.seed >= SHORT_FROM_SEED { Config::default().snapshot_pace } else { 0 }
+/// Returns the snapshot pace. Starting at `LOW_MEMORY_FIRST_SEED`, snapshots keep pace with writes.
+/// For lower seeds, each snapshot overlaps with as many commands as possible.
+fn snapshot_pace(header: &PlanHeader) -> u64 {
+    if header.seed >= LOW_MEMORY_FIRST_SEED { Config::default().snapshot_pace } else { 0 }
 }
 
-/// As where memory is short: a start reads its log as it applies it, and what others lack is read from the disk. What is made for one
-/// thing may be about just that, so it is the swarm that has it.
-fn held_log_bytes(head: &Head) -> u64 {
-    let is_short = head.seed >= SHORT_FROM_SEED && head.seed.is_multiple_of(2);
-    if is_short && head.scenario == SWARM { head.snapshot_log_bytes / 2 } else { 0 }
+/// Returns the size limit of the in-memory log, or 0 for no limit. With a limit, a node streams its
+/// log from disk during startup, and reads entries for lagging peers from disk. Only the swarm
+/// scenario uses a limit, because a limit could interfere with what a targeted scenario tests.
+fn held_log_bytes(header: &PlanHeader) -> u64 {
+    let is_low_memory = header.seed >= LOW_MEMORY_FIRST_SEED && header.seed.is_multiple_of(2);
+    if is_low_memory && header.scenario == SWARM { header.snapshot_log_bytes / 2 } else { 0 }
 }

@@ -1,4 +1,5 @@
-//! The run itself: step by step, faults begin and end, what was found ends it, and after the healing everything must come to rest.
+//! The main loop of a run. It steps the simulation, starts and ends faults, and stops at the first
+//! violation. After healing, the cluster must converge.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,92 +8,102 @@ use std::time::Duration;
 use super::World;
 use crate::base::Violation;
 use crate::base::panics;
-use crate::check::log_time::Clocks;
-use crate::workload::Shared;
+use crate::check::log_time::ClockModel;
+use crate::workload::SharedClientState;
 
-/// When everything must be done: healing, elections, what the clients still have to do.
+/// The simulated time by which healing, elections and all client work must be complete.
 pub(super) const DEADLINE: Duration = Duration::from_secs(90);
 
 impl World<'_> {
-    /// Steps until all is done, something is found, or the deadline has passed.
-    pub(super) fn drive(&mut self, shared: &Rc<RefCell<Shared>>, clients: usize) -> Vec<Violation> {
-        let heal = Duration::from_millis(self.plan.head.heal_ms);
+    /// Steps the simulation until the run is complete, a violation is found, or the deadline
+    /// passes.
+    pub(super) fn drive(
+        &mut self,
+        shared: &Rc<RefCell<SharedClientState>>,
+        clients: usize,
+    ) -> Vec<Violation> {
+        let heal_at = Duration::from_millis(self.plan.header.heal_ms);
         let mut healed = false;
         loop {
             if let Err(error) = self.sim.step() {
-                return vec![Violation::new("no-node-ends", format!("a client ended: {error}"))];
+                return vec![Violation::new(
+                    "no-unexpected-exit",
+                    format!("a client failed: {error}"),
+                )];
             }
             let now = self.sim.elapsed();
-            if now < heal {
-                self.mend(now);
-                self.begin_due(now);
+            if now < heal_at {
+                self.end_expired_faults(now);
+                self.start_due_faults(now);
             } else {
                 if !healed {
                     healed = true;
                     self.heal();
                 }
-                self.end_fired(now);
-                self.start_due(now);
+                self.kill_fired_nodes(now);
+                self.restart_due_nodes(now);
                 let mut shared = shared.borrow_mut();
                 shared.healed = true;
-                shared.abandoned = self.lost();
+                shared.abandoned = self.lost_nodes();
             }
-            self.look_after(now);
+            self.supervise(now);
             self.sample_clocks(now);
-            let panicked = panics::take().into_iter();
-            self.broken.extend(panicked.map(|text| Violation::new("no-panic", text)));
-            if self.found(shared) {
+            let panicked = panics::take_recorded().into_iter();
+            self.violations.extend(panicked.map(|text| Violation::new("no-panic", text)));
+            if self.has_violation(shared) {
                 return Vec::new();
             }
-            let is_at_rest = || {
+            let is_quiescent = || {
                 let shared = shared.borrow();
-                let is_done = shared.finished == clients && shared.changed == self.changes_wanted;
-                healed && is_done && self.leavers.is_empty() && self.converged()
+                let is_done = shared.finished == clients
+                    && shared.membership_changes == self.changes_requested;
+                healed && is_done && self.removed_members.is_empty() && self.converged()
             };
-            if self.asked_at.is_none() && is_at_rest() {
-                self.ask_all(now);
+            if self.probed_at.is_none() && is_quiescent() {
+                self.probe_all_nodes(now);
             }
-            if shared.borrow().silent.is_some() && self.converged() {
+            if shared.borrow().unresponsive_nodes.is_some() && self.converged() {
                 self.note(format!("done: {:?}", shared.borrow().counts));
                 return Vec::new();
             }
             if now > DEADLINE {
-                return vec![self.stuck(&shared.borrow(), clients)];
+                return vec![self.progress_violation(&shared.borrow(), clients)];
             }
         }
     }
 
-    /// Records the wall clocks for as long as the first members are the voters.
+    /// Samples the wall clocks of the voters. Sampling stops at the first membership change.
     fn sample_clocks(&mut self, now: Duration) {
-        if self.changes_wanted > 0 || !self.clock_history.is_due(now) {
+        if self.changes_requested > 0 || !self.clock_history.is_due(now) {
             return;
         }
         let voters = || self.nodes.iter().filter(|node| self.members.contains(&node.id));
         let clocks_ms: Vec<u64> = voters().map(|node| node.clock.wall_ms_at(now)).collect();
-        let all_run = voters().all(|node| node.down_until.is_none() && node.leaving.is_none());
-        let is_healthy = all_run && self.faults.is_empty() && self.spoilt.is_empty();
+        let all_running = voters().all(|node| node.down_until.is_none() && node.shutdown.is_none());
+        let is_healthy = all_running && self.active_faults.is_empty() && self.damaged.is_empty();
         self.clock_history.record(now, &clocks_ms, is_healthy);
     }
 
     pub(super) fn check_wall_time(&mut self) {
-        let log = &self.notebook.evidence.borrow().log;
-        self.broken.extend(self.clock_history.check(log, Clocks::of(&self.plan)));
+        let log = &self.recorder.observations.borrow().log;
+        self.violations.extend(self.clock_history.check(log, ClockModel::of(&self.plan)));
     }
 
-    fn found(&self, shared: &Rc<RefCell<Shared>>) -> bool {
+    fn has_violation(&self, shared: &Rc<RefCell<SharedClientState>>) -> bool {
         !shared.borrow().violations.is_empty()
-            || !self.notebook.evidence.borrow().violations.is_empty()
-            || !self.broken.is_empty()
+            || !self.recorder.observations.borrow().violations.is_empty()
+            || !self.violations.is_empty()
     }
 
-    fn stuck(&self, shared: &Shared, clients: usize) -> Violation {
+    fn progress_violation(&self, shared: &SharedClientState, clients: usize) -> Violation {
         let text = format!(
-            "{} of {clients} clients finished, {} of {} changes of members were made, {:?} do not know that they are none, nodes at {:?}",
+            "{} of {clients} clients finished, {} of {} membership changes completed, removed \
+             nodes that have not exited: {:?}, applied state: {:?}",
             shared.finished,
-            shared.changed,
-            self.changes_wanted,
-            self.leavers,
-            self.notebook.evidence.borrow().applied
+            shared.membership_changes,
+            self.changes_requested,
+            self.removed_members,
+            self.recorder.observations.borrow().applied
         );
         Violation::new("progress", text)
     }

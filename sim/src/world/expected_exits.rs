@@ -1,64 +1,78 @@
-//! When a process may end by itself: soon after its disk failed it, or because of what lies on a disk that was spoilt. And it says so: an
-//! end for another reason is none the better for a disk that failed as well.
+//! Decides whether a process was allowed to exit on its own. An exit is allowed soon after a disk
+//! error, or if the disk was damaged. The exit message must name that cause, so that a disk fault
+//! cannot hide an unrelated exit.
 
 use std::time::Duration;
 
-/// A process that can't go on has ended so long after its disk failed it, if it was not paused meanwhile.
-const ENDS_WITHIN: Duration = Duration::from_secs(1);
+/// A process that cannot continue after a disk error must exit within this time, not counting
+/// pauses.
+const EXIT_WINDOW: Duration = Duration::from_secs(1);
 
-/// What is said of a disk whose operations fail.
-const SAID_OF_ERRORS: [&str; 2] = ["cannot use the data directory", IS_FULL];
-/// What is said of one that has rotted: what is read is wrong, or can't be read; or the last that was written is, which is no other than
-/// what a loss of power leaves, and then a leader knows that it was there.
-const SAID_OF_ROT: [&str; 4] = [
+/// Exit messages that are expected after a failed disk operation.
+const DISK_ERROR_MESSAGES: [&str; 2] = ["cannot use the data directory", DISK_FULL_MESSAGE];
+/// Exit messages that are expected after corruption. Either the data is invalid or unreadable, or
+/// the end of the log is damaged. Damage at the end of the log looks like a power cut until a
+/// leader reveals that the node had acknowledged the missing entries.
+const CORRUPTION_MESSAGES: [&str; 4] = [
     "is damaged at byte",
     "cannot use the data directory: read",
-    LOST_WHAT_IT_PROMISED,
-    // The snapshot was damaged after the start had verified it. The next start finds the damage.
-    "Start this node again: the start verifies the file",
+    LOST_WRITES_MESSAGE,
+    // The snapshot was damaged after startup had verified it. The next startup detects the damage.
+    "Restart this node: it verifies the file at startup",
 ];
-/// What is said of one that was put back or exchanged: by the node itself, by its peers, by a leader.
-const SAID_OF_COPIES: [&str; 3] =
-    ["this data directory is a copy", "its disk went back in time", LOST_WHAT_IT_PROMISED];
-/// What a node says that is no member any more.
-pub(super) const SAID_OF_REMOVED: &str = "was removed from its cluster";
-/// What is said of one without room. One that was exchanged may have become full before the node could keep some for a start.
-const IS_FULL: &str = "the disk of the data directory is full";
-const LOST_WHAT_IT_PROMISED: &str = "Its disk has lost what it promised";
+/// Exit messages that are expected after a disk was restored or replaced. The node itself, its
+/// peers or a leader may detect this.
+const REPLACED_DISK_MESSAGES: [&str; 3] =
+    ["this data directory is a copy", "its disk went back in time", LOST_WRITES_MESSAGE];
+/// The exit message of a node that is no longer a member.
+pub(super) const REMOVED_MESSAGE: &str = "was removed from its cluster";
+/// The exit message for a full disk. A replaced disk may fill up before the node has reserved space
+/// for startup.
+const DISK_FULL_MESSAGE: &str = "the disk of the data directory is full";
+const LOST_WRITES_MESSAGE: &str = "Its disk has lost synced writes";
 
-/// What was done to a disk behind its node's back.
+/// The changes made to a disk without the node's knowledge.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Spoils {
-    /// What lies on it has rotted.
-    pub(super) rotten: bool,
-    /// It was put back to an older state, or emptied.
-    pub(super) exchanged: bool,
+pub(super) struct DiskDamage {
+    /// Data on the disk was corrupted.
+    pub(super) corrupted: bool,
+    /// The disk was wiped or restored from a backup.
+    pub(super) replaced: bool,
 }
 
-impl Spoils {
-    /// Whether a process may end and say this, at any time. On a bare disk nothing is kept for a start without room.
-    fn excuses(self, said: &str, is_bare: bool) -> bool {
-        let says = |known: &[&str]| known.iter().any(|known| said.contains(known));
-        self.rotten && says(&SAID_OF_ROT)
-            || self.exchanged && (says(&SAID_OF_COPIES) || is_bare && says(&[IS_FULL]))
+impl DiskDamage {
+    /// Returns whether the damage explains an exit with `message`, no matter when the exit happens.
+    /// `lacks_reserve` is set if the disk has no space reserved for startup.
+    fn explains_exit(self, message: &str, lacks_reserve: bool) -> bool {
+        let contains_any = |known: &[&str]| known.iter().any(|known| message.contains(known));
+        self.corrupted && contains_any(&CORRUPTION_MESSAGES)
+            || self.replaced
+                && (contains_any(&REPLACED_DISK_MESSAGES)
+                    || lacks_reserve && contains_any(&[DISK_FULL_MESSAGE]))
     }
 }
 
-/// The last time that a disk failed its process, as long as it is an excuse.
+/// The time of the last disk error, while it is recent enough to explain an exit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Mishap(Option<Duration>);
+pub(super) struct RecentDiskError(Option<Duration>);
 
-impl Mishap {
-    /// So much time has passed; the disk has failed again, or not; the process stands still, or not.
-    pub(super) fn pass(&mut self, now: Duration, fails: bool, is_paused: bool) {
-        let known = self.0.filter(|at| now <= *at + ENDS_WITHIN);
-        self.0 = if fails || is_paused && known.is_some() { Some(now) } else { known };
+impl RecentDiskError {
+    /// Advances to `now`. A new error restarts the window, and a pause extends it.
+    pub(super) fn update(&mut self, now: Duration, has_failed: bool, is_paused: bool) {
+        let known = self.0.filter(|at| now <= *at + EXIT_WINDOW);
+        self.0 = if has_failed || is_paused && known.is_some() { Some(now) } else { known };
     }
 
-    /// Whether a process may end now and say this, with a disk that was spoilt or not, and is bare or not.
-    pub(super) fn excuses(self, said: &str, spoils: Option<Spoils>, is_bare: bool) -> bool {
-        self.0.is_some() && SAID_OF_ERRORS.iter().any(|known| said.contains(known))
-            || spoils.is_some_and(|spoils| spoils.excuses(said, is_bare))
+    /// Returns whether a recent disk error or the damage to the disk explains an exit with
+    /// `message`.
+    pub(super) fn explains_exit(
+        self,
+        message: &str,
+        damage: Option<DiskDamage>,
+        lacks_reserve: bool,
+    ) -> bool {
+        self.0.is_some() && DISK_ERROR_MESSAGES.iter().any(|known| message.contains(known))
+            || damage.is_some_and(|damage| damage.explains_exit(message, lacks_reserve))
     }
 }
 
@@ -66,48 +80,61 @@ impl Mishap {
 mod tests {
     use super::*;
 
-    /// An error of the disk excuses an end soon after it, or after a pause; not one that comes later or says nothing of the disk.
+    /// A disk error explains an exit that follows soon or after a pause, and only if the message
+    /// names the disk.
     #[test]
-    fn excuses_pass() {
+    fn disk_error_explains_exit_only_for_a_while() {
         let ms = Duration::from_millis;
-        let said = "the log can't go on: cannot use the data directory: write disk/log-1: no";
-        let mut mishap = Mishap::default();
-        assert!(!mishap.excuses(said, None, false));
-        mishap.pass(ms(100), true, false);
-        mishap.pass(ms(1000), false, false);
-        assert!(mishap.excuses(said, None, false) && !mishap.excuses("a task ended", None, false));
+        let message =
+            "the log cannot continue: cannot use the data directory: write disk/log-1: no";
+        let mut disk_error = RecentDiskError::default();
+        assert!(!disk_error.explains_exit(message, None, false));
+        disk_error.update(ms(100), true, false);
+        disk_error.update(ms(1000), false, false);
+        assert!(
+            disk_error.explains_exit(message, None, false)
+                && !disk_error.explains_exit("a task ended", None, false)
+        );
         for at in 10..50 {
-            mishap.pass(ms(at * 100), false, true);
+            disk_error.update(ms(at * 100), false, true);
         }
-        mishap.pass(ms(5500), false, false);
-        assert!(mishap.excuses(said, None, false), "it stood still");
-        mishap.pass(ms(6500), false, false);
-        assert!(!mishap.excuses(said, None, false));
+        disk_error.update(ms(5500), false, false);
+        assert!(disk_error.explains_exit(message, None, false), "the process was paused");
+        disk_error.update(ms(6500), false, false);
+        assert!(!disk_error.explains_exit(message, None, false));
     }
 
-    /// A spoilt disk excuses at any time what is said of just that.
     #[test]
-    fn spoils_excuse_their_own() {
-        let rotten = Spoils { rotten: true, ..Spoils::default() };
-        let exchanged = Spoils { exchanged: true, ..Spoils::default() };
-        let said = "the disk of the data directory is full: write disk/meta: no";
-        for (spoils, bare, excused) in
-            [(exchanged, true, true), (exchanged, false, false), (rotten, true, false)]
+    fn damage_explains_only_matching_exit_messages() {
+        let corrupted = DiskDamage { corrupted: true, ..DiskDamage::default() };
+        let replaced = DiskDamage { replaced: true, ..DiskDamage::default() };
+        let message = "the disk of the data directory is full: write disk/meta: no";
+        for (damage, lacks_reserve, expected) in
+            [(replaced, true, true), (replaced, false, false), (corrupted, true, false)]
         {
-            let excuses = Mishap::default().excuses(said, Some(spoils), bare);
-            assert_eq!(excuses, excused, "{spoils:?} {bare}");
+            let explains_exit =
+                RecentDiskError::default().explains_exit(message, Some(damage), lacks_reserve);
+            assert_eq!(explains_exit, expected, "{damage:?} {lacks_reserve}");
         }
-        for (said, by_rot, by_copy) in [
+        for (message, by_corruption, by_replacement) in [
             ("log-1 is damaged at byte 7: a checksum", true, false),
             ("this data directory is a copy: identity was made", false, true),
             ("cannot use the data directory: read log-1: no", true, false),
             ("cannot use the data directory: write log-1: no", false, false),
             ("a task ended", false, false),
         ] {
-            let mishap = Mishap::default();
-            assert_eq!(mishap.excuses(said, Some(rotten), false), by_rot, "{said}");
-            assert_eq!(mishap.excuses(said, Some(exchanged), false), by_copy, "{said}");
-            assert!(!mishap.excuses(said, None, false), "{said}");
+            let disk_error = RecentDiskError::default();
+            assert_eq!(
+                disk_error.explains_exit(message, Some(corrupted), false),
+                by_corruption,
+                "{message}"
+            );
+            assert_eq!(
+                disk_error.explains_exit(message, Some(replaced), false),
+                by_replacement,
+                "{message}"
+            );
+            assert!(!disk_error.explains_exit(message, None, false), "{message}");
         }
     }
 }

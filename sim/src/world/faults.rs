@@ -1,99 +1,108 @@
-//! How faults begin: when they are due, whom they mean, and what they break. What lasts is `holding.rs`, what ends a process `stops.rs`.
+//! Starts faults: decides when each is due, resolves its target and applies it. `active_faults.rs`
+//! handles lasting effects, and `stops.rs` handles faults that stop a process.
 
 use std::time::Duration;
 
 use super::World;
+use super::active_faults::{ActiveFault, FaultEffect};
 use super::build::CLIENTS;
-use super::holding::{Broken, Holding};
-use super::stops::Stop;
-use crate::check::promise::Promises;
-use crate::plan::{DiskError, Fault, Members, Planned, Planted, Target, Ways, When, Whom};
-use crate::ports::disk::{IoTrigger, Refusal};
+use super::stops::StopKind;
+use crate::check::persistence::PersistenceChecker;
+use crate::plan::{
+    CutDirection, CutFrom, DiskError, Fault, InjectedBug, PlannedFault, PlannedMemberChange,
+    Target, Trigger,
+};
+use crate::ports::disk::{IoTrigger, OpenFailure};
 use crate::scenario::FORMED_MS;
-use crate::trace::{What, Who};
-use crate::workload::calls::Call;
+use crate::trace::{Actor, EventKind};
+use crate::workload::controller::ControllerRequest;
 use crate::workload::storm::Storm;
 
 impl World<'_> {
-    /// Begins what is due.
-    pub(super) fn begin_due(&mut self, now: Duration) {
-        self.begin_fired(now);
+    /// Starts all faults that are due.
+    pub(super) fn start_due_faults(&mut self, now: Duration) {
+        self.start_io_triggered_faults(now);
         let is_due = {
-            let watched = self.promises.lock().expect("no holder panics");
-            self.waiting.iter().any(|planned| self.is_due(planned, now, &watched))
+            let persistence = self.persistence.lock().expect("the mutex is not poisoned");
+            self.pending_faults.iter().any(|planned| self.is_due(planned, now, &persistence))
         };
         if !is_due {
             return;
         }
         let (due, rest): (Vec<_>, Vec<_>) = {
-            let watched = self.promises.lock().expect("no holder panics");
-            let cause = |planned: &Planned| match &planned.when {
-                When::Leads(_) => watched.leads.last().map(|(_, id)| *id),
-                When::Message { kind, .. } => watched.last_sender(kind),
+            let persistence = self.persistence.lock().expect("the mutex is not poisoned");
+            let cause = |planned: &PlannedFault| match &planned.when {
+                Trigger::LeaderElected(_) => persistence.leaders.last().map(|(_, id)| *id),
+                Trigger::Message { kind, .. } => persistence.last_sender(kind),
                 _ => None,
             };
-            let waiting = std::mem::take(&mut self.waiting).into_iter();
+            let waiting = std::mem::take(&mut self.pending_faults).into_iter();
             waiting
                 .map(|planned| (cause(&planned), planned))
-                .partition(|(_, planned)| self.is_due(planned, now, &watched))
+                .partition(|(_, planned)| self.is_due(planned, now, &persistence))
         };
-        self.waiting = rest.into_iter().map(|(_, planned)| planned).collect();
+        self.pending_faults = rest.into_iter().map(|(_, planned)| planned).collect();
         for (cause, planned) in due {
-            self.begin(&planned, now, cause.map(|id| id as usize - 1));
+            self.start_fault(&planned, now, cause.map(|id| id as usize - 1));
         }
     }
 
-    fn is_due(&self, planned: &Planned, now: Duration, watched: &Promises) -> bool {
+    fn is_due(
+        &self,
+        planned: &PlannedFault,
+        now: Duration,
+        persistence: &PersistenceChecker,
+    ) -> bool {
         match &planned.when {
-            When::At(ms) => now >= Duration::from_millis(*ms),
-            When::After { fault, ms } => {
-                let since = self.begun.get(fault);
+            Trigger::At(ms) => now >= Duration::from_millis(*ms),
+            Trigger::After { fault, ms } => {
+                let since = self.start_times.get(fault);
                 since.is_some_and(|since| now >= *since + Duration::from_millis(*ms))
             }
-            When::Leads(nth) => watched.leads.len() as u64 >= *nth,
-            When::Message { kind, nth } => watched.sent_so_far(kind) >= *nth,
-            When::Io { .. } => false, // `begin_fired`
+            Trigger::LeaderElected(nth) => persistence.leaders.len() as u64 >= *nth,
+            Trigger::Message { kind, nth } => persistence.sent_so_far(kind) >= *nth,
+            Trigger::Io { .. } => false, // handled by `start_io_triggered_faults`
         }
     }
 
-    /// Begins what waited for an operation of a disk, and arms the next that does.
-    fn begin_fired(&mut self, now: Duration) {
-        for at in 0..self.nodes.len() {
-            let Some(node) = self.nodes.get(at) else { return };
-            let (id, fired) = (node.id, node.platter.lock().take_fired());
-            let waits = |planned: &Planned| match &planned.when {
-                When::Io { node, .. } => *node == id,
+    /// Starts the faults whose I/O trigger has fired, and arms the next I/O trigger of each node.
+    fn start_io_triggered_faults(&mut self, now: Duration) {
+        for index in 0..self.nodes.len() {
+            let Some(node) = self.nodes.get(index) else { return };
+            let (id, fired) = (node.id, node.image.lock().take_fired());
+            let waits = |planned: &PlannedFault| match &planned.when {
+                Trigger::Io { node, .. } => *node == id,
                 _ => false,
             };
             if let Some(event) = fired {
-                self.note(format!("n{id} is at {event}"));
-                if let Some(first) = self.waiting.iter().position(waits) {
-                    let planned = self.waiting.remove(first);
-                    self.begin(&planned, now, Some(at));
+                self.note(format!("n{id} reached {event}"));
+                if let Some(first) = self.pending_faults.iter().position(waits) {
+                    let planned = self.pending_faults.remove(first);
+                    self.start_fault(&planned, now, Some(index));
                 }
             }
-            let next = self.waiting.iter().find(|planned| waits(planned));
+            let next = self.pending_faults.iter().find(|planned| waits(planned));
             if let Some(planned) = next
-                && let When::Io { kind, files, nth, moment, .. } = &planned.when
-                && let Some(node) = self.nodes.get_mut(at)
+                && let Trigger::Io { kind, files, nth, moment, .. } = &planned.when
+                && let Some(node) = self.nodes.get_mut(index)
                 && node.armed != Some(planned.number)
             {
                 let (kind, nth, moment) = (*kind, *nth, *moment);
-                let trigger = IoTrigger { kind, among: files.among(), nth, moment };
-                node.platter.lock().arm(Some(trigger));
+                let trigger = IoTrigger { kind, filter: files.to_filter(), nth, moment };
+                node.image.lock().arm(Some(trigger));
                 node.armed = Some(planned.number);
             }
         }
     }
 
-    /// The place of the node that led last.
+    /// Returns the index of the most recent leader.
     pub(super) fn leader(&self) -> Option<usize> {
-        let watched = self.promises.lock().expect("no holder panics");
-        watched.leads.last().map(|(_, id)| *id as usize - 1)
+        let persistence = self.persistence.lock().expect("the mutex is not poisoned");
+        persistence.leaders.last().map(|(_, id)| *id as usize - 1)
     }
 
-    /// The place of a fault's node.
-    fn place(&self, target: Target, cause: Option<usize>) -> usize {
+    /// Returns the index of the node that `target` refers to.
+    fn resolve_target(&self, target: Target, cause: Option<usize>) -> usize {
         let count = self.nodes.len();
         let leader = || self.leader().unwrap_or(0).min(count - 1);
         match target {
@@ -104,199 +113,222 @@ impl World<'_> {
         }
     }
 
-    /// Begins one fault. `cause` is the node whose doing was waited for.
-    fn begin(&mut self, planned: &Planned, now: Duration, cause: Option<usize>) {
-        let (number, until) = (planned.number, now + Duration::from_millis(planned.lasts_ms));
-        self.begun.insert(number, now);
-        self.happened.count(planned.fault.family(), 1);
+    /// Starts one fault. `cause` is the index of the node that fired its trigger.
+    fn start_fault(&mut self, planned: &PlannedFault, now: Duration, cause: Option<usize>) {
+        let (number, until) = (planned.number, now + Duration::from_millis(planned.duration_ms));
+        self.start_times.insert(number, now);
+        self.fault_counters.count(planned.fault.family(), 1);
         let text = planned.fault.to_string();
-        self.event(Who::World, What::Fault { number, begins: Some(text) });
-        if self.planted == Some(Planted::IdleInjector) {
+        self.event(Actor::World, EventKind::Fault { number, begins: Some(text) });
+        if self.bug == Some(InjectedBug::IdleInjector) {
             return;
         }
-        let at = planned.fault.target().map_or(0, |target| self.place(target, cause));
-        let holding = |broken: Broken, ms: u64| Holding { number, broken, node: at, ms, until };
-        let holdings: Vec<Holding> = match &planned.fault {
-            Fault::Kill { .. } => return self.stop(at, until, Stop::Kill),
-            Fault::End { .. } => {
-                return self.tell_to_end(at, now, Duration::from_millis(planned.lasts_ms));
+        let index = planned.fault.target().map_or(0, |target| self.resolve_target(target, cause));
+        let new_effect =
+            |effect: FaultEffect, ms: u64| ActiveFault { number, effect, node: index, ms, until };
+        let effects: Vec<ActiveFault> = match &planned.fault {
+            Fault::Kill { .. } => return self.stop(index, until, StopKind::Kill),
+            Fault::Shutdown { .. } => {
+                return self.request_shutdown(
+                    index,
+                    now,
+                    Duration::from_millis(planned.duration_ms),
+                );
             }
             Fault::PowerCut { silent, .. } => {
-                return self.stop(at, until, Stop::Power { number, silent: *silent });
+                return self.stop(index, until, StopKind::PowerCut { number, silent: *silent });
             }
             Fault::PowerCutAll => return self.cut_all_power(planned, now),
-            Fault::Cut { ways, from, held, .. } => {
-                let links = self.links(at, *ways, *from).into_iter();
-                let broken = |(one, other)| {
-                    if *held { Broken::Held(one, other) } else { Broken::Link(one, other) }
+            Fault::Cut { direction, from, held, .. } => {
+                let links = self.links(index, *direction, *from).into_iter();
+                let effect = |(one, other)| {
+                    if *held {
+                        FaultEffect::Held(one, other)
+                    } else {
+                        FaultEffect::Partition(one, other)
+                    }
                 };
-                links.map(|link| holding(broken(link), 0)).collect()
+                links.map(|link| new_effect(effect(link), 0)).collect()
             }
             Fault::SlowNetwork { ms, .. } => {
-                let links = self.links(at, Ways::Out, Whom::Peers).into_iter();
+                let links = self.links(index, CutDirection::Out, CutFrom::Peers).into_iter();
                 let pair = |(one, other): (String, String)| {
-                    if one < other { Broken::Delay(one, other) } else { Broken::Delay(other, one) }
+                    if one < other {
+                        FaultEffect::Delay(one, other)
+                    } else {
+                        FaultEffect::Delay(other, one)
+                    }
                 };
-                links.map(|link| holding(pair(link), *ms)).collect()
+                links.map(|link| new_effect(pair(link), *ms)).collect()
             }
             Fault::Pause { .. } | Fault::Suspend { .. } => {
-                let is_up = self.nodes.get(at).is_some_and(|node| node.down_until.is_none());
-                let mut broken = vec![Broken::Paused(at)];
+                let is_up = self.nodes.get(index).is_some_and(|node| node.down_until.is_none());
+                let mut effect = vec![FaultEffect::Paused(index)];
                 if matches!(planned.fault, Fault::Suspend { .. }) {
-                    broken.push(Broken::Suspended(at));
+                    effect.push(FaultEffect::Suspended(index));
                 }
-                broken.into_iter().filter(|_| is_up).map(|broken| holding(broken, 0)).collect()
+                effect.into_iter().filter(|_| is_up).map(|effect| new_effect(effect, 0)).collect()
             }
-            Fault::SlowDisk { ms, .. } => vec![holding(Broken::Disk(at), *ms)],
+            Fault::SlowDisk { ms, .. } => vec![new_effect(FaultEffect::SlowDisk(index), *ms)],
             Fault::DiskFull { free_bytes, .. } => {
-                vec![holding(Broken::Full(at, *free_bytes), 0)]
+                vec![new_effect(FaultEffect::DiskFull(index, *free_bytes), 0)]
             }
-            Fault::Streams { over, trouble, .. } => {
-                vec![holding(Broken::Streams(at, *over, *trouble), 0)]
+            Fault::Streams { scope, impairment, .. } => {
+                vec![new_effect(FaultEffect::Streams(index, *scope, *impairment), 0)]
             }
-            Fault::Change { members } => return self.change_members(*members),
-            Fault::Storm { visitors, .. } => {
-                return self.call_storm(planned, now, at as u64 + 1, *visitors);
+            Fault::ChangeMembership { change } => return self.change_members(*change),
+            Fault::Storm { clients, .. } => {
+                return self.request_storm(planned, now, index as u64 + 1, *clients);
             }
-            Fault::ClockFrozen { .. } => vec![holding(Broken::Frozen(at), 0)],
-            Fault::ClockRate { ppm, .. } => vec![holding(Broken::Rate(at, *ppm), 0)],
+            Fault::ClockFrozen { .. } => vec![new_effect(FaultEffect::ClockFrozen(index), 0)],
+            Fault::ClockRate { ppm, .. } => {
+                vec![new_effect(FaultEffect::ClockRate(index, *ppm), 0)]
+            }
             Fault::ClockJump { ms, .. } => {
-                self.nodes.get(at).into_iter().for_each(|node| node.clock.jump(*ms));
+                self.nodes.get(index).into_iter().for_each(|node| node.clock.jump(*ms));
                 Vec::new()
             }
-            Fault::DiskError { error, .. } => return self.fail_once(at, *error),
-            Fault::Diverge { .. } => return self.corrupt_next_entry(at as u64 + 1),
+            Fault::DiskError { error, .. } => return self.fail_once(index, *error),
+            Fault::Diverge { .. } => return self.corrupt_next_entry(index as u64 + 1),
             Fault::Release { next, .. } => {
-                self.nodes.get(at).into_iter().for_each(|node| node.next_release.set(*next));
+                self.nodes.get(index).into_iter().for_each(|node| node.next_release.set(*next));
                 Vec::new()
             }
-            Fault::Rot { .. } | Fault::Wipe { .. } | Fault::PutBack { .. } => {
-                return self.spoil(at, planned, until);
+            Fault::Corruption { .. } | Fault::Wipe { .. } | Fault::RestoreBackup { .. } => {
+                return self.damage_disk(index, planned, until);
             }
         };
-        holdings.into_iter().for_each(|holding| self.start_holding(holding));
+        effects.into_iter().for_each(|new_effect| self.activate_fault(new_effect));
     }
 
-    fn call_storm(&self, planned: &Planned, now: Duration, node: u64, visitors: u64) {
+    fn request_storm(&self, planned: &PlannedFault, now: Duration, node: u64, clients: u64) {
         let strict = now >= Duration::from_millis(FORMED_MS)
             && self.plan.faults.iter().all(|other| other.fault.family() == "storm");
-        let (stays, number) = (Duration::from_millis(planned.lasts_ms), planned.number);
-        // Once all clients are done nobody attends to storms any more.
-        let _ = self.calls.send(Call::Storm(Storm { node, visitors, stays, number, strict }));
+        let (duration, number) = (Duration::from_millis(planned.duration_ms), planned.number);
+        // The receiver is gone once all clients have finished.
+        let _ = self.calls.send(ControllerRequest::Storm(Storm {
+            node,
+            clients,
+            duration,
+            number,
+            strict,
+        }));
     }
 
-    /// An operator begins to ask for other members.
-    fn change_members(&mut self, members: Members) {
-        let (comes, goes) = match members {
-            Members::Add(id) => (Some(id), None),
-            Members::Remove(id) => (None, Some(id)),
-            Members::Replace { old, new } => (Some(new), Some(old)),
+    /// Makes the simulated operator request a membership change.
+    fn change_members(&mut self, change: PlannedMemberChange) {
+        let (added, removed) = match change {
+            PlannedMemberChange::Add(id) => (Some(id), None),
+            PlannedMemberChange::Remove(id) => (None, Some(id)),
+            PlannedMemberChange::Replace { old, new } => (Some(new), Some(old)),
         };
-        self.members.extend(comes);
-        if let Some(id) = goes {
+        self.members.extend(added);
+        if let Some(id) = removed {
             self.members.remove(&id);
-            self.leavers.insert(id);
+            self.removed_members.insert(id);
         }
-        self.changes_wanted += 1;
-        let _ = self.calls.send(Call::Change(members)); // as with storms
+        self.changes_requested += 1;
+        let _ = self.calls.send(ControllerRequest::ChangeMembership(change)); // the receiver may be gone
     }
 
-    fn cut_all_power(&mut self, planned: &Planned, now: Duration) {
+    fn cut_all_power(&mut self, planned: &PlannedFault, now: Duration) {
         let number = planned.number;
-        let mut draws = self.draws_of(number, 0);
-        for at in 0..self.nodes.len() {
-            let down = Duration::from_millis(draws.between(50, planned.lasts_ms.max(50)));
-            self.stop(at, now + down, Stop::Power { number, silent: false });
+        let mut rng = self.fault_rng(number, 0);
+        for index in 0..self.nodes.len() {
+            let down = Duration::from_millis(rng.between(50, planned.duration_ms.max(50)));
+            self.stop(index, now + down, StopKind::PowerCut { number, silent: false });
         }
     }
 
     fn corrupt_next_entry(&self, node: u64) {
-        let mut evidence = self.notebook.evidence.borrow_mut();
-        let index = evidence.highest() + 1;
-        evidence.corruptions.add(node, index);
+        let mut observations = self.recorder.observations.borrow_mut();
+        let index = observations.highest_index() + 1;
+        observations.corruptions.add(node, index);
     }
 
-    fn fail_once(&self, at: usize, error: DiskError) {
-        let Some(node) = self.nodes.get(at) else { return };
-        let mut platter = node.platter.lock();
-        let faults = &mut platter.faults;
+    fn fail_once(&self, index: usize, error: DiskError) {
+        let Some(node) = self.nodes.get(index) else { return };
+        let mut image = node.image.lock();
+        let faults = &mut image.faults;
         match error {
             DiskError::Sync => faults.sync_fails_once = true,
-            DiskError::Write(hundredths) => faults.write_fails_once = Some(hundredths),
+            DiskError::Write(percent) => faults.write_fails_once = Some(percent),
             DiskError::Read => faults.read_fails_once = true,
-            DiskError::Denied => faults.open_fails_once = Some(Refusal::Denied),
-            DiskError::TooManyFiles => faults.open_fails_once = Some(Refusal::TooManyFiles),
+            DiskError::Denied => faults.open_fails_once = Some(OpenFailure::Denied),
+            DiskError::TooManyFiles => faults.open_fails_once = Some(OpenFailure::TooManyFiles),
         }
     }
 
-    /// What lies on a disk changes behind the node's back. Only nodes that the plan allows it may meet that: a minority.
-    fn spoil(&mut self, at: usize, planned: &Planned, until: Duration) {
-        let Some(node) = self.nodes.get(at) else { return };
-        let (id, platter) = (node.id, node.platter.clone());
-        if !self.plan.head.rotten.contains(&id) {
-            self.note(format!("n{id} is spared: another copy of what it holds must stay whole"));
+    /// Corrupts, wipes or backs up a disk without the node's knowledge. Only the minority of nodes
+    /// that the plan marks as corruptible is affected.
+    fn damage_disk(&mut self, index: usize, planned: &PlannedFault, until: Duration) {
+        let Some(node) = self.nodes.get(index) else { return };
+        let (id, image) = (node.id, node.image.clone());
+        if !self.plan.header.corruptible.contains(&id) {
+            self.note(format!("n{id} is skipped because it is not corruptible"));
             return;
         }
-        let mut draws = self.draws_of(planned.number, id);
+        let mut rng = self.fault_rng(planned.number, id);
         match &planned.fault {
-            Fault::Rot { rot, files, .. } => {
-                let done = platter.lock().rot(*rot, files.among(), &mut draws);
+            Fault::Corruption { kind, files, .. } => {
+                let done = image.lock().corrupt(*kind, files.to_filter(), &mut rng);
                 if let Some(text) = &done {
-                    self.spoilt.entry(id).or_default().rotten = true;
+                    self.damaged.entry(id).or_default().corrupted = true;
                     self.note(format!("n{id}: {text}"));
                 }
             }
-            Fault::PutBack { way, .. } => {
-                let backup = platter.copy();
-                self.backups.push((until, at, backup, *way));
+            Fault::RestoreBackup { mode, .. } => {
+                let backup = image.copy();
+                self.backups.push((until, index, backup, *mode));
             }
             _ => {
-                self.spoilt.entry(id).or_default().exchanged = true;
-                self.stop(at, until, Stop::Kill);
-                platter.lock().wipe();
-                self.notebook.evidence.borrow_mut().forgets(id);
+                self.damaged.entry(id).or_default().replaced = true;
+                self.stop(index, until, StopKind::Kill);
+                image.lock().wipe();
+                self.recorder.observations.borrow_mut().forget_node(id);
             }
         }
     }
 
-    /// Puts old copies back whose time has come. Afterwards the machine starts with them.
-    pub(super) fn put_back(&mut self, now: Duration) {
+    /// Restores the backups that are due, and schedules a restart of their nodes.
+    pub(super) fn restore_due_backups(&mut self, now: Duration) {
         let (due, rest): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.backups).into_iter().partition(|(when, ..)| *when <= now);
         self.backups = rest;
-        for (_, at, backup, way) in due {
-            self.stop(at, now + Duration::from_millis(50), Stop::Kill);
-            let Some(node) = self.nodes.get(at) else { return };
+        for (_, index, backup, mode) in due {
+            self.stop(index, now + Duration::from_millis(50), StopKind::Kill);
+            let Some(node) = self.nodes.get(index) else { return };
             let id = node.id;
-            node.platter.restore_from(&backup, way);
-            self.spoilt.entry(id).or_default().exchanged = true;
-            self.notebook.evidence.borrow_mut().forgets(id);
-            self.event(Who::Node(id), What::Gone("its disk is put back to an older state".into()));
+            node.image.restore_from(&backup, mode);
+            self.damaged.entry(id).or_default().replaced = true;
+            self.recorder.observations.borrow_mut().forget_node(id);
+            self.event(Actor::Node(id), EventKind::Stopped("disk restored from a backup".into()));
         }
     }
 
-    pub(super) fn name(&self, at: usize) -> String {
-        self.nodes.get(at).map_or_else(String::new, |node| node.name.clone())
+    pub(super) fn name(&self, index: usize) -> String {
+        self.nodes.get(index).map_or_else(String::new, |node| node.name.clone())
     }
 
-    /// The links that a cut concerns, each as (from, to).
-    fn links(&self, at: usize, ways: Ways, from: Whom) -> Vec<(String, String)> {
-        let peers = || (0..self.nodes.len()).filter(|other| *other != at).map(|at| self.name(at));
+    /// Returns the links that a partition affects, as (from, to) pairs.
+    fn links(&self, index: usize, direction: CutDirection, from: CutFrom) -> Vec<(String, String)> {
+        let peers =
+            || (0..self.nodes.len()).filter(|other| *other != index).map(|at| self.name(at));
         let clients = || std::iter::once(CLIENTS.to_owned());
         let others: Vec<String> = match from {
-            Whom::Peers => peers().collect(),
-            Whom::Clients => clients().collect(),
-            Whom::All => peers().chain(clients()).collect(),
-            Whom::Node(id) => peers().filter(|name| *name == format!("n{id}")).collect(),
+            CutFrom::Peers => peers().collect(),
+            CutFrom::Clients => clients().collect(),
+            CutFrom::All => peers().chain(clients()).collect(),
+            CutFrom::Node(id) => peers().filter(|name| *name == format!("n{id}")).collect(),
         };
-        let own = self.name(at);
+        let own_name = self.name(index);
         let mut links = Vec::new();
         for other in others {
-            if ways != Ways::In {
-                links.push((own.clone(), other.clone()));
+            if direction != CutDirection::In {
+                links.push((own_name.clone(), other.clone()));
             }
-            if ways != Ways::Out {
-                links.push((other, own.clone()));
+            if direction != CutDirection::Out {
+                links.push((other, own_name.clone()));
             }
         }
         links

@@ -1,5 +1,6 @@
-//! One run of a plan: nodes with their disks and clocks, clients, and what breaks when. First a time of faults, then a quorum or all
-//! is healed and left alone, every client must finish, and all nodes that were healed must come to the same state.
+//! Runs one plan with its nodes, disks, clocks, clients and faults. After the fault phase, at least
+//! a majority of the nodes is healed. Every client must then finish, and all healed nodes must
+//! converge to the same state.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,90 +13,92 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use turmoil::Sim;
 
 use crate::base::Violation;
-use crate::base::draw::Draws;
-use crate::base::fault_counts::{self, Happened};
+use crate::base::fault_counts::{self, FaultCounts};
 use crate::base::heap;
 use crate::base::panics;
-use crate::check::log_time::Clocks;
-use crate::check::observer::{Evidence, LogRecord};
-use crate::check::promise::Promises;
+use crate::base::rng::SimRng;
+use crate::check::log_time::ClockModel;
+use crate::check::observer::{LogRecord, Observations};
+use crate::check::persistence::PersistenceChecker;
 use crate::check::wall_time::ClockHistory;
 use crate::check::{
-    Opinions, directions, divergence, final_state, log, memory, messages, quiet, refusals, room,
-    service, silence,
+    CheckerResults, availability, discovery, disk_usage, divergence, final_state, log, memory,
+    messages, rejections, sessions, stability,
 };
-use crate::client::Notebook;
+use crate::client::Recorder;
 use crate::history::{Operation, SharedHistory};
 use crate::model::Model;
-use crate::plan::{Plan, Planned, Planted};
+use crate::plan::{InjectedBug, Plan, PlannedFault};
 use crate::ports::clock::SimClock;
-use crate::ports::disk::{Back, SharedPlatter, SimDisk};
-use crate::ports::net::Weather;
+use crate::ports::disk::{RestoreMode, SharedDiskImage, SimDisk};
+use crate::ports::net::NetworkConditions;
 use crate::ports::pause::PauseSwitch;
-use crate::trace::{Event, SharedTrace, What, Who, note_at};
-use crate::workload::Shared;
-use crate::workload::calls::Call;
+use crate::trace::{Actor, Event, EventKind, SharedTrace, record_event_at};
+use crate::workload::SharedClientState;
+use crate::workload::controller::ControllerRequest;
 
+mod active_faults;
 mod build;
 mod drive;
 mod expected_exits;
 mod faults;
-mod holding;
 mod stops;
 
-/// What a run came to.
+/// The full result of a run.
 #[derive(Debug)]
 pub struct Report {
-    /// What was followed.
+    /// The plan that was run.
     pub plan: Plan,
-    /// What did not hold; the nearer to the cause, the earlier.
+    /// The violations, with those closest to the root cause first.
     pub violations: Vec<Violation>,
-    /// What happened.
+    /// The events of the trace.
     pub events: Vec<Event>,
-    /// Hash over the events.
+    /// The hash of all events.
     pub hash: u128,
-    /// The hash every so many events (`trace::RUNG_EVENTS`).
-    pub ladder: Vec<u128>,
-    /// What the clients did and saw.
+    /// The trace hash after every `trace::CHECKPOINT_EVENTS` events.
+    pub hash_checkpoints: Vec<u128>,
+    /// The history of client operations.
     pub operations: Vec<Operation>,
     /// The committed log.
     pub log: BTreeMap<u64, LogRecord>,
-    /// Commands answered, refused, unknown.
+    /// Command counts: `[answered, rejected, unknown outcome]`.
     pub counts: [u64; 3],
     /// How many steps each client took.
     pub steps: BTreeMap<String, u64>,
-    /// Simulated time.
+    /// The simulated duration.
     pub simulated: Duration,
-    /// How often what happened.
-    pub happened: Happened,
-    /// How often the product came by its marks, by name; only those that it came by. Right if nothing else runs in the process.
+    /// Counters of the faults and their effects.
+    pub fault_counters: FaultCounts,
+    /// The number of hits of each coverage mark that was reached, by name. Accurate only if nothing
+    /// else runs in the process.
     pub marks: BTreeMap<String, u64>,
 }
 
-/// One node, as the world holds it.
+/// The world's handle to one node.
 struct NodeHandle {
     id: u64,
     name: String,
-    platter: SharedPlatter,
+    image: SharedDiskImage,
     clock: SimClock,
     switch: Rc<PauseSwitch>,
-    /// The disk of the present start.
+    /// The disk as mounted by the current process.
     mounted: Rc<RefCell<Option<SimDisk>>>,
-    /// What the process said when it ended by itself.
-    ended: Rc<RefCell<Option<String>>>,
-    /// Tells the process of the present start to end.
-    bell: stops::Bell,
-    /// It was told to.
-    leaving: Option<stops::Leaving>,
+    /// The exit message of a process that exited on its own.
+    exit_message: Rc<RefCell<Option<String>>>,
+    /// Asks the current process to shut down.
+    shutdown_signal: stops::ShutdownSignal,
+    /// Set while a requested shutdown is in progress.
+    shutdown: Option<stops::PendingShutdown>,
     down_until: Option<Duration>,
-    weather: Weather,
-    /// When it last ended by itself.
-    last_end: Option<Duration>,
-    /// When its disk failed it.
-    mishap: expected_exits::Mishap,
-    /// The fault that waits for an operation of its disk.
+    conditions: NetworkConditions,
+    /// The time at which the process last exited on its own.
+    last_exit: Option<Duration>,
+    /// The most recent disk error.
+    disk_error: expected_exits::RecentDiskError,
+    /// The number of the fault whose I/O trigger is armed on the disk.
     armed: Option<u32>,
-    /// Whether it starts the next release, which knows one semantics level more than this one.
+    /// Set if the node runs the next release after a restart. That release supports one more
+    /// semantics level.
     next_release: Rc<Cell<bool>>,
 }
 
@@ -103,256 +106,286 @@ struct World<'a> {
     plan: Plan,
     sim: Sim<'a>,
     nodes: Vec<NodeHandle>,
-    notebook: Notebook,
-    promises: Arc<Mutex<Promises>>,
-    /// What a dying disk showed.
-    broken: Vec<Violation>,
-    planted: Option<Planted>,
-    /// Those that have not begun.
-    waiting: Vec<Planned>,
-    /// When each fault began.
-    begun: BTreeMap<u32, Duration>,
-    /// Those under way.
-    faults: Vec<holding::Holding>,
-    /// What the clients' host is asked to do.
-    calls: UnboundedSender<Call>,
-    /// Its end of that, until it begins.
-    called: Option<UnboundedReceiver<Call>>,
-    /// When the nodes were asked whether they serve.
-    asked_at: Option<Duration>,
-    /// Pairs of hosts whose messages wait.
-    held: BTreeSet<(String, String)>,
-    /// Who is to be a member, by all that operators have wanted so far.
+    recorder: Recorder,
+    persistence: Arc<Mutex<PersistenceChecker>>,
+    /// The violations that the world itself has found.
+    violations: Vec<Violation>,
+    bug: Option<InjectedBug>,
+    /// The faults that have not started yet.
+    pending_faults: Vec<PlannedFault>,
+    /// The start time of each fault, by number.
+    start_times: BTreeMap<u32, Duration>,
+    /// The effects of the faults in progress.
+    active_faults: Vec<active_faults::ActiveFault>,
+    /// Sends requests to the client controller.
+    calls: UnboundedSender<ControllerRequest>,
+    /// The receiving end of `calls`. It is stored here until the client host takes it.
+    call_receiver: Option<UnboundedReceiver<ControllerRequest>>,
+    /// The time of the final probe, which checks that the nodes serve requests.
+    probed_at: Option<Duration>,
+    /// Pairs of hosts whose messages are being held.
+    held_links: BTreeSet<(String, String)>,
+    /// The membership after all changes requested so far.
     members: BTreeSet<u64>,
-    /// Who was one, and must learn that it is none any more, and end.
-    leavers: BTreeSet<u64>,
-    /// How many changes they have wanted.
-    changes_wanted: u64,
-    /// Nodes whose disks have rotted or been exchanged.
-    spoilt: BTreeMap<u64, expected_exits::Spoils>,
-    /// Old copies of disks, when they are put back, where, and how.
-    backups: Vec<(Duration, usize, SharedPlatter, Back)>,
-    happened: Happened,
+    /// Removed members that have not yet detected their removal and exited.
+    removed_members: BTreeSet<u64>,
+    /// The number of membership changes requested so far.
+    changes_requested: u64,
+    /// Nodes whose disks were corrupted or replaced.
+    damaged: BTreeMap<u64, expected_exits::DiskDamage>,
+    /// Pending restores, as `(due time, node index, backup, restore mode)`.
+    backups: Vec<(Duration, usize, SharedDiskImage, RestoreMode)>,
+    fault_counters: FaultCounts,
     clock_history: ClockHistory,
 }
 
-/// Runs a plan, with a bug planted or without.
-pub fn simulate(plan: &Plan, planted: Option<Planted>) -> Report {
-    if let Some(planted) = planted {
-        planted.plant();
+/// Runs `plan`, optionally with an injected bug, and checks the result.
+pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
+    if let Some(injected_bug) = bug {
+        injected_bug.activate();
     }
-    panics::watch();
+    panics::start_recording();
     coverage::reset();
     heap::reset();
     let trace = SharedTrace::default();
-    let evidence = Rc::new(RefCell::new(Evidence::default()));
+    let observations = Rc::new(RefCell::new(Observations::default()));
     let history = SharedHistory::default();
-    let notebook = Notebook { history, evidence, trace: SharedTrace::clone(&trace) };
-    let shared = Rc::new(RefCell::new(Shared::default()));
-    let mut world = World::new(plan, &notebook, planted);
+    let recorder = Recorder { history, observations, trace: SharedTrace::clone(&trace) };
+    let shared = Rc::new(RefCell::new(SharedClientState::default()));
+    let mut world = World::new(plan, &recorder, bug);
     let clients = world.add_clients(&shared);
     shared.borrow_mut().clients = clients;
-    let ended = world.drive(&shared, clients);
-    world.hold_to_promises();
-    world.judge_room();
-    world.judge_memory();
+    let drive_violations = world.drive(&shared, clients);
+    world.check_durability();
+    world.check_disk_usage();
+    world.check_memory_usage();
     world.check_wall_time();
-    world.judge_silence(shared.borrow().silent.as_deref().unwrap_or_default());
-    // The nearer to the cause, the earlier in the list.
-    let mut violations = std::mem::take(&mut world.broken);
-    violations.append(&mut notebook.evidence.borrow_mut().violations);
+    world.check_unresponsive_nodes(
+        shared.borrow().unresponsive_nodes.as_deref().unwrap_or_default(),
+    );
+    // List the violations closest to the root cause first.
+    let mut violations = std::mem::take(&mut world.violations);
+    violations.append(&mut recorder.observations.borrow_mut().violations);
     violations.append(&mut shared.borrow_mut().violations);
     let simulated = world.sim.elapsed();
-    let mut happened = world.happened();
+    let mut fault_counters = world.fault_counters();
 
-    let leads = world.promises.lock().expect("no holder panics").led();
-    let all_healed = world.lost().is_empty();
+    let leader_history =
+        world.persistence.lock().expect("the mutex is not poisoned").leader_history();
+    let all_healed = world.lost_nodes().is_empty();
     let marks = reached_marks();
-    // With the world go its clients, which hold the notebook too.
+    // Dropping the world also drops its clients, which share the recorder.
     drop(world);
     let (log, finals, installs) = {
-        let mut evidence = notebook.evidence.borrow_mut();
-        (std::mem::take(&mut evidence.log), std::mem::take(&mut evidence.finals), evidence.installs)
+        let mut observations = recorder.observations.borrow_mut();
+        (
+            std::mem::take(&mut observations.log),
+            std::mem::take(&mut observations.final_states),
+            observations.installs,
+        )
     };
-    let operations = std::mem::take(&mut notebook.history.borrow_mut().operations);
-    let listenings = std::mem::take(&mut notebook.history.borrow_mut().listenings);
-    let is_followed = plan.head.mix.is_followed();
-    let model = if is_followed { Model::default() } else { Model::of_all_commands() };
-    let witnessed = log::check_by(model, &operations, &log, Clocks::of(plan));
-    let opinions = opinions(&operations, witnessed, planted);
-    happened.count(fault_counts::SEARCHED, opinions.searched as u64);
-    happened.count(fault_counts::UNDECIDED, opinions.undecided as u64);
-    violations.extend(opinions.together());
-    violations.extend(refusals::check(&operations));
-    violations.extend(divergence::check(&operations, &notebook.evidence.borrow()));
-    violations.extend(messages::check(&listenings, &log));
-    violations.extend(is_followed.then(|| final_state::check(&log, &finals)).into_iter().flatten());
-    violations.extend(ended);
+    let operations = std::mem::take(&mut recorder.history.borrow_mut().operations);
+    let subscriptions = std::mem::take(&mut recorder.history.borrow_mut().subscriptions);
+    let is_modeled = plan.header.mix.is_modeled();
+    let model = if is_modeled { Model::default() } else { Model::with_reference() };
+    let log_violations = log::check_with_model(model, &operations, &log, ClockModel::of(plan));
+    let checker_results = run_history_checkers(&operations, log_violations, bug);
+    fault_counters.count(fault_counts::SEARCHED, checker_results.searched as u64);
+    fault_counters.count(fault_counts::UNDECIDED, checker_results.undecided as u64);
+    violations.extend(checker_results.into_violations());
+    violations.extend(rejections::check(&operations));
+    violations.extend(divergence::check(&operations, &recorder.observations.borrow()));
+    violations.extend(messages::check(&subscriptions, &log));
+    violations.extend(is_modeled.then(|| final_state::check(&log, &finals)).into_iter().flatten());
+    violations.extend(drive_violations);
     let shared = shared.borrow();
-    violations.extend(quiet::check(plan, &leads, shared.late_departures, &operations, installs));
+    violations.extend(stability::check(
+        plan,
+        &leader_history,
+        shared.removals_after_heal,
+        &operations,
+        installs,
+    ));
     if all_healed {
-        let (healed, class) = (Duration::from_millis(plan.head.heal_ms), plan.head.class);
-        violations.extend(service::check(&operations, &listenings, healed, class.keeps_time()));
+        let (healed, class) = (Duration::from_millis(plan.header.heal_ms), plan.header.class);
+        violations.extend(availability::check(
+            &operations,
+            &subscriptions,
+            healed,
+            class.has_bounded_clocks(),
+        ));
     }
-    let mut trace = trace.lock().expect("no holder of the trace panics");
-    violations.extend(silence::check(plan, trace.events(), &log));
-    violations.extend(directions::check(&shared.directions, trace.events()));
+    let mut trace = trace.lock().expect("the trace mutex is not poisoned");
+    violations.extend(sessions::check(plan, trace.events(), &log));
+    violations.extend(discovery::check(&shared.discovery_replies, trace.events()));
     Report {
         plan: plan.clone(),
         violations,
         hash: trace.hash(),
-        ladder: trace.ladder().to_vec(),
+        hash_checkpoints: trace.hash_checkpoints().to_vec(),
         events: trace.take_events(),
         operations,
         log,
         counts: shared.counts,
         steps: shared.steps.clone(),
         simulated,
-        happened,
+        fault_counters,
         marks,
     }
 }
 
-/// How often the product reached each mark, by name, for the marks that it reached.
+/// Returns the number of hits of each coverage mark that was reached, by name.
 fn reached_marks() -> BTreeMap<String, u64> {
     let reached = coverage::counts().filter(|(_, times)| *times > 0);
     reached.map(|(mark, times)| (mark.name().to_owned(), times.into())).collect()
 }
 
-/// What all judges of the history say, of whom a planted bug may blind the witness.
-fn opinions(
+/// Combines the results of all history checkers. An injected bug may disable the log checker.
+fn run_history_checkers(
     operations: &[Operation],
-    witnessed: Vec<Violation>,
-    planted: Option<Planted>,
-) -> Opinions {
-    let is_blind = planted.is_some_and(Planted::blinds_the_witness);
-    let witnessed = if is_blind { Vec::new() } else { witnessed };
-    Opinions::of(operations, witnessed, planted == Some(Planted::UnknownAsRefused))
+    log_violations: Vec<Violation>,
+    bug: Option<InjectedBug>,
+) -> CheckerResults {
+    let is_disabled = bug.is_some_and(InjectedBug::disables_log_checker);
+    let from_log = if is_disabled { Vec::new() } else { log_violations };
+    CheckerResults::of(operations, from_log, bug == Some(InjectedBug::UnknownAsNotApplied))
 }
 
 impl World<'_> {
-    /// An event of the world itself, which stands outside the simulated time.
-    fn note(&self, what: impl Into<String>) {
-        self.event(Who::World, What::Note(what.into()));
+    /// Adds a note from the world to the trace.
+    fn note(&self, text: impl Into<String>) {
+        self.event(Actor::World, EventKind::Note(text.into()));
     }
 
-    fn event(&self, who: Who, what: What) {
-        note_at(&self.notebook.trace, self.sim.elapsed(), who, what);
+    fn event(&self, actor: Actor, kind: EventKind) {
+        record_event_at(&self.recorder.trace, self.sim.elapsed(), actor, kind);
     }
 
-    /// The stream of chance of what a fault does to a node.
-    fn draws_of(&self, number: u32, node: u64) -> Draws {
-        Draws::new(self.plan.head.seed, format!("fault {number} n{node}"))
+    /// Returns the random stream for the effect of a fault on a node.
+    fn fault_rng(&self, number: u32, node: u64) -> SimRng {
+        SimRng::new(self.plan.header.seed, format!("fault {number} n{node}"))
     }
 
-    /// Whether a node whose log has rotted gets it back: of three voters or more, if all others say what they know. Who has got an empty
-    /// or an older disk never does.
-    fn makes_good(&self) -> bool {
-        let is_exchanged = self.spoilt.values().any(|spoils| spoils.exchanged);
-        self.members.len() > 2 && self.plan.head.abandoned.is_empty() && !is_exchanged
+    /// Returns whether a node with a corrupted log can recover. Recovery needs at least three
+    /// voters, and replies from all other voters. A node with a wiped or restored disk never
+    /// recovers.
+    fn can_repair_corruption(&self) -> bool {
+        let is_replaced = self.damaged.values().any(|damage| damage.replaced);
+        self.members.len() > 2 && self.plan.header.abandoned.is_empty() && !is_replaced
     }
 
-    /// Nodes that need not be well at the end.
-    fn lost(&self) -> Vec<u64> {
+    /// Returns the nodes that are not required to be healthy at the end.
+    fn lost_nodes(&self) -> Vec<u64> {
         let is_lost = |id: &u64| {
-            let spoils = self.spoilt.get(id).copied().unwrap_or_default();
-            let is_abandoned = self.plan.head.abandoned.contains(id);
-            spoils.exchanged
-                || spoils.rotten && !self.makes_good()
+            let damage = self.damaged.get(id).copied().unwrap_or_default();
+            let is_abandoned = self.plan.header.abandoned.contains(id);
+            damage.replaced
+                || damage.corrupted && !self.can_repair_corruption()
                 || is_abandoned
                 || !self.members.contains(id)
         };
         self.nodes.iter().map(|node| node.id).filter(is_lost).collect()
     }
 
-    /// What the nodes have promised must be on their disks at the end as well.
-    fn hold_to_promises(&mut self) {
-        self.broken.append(&mut self.promises.lock().expect("no holder panics").violations);
-        for at in 0..self.nodes.len() {
-            if self.nodes.get(at).is_some_and(|node| node.down_until.is_none()) {
-                self.hold_node_to_promises(at);
+    /// Checks at the end of the run that everything the nodes acknowledged is on their disks.
+    fn check_durability(&mut self) {
+        self.violations
+            .append(&mut self.persistence.lock().expect("the mutex is not poisoned").violations);
+        for index in 0..self.nodes.len() {
+            if self.nodes.get(index).is_some_and(|node| node.down_until.is_none()) {
+                self.check_node_durability(index);
             }
         }
     }
 
-    /// Where nothing breaks the disks hold no more than what is needed.
-    fn judge_room(&mut self) {
-        let is_known = self.plan.head.mix.is_followed(); // how large its values are
+    /// Checks that the disks hold no more data than necessary. Applies only to runs without faults.
+    fn check_disk_usage(&mut self) {
+        // value sizes are known only for modeled workloads
+        let is_known = self.plan.header.mix.is_modeled();
         if !self.plan.faults.is_empty() || !is_known {
             return;
         }
         for node in &self.nodes {
-            let files = node.platter.lock().files();
-            self.broken.extend(room::check(&self.plan.head, node.id, &files));
+            let files = node.image.lock().files();
+            self.violations.extend(disk_usage::check(&self.plan.header, node.id, &files));
         }
     }
 
-    /// Whatever breaks, no node holds more memory than its work asks for.
-    fn judge_memory(&mut self) {
+    /// Checks that no node used more memory than the workload justifies, regardless of faults.
+    fn check_memory_usage(&mut self) {
         let limit = memory::limit_bytes(&self.plan);
         for node in &self.nodes {
-            self.broken.extend(memory::check(node.id, heap::peak(node.id), limit));
+            self.violations.extend(memory::check(node.id, heap::peak(node.id), limit));
         }
     }
 
-    /// A node with a spoilt disk answers or refuses, unless it has ended by itself since it was asked, and said why.
-    fn judge_silence(&mut self, silent: &[u64]) {
-        let asked_at = self.asked_at;
+    /// Checks that each node with a damaged disk either replied to the probe or exited with an
+    /// error after the probe.
+    fn check_unresponsive_nodes(&mut self, silent: &[u64]) {
+        let probed_at = self.probed_at;
         for node in self.nodes.iter().filter(|node| silent.contains(&node.id)) {
-            if node.last_end < asked_at {
+            if node.last_exit < probed_at {
                 let text = format!(
-                    "n{} runs with a disk that was spoilt, and neither serves nor says why not",
+                    "n{} is running with a damaged disk and neither serves requests nor returns \
+                     an error",
                     node.id
                 );
-                self.broken.push(Violation::new("service", text));
+                self.violations.push(Violation::new("availability", text));
             }
         }
     }
 
-    /// What happened, with what only the nodes know.
-    fn happened(&self) -> Happened {
-        let evidence = self.notebook.evidence.borrow();
-        let terms: BTreeSet<u64> = evidence.log.values().map(|record| record.term).collect();
-        let mut happened = self.happened.clone();
-        happened.count(fault_counts::INSTALLS, evidence.installs);
-        happened.count(fault_counts::ELECTIONS, (terms.len() as u64).saturating_sub(1));
-        happened
+    /// Returns the fault counters, including snapshot installs and elections.
+    fn fault_counters(&self) -> FaultCounts {
+        let observations = self.recorder.observations.borrow();
+        let terms: BTreeSet<u64> = observations.log.values().map(|record| record.term).collect();
+        let mut fault_counters = self.fault_counters.clone();
+        fault_counters.count(fault_counts::SNAPSHOT_INSTALLS, observations.installs);
+        fault_counters.count(fault_counts::ELECTIONS, (terms.len() as u64).saturating_sub(1));
+        fault_counters
     }
 
-    /// Nodes that must be well. One that an abandoned leader does not reach has no right to it while a quorum hears that one.
-    fn due(&self) -> impl Iterator<Item = u64> {
-        let leader = self.leader().and_then(|at| self.nodes.get(at)).map(|leader| &leader.name);
-        let lost = self.lost();
-        let is_due = move |node: &&NodeHandle| {
-            !lost.contains(&node.id)
+    /// Returns the nodes that must be healthy. Nodes that are cut off from an abandoned leader are
+    /// excluded, because that leader may keep its majority and never be replaced.
+    fn required_nodes(&self) -> impl Iterator<Item = u64> {
+        let leader =
+            self.leader().and_then(|index| self.nodes.get(index)).map(|leader| &leader.name);
+        let lost_nodes = self.lost_nodes();
+        let is_required = move |node: &&NodeHandle| {
+            !lost_nodes.contains(&node.id)
                 && !leader.is_some_and(|leader| self.is_cut(leader, &node.name))
         };
-        self.nodes.iter().filter(is_due).map(|node| node.id)
+        self.nodes.iter().filter(is_required).map(|node| node.id)
     }
 
-    /// Whether all nodes that must be well have shown their last state, and it is the same.
+    /// Returns whether all required nodes have reported their final state and agree on it.
     fn converged(&self) -> bool {
-        let evidence = self.notebook.evidence.borrow();
-        let mut states = self.due().map(|id| {
-            let shown = evidence.finals.contains_key(&id);
-            evidence.applied.get(&id).filter(|_| shown)
+        let observations = self.recorder.observations.borrow();
+        let mut states = self.required_nodes().map(|id| {
+            let has_reported = observations.final_states.contains_key(&id);
+            observations.applied.get(&id).filter(|_| has_reported)
         });
         let first = states.next().flatten();
         first.is_some() && states.all(|state| state == first)
     }
 
-    /// All is at rest: each node is asked whether it serves. A process whose disk was spoilt and that ends again and again has said why.
-    fn ask_all(&mut self, now: Duration) {
-        let abandoned = &self.plan.head.abandoned;
-        let runs = |node: &&NodeHandle| {
+    /// Once the cluster is quiescent, probes whether each node serves requests. Nodes that are
+    /// crash-looping because of a damaged disk are skipped, since their exit messages already
+    /// report the reason.
+    fn probe_all_nodes(&mut self, now: Duration) {
+        let abandoned = &self.plan.header.abandoned;
+        let is_running = |node: &&NodeHandle| {
             node.down_until.is_none()
-                && node.last_end.is_none_or(|at| now > at + stops::RESTART_AFTER * 3)
+                && node.last_exit.is_none_or(|at| now > at + stops::RESTART_AFTER * 3)
         };
-        let spoilt = self.nodes.iter().filter(|node| {
-            self.spoilt.contains_key(&node.id) && !abandoned.contains(&node.id) && runs(node)
+        let damaged = self.nodes.iter().filter(|node| {
+            self.damaged.contains_key(&node.id) && !abandoned.contains(&node.id) && is_running(node)
         });
-        let spoilt = spoilt.map(|node| node.id).collect();
-        let ask = Call::Ask { well: self.due().collect(), spoilt };
-        self.asked_at = self.calls.send(ask).is_ok().then_some(now);
+        let damaged_nodes = damaged.map(|node| node.id).collect();
+        let probe = ControllerRequest::Probe {
+            healthy: self.required_nodes().collect(),
+            corrupted: damaged_nodes,
+        };
+        self.probed_at = self.calls.send(probe).is_ok().then_some(now);
     }
 }

@@ -1,4 +1,5 @@
-//! How processes end and start again: killed, without power, or by themselves because their disk failed them.
+//! Stops and restarts processes: kills, power cuts, graceful shutdowns, and exits after disk
+//! errors.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,226 +8,247 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::World;
-use super::expected_exits::{self, Mishap};
+use super::expected_exits::{self, RecentDiskError};
 use crate::base::Violation;
 use crate::base::fault_counts;
 use crate::ports::disk::IoEvent;
-use crate::trace::{SharedTrace, What, Who, note_at};
+use crate::trace::{Actor, EventKind, SharedTrace, record_event_at};
 
-/// After which a supervisor starts a process that ended by itself.
+/// The delay before the supervisor restarts a process that exited on its own.
 pub(super) const RESTART_AFTER: Duration = Duration::from_millis(300);
 
-/// The same of one that is not needed any more: only now and then somebody tries.
-const RESTART_GONE_AFTER: Duration = Duration::from_secs(3);
+/// The restart delay for a removed node. It is long so that the node restarts only occasionally.
+const RESTART_REMOVED_AFTER: Duration = Duration::from_secs(3);
 
-/// A process that was told to end has done so by then, if it was not paused meanwhile: it hands over, or gives that up, and closes its log.
-const LEAVES_WITHIN: Duration = Duration::from_secs(15);
+/// The time allowed for a graceful shutdown, not counting pauses. It covers an attempt to transfer
+/// leadership and closing the log.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What is said of a process that ended without an error.
-pub(super) const IN_ORDER: &str = "it ended";
+/// The exit message of a process that exited without an error.
+pub(super) const CLEAN_EXIT: &str = "clean exit";
 
-/// Rung once; none before the first start, and when it was rung.
-pub(super) type Bell = Rc<RefCell<Option<oneshot::Sender<()>>>>;
+/// Sends one shutdown request. `None` before the first start and after it has been used.
+pub(super) type ShutdownSignal = Rc<RefCell<Option<oneshot::Sender<()>>>>;
 
-/// A process that was told to end.
+/// A graceful shutdown in progress.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Leaving {
-    /// When.
+pub(super) struct PendingShutdown {
+    /// The time of the request, or the end of the last pause.
     since: Duration,
-    /// How long after its end it starts again.
-    away: Duration,
+    /// The delay between the exit and the restart.
+    downtime: Duration,
 }
 
-/// How a process is ended.
+/// How a process is stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stop {
-    /// Its machine lives on, with all that the system has in its cache.
+pub(super) enum StopKind {
+    /// The process is killed. The machine and its page cache survive.
     Kill,
-    /// Its machine loses power by the fault of this number, and with it what the disk had not synced.
-    Power {
-        /// The fault.
+    /// The machine loses power, and may lose unsynced data.
+    PowerCut {
+        /// The number of the fault.
         number: u32,
-        /// Nobody hears that its connections are gone.
+        /// Whether the connections vanish without the other side being notified.
         silent: bool,
     },
 }
 
 impl World<'_> {
-    /// Ends a process, if it runs; a loss of power takes what was not synced whether it runs or not.
-    pub(super) fn stop(&mut self, at: usize, until: Duration, how: Stop) {
-        let Some(node) = self.nodes.get_mut(at) else { return };
+    /// Stops a process if it is running. A power cut affects unsynced data even if the process is
+    /// already down.
+    pub(super) fn stop(&mut self, index: usize, until: Duration, kind: StopKind) {
+        let Some(node) = self.nodes.get_mut(index) else { return };
         let was_up = node.down_until.is_none();
-        if !was_up && how == Stop::Kill {
+        if !was_up && kind == StopKind::Kill {
             return;
         }
-        let (id, platter) = (node.id, node.platter.clone());
+        let (id, image) = (node.id, node.image.clone());
         if was_up {
             if let Some(disk) = node.mounted.borrow_mut().take() {
-                match how {
-                    // Nothing that the dying tasks drop can reach the disk.
-                    Stop::Kill | Stop::Power { silent: false, .. } => disk.kill(),
-                    Stop::Power { silent: true, .. } => disk.gate().cut_power(),
+                match kind {
+                    // Close the gate first, so that destructors of the dying tasks cannot reach the
+                    // disk.
+                    StopKind::Kill | StopKind::PowerCut { silent: false, .. } => disk.kill(),
+                    StopKind::PowerCut { silent: true, .. } => disk.gate().cut_power(),
                 }
             }
             self.sim.crash(node.name.as_str());
-            node.ended.borrow_mut().take();
-            self.wake(at);
-            self.hold_node_to_promises(at);
+            node.exit_message.borrow_mut().take();
+            self.clear_pause(index);
+            self.check_node_durability(index);
         } else {
-            self.happened.count(fault_counts::DOWN_POWER_CUTS, 1);
+            self.fault_counters.count(fault_counts::DOWN_POWER_CUTS, 1);
         }
-        if let Some(node) = self.nodes.get_mut(at) {
+        if let Some(node) = self.nodes.get_mut(index) {
             node.down_until = Some(until);
-            node.leaving = None;
+            node.shutdown = None;
         }
-        let mut what = "is killed".to_owned();
-        if let Stop::Power { number, .. } = how {
-            let mut draws = self.draws_of(number, id);
-            let lost = platter.lock().power_cut(&mut draws);
-            let lossy = lost.sectors + lost.names > 0;
-            self.happened.count(fault_counts::POWER_CUTS_LOSSY, u64::from(lossy));
-            self.happened.count(fault_counts::SECTORS_LOST, lost.sectors);
-            self.happened.count(fault_counts::NAMES_LOST, lost.names);
+        let mut description = "is killed".to_owned();
+        if let StopKind::PowerCut { number, .. } = kind {
+            let mut rng = self.fault_rng(number, id);
+            let lost = image.lock().power_cut(&mut rng);
+            let lossy = lost.sectors + lost.directory_ops > 0;
+            self.fault_counters.count(fault_counts::POWER_CUTS_LOSSY, u64::from(lossy));
+            self.fault_counters.count(fault_counts::SECTORS_LOST, lost.sectors);
+            self.fault_counters.count(fault_counts::DIRECTORY_OPS_LOST, lost.directory_ops);
             let state = if was_up { "" } else { " while it is down" };
-            what = format!(
+            description = format!(
                 "loses power{state}: sectors_lost {}, names_lost {}",
-                lost.sectors, lost.names
+                lost.sectors, lost.directory_ops
             );
         }
-        self.event(Who::Node(id), What::Gone(what));
+        self.event(Actor::Node(id), EventKind::Stopped(description));
     }
 
-    /// Tells a process that runs to end; its supervisor starts it again so long after its end.
-    pub(super) fn tell_to_end(&mut self, at: usize, now: Duration, away: Duration) {
-        let Some(node) = self.nodes.get_mut(at).filter(|node| node.down_until.is_none()) else {
+    /// Asks a running process to shut down. The supervisor restarts it `downtime` after it exits.
+    pub(super) fn request_shutdown(&mut self, index: usize, now: Duration, downtime: Duration) {
+        let Some(node) = self.nodes.get_mut(index).filter(|node| node.down_until.is_none()) else {
             return;
         };
-        let ring = node.bell.borrow_mut().take();
-        // One that has just ended by itself hears nothing any more.
-        if ring.is_some_and(|ring| ring.send(()).is_ok()) {
-            node.leaving = Some(Leaving { since: now, away });
+        let sender = node.shutdown_signal.borrow_mut().take();
+        // The send fails if the process has just exited on its own.
+        if sender.is_some_and(|sender| sender.send(()).is_ok()) {
+            node.shutdown = Some(PendingShutdown { since: now, downtime });
         }
     }
 
-    /// A process that was told to end must do so, and in order.
-    fn judge_leaving(&mut self, at: usize, now: Duration) {
-        let Some(node) = self.nodes.get_mut(at) else { return };
+    /// Reports a violation if a requested shutdown takes too long.
+    fn check_shutdown_timeout(&mut self, index: usize, now: Duration) {
+        let Some(node) = self.nodes.get_mut(index) else { return };
         let (id, is_paused) = (node.id, node.switch.is_paused());
-        let Some(leaving) = &mut node.leaving else { return };
+        let Some(shutdown) = &mut node.shutdown else { return };
         if is_paused {
-            leaving.since = now;
-        } else if now > leaving.since + LEAVES_WITHIN {
-            let text = format!("n{id} was told to end {LEAVES_WITHIN:?} ago and still runs");
-            self.broken.push(Violation::new("progress", text));
+            shutdown.since = now;
+        } else if now > shutdown.since + SHUTDOWN_TIMEOUT {
+            let text = format!(
+                "n{id} is still running {SHUTDOWN_TIMEOUT:?} after it was asked to shut down"
+            );
+            self.violations.push(Violation::new("progress", text));
         }
     }
 
-    /// Whether a process has ended in order because it was told to.
-    fn has_left(&mut self, at: usize, how: &str, now: Duration) -> bool {
-        let Some(node) = self.nodes.get_mut(at) else { return false };
-        let Some(leaving) = node.leaving.take_if(|_| how == IN_ORDER) else { return false };
-        node.down_until = Some(now + leaving.away);
+    /// Handles a clean exit after a shutdown request. Returns false for any other exit.
+    fn finish_shutdown(&mut self, index: usize, exit_message: &str, now: Duration) -> bool {
+        let Some(node) = self.nodes.get_mut(index) else { return false };
+        let Some(shutdown) = node.shutdown.take_if(|_| exit_message == CLEAN_EXIT) else {
+            return false;
+        };
+        node.down_until = Some(now + shutdown.downtime);
         let id = node.id;
-        self.happened.count(fault_counts::LEFT, 1);
-        self.event(Who::Node(id), What::Gone("has ended as it was told".to_owned()));
-        self.sim.crash(self.name(at));
-        self.hold_node_to_promises(at);
+        self.fault_counters.count(fault_counts::GRACEFUL_SHUTDOWNS, 1);
+        self.event(Actor::Node(id), EventKind::Stopped("shut down gracefully".to_owned()));
+        self.sim.crash(self.name(index));
+        self.check_node_durability(index);
         true
     }
 
-    /// What a node promised must be on its disk whatever happens next: the power may go right now.
-    pub(super) fn hold_node_to_promises(&mut self, at: usize) {
-        let Some(node) = self.nodes.get(at).filter(|node| !self.spoilt.contains_key(&node.id))
+    /// Checks that everything a node acknowledged would survive an immediate power cut.
+    pub(super) fn check_node_durability(&mut self, index: usize) {
+        let Some(node) = self.nodes.get(index).filter(|node| !self.damaged.contains_key(&node.id))
         else {
             return;
         };
-        let evidence = self.notebook.evidence.borrow();
-        let applied = evidence
+        let observations = self.recorder.observations.borrow();
+        let applied = observations
             .applied
             .get(&node.id)
-            .and_then(|(index, _)| evidence.log.get(index).map(|record| (*index, record.term)));
-        let promises = self.promises.lock().expect("no holder panics");
-        self.broken.extend(promises.check(node.id, &node.platter, applied, &evidence.log).err());
+            .and_then(|(index, _)| observations.log.get(index).map(|record| (*index, record.term)));
+        let persistence = self.persistence.lock().expect("the mutex is not poisoned");
+        self.violations
+            .extend(persistence.check(node.id, &node.image, applied, &observations.log).err());
     }
 
-    /// A trigger that was in flight when everything was healed still kills; its process starts at once.
-    pub(super) fn end_fired(&mut self, now: Duration) {
-        for at in 0..self.nodes.len() {
-            let fired = self.nodes.get(at).and_then(|node| node.platter.lock().take_fired());
+    /// Kills the nodes whose I/O trigger fired after healing, and restarts them immediately. A
+    /// trigger can fire that late if its operation was already in progress when the cluster was
+    /// healed.
+    pub(super) fn kill_fired_nodes(&mut self, now: Duration) {
+        for index in 0..self.nodes.len() {
+            let fired = self.nodes.get(index).and_then(|node| node.image.lock().take_fired());
             if fired.is_some() {
-                self.stop(at, now, Stop::Kill);
+                self.stop(index, now, StopKind::Kill);
             }
         }
     }
 
-    /// Starts what has been down long enough.
-    pub(super) fn start_due(&mut self, now: Duration) {
+    /// Restarts the nodes whose downtime is over.
+    pub(super) fn restart_due_nodes(&mut self, now: Duration) {
         for node in &mut self.nodes {
             if node.down_until.is_some_and(|until| until <= now) {
                 node.down_until = None;
-                node.mishap = Mishap::default();
-                // A trigger may have been used up by an operation that never ended.
-                node.armed = node.armed.filter(|_| node.platter.lock().is_armed());
+                node.disk_error = RecentDiskError::default();
+                // An operation that never completed may have consumed the trigger.
+                node.armed = node.armed.filter(|_| node.image.lock().is_armed());
                 self.sim.bounce(node.name.as_str());
             }
         }
     }
 
-    /// Whether a node's disk holds no room for a start on it when it is full.
-    fn is_bare(&self, at: usize) -> bool {
-        let keeps_room = |(name, bytes): &(String, u64)| name == "reserve" && *bytes > 0;
-        self.nodes.get(at).is_none_or(|node| !node.platter.lock().files().iter().any(keeps_room))
+    /// Returns whether the node's disk has no space reserved for starting on a full disk.
+    fn lacks_reserve(&self, index: usize) -> bool {
+        let is_reserve = |(name, bytes): &(String, u64)| name == "reserve" && *bytes > 0;
+        self.nodes.get(index).is_none_or(|node| !node.image.lock().files().iter().any(is_reserve))
     }
 
-    /// Processes that ended by themselves: one whose disk failed it must, and is started again; no other may.
-    pub(super) fn look_after(&mut self, now: Duration) {
-        let trace = SharedTrace::clone(&self.notebook.trace);
-        for at in 0..self.nodes.len() {
-            let Some(node) = self.nodes.get_mut(at) else { return };
+    /// Traces disk activity and handles processes that have exited. After an expected exit the node
+    /// is restarted. Any other exit is a violation.
+    pub(super) fn supervise(&mut self, now: Duration) {
+        let trace = SharedTrace::clone(&self.recorder.trace);
+        for index in 0..self.nodes.len() {
+            let Some(node) = self.nodes.get_mut(index) else { return };
             let id = node.id;
-            let (mishaps, events) = {
-                let mut platter = node.platter.lock();
-                (platter.take_mishaps(), platter.take_events())
+            let (errors, events) = {
+                let mut image = node.image.lock();
+                (image.take_errors(), image.take_events())
             };
             for IoEvent { kind, file, bytes, .. } in
-                events.into_iter().filter(|io| io.kind.changes())
+                events.into_iter().filter(|io| io.kind.is_mutating())
             {
-                note_at(&trace, now, Who::Node(id), What::Disk { kind: kind.name(), file, bytes });
+                record_event_at(
+                    &trace,
+                    now,
+                    Actor::Node(id),
+                    EventKind::Disk { kind: kind.name(), file, bytes },
+                );
             }
-            node.mishap.pass(now, !mishaps.is_empty(), node.switch.is_paused());
-            let mishap = node.mishap;
-            let ended = node.ended.borrow_mut().take();
-            for text in mishaps {
-                self.happened.count(fault_counts::MISHAPS, 1);
-                self.event(Who::Node(id), What::Note(format!("disk: {text}")));
+            node.disk_error.update(now, !errors.is_empty(), node.switch.is_paused());
+            let disk_error = node.disk_error;
+            let ended = node.exit_message.borrow_mut().take();
+            for text in errors {
+                self.fault_counters.count(fault_counts::DISK_ERRORS, 1);
+                self.event(Actor::Node(id), EventKind::Note(format!("disk: {text}")));
             }
-            let Some(how) = ended else {
-                self.judge_leaving(at, now);
+            let Some(exit_message) = ended else {
+                self.check_shutdown_timeout(index, now);
                 continue;
             };
-            if self.has_left(at, &how, now) {
+            if self.finish_shutdown(index, &exit_message, now) {
                 continue;
             }
-            self.event(Who::Node(id), What::Gone(format!("ended by itself: {how}")));
-            let spoils = self.spoilt.get(&id).copied();
-            let has_gone =
-                !self.members.contains(&id) && how.contains(expected_exits::SAID_OF_REMOVED);
-            if has_gone {
-                self.leavers.remove(&id);
+            self.event(
+                Actor::Node(id),
+                EventKind::Stopped(format!("exited on its own: {exit_message}")),
+            );
+            let damage = self.damaged.get(&id).copied();
+            let was_removed = !self.members.contains(&id)
+                && exit_message.contains(expected_exits::REMOVED_MESSAGE);
+            if was_removed {
+                self.removed_members.remove(&id);
             }
-            if has_gone || mishap.excuses(&how, spoils, self.is_bare(at)) {
-                self.happened.count(fault_counts::ENDED, 1);
-                self.sim.crash(self.name(at));
-                self.hold_node_to_promises(at);
-                if let Some(node) = self.nodes.get_mut(at) {
-                    let pause = if has_gone { RESTART_GONE_AFTER } else { RESTART_AFTER };
+            if was_removed
+                || disk_error.explains_exit(&exit_message, damage, self.lacks_reserve(index))
+            {
+                self.fault_counters.count(fault_counts::SELF_EXITS, 1);
+                self.sim.crash(self.name(index));
+                self.check_node_durability(index);
+                if let Some(node) = self.nodes.get_mut(index) {
+                    let pause = if was_removed { RESTART_REMOVED_AFTER } else { RESTART_AFTER };
                     node.down_until = Some(now + pause);
-                    node.last_end = Some(now);
-                    node.leaving = None; // its disk was faster than its own end
+                    node.last_exit = Some(now);
+                    node.shutdown = None; // the disk error ended the process before the shutdown did
                 }
             } else {
-                let text = format!("n{id} ended by itself: {how}");
-                self.broken.push(Violation::new("no-node-ends", text));
+                let text = format!("n{id} exited unexpectedly: {exit_message}");
+                self.violations.push(Violation::new("no-unexpected-exit", text));
             }
         }
     }

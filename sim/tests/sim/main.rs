@@ -2,8 +2,8 @@
 
 #![allow(unreachable_pub)] // a test binary exports nothing
 
+mod checkers;
 mod disk;
-mod judges;
 mod marks;
 mod model;
 mod seeds;

@@ -1,4 +1,5 @@
-//! The house rules that a machine can hold: dependency arrows, lengths, file heads, words, names of decision records.
+//! Enforces the workspace's style rules: crate dependencies, file and line lengths, module
+//! comments, banned markers and file names.
 
 mod layers;
 
@@ -7,19 +8,20 @@ use std::path::{Path, PathBuf};
 
 const FILE_LINES_MAX: usize = 800;
 const COLUMNS_MAX: usize = 140;
-/// Markers of unfinished work. An ignored test must give a reason, and CI runs every ignored test (see `.ci/run`).
+/// Markers of unfinished work. An ignored test must give a reason, and CI runs every ignored test
+/// (see `.ci/run`).
 const BANNED: [&str; 6] = ["todo!(", "unimplemented!(", "FIXME", "dbg!(", "#[ignore]", "HACK"];
-const DRAWERS: [&str; 5] = ["util", "utils", "helpers", "common", "manager"];
+const VAGUE_FILE_NAMES: [&str; 5] = ["util", "utils", "helpers", "common", "manager"];
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().expect("the workspace is there")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().expect("the workspace exists")
 }
 
-/// All files below the source folders, sorted.
+/// Returns all files in the source directories, sorted.
 fn files() -> Vec<PathBuf> {
-    fn walk(folder: &Path, found: &mut Vec<PathBuf>) {
-        for entry in fs::read_dir(folder).expect("it is a folder") {
-            let path = entry.expect("it is readable").path();
+    fn walk(directory: &Path, found: &mut Vec<PathBuf>) {
+        for entry in fs::read_dir(directory).expect("the directory exists") {
+            let path = entry.expect("the directory entry is readable").path();
             if path.is_dir() {
                 walk(&path, found);
             } else {
@@ -28,8 +30,8 @@ fn files() -> Vec<PathBuf> {
         }
     }
     let mut found = Vec::new();
-    for folder in ["core", "replication", "server", "sim", "fuzz", "docs"] {
-        walk(&root().join(folder), &mut found);
+    for directory in ["core", "replication", "server", "sim", "fuzz", "docs"] {
+        walk(&root().join(directory), &mut found);
     }
     found.sort();
     found
@@ -37,10 +39,11 @@ fn files() -> Vec<PathBuf> {
 
 fn rust_files() -> Vec<(PathBuf, String)> {
     let rust = files().into_iter().filter(|path| path.extension().is_some_and(|e| e == "rs"));
-    rust.map(|path| (path.clone(), fs::read_to_string(path).expect("it is text"))).collect()
+    rust.map(|path| (path.clone(), fs::read_to_string(path).expect("the file is UTF-8"))).collect()
 }
 
-/// Dependencies point one way: server → replication → core; sim may see all; nothing sees sim or fuzz.
+/// `server` depends on `replication`, which depends on `core`. `sim` may depend on all of them, and
+/// nothing depends on `sim` or `fuzz`.
 #[test]
 fn dependencies_point_one_way() {
     let allowed: [(&str, &[&str]); 7] = [
@@ -61,39 +64,42 @@ fn dependencies_point_one_way() {
         ),
         ("fuzz", &["steadfast-core", "steadfast-lua", "steadfast-replication", "steadfast-server"]),
     ];
-    for (folder, may) in allowed {
-        let manifest =
-            fs::read_to_string(root().join(folder).join("Cargo.toml")).expect("it is there");
+    for (directory, allowed_crates) in allowed {
+        let manifest = fs::read_to_string(root().join(directory).join("Cargo.toml"))
+            .expect("the manifest exists");
         let mut section = "";
         for line in manifest.lines() {
             if line.starts_with('[') {
                 section = line;
             }
-            let is_own = section == "[dependencies]" && line.starts_with("steadfast-");
+            let is_workspace_dependency =
+                section == "[dependencies]" && line.starts_with("steadfast-");
             let name = line.split(['.', ' ', '=']).next().unwrap_or_default();
-            assert!(!is_own || may.contains(&name), "{folder} must not depend on {name}");
+            assert!(
+                !is_workspace_dependency || allowed_crates.contains(&name),
+                "{directory} must not depend on {name}"
+            );
         }
     }
 }
 
-/// Every source file opens with its contract and stays short enough to read.
 #[test]
-fn files_open_with_their_contract_and_stay_short() {
+fn files_have_a_module_comment_and_stay_short() {
     for (path, text) in rust_files() {
         assert!(
             text.starts_with("//!"),
-            "{}: the first line says what the file is",
+            "{}: the file must start with a module comment",
             path.display()
         );
         let lines = text.lines().count();
         assert!(
             lines <= FILE_LINES_MAX,
-            "{}: {lines} lines are more than one topic",
+            "{}: {lines} lines is too long; split the file",
             path.display()
         );
         for (at, line) in text.lines().enumerate() {
             let columns = line.chars().count();
-            let is_text = line.contains('"'); // texts are not broken for the eye
+            let is_text = line.contains('"'); // string literals are not wrapped
             assert!(
                 is_text || columns <= COLUMNS_MAX,
                 "{}:{}: {columns} columns",
@@ -104,18 +110,17 @@ fn files_open_with_their_contract_and_stay_short() {
     }
 }
 
-/// Nothing is left unfinished, and no file is a drawer.
 #[test]
-fn nothing_is_left_unfinished() {
+fn no_unfinished_work_or_vague_file_names() {
     for (path, text) in rust_files() {
         let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         assert!(
-            !DRAWERS.contains(&stem.as_str()),
-            "{}: name the thing, not the drawer",
+            !VAGUE_FILE_NAMES.contains(&stem.as_str()),
+            "{}: use a more specific file name",
             path.display()
         );
         if stem == "tidy" {
-            continue; // this list itself
+            continue; // this file contains the list
         }
         for word in BANNED {
             assert!(!text.contains(word), "{}: {word}", path.display());
@@ -123,7 +128,7 @@ fn nothing_is_left_unfinished() {
     }
 }
 
-/// Decision records are named by date, so that parallel work cannot clash.
+/// Dated names avoid conflicts between parallel branches.
 #[test]
 fn decision_records_are_named_by_date() {
     for path in
@@ -137,14 +142,14 @@ fn decision_records_are_named_by_date() {
     }
 }
 
-/// No planted bug can reach a release: the feature that holds them is never on by default.
+/// The feature `canaries` must never be enabled by default.
 #[test]
-fn planted_bugs_stay_out_of_releases() {
-    for folder in ["core", "core/lua", "replication", "server"] {
-        let manifest =
-            fs::read_to_string(root().join(folder).join("Cargo.toml")).expect("it is there");
+fn injected_bugs_stay_out_of_releases() {
+    for directory in ["core", "core/lua", "replication", "server"] {
+        let manifest = fs::read_to_string(root().join(directory).join("Cargo.toml"))
+            .expect("the manifest exists");
         let on =
             manifest.lines().any(|line| line.starts_with("default") && line.contains("canaries"));
-        assert!(!on, "{folder} switches planted bugs on by default");
+        assert!(!on, "{directory} enables injected bugs by default");
     }
 }

@@ -1,10 +1,12 @@
-//! The library `bit`: operations on numbers as 32-bit integers. See <https://bitop.luajit.org/api.html>.
+//! The `bit` library: operations on numbers as 32-bit integers. See
+//! <https://bitop.luajit.org/api.html>.
 
-use crate::arguments::{Result, one};
+use crate::arguments::{Result, return_one};
 use crate::numbers::canonical;
 use crate::vm::{Arguments, Lua, Results, Table, Value};
 
-/// 2^52 + 2^51. Adding it to a number moves the number's lowest 32 integer bits into the lowest bits of the sum.
+/// 2^52 + 2^51. Adding this to a number leaves the low 32 bits of its integer value in the low bits
+/// of the sum's mantissa.
 const ROUNDER: f64 = 6_755_399_441_055_744.0;
 
 pub(super) fn library(lua: Lua<'_>) -> Table<'_> {
@@ -12,19 +14,19 @@ pub(super) fn library(lua: Lua<'_>) -> Table<'_> {
     lua.define(
         bit,
         &[
-            ("tobit", |it| result(bits(it, 1)?)),
-            ("bnot", |it| result(!bits(it, 1)?)),
-            ("band", |it| fold(it, |a, b| a & b)),
-            ("bor", |it| fold(it, |a, b| a | b)),
-            ("bxor", |it| fold(it, |a, b| a ^ b)),
-            ("lshift", |it| result(bits(it, 1)?.wrapping_shl(bits(it, 2)?))),
-            ("rshift", |it| result(bits(it, 1)?.wrapping_shr(bits(it, 2)?))),
-            ("arshift", |it| {
-                result(bits(it, 1)?.cast_signed().wrapping_shr(bits(it, 2)?).cast_unsigned())
+            ("tobit", |args| result(bits(args, 1)?)),
+            ("bnot", |args| result(!bits(args, 1)?)),
+            ("band", |args| fold(args, |a, b| a & b)),
+            ("bor", |args| fold(args, |a, b| a | b)),
+            ("bxor", |args| fold(args, |a, b| a ^ b)),
+            ("lshift", |args| result(bits(args, 1)?.wrapping_shl(bits(args, 2)?))),
+            ("rshift", |args| result(bits(args, 1)?.wrapping_shr(bits(args, 2)?))),
+            ("arshift", |args| {
+                result(bits(args, 1)?.cast_signed().wrapping_shr(bits(args, 2)?).cast_unsigned())
             }),
-            ("rol", |it| result(bits(it, 1)?.rotate_left(bits(it, 2)? & 31))),
-            ("ror", |it| result(bits(it, 1)?.rotate_right(bits(it, 2)? & 31))),
-            ("bswap", |it| result(bits(it, 1)?.swap_bytes())),
+            ("rol", |args| result(bits(args, 1)?.rotate_left(bits(args, 2)? & 31))),
+            ("ror", |args| result(bits(args, 1)?.rotate_right(bits(args, 2)? & 31))),
+            ("bswap", |args| result(bits(args, 1)?.swap_bytes())),
             ("tohex", to_hex),
         ],
     );
@@ -36,7 +38,7 @@ fn bits(arguments: Arguments<'_>, position: usize) -> Result<u32> {
 }
 
 fn result<'a>(bits: u32) -> Result<Results<'a>> {
-    one(Value::Number(f64::from(bits.cast_signed())))
+    return_one(Value::Number(f64::from(bits.cast_signed())))
 }
 
 fn fold(arguments: Arguments<'_>, operation: fn(u32, u32) -> u32) -> Result<Results<'_>> {
@@ -48,10 +50,11 @@ fn fold(arguments: Arguments<'_>, operation: fn(u32, u32) -> u32) -> Result<Resu
     result(folded)
 }
 
-/// Returns as many of the lowest digits as the second argument asks for, in upper case if that argument is negative.
+/// Returns the lowest hex digits of a number. The second argument is the digit count, and a
+/// negative count selects upper case.
 fn to_hex(arguments: Arguments<'_>) -> Result<Results<'_>> {
     let value = bits(arguments, 1)?;
     let digits = if arguments.count() < 2 { 8 } else { bits(arguments, 2)?.cast_signed() };
     let text = if digits < 0 { format!("{value:08X}") } else { format!("{value:08x}") };
-    one(arguments.lua.string(&text[8 - digits.unsigned_abs().min(8) as usize..]))
+    return_one(arguments.lua.string(&text[8 - digits.unsigned_abs().min(8) as usize..]))
 }

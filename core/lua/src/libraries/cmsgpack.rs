@@ -1,15 +1,17 @@
-//! The library `cmsgpack`: converts Lua values to MessagePack and back, compatible with lua-cmsgpack 0.4 in Redis.
+//! The `cmsgpack` library: converts Lua values to MessagePack and back, compatible with
+//! lua-cmsgpack 0.4 in Redis.
 
-use crate::arguments::{Result, bad_argument, error, one};
-use crate::meter::{Output, VALUE_INSTRUCTIONS};
+use crate::arguments::{Result, bad_argument, error, return_one};
+use crate::meter::{MeteredBuffer, VALUE_INSTRUCTIONS};
 use crate::numbers::{canonical, is_equal, truncate};
 use crate::vm::{Arguments, Error, Lua, Results, Table, Value};
 
-/// `pack` writes tables that are nested deeper as nil.
+/// `pack` writes nil for tables that are nested deeper than this.
 const PACKED_DEPTH_MAX: usize = 16;
-/// The deepest nesting that `unpack` reads. Redis runs out of Lua stack beyond it.
+/// The maximum nesting depth that `unpack` accepts. Redis runs out of Lua stack beyond this depth.
 const DEPTH_MAX: usize = 3999;
-/// The most values that one call returns, for the same reason.
+/// The maximum number of values that one call returns. Redis runs out of Lua stack beyond this
+/// number.
 const RESULTS_MAX: usize = 7999;
 
 pub(super) fn library(lua: Lua<'_>) -> Table<'_> {
@@ -18,9 +20,9 @@ pub(super) fn library(lua: Lua<'_>) -> Table<'_> {
         table,
         &[
             ("pack", pack),
-            ("unpack", |it| unpack(it, 0, 0)),
-            ("unpack_one", |it| unpack(it, 1, it.integer_or(2, 0)?)),
-            ("unpack_limit", |it| unpack(it, it.integer(2)?, it.integer_or(3, 0)?)),
+            ("unpack", |args| unpack(args, 0, 0)),
+            ("unpack_one", |args| unpack(args, 1, args.integer_or(2, 0)?)),
+            ("unpack_limit", |args| unpack(args, args.integer(2)?, args.integer_or(3, 0)?)),
         ],
     );
     lua.set_field(table, "_NAME", lua.string("cmsgpack"));
@@ -34,12 +36,12 @@ fn pack(arguments: Arguments<'_>) -> Result<Results<'_>> {
     if arguments.count() == 0 {
         return Err(bad_argument(0, "MessagePack pack needs input."));
     }
-    let mut out = Output::new(arguments.lua.meter());
+    let mut out = MeteredBuffer::new(arguments.lua.meter());
     arguments.iter().for_each(|value| write(&mut out, value, 0));
-    one(arguments.lua.string(out.bytes()))
+    return_one(arguments.lua.string(out.bytes()))
 }
 
-fn write(out: &mut Output<'_>, value: Value<'_>, depth: usize) {
+fn write(out: &mut MeteredBuffer<'_>, value: Value<'_>, depth: usize) {
     out.meter().charge(VALUE_INSTRUCTIONS);
     match value {
         Value::String(text) => {
@@ -56,8 +58,15 @@ fn write(out: &mut Output<'_>, value: Value<'_>, depth: usize) {
     }
 }
 
-/// Writes a small length into the type byte `small`. A larger one follows the type byte `large` in 2 bytes, or the next type in 4.
-fn write_length(out: &mut Output<'_>, length: usize, (small, small_max): (u8, usize), large: u8) {
+/// Writes a type byte and a length. A length up to `small_max` is packed into the type byte
+/// `small`. Otherwise, it is written as 2 bytes after the type byte `large`, or as 4 bytes after
+/// `large + 1`.
+fn write_length(
+    out: &mut MeteredBuffer<'_>,
+    length: usize,
+    (small, small_max): (u8, usize),
+    large: u8,
+) {
     if length <= small_max {
         out.push(small | length as u8);
     } else if let Ok(length) = u16::try_from(length) {
@@ -69,7 +78,7 @@ fn write_length(out: &mut Output<'_>, length: usize, (small, small_max): (u8, us
     }
 }
 
-fn write_number(out: &mut Output<'_>, number: f64) {
+fn write_number(out: &mut MeteredBuffer<'_>, number: f64) {
     let integer = truncate(number);
     if number.is_infinite() || !is_equal(integer as f64, number) {
         let single = number as f32;
@@ -95,7 +104,7 @@ fn write_number(out: &mut Output<'_>, number: f64) {
     out.extend(&integer.to_be_bytes()[8 - length..]);
 }
 
-fn write_table(out: &mut Output<'_>, table: Table<'_>, depth: usize) {
+fn write_table(out: &mut MeteredBuffer<'_>, table: Table<'_>, depth: usize) {
     let (mut count, mut max, mut is_array) = (0_usize, 0.0_f64, true);
     for (key, _) in table.entries() {
         count += 1;
@@ -126,16 +135,16 @@ fn unpack(arguments: Arguments<'_>, limit: i64, offset: i64) -> Result<Results<'
             offset as i32
         )));
     }
-    let left = usize::try_from(offset).ok().and_then(|offset| text.get(offset..));
-    let left = left.ok_or_else(|| {
+    let remaining = usize::try_from(offset).ok().and_then(|offset| text.get(offset..));
+    let left = remaining.ok_or_else(|| {
         let offset = offset as i32;
         error(format!("Start offset {offset} greater than input length {length}."))
     })?;
     let all = limit == 0 && offset == 0;
     let limit = if all { i64::from(i32::MAX) } else { limit };
-    let mut reader = Reader { left, lua: arguments.lua };
+    let mut reader = Unpacker { remaining: left, lua: arguments.lua };
     let mut values = Results::new();
-    while !reader.left.is_empty() && (values.len() as i64) < limit {
+    while !reader.remaining.is_empty() && (values.len() as i64) < limit {
         if values.len() >= RESULTS_MAX {
             return Err(error(
                 "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)",
@@ -143,9 +152,9 @@ fn unpack(arguments: Arguments<'_>, limit: i64, offset: i64) -> Result<Results<'
         }
         values.push(reader.value()?);
     }
-    let next = match reader.left.len() {
+    let next = match reader.remaining.len() {
         0 => -1.0,
-        left => (length - left) as f64,
+        remaining => (length - remaining) as f64,
     };
     if !all {
         values.insert(0, Value::Number(next));
@@ -154,34 +163,34 @@ fn unpack(arguments: Arguments<'_>, limit: i64, offset: i64) -> Result<Results<'
 }
 
 /// A table that is being filled, and how many values it still needs.
-enum Open<'a> {
-    Array { table: Table<'a>, next: usize, left: usize },
-    Map { table: Table<'a>, key: Option<Value<'a>>, left: usize },
+enum OpenContainer<'a> {
+    Array { table: Table<'a>, next: usize, remaining: usize },
+    Map { table: Table<'a>, key: Option<Value<'a>>, remaining: usize },
 }
 
 /// A complete value, or the header of a table with its length.
-enum Piece<'a> {
+enum MsgpackItem<'a> {
     Value(Value<'a>),
     Array(usize),
     Map(usize),
 }
 
-struct Reader<'a> {
-    left: &'a [u8],
+struct Unpacker<'a> {
+    remaining: &'a [u8],
     lua: Lua<'a>,
 }
 
-impl<'a> Reader<'a> {
-    fn take(&mut self, count: usize) -> Result<&'a [u8]> {
+impl<'a> Unpacker<'a> {
+    fn read_bytes(&mut self, count: usize) -> Result<&'a [u8]> {
         let missing = || error("Missing bytes in input.");
-        let (taken, left) = self.left.split_at_checked(count).ok_or_else(missing)?;
-        self.left = left;
+        let (taken, remaining) = self.remaining.split_at_checked(count).ok_or_else(missing)?;
+        self.remaining = remaining;
         Ok(taken)
     }
 
     /// Reads an unsigned big-endian integer.
     fn number(&mut self, bytes: usize) -> Result<u64> {
-        let bytes = self.take(bytes)?;
+        let bytes = self.read_bytes(bytes)?;
         Ok(bytes.iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte)))
     }
 
@@ -193,26 +202,26 @@ impl<'a> Reader<'a> {
     }
 
     fn string(&mut self, length: usize) -> Result<Value<'a>> {
-        let bytes = self.take(length)?;
+        let bytes = self.read_bytes(length)?;
         Ok(self.lua.string(bytes))
     }
 
     /// Reads the next value or table header.
-    fn piece(&mut self) -> Result<Piece<'a>> {
+    fn element(&mut self) -> Result<MsgpackItem<'a>> {
         self.lua.meter().charge(VALUE_INSTRUCTIONS);
-        let kind = self.take(1)?[0];
+        let kind = self.read_bytes(1)?[0];
         Ok(match kind {
-            0xDC => Piece::Array(self.number(2)? as usize),
-            0xDD => Piece::Array(self.number(4)? as usize),
-            0x90..=0x9F => Piece::Array(usize::from(kind & 15)),
-            0xDE => Piece::Map(self.number(2)? as usize),
-            0xDF => Piece::Map(self.number(4)? as usize),
-            0x80..=0x8F => Piece::Map(usize::from(kind & 15)),
-            _ => Piece::Value(self.simple(kind)?),
+            0xDC => MsgpackItem::Array(self.number(2)? as usize),
+            0xDD => MsgpackItem::Array(self.number(4)? as usize),
+            0x90..=0x9F => MsgpackItem::Array(usize::from(kind & 15)),
+            0xDE => MsgpackItem::Map(self.number(2)? as usize),
+            0xDF => MsgpackItem::Map(self.number(4)? as usize),
+            0x80..=0x8F => MsgpackItem::Map(usize::from(kind & 15)),
+            _ => MsgpackItem::Value(self.scalar(kind)?),
         })
     }
 
-    fn simple(&mut self, kind: u8) -> Result<Value<'a>> {
+    fn scalar(&mut self, kind: u8) -> Result<Value<'a>> {
         Ok(match kind {
             0x00..=0x7F | 0xE0..=0xFF => Value::Number(f64::from(kind.cast_signed())),
             0xA0..=0xBF => self.string(usize::from(kind & 31))?,
@@ -222,7 +231,7 @@ impl<'a> Reader<'a> {
             0xCA => Value::Number(f64::from(f32::from_bits(self.number(4)? as u32))),
             0xCB => Value::Number(f64::from_bits(self.number(8)?)),
             0xCC..=0xCE => Value::Number(self.number(1 << (kind - 0xCC))? as f64),
-            0xCF => self.signed(8)?, // beyond 2^63 too, as in Redis
+            0xCF => self.signed(8)?, // values of 2^63 and above wrap to negative, as in Redis
             0xD0..=0xD3 => self.signed(1 << (kind - 0xD0))?,
             0xD9..=0xDB => {
                 let length = self.number(1 << (kind - 0xD9))? as usize;
@@ -234,45 +243,54 @@ impl<'a> Reader<'a> {
 
     /// Reads one value, including nested tables.
     fn value(&mut self) -> Result<Value<'a>> {
-        let mut open: Vec<Open<'a>> = Vec::new();
+        let mut open: Vec<OpenContainer<'a>> = Vec::new();
         loop {
-            let mut value = match self.piece()? {
-                Piece::Value(value) => value,
-                Piece::Array(left) => {
-                    open.push(Open::Array { table: self.lua.table(0), next: 1, left });
+            let mut value = match self.element()? {
+                MsgpackItem::Value(value) => value,
+                MsgpackItem::Array(remaining) => {
+                    open.push(OpenContainer::Array {
+                        table: self.lua.table(0),
+                        next: 1,
+                        remaining,
+                    });
                     check_depth(open.len(), "array")?;
-                    match closed(&mut open) {
+                    match pop_if_complete(&mut open) {
                         Some(value) => value,
                         None => continue,
                     }
                 }
-                Piece::Map(left) => {
-                    open.push(Open::Map { table: self.lua.table(0), key: None, left });
+                MsgpackItem::Map(remaining) => {
+                    open.push(OpenContainer::Map {
+                        table: self.lua.table(0),
+                        key: None,
+                        remaining,
+                    });
                     check_depth(open.len(), "hash")?;
-                    match closed(&mut open) {
+                    match pop_if_complete(&mut open) {
                         Some(value) => value,
                         None => continue,
                     }
                 }
             };
-            // The value goes where it belongs, and so does what it closes.
+            // Store the value in the innermost table, then store each completed table in its
+            // parent.
             loop {
                 match open.last_mut() {
                     None => return Ok(value),
-                    Some(Open::Array { table, next, left }) => {
+                    Some(OpenContainer::Array { table, next, remaining }) => {
                         self.lua.set_at(*table, *next, value);
                         *next += 1;
-                        *left -= 1;
+                        *remaining -= 1;
                     }
-                    Some(Open::Map { table, key, left }) => match key.take() {
+                    Some(OpenContainer::Map { table, key, remaining }) => match key.take() {
                         None => *key = Some(value),
                         Some(key) => {
                             self.lua.set(*table, checked_key(key)?, value);
-                            *left -= 1;
+                            *remaining -= 1;
                         }
                     },
                 }
-                match closed(&mut open) {
+                match pop_if_complete(&mut open) {
                     Some(table) => value = table,
                     None => break,
                 }
@@ -282,9 +300,10 @@ impl<'a> Reader<'a> {
 }
 
 /// Removes and returns the innermost table if it is complete.
-fn closed<'a>(open: &mut Vec<Open<'a>>) -> Option<Value<'a>> {
+fn pop_if_complete<'a>(open: &mut Vec<OpenContainer<'a>>) -> Option<Value<'a>> {
     match open.last()? {
-        Open::Array { table, left: 0, .. } | Open::Map { table, left: 0, key: None } => {
+        OpenContainer::Array { table, remaining: 0, .. }
+        | OpenContainer::Map { table, remaining: 0, key: None } => {
             let table = Value::Table(*table);
             open.pop();
             Some(table)
@@ -301,7 +320,7 @@ fn check_depth(depth: usize, kind: &str) -> Result<()> {
     Ok(())
 }
 
-/// Rejects the keys that a table cannot have, with Lua's own messages.
+/// Rejects invalid table keys (nil and NaN) with the same messages as Lua.
 fn checked_key(key: Value<'_>) -> Result<Value<'_>> {
     match key {
         Value::Nil => Err(Error::Plain("table index is nil")),

@@ -1,21 +1,23 @@
-//! `redis.register_function`. See <https://redis.io/docs/latest/develop/programmability/functions-intro/>.
+//! `redis.register_function`. See
+//! <https://redis.io/docs/latest/develop/programmability/functions-intro/>.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::script::ScriptFlags;
-use steadfast_core::script::functions::{Function, WRONG_NAME};
+use steadfast_core::script::functions::{Function, INVALID_NAME};
 
 use super::redis::{self, reply_error};
-use crate::arguments::{Result, nothing};
+use crate::arguments::{Result, return_none};
 use crate::convert::copy;
 use crate::meter::VALUE_INSTRUCTIONS;
 use crate::vm::{Arguments, Error, Lua, Results, Root, Str, Table, Value};
 
-/// Bytes that a registered function takes outside the Lua state, apart from its name and description.
+/// The memory that a registered function uses outside the Lua state, excluding its name and
+/// description.
 const FUNCTION_BYTES: usize = 256;
-/// No flag and no named argument is longer.
+/// An upper bound on the length of flags and argument names.
 const KEYWORD_BYTES_MAX: usize = 32;
 
-/// The library `redis` as the top-level code of a library of functions sees it.
+/// Builds the `redis` table that is visible to the top-level code of a function library.
 pub(crate) fn library(lua: Lua<'_>) -> Table<'_> {
     let redis = redis::common(lua);
     lua.define(redis, &[("register_function", register)]);
@@ -51,18 +53,18 @@ fn register(arguments: Arguments<'_>) -> Result<Results<'_>> {
     lua.meter().charge(name.bytes().len() as u64);
     let is_valid = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     if name.bytes().is_empty() || !name.bytes().iter().all(is_valid) {
-        return Err(Error::Reply(ReplyError::made(WRONG_NAME)));
+        return Err(Error::Reply(ReplyError::new(INVALID_NAME)));
     }
     lua.meter().allocate(FUNCTION_BYTES + name.bytes().len());
     let name = String::from_utf8(copy(lua, name)).expect("the name is ASCII");
-    // Redis finds a function whatever the case of its name.
+    // Function names are case-insensitive, as in Redis.
     let (functions, key) = (lua.root_table(Root::Functions), lua.string(name.to_ascii_lowercase()));
     if !functions.get(key).is_nil() {
         return Err(reply_error("ERR Function already exists in the library"));
     }
     lua.set(functions, key, callback);
     registered.push(Function { name, description: description.map(|text| copy(lua, text)), flags });
-    nothing()
+    return_none()
 }
 
 fn read_positional<'a>(
@@ -129,12 +131,12 @@ fn read_named<'a>(lua: Lua<'a>, named: Value<'a>) -> Result<Registration<'a>> {
 
 fn read_flags<'a>(lua: Lua<'a>, list: Table<'a>) -> Result<ScriptFlags> {
     list.elements().try_fold(ScriptFlags::default(), |flags, name| {
-        let flag = keyword(lua, name).and_then(|name| ScriptFlags::named(&name));
+        let flag = keyword(lua, name).and_then(|name| ScriptFlags::parse_flag(&name));
         flag.map(|flag| flags | flag).ok_or(reply_error("ERR unknown flag given"))
     })
 }
 
-/// The start of a string or a number, in lower case.
+/// Converts a string or a number to lower case, truncated to `KEYWORD_BYTES_MAX`.
 fn keyword<'a>(lua: Lua<'a>, value: Value<'a>) -> Option<Vec<u8>> {
     lua.meter().charge(2 * VALUE_INSTRUCTIONS);
     let text = lua.to_str(value)?.bytes();

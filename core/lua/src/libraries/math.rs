@@ -1,6 +1,7 @@
-//! Replaces the functions of `math` whose results differ between C libraries, and the random number generator.
+//! Deterministic replacements for the random number generator and for the `math` functions whose
+//! results differ between C libraries.
 
-use crate::arguments::{Result, bad_argument, error, nothing, one};
+use crate::arguments::{Result, bad_argument, error, return_none, return_one};
 use crate::numbers::{MATH_INSTRUCTIONS, binary_exponent};
 use crate::vm::{Arguments, Lua, Results, Table, Value};
 
@@ -8,34 +9,35 @@ pub(super) fn install<'a>(lua: Lua<'a>, math: Table<'a>) {
     lua.define(
         math,
         &[
-            ("acos", |it| unary(it, libm::acos)),
-            ("asin", |it| unary(it, libm::asin)),
-            ("atan", |it| unary(it, libm::atan)),
-            ("atan2", |it| binary(it, libm::atan2)),
-            ("cos", |it| periodic(it, libm::cos)),
-            ("cosh", |it| unary(it, libm::cosh)),
-            ("exp", |it| unary(it, libm::exp)),
+            ("acos", |args| unary(args, libm::acos)),
+            ("asin", |args| unary(args, libm::asin)),
+            ("atan", |args| unary(args, libm::atan)),
+            ("atan2", |args| binary(args, libm::atan2)),
+            ("cos", |args| periodic(args, libm::cos)),
+            ("cosh", |args| unary(args, libm::cosh)),
+            ("exp", |args| unary(args, libm::exp)),
             ("fmod", remainder),
-            ("log", |it| unary(it, libm::log)),
-            ("log10", |it| unary(it, libm::log10)),
+            ("log", |args| unary(args, libm::log)),
+            ("log10", |args| unary(args, libm::log10)),
             ("mod", remainder),
-            ("pow", |it| binary(it, libm::pow)),
+            ("pow", |args| binary(args, libm::pow)),
             ("random", random),
             ("randomseed", random_seed),
-            ("sin", |it| periodic(it, libm::sin)),
-            ("sinh", |it| unary(it, libm::sinh)),
-            ("tan", |it| periodic(it, libm::tan)),
-            ("tanh", |it| unary(it, libm::tanh)),
+            ("sin", |args| periodic(args, libm::sin)),
+            ("sinh", |args| unary(args, libm::sinh)),
+            ("tan", |args| periodic(args, libm::tan)),
+            ("tanh", |args| unary(args, libm::tanh)),
         ],
     );
 }
 
 fn unary(arguments: Arguments<'_>, function: fn(f64) -> f64) -> Result<Results<'_>> {
     arguments.lua.meter().charge(MATH_INSTRUCTIONS);
-    one(Value::Number(function(arguments.number(1)?)))
+    return_one(Value::Number(function(arguments.number(1)?)))
 }
 
-/// Reducing a large angle takes extended precision.
+/// Calls a trigonometric function. Large angles cost more, because reducing them needs extended
+/// precision.
 fn periodic(arguments: Arguments<'_>, function: fn(f64) -> f64) -> Result<Results<'_>> {
     if arguments.number(1)?.abs() > 1e6 {
         arguments.lua.meter().charge(4 * MATH_INSTRUCTIONS);
@@ -45,22 +47,24 @@ fn periodic(arguments: Arguments<'_>, function: fn(f64) -> f64) -> Result<Result
 
 fn binary(arguments: Arguments<'_>, function: fn(f64, f64) -> f64) -> Result<Results<'_>> {
     arguments.lua.meter().charge(MATH_INSTRUCTIONS);
-    one(Value::Number(function(arguments.number(1)?, arguments.number(2)?)))
+    return_one(Value::Number(function(arguments.number(1)?, arguments.number(2)?)))
 }
 
-/// The time of `fmod` grows with the difference of the exponents.
+/// Implements `fmod`. Its running time, and therefore its cost, grows with the difference between
+/// the exponents.
 fn remainder(arguments: Arguments<'_>) -> Result<Results<'_>> {
     let difference = binary_exponent(arguments.number(1)?) - binary_exponent(arguments.number(2)?);
     arguments.lua.meter().charge(difference.max(0) as u64 / 8);
     binary(arguments, libm::fmod)
 }
 
-/// The state of POSIX `srand48`.
+/// Returns the generator state that POSIX `srand48` sets for `seed`.
 const fn seeded(seed: u64) -> u64 {
     ((seed & 0xFFFF_FFFF) << 16) | 0x330E
 }
 
-/// Uses the generator of POSIX `lrand48`, as Redis does. The seed comes from the log entry.
+/// Implements `math.random` with the POSIX `lrand48` generator, as Redis does. The seed comes from
+/// the log entry.
 fn random(arguments: Arguments<'_>) -> Result<Results<'_>> {
     let context = arguments.lua.context;
     let state = context.random.get();
@@ -69,7 +73,7 @@ fn random(arguments: Arguments<'_>) -> Result<Results<'_>> {
     context.random.set(Some(state));
     let unit = f64::from((state >> 17) as i32 % i32::MAX) / f64::from(i32::MAX);
     let (low, high) = match arguments.count() {
-        0 => return one(Value::Number(unit)),
+        0 => return return_one(Value::Number(unit)),
         1 => (1, arguments.integer(1)? as i32),
         2 => (arguments.integer(1)? as i32, arguments.integer(2)? as i32),
         _ => return Err(error("wrong number of arguments")),
@@ -78,10 +82,10 @@ fn random(arguments: Arguments<'_>) -> Result<Results<'_>> {
         return Err(bad_argument(arguments.count(), "interval is empty"));
     }
     let (low, high) = (f64::from(low), f64::from(high));
-    one(Value::Number((unit * (high - low + 1.0)).floor() + low))
+    return_one(Value::Number((unit * (high - low + 1.0)).floor() + low))
 }
 
 fn random_seed(arguments: Arguments<'_>) -> Result<Results<'_>> {
     arguments.lua.context.random.set(Some(seeded(arguments.integer(1)? as u64)));
-    nothing()
+    return_none()
 }

@@ -1,4 +1,5 @@
-//! The library functions that are written in Rust: those that Redis adds to Lua, and those of Lua's own that would not be deterministic.
+//! The library functions that are written in Rust: Redis's additions to Lua, and deterministic
+//! replacements for some of Lua's built-in functions.
 
 mod bit;
 mod cjson;
@@ -10,7 +11,7 @@ mod structs;
 
 use steadfast_core::base::cost::INSTRUCTIONS_PER_SECOND;
 
-use crate::arguments::{Result, one};
+use crate::arguments::{Result, return_one};
 use crate::vm::{Arguments, Lua, Results, Table, Value};
 
 /// Adds all libraries except `redis` to `globals`, which holds Lua's standard libraries.
@@ -34,12 +35,14 @@ pub(crate) fn install<'a>(lua: Lua<'a>, globals: Table<'a>) {
     }
 }
 
-/// `os.clock` counts instructions, because time differs between replicas.
+/// Implements `os.clock`. The result is derived from the instruction count, because real time
+/// differs between replicas.
 fn clock(arguments: Arguments<'_>) -> Result<Results<'_>> {
-    one(Value::Number(arguments.lua.instructions() as f64 / INSTRUCTIONS_PER_SECOND as f64))
+    return_one(Value::Number(arguments.lua.instructions() as f64 / INSTRUCTIONS_PER_SECOND as f64))
 }
 
-/// `collectgarbage`. Every collection is a full one, and the options that tune the collector have no effect.
+/// Implements `collectgarbage`. Every collection is a full collection, and the options that tune
+/// the collector have no effect.
 fn collect_garbage(arguments: Arguments<'_>) -> Result<Results<'_>> {
     const OPTIONS: [&str; 7] =
         ["collect", "step", "count", "stop", "restart", "setpause", "setstepmul"];
@@ -49,7 +52,7 @@ fn collect_garbage(arguments: Arguments<'_>) -> Result<Results<'_>> {
     if matches!(OPTIONS[option], "collect" | "step") {
         meter.request_collection();
     }
-    one(match OPTIONS[option] {
+    return_one(match OPTIONS[option] {
         "step" => Value::Boolean(true),
         "count" => Value::Number(meter.used_bytes() as f64 / 1024.0),
         "setpause" | "setstepmul" => Value::Number(200.0), // Lua's default for both

@@ -1,4 +1,4 @@
-//! The library `redis`. See <https://redis.io/docs/latest/develop/programmability/lua-api/>.
+//! The `redis` library. See <https://redis.io/docs/latest/develop/programmability/lua-api/>.
 
 use smallvec::SmallVec;
 use steadfast_core::base::error::ReplyError;
@@ -7,21 +7,22 @@ use steadfast_core::commands::{REDIS_VERSION, TABLE};
 use steadfast_core::script::sha1_hex;
 use steadfast_core::spec::local_commands;
 
-use crate::arguments::{Result, nothing, one};
+use crate::arguments::{Result, return_none, return_one};
 use crate::convert;
-use crate::meter::{Meter, Output, VALUE_INSTRUCTIONS};
+use crate::meter::{Meter, MeteredBuffer, VALUE_INSTRUCTIONS};
 use crate::numbers::print_argument;
 use crate::vm::{Arguments, Error, Lua, Results, Str, Table, Value};
 
-/// The fixed cost of a command, in instructions. An error reply costs as much again.
+/// The fixed cost of a command, in instructions. The cost is doubled if the command returns an
+/// error.
 const COMMAND_INSTRUCTIONS: u64 = 100;
-/// The cost of searching all commands for a name, and of writing a log line.
+/// The cost of a slow operation: searching the command table for a name, or writing a log line.
 const SLOW_CALL_INSTRUCTIONS: u64 = 1000;
 
-/// The name and arguments of a command. They borrow from the Lua state.
-type Command<'a> = SmallVec<[&'a [u8]; 8]>;
+/// The name and arguments of a command, borrowed from the Lua state.
+type CommandArgs<'a> = SmallVec<[&'a [u8]; 8]>;
 
-/// The part of the library that is also available while a library of functions is loaded.
+/// Builds the part of the library that is also available while a function library is loading.
 pub(super) fn common(lua: Lua<'_>) -> Table<'_> {
     let redis = lua.table_with("REDIS_VERSION", lua.string(REDIS_VERSION));
     lua.set_field(redis, "REDIS_VERSION_NUM", Value::Number(f64::from(0x0007_0401)));
@@ -32,7 +33,7 @@ pub(super) fn common(lua: Lua<'_>) -> Table<'_> {
     redis
 }
 
-/// The library as scripts and functions see it.
+/// Builds the full library for scripts and functions.
 pub(crate) fn library(lua: Lua<'_>) -> Table<'_> {
     let redis = common(lua);
     let modes = [
@@ -61,41 +62,41 @@ pub(crate) fn library(lua: Lua<'_>) -> Table<'_> {
     redis
 }
 
-/// Adds the functions that only `EVAL` scripts have. They have no effect here.
+/// Adds the functions that are available only to `EVAL` scripts. They are no-ops in Steadfast.
 pub(crate) fn add_script_functions<'a>(lua: Lua<'a>, redis: Table<'a>) {
     lua.define(
         redis,
         &[
-            ("replicate_commands", |_| one(Value::Boolean(true))),
-            ("breakpoint", |_| one(Value::Boolean(false))),
-            ("debug", |_| nothing()),
+            ("replicate_commands", |_| return_one(Value::Boolean(true))),
+            ("breakpoint", |_| return_one(Value::Boolean(false))),
+            ("debug", |_| return_none()),
         ],
     );
 }
 
 pub(super) const fn reply_error(text: &'static str) -> Error {
-    Error::Reply(ReplyError::fixed(text))
+    Error::Reply(ReplyError::from_static(text))
 }
 
-fn command(arguments: Arguments<'_>) -> std::result::Result<Command<'_>, ReplyError> {
+fn command(arguments: Arguments<'_>) -> std::result::Result<CommandArgs<'_>, ReplyError> {
     let (lua, meter) = (arguments.lua, arguments.lua.meter());
     meter.charge(COMMAND_INSTRUCTIONS + arguments.count() as u64 * VALUE_INSTRUCTIONS);
     if arguments.count() == 0 {
         let text = "ERR Please specify at least one argument for this redis lib call";
-        return Err(ReplyError::fixed(text));
+        return Err(ReplyError::from_static(text));
     }
-    let mut command = Command::new();
+    let mut command = CommandArgs::new();
     for argument in arguments.iter() {
-        let word = match argument {
+        let arg = match argument {
             Value::String(text) => text.bytes(),
             Value::Number(number) => lua.intern(&print_argument(number, meter)).bytes(),
             _ => {
                 let text = "ERR Lua redis lib command arguments must be strings or integers";
-                return Err(ReplyError::fixed(text));
+                return Err(ReplyError::from_static(text));
             }
         };
-        meter.charge_bytes(word.len());
-        command.push(word);
+        meter.charge_bytes(arg.len());
+        command.push(arg);
     }
     Ok(command)
 }
@@ -106,23 +107,23 @@ fn execute(arguments: Arguments<'_>) -> Reply<'static> {
         Ok(command) => command,
         Err(error) => return Reply::Error(error),
     };
-    let called = meter.with_host(|host| host.call(&command));
-    let called = called.unwrap_or_else(|error| Meter::stop(error));
-    let is_error = matches!(called.reply, Reply::Error(_));
-    meter.charge(called.instructions + u64::from(is_error) * COMMAND_INSTRUCTIONS);
+    let result = meter.with_host(|host| host.call(&command));
+    let outcome = result.unwrap_or_else(|error| Meter::stop(error));
+    let is_error = matches!(outcome.reply, Reply::Error(_));
+    meter.charge(outcome.instructions + u64::from(is_error) * COMMAND_INSTRUCTIONS);
     meter.plan_collection();
-    called.reply
+    outcome.reply
 }
 
 fn call(arguments: Arguments<'_>) -> Result<Results<'_>> {
     match execute(arguments) {
         Reply::Error(error) => Err(Error::Reply(error)),
-        reply => one(convert::to_lua(arguments.lua, reply)),
+        reply => return_one(convert::to_lua(arguments.lua, reply)),
     }
 }
 
 fn protected_call(arguments: Arguments<'_>) -> Result<Results<'_>> {
-    one(convert::to_lua(arguments.lua, execute(arguments)))
+    return_one(convert::to_lua(arguments.lua, execute(arguments)))
 }
 
 fn acl_check_cmd(arguments: Arguments<'_>) -> Result<Results<'_>> {
@@ -131,10 +132,10 @@ fn acl_check_cmd(arguments: Arguments<'_>) -> Result<Results<'_>> {
     if !is_known(&command) {
         return Err(reply_error("ERR Invalid command passed to redis.acl_check_cmd()"));
     }
-    one(Value::Boolean(meter.with_host(|host| host.may_call(&command))))
+    return_one(Value::Boolean(meter.with_host(|host| host.may_call(&command))))
 }
 
-/// Whether the command exists, even if scripts cannot call it.
+/// Returns whether the command exists, even if scripts cannot call it.
 fn is_known(command: &[&[u8]]) -> bool {
     let name = command[0];
     if TABLE.is_container(name) {
@@ -149,17 +150,18 @@ fn sha1hex(arguments: Arguments<'_>) -> Result<Results<'_>> {
     }
     let text = arguments.string(1).unwrap_or_default();
     arguments.lua.meter().charge(40 + text.len() as u64 / 4);
-    one(arguments.lua.string(sha1_hex(text)))
+    return_one(arguments.lua.string(sha1_hex(text)))
 }
 
-/// Returns a table whose field `name` is made from the only argument, which must be a string.
+/// Returns the table `{[name] = make(argument)}`. Returns an error table unless there is exactly
+/// one argument and it is a string.
 fn tagged<'a>(
     arguments: Arguments<'a>,
     name: &str,
     make: impl FnOnce(Str<'a>) -> Value<'a>,
 ) -> Result<Results<'a>> {
     let lua = arguments.lua;
-    one(Value::Table(match arguments.get(1) {
+    return_one(Value::Table(match arguments.get(1) {
         Some(Value::String(text)) if arguments.count() == 1 => lua.table_with(name, make(text)),
         _ => lua.table_with("err", lua.string("ERR wrong number or type of arguments")),
     }))
@@ -169,7 +171,8 @@ fn status_reply(arguments: Arguments<'_>) -> Result<Results<'_>> {
     tagged(arguments, "ok", Value::String)
 }
 
-/// A text of one word has no error code, and gets `ERR`.
+/// Implements `redis.error_reply`. A one-word message has no error code, so it is prefixed with
+/// `ERR`.
 fn error_reply(arguments: Arguments<'_>) -> Result<Results<'_>> {
     let lua = arguments.lua;
     tagged(arguments, "err", |text| {
@@ -181,7 +184,7 @@ fn error_reply(arguments: Arguments<'_>) -> Result<Results<'_>> {
         while let [b'\r' | b'\n', rest @ ..] | [rest @ .., b'\r' | b'\n'] = message {
             message = rest;
         }
-        let mut out = Output::new(lua.meter());
+        let mut out = MeteredBuffer::new(lua.meter());
         [code, b" ", message].iter().for_each(|part| out.extend(part));
         lua.string(out.bytes())
     })
@@ -197,17 +200,17 @@ fn log(arguments: Arguments<'_>) -> Result<Results<'_>> {
     };
     let level @ 0..=3 = level else { return Err(reply_error("ERR Invalid log level.")) };
     meter.charge(SLOW_CALL_INSTRUCTIONS + arguments.count() as u64 * VALUE_INSTRUCTIONS);
-    let mut message = Output::new(meter);
+    let mut message = MeteredBuffer::new(meter);
     for (index, argument) in arguments.iter().skip(1).enumerate() {
         if let Some(text) = lua.to_str(argument) {
             message.extend(if index == 0 { b"" } else { b" " });
             message.extend(text.bytes());
         }
     }
-    if !lua.context.mutes_log.get() {
+    if !lua.context.log_muted.get() {
         meter.with_host(|host| host.log(level as u8, message.bytes()));
     }
-    nothing()
+    return_none()
 }
 
 fn setresp(arguments: Arguments<'_>) -> Result<Results<'_>> {
@@ -218,10 +221,11 @@ fn setresp(arguments: Arguments<'_>) -> Result<Results<'_>> {
         return Err(reply_error("ERR RESP version must be 2 or 3."));
     };
     arguments.lua.context.resp3.set(version == 3);
-    nothing()
+    return_none()
 }
 
-/// Only checks its argument, because every write is replicated.
+/// Implements `redis.set_repl`. It validates its argument and is otherwise a no-op, because every
+/// write is replicated.
 fn set_repl(arguments: Arguments<'_>) -> Result<Results<'_>> {
     if arguments.count() != 1 {
         return Err(reply_error("ERR redis.set_repl() requires one argument."));
@@ -231,5 +235,5 @@ fn set_repl(arguments: Arguments<'_>) -> Result<Results<'_>> {
             "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
         ));
     }
-    nothing()
+    return_none()
 }

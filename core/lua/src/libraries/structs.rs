@@ -1,13 +1,15 @@
-//! The library `struct`: packs numbers and strings into bytes by a format string, as in Redis.
+//! The `struct` library: packs numbers and strings into bytes according to a format string, as in
+//! Redis.
 
-use crate::arguments::{Result, bad_argument, error, one};
-use crate::meter::{Meter, Output, VALUE_INSTRUCTIONS};
+use crate::arguments::{Result, bad_argument, error, return_one};
+use crate::meter::{Meter, MeteredBuffer, VALUE_INSTRUCTIONS};
 use crate::numbers::{canonical, truncate};
 use crate::vm::{Arguments, Error, Lua, Results, Table, Value};
 
 const INTEGER_BYTES_MAX: usize = 32;
 const ALIGNMENT_MAX: i32 = 8;
-/// The most values that one call returns. Redis runs out of Lua stack beyond it.
+/// The maximum number of values that one call returns. Redis runs out of Lua stack beyond this
+/// number.
 const RESULTS_MAX: usize = 7997;
 
 pub(super) fn library(lua: Lua<'_>) -> Table<'_> {
@@ -16,22 +18,23 @@ pub(super) fn library(lua: Lua<'_>) -> Table<'_> {
     table
 }
 
-/// The rest of a format string, with the current byte order and alignment.
-struct Format<'a> {
+/// The unparsed remainder of a format string, with the current byte order and alignment.
+struct FormatReader<'a> {
     text: &'a [u8],
     meter: &'a Meter<'a>,
     is_big_endian: bool,
     align: usize,
 }
 
-/// One option of a format: its letter, its size, and the padding before it, in bytes.
-struct Item {
+/// One option in a format string. `size` and `padding` are in bytes, and the padding precedes the
+/// value.
+struct FormatItem {
     option: u8,
     size: usize,
     padding: usize,
 }
 
-impl<'a> Format<'a> {
+impl<'a> FormatReader<'a> {
     /// The format ends at its first zero byte, as a C string does.
     fn new(text: &'a [u8], meter: &'a Meter<'a>) -> Self {
         let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
@@ -51,7 +54,7 @@ impl<'a> Format<'a> {
     }
 
     /// Reads the next option, for a value at offset `position`.
-    fn next(&mut self, position: usize) -> Result<Option<Item>> {
+    fn next_item(&mut self, position: usize) -> Result<Option<FormatItem>> {
         let Some((&option, rest)) = self.text.split_first() else { return Ok(None) };
         self.meter.charge(VALUE_INSTRUCTIONS);
         self.text = rest;
@@ -78,7 +81,7 @@ impl<'a> Format<'a> {
         } else {
             (step - (position & (step - 1))) & (step - 1)
         };
-        Ok(Some(Item { option, size, padding }))
+        Ok(Some(FormatItem { option, size, padding }))
     }
 
     /// Applies an option that sets the byte order or the alignment.
@@ -113,14 +116,21 @@ impl<'a> Format<'a> {
 
 fn pack(arguments: Arguments<'_>) -> Result<Results<'_>> {
     let text = arguments.string(1)?;
-    let (mut format, mut out, mut at) =
-        (Format::new(text, arguments.lua.meter()), Output::new(arguments.lua.meter()), 1);
-    while let Some(Item { option, size, padding }) = format.next(out.len())? {
+    let (mut format, mut out, mut arg_index) = (
+        FormatReader::new(text, arguments.lua.meter()),
+        MeteredBuffer::new(arguments.lua.meter()),
+        1,
+    );
+    while let Some(FormatItem { option, size, padding }) = format.next_item(out.len())? {
         out.extend(&[0; ALIGNMENT_MAX as usize * 4][..padding.min(32)]);
         match option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
-                at += 1;
-                let bytes = integer_bytes(present(arguments, at, arguments.number(at))?);
+                arg_index += 1;
+                let bytes = integer_bytes(missing_as_nil(
+                    arguments,
+                    arg_index,
+                    arguments.number(arg_index),
+                )?);
                 let mut bytes: Vec<u8> = bytes.into_iter().chain([0; 24]).take(size).collect();
                 if format.is_big_endian {
                     bytes.reverse();
@@ -129,23 +139,24 @@ fn pack(arguments: Arguments<'_>) -> Result<Results<'_>> {
             }
             b'x' => out.push(0),
             b'f' => {
-                at += 1;
-                let number = present(arguments, at, arguments.number(at))?;
+                arg_index += 1;
+                let number = missing_as_nil(arguments, arg_index, arguments.number(arg_index))?;
                 let number =
                     if number.is_nan() { f32::from_bits(0x7FC0_0000) } else { number as f32 };
                 out.extend(&format.ordered(number.to_bits().to_le_bytes()));
             }
             b'd' => {
-                at += 1;
-                let number = canonical(present(arguments, at, arguments.number(at))?);
+                arg_index += 1;
+                let number =
+                    canonical(missing_as_nil(arguments, arg_index, arguments.number(arg_index))?);
                 out.extend(&format.ordered(number.to_bits().to_le_bytes()));
             }
             b'c' | b's' => {
-                at += 1;
-                let string = present(arguments, at, arguments.string(at))?;
+                arg_index += 1;
+                let string = missing_as_nil(arguments, arg_index, arguments.string(arg_index))?;
 
                 let taken = if size == 0 { Some(string) } else { string.get(..size) };
-                out.extend(taken.ok_or_else(|| bad_argument(at + 1, "string too short"))?);
+                out.extend(taken.ok_or_else(|| bad_argument(arg_index + 1, "string too short"))?);
                 if option == b's' {
                     out.push(0);
                 }
@@ -153,14 +164,15 @@ fn pack(arguments: Arguments<'_>) -> Result<Results<'_>> {
             _ => format.control(option)?,
         }
     }
-    one(arguments.lua.string(out.bytes()))
+    return_one(arguments.lua.string(out.bytes()))
 }
 
-/// Redis reports a missing argument of `pack` as nil.
-fn present<T>(arguments: Arguments<'_>, at: usize, read: Result<T>) -> Result<T> {
+/// Rewrites the error for a missing argument to say "nil" instead of "no value", as `struct.pack`
+/// does in Redis.
+fn missing_as_nil<T>(arguments: Arguments<'_>, arg_index: usize, read: Result<T>) -> Result<T> {
     read.map_err(|error| match error {
-        Error::Argument(_, text) if at > arguments.count() => {
-            bad_argument(at, text.replace("no value", "nil"))
+        Error::Argument(_, text) if arg_index > arguments.count() => {
+            bad_argument(arg_index, text.replace("no value", "nil"))
         }
         other => other,
     })
@@ -176,8 +188,8 @@ fn integer_bytes(number: f64) -> [u8; 8] {
     }
 }
 
-/// Reads an integer. As in Redis, only its lowest eight bytes count.
-fn integer_of(bytes: &[u8], is_big_endian: bool, is_signed: bool) -> f64 {
+/// Reads an integer. As in Redis, only the lowest eight bytes are used.
+fn read_integer(bytes: &[u8], is_big_endian: bool, is_signed: bool) -> f64 {
     let add = |sum: u64, byte: &u8| (sum << 8) | u64::from(*byte);
     let sum =
         if is_big_endian { bytes.iter().fold(0, add) } else { bytes.iter().rev().fold(0, add) };
@@ -197,9 +209,9 @@ fn unpack(arguments: Arguments<'_>) -> Result<Results<'_>> {
     }
     let too_short = || bad_argument(2, "data string too short");
     let mut position = usize::try_from(start.saturating_sub(1)).map_err(|_| too_short())?;
-    let mut format = Format::new(text, arguments.lua.meter());
+    let mut format = FormatReader::new(text, arguments.lua.meter());
     let mut results = Results::new();
-    while let Some(Item { option, mut size, padding }) = format.next(position)? {
+    while let Some(FormatItem { option, mut size, padding }) = format.next_item(position)? {
         position += padding;
         let take = |size| data.get(position..).and_then(|rest| rest.get(..size));
         let bytes = take(size).ok_or_else(too_short)?;
@@ -209,7 +221,7 @@ fn unpack(arguments: Arguments<'_>) -> Result<Results<'_>> {
         match option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
                 let is_signed = option.is_ascii_lowercase();
-                let number = integer_of(bytes, format.is_big_endian, is_signed);
+                let number = read_integer(bytes, format.is_big_endian, is_signed);
                 results.push(Value::Number(number));
             }
             b'x' => {}
@@ -225,7 +237,7 @@ fn unpack(arguments: Arguments<'_>) -> Result<Results<'_>> {
             }
             b'c' => {
                 if size == 0 {
-                    size = said_size(arguments.lua, results.pop())?;
+                    size = previous_size(arguments.lua, results.pop())?;
                 }
                 let bytes = take(size).ok_or_else(too_short)?;
 
@@ -248,8 +260,8 @@ fn unpack(arguments: Arguments<'_>) -> Result<Results<'_>> {
     Ok(results)
 }
 
-/// The size of a `c0` is the value that was unpacked before it.
-fn said_size<'a>(lua: Lua<'a>, value: Option<Value<'a>>) -> Result<usize> {
+/// Returns the size for option `c0`, which is the previously unpacked value.
+fn previous_size<'a>(lua: Lua<'a>, value: Option<Value<'a>>) -> Result<usize> {
     let number = value.and_then(|value| lua.to_number(value));
     let number = number.ok_or_else(|| error("format 'c0' needs a previous size"))?;
     Ok(u64::from_le_bytes(integer_bytes(number)) as usize)
@@ -257,8 +269,8 @@ fn said_size<'a>(lua: Lua<'a>, value: Option<Value<'a>>) -> Result<usize> {
 
 fn size(arguments: Arguments<'_>) -> Result<Results<'_>> {
     let text = arguments.string(1)?;
-    let (mut format, mut position) = (Format::new(text, arguments.lua.meter()), 0_usize);
-    while let Some(Item { option, size, padding }) = format.next(position)? {
+    let (mut format, mut position) = (FormatReader::new(text, arguments.lua.meter()), 0_usize);
+    while let Some(FormatItem { option, size, padding }) = format.next_item(position)? {
         match option {
             b's' => return Err(bad_argument(1, "option 's' has no fixed size")),
             b'c' if size == 0 => return Err(bad_argument(1, "option 'c0' has no fixed size")),
@@ -267,5 +279,5 @@ fn size(arguments: Arguments<'_>) -> Result<Results<'_>> {
         }
         position = position.wrapping_add(padding).wrapping_add(size);
     }
-    one(Value::Number(position as f64))
+    return_one(Value::Number(position as f64))
 }

@@ -1,4 +1,5 @@
-//! The Rust functions that `lua.c` calls. It calls them only while a state is running, with pointers that are valid for the call.
+//! The Rust functions that `lua.c` calls. They are called only while a state is running, and their
+//! pointer arguments are valid for the duration of the call.
 
 use std::ffi::{c_int, c_uint, c_void};
 use std::ptr::{copy_nonoverlapping, null_mut};
@@ -17,13 +18,13 @@ use crate::numbers;
 const CALL_INSTRUCTIONS: u64 = 6;
 
 /// # Safety
-/// As for [`Running::current`].
+/// Same requirements as [`Running::current`].
 unsafe fn meter<'a>() -> &'a Meter<'a> {
-    // SAFETY: The caller's promise.
+    // SAFETY: Guaranteed by the caller.
     &unsafe { Running::current() }.context.meter
 }
 
-/// `lua_Alloc`. It never returns a failure: it stops the script instead.
+/// Implements `lua_Alloc`. If memory runs out, it stops the script instead of returning null.
 #[unsafe(no_mangle)]
 unsafe extern "C-unwind" fn steadfast_lua_allocate(
     _: *mut c_void,
@@ -31,7 +32,8 @@ unsafe extern "C-unwind" fn steadfast_lua_allocate(
     old_size: usize,
     new_size: usize,
 ) -> *mut u8 {
-    // SAFETY: `old` is null or a block of the running state's heap, because the collector never frees a frozen object.
+    // SAFETY: `old` is null or a block of the running state's heap, because the collector never
+    // frees a frozen object.
     unsafe {
         let running = Running::current();
         let (meter, mut new) = (&running.context.meter, null_mut());
@@ -64,15 +66,17 @@ unsafe extern "C-unwind" fn steadfast_lua_collected() {
     running.update_collection();
 }
 
-/// Lua's panic function. Rust code checks keys before it sets them, so only a table of more than 2^26 entries gets here.
+/// Lua's panic function. Rust code validates keys before setting them, so this is reached only when
+/// a table exceeds 2^26 entries.
 #[unsafe(no_mangle)]
 unsafe extern "C-unwind" fn steadfast_lua_fail(_: RawState) -> c_int {
-    Meter::stop(ReplyError::fixed(
+    Meter::stop(ReplyError::from_static(
         "ERR the script was stopped: a table has too many entries; nothing that it wrote was kept",
     ))
 }
 
-/// Calls a [`Native`]. Pushes its results and returns their count, or pushes its error and returns how to raise it.
+/// Calls a [`Native`]. On success, pushes its results and returns their count. On failure, pushes
+/// the error and returns a `RAISE_*` code.
 #[allow(improper_ctypes_definitions)] // C only stores the function pointer
 #[unsafe(no_mangle)]
 unsafe extern "C-unwind" fn steadfast_lua_dispatch(
@@ -83,7 +87,8 @@ unsafe extern "C-unwind" fn steadfast_lua_dispatch(
     count: usize,
     bad_argument: *mut c_int,
 ) -> c_int {
-    // SAFETY: The stack does not move before `push`, which comes after the last use of the arguments.
+    // SAFETY: The stack is not reallocated until `push`, which comes after the last use of the
+    // arguments.
     unsafe {
         let running = Running::current();
         let lua = Lua { state, context: running.context };
@@ -91,7 +96,7 @@ unsafe extern "C-unwind" fn steadfast_lua_dispatch(
         let values = from_raw_parts(arguments, count);
         let outcome = native(Arguments { lua, values, upvalue: &*upvalue });
         running.update_collection();
-        let (how, error) = match outcome {
+        let (raise_mode, error) = match outcome {
             Ok(results) => return lua.push(&results),
             Err(Error::Message(text)) => (ffi::RAISE_MESSAGE, lua.string(text)),
             Err(Error::Argument(position, text)) => {
@@ -104,7 +109,7 @@ unsafe extern "C-unwind" fn steadfast_lua_dispatch(
             }
         };
         lua.push(&[error]);
-        how
+        raise_mode
     }
 }
 
@@ -116,7 +121,7 @@ unsafe extern "C-unwind" fn steadfast_lua_hash(bytes: *const u8, length: usize) 
 
 #[unsafe(no_mangle)]
 unsafe extern "C-unwind" fn steadfast_lua_print_number(buffer: *mut u8, number: f64) {
-    // SAFETY: A state is running, and the buffer has `NUMBER_TEXT_BYTES`.
+    // SAFETY: A state is running, and the buffer is `NUMBER_TEXT_BYTES` long.
     unsafe {
         let text = numbers::print_general(number, numbers::DIGITS, meter());
         assert!(text.len() < ffi::NUMBER_TEXT_BYTES);
@@ -125,7 +130,7 @@ unsafe extern "C-unwind" fn steadfast_lua_print_number(buffer: *mut u8, number: 
     }
 }
 
-/// `strtod`. Returns how many bytes it has read, which is 0 if there is no number.
+/// Replaces `strtod`. Returns the number of bytes consumed, or 0 if there is no number.
 #[unsafe(no_mangle)]
 unsafe extern "C-unwind" fn steadfast_lua_read_number(
     text: *const u8,

@@ -1,4 +1,5 @@
-//! The memory of one Lua state. The heap tracks its blocks, so that it can free them without reading the state.
+//! The memory of one Lua state. The heap tracks its blocks, so that it can free them without
+//! reading the state.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::cell::Cell;
@@ -6,7 +7,8 @@ use std::ptr::null_mut;
 
 use crate::meter::Meter;
 
-/// The first objects of a state share one block of this many bytes, and are not freed individually. Most scripts need no more.
+/// A state's first objects are bump-allocated from one block of this size, and are not freed
+/// individually. Most scripts fit entirely in this block.
 const REGION_BYTES: usize = 8 << 10;
 /// The alignment that Lua's objects need.
 const ALIGNMENT: usize = 8;
@@ -26,14 +28,14 @@ pub(super) struct Heap {
     region_used: Cell<usize>,
 }
 
-/// The bytes that a block is charged, including the allocator's rounding.
+/// Returns the bytes charged for a block, including the allocator's rounding.
 const fn charged_bytes(size: usize) -> usize {
     (size + size / 8 + size_of::<Header>()).next_multiple_of(16)
 }
 
 fn layout(size: usize) -> Layout {
     Layout::from_size_align(size_of::<Header>() + size, ALIGNMENT)
-        .expect("the meter has admitted the size")
+        .expect("the meter has already checked the size")
 }
 
 impl Heap {
@@ -58,7 +60,8 @@ impl Heap {
     fn allocate_block(&self, size: usize, meter: &Meter<'_>) -> *mut u8 {
         meter.allocate(charged_bytes(size));
         let (layout, next) = (layout(size), self.first.get());
-        // SAFETY: The layout is not empty, and it has room and alignment for the header. `next` is null or a block of this heap.
+        // SAFETY: The layout has a non-zero size, and is large enough and suitably aligned for the
+        // header. `next` is null or a block of this heap.
         unsafe {
             #[allow(clippy::cast_ptr_alignment)]
             let header = alloc(layout).cast::<Header>();
@@ -75,13 +78,14 @@ impl Heap {
     }
 
     /// # Safety
-    /// `block` came from [`Self::allocate`] of this heap, and is not used again.
+    /// `block` must have come from [`Self::allocate`] on this heap, and must not be used again.
     #[inline]
     pub(super) unsafe fn free(&self, block: *mut u8, meter: &Meter<'_>) {
         if block.addr().wrapping_sub(self.region.addr()) < REGION_BYTES {
             return;
         }
-        // SAFETY: A block outside the region follows its header, whose neighbours are null or blocks of this heap.
+        // SAFETY: A block outside the region is preceded by its header, whose links are null or
+        // point to blocks of this heap.
         unsafe {
             #[allow(clippy::cast_ptr_alignment)]
             let header = block.cast::<Header>().sub(1);

@@ -1,4 +1,4 @@
-//! The life of a Lua state: it is created, runs once, and is then discarded or frozen.
+//! The lifecycle of a Lua state: it is created, runs once, and is then discarded or frozen.
 
 use std::ffi::{CStr, c_int, c_long};
 
@@ -10,22 +10,22 @@ use smallvec::SmallVec;
 use super::ffi::{self, RawState, RawValue};
 use super::heap::Heap;
 use super::value::{Lua, Table, Value};
-use crate::context::Context;
+use crate::context::RunContext;
 
-/// The interpreter reports to the meter after this many instructions.
+/// The number of instructions that the interpreter runs between reports to the meter.
 const FUEL: c_long = 4096;
 
-/// An immutable state, whose objects child states can use.
+/// An immutable state whose objects can be shared with child states.
 pub(crate) struct Frozen {
     state: RawState,
     _heap: Heap,
     _parent: Option<Rc<Self>>,
 }
 
-/// A slot that keeps a value alive between calls. A child state starts with the values of its parent.
+/// A slot that keeps a value alive between calls. A child state inherits its parent's slots.
 #[derive(Clone, Copy)]
 pub(crate) enum Root {
-    /// The globals that a function of a library sees.
+    /// The globals that a registered function sees when it is called.
     CallGlobals = 2,
     /// The metatable of a library's environment, whose `__index` selects the globals.
     Environment,
@@ -43,47 +43,50 @@ const _: () = assert!((Root::Arguments as c_int) < ffi::ROOTS);
 
 /// An error that a script did not catch.
 pub(crate) struct Thrown<'a> {
-    /// A table, or the text of any other value.
+    /// The thrown table, or any other thrown value converted to a string.
     pub(crate) value: Value<'a>,
-    /// The script's line, counted from 1.
+    /// The 1-based line number in the script.
     pub(crate) line: usize,
 }
 
-/// What the callbacks need of the running state.
+/// The parts of the running state that the callbacks use.
 pub(super) struct Running<'a> {
     pub(super) heap: &'a Heap,
-    pub(super) context: &'a Context<'a>,
+    pub(super) context: &'a RunContext<'a>,
     pub(super) thread: *mut ffi::Thread,
 }
 
 impl Running<'_> {
     /// # Safety
-    /// A state is running on this thread, and the lifetime ends before it does.
+    /// A state must be running on this thread, and the returned reference must not outlive it.
     #[inline]
     pub(super) unsafe fn current<'a>() -> &'a Self {
         // SAFETY: Invariant 1.
         unsafe { &*(*ffi::sf_thread()).running.cast() }
     }
 
-    /// Returns the instructions that the interpreter has run since the last call.
+    /// Returns the number of instructions that the interpreter has executed since the last call to
+    /// this method.
     pub(super) fn take_instructions(&self) -> u64 {
-        // SAFETY: The pointer refers to this thread's variable, to which no reference exists.
+        // SAFETY: The pointer refers to a thread-local variable, and no references to that variable
+        // exist.
         let left = unsafe { (&raw mut (*self.thread).fuel).replace(FUEL) };
         (FUEL - left) as u64
     }
 
-    /// Charges the interpreter's instructions, and updates its prices.
+    /// Charges the instructions that the interpreter has executed, and updates its table lookup
+    /// cost.
     pub(super) fn refuel(&self) {
         self.context.meter.charge(self.take_instructions());
         // SAFETY: As above.
         unsafe { (*self.thread).lookup_cost = self.context.meter.lookup_cost() as c_long };
     }
 
-    /// Tells the interpreter whether the meter wants a collection.
+    /// Passes the meter's collection request on to the interpreter.
     #[inline]
     pub(super) fn update_collection(&self) {
         // SAFETY: As above.
-        unsafe { (*self.thread).collect = self.context.meter.wants_collection().into() };
+        unsafe { (*self.thread).collect = self.context.meter.collection_requested().into() };
     }
 }
 
@@ -98,33 +101,36 @@ impl Drop for Running<'_> {
 /// The running state.
 pub(crate) struct State<'a> {
     raw: RawState,
-    context: &'a Context<'a>,
-    /// The slots of frozen tables that [`Self::bind`] has changed, and their values before.
+    context: &'a RunContext<'a>,
+    /// The slots of frozen tables that [`Self::bind`] has changed, with their previous values.
     bound: SmallVec<[(*mut RawValue, RawValue); 2]>,
 }
 
 /// Runs `work` in a new child state of `parent`, and discards that state.
 pub(crate) fn run<T>(
     parent: &Frozen,
-    context: &Context<'_>,
+    context: &RunContext<'_>,
     work: impl FnOnce(&mut State<'_>) -> T,
 ) -> T {
     enter(&Heap::new(&context.meter), Some(parent), context, work)
 }
 
-/// Runs `work` in a new state, and freezes that state. Without a parent, it starts with Lua's standard libraries.
+/// Runs `work` in a new state, and freezes that state. If there is no parent, the state starts with
+/// Lua's standard libraries.
 pub(crate) fn freeze<E>(
     parent: Option<&Rc<Frozen>>,
-    context: &Context<'_>,
+    context: &RunContext<'_>,
     work: impl FnOnce(&mut State<'_>) -> Result<(), E>,
 ) -> Result<Frozen, E> {
     let heap = Heap::new(&context.meter);
     let state = enter(&heap, parent.map(Rc::as_ref), context, |state| {
         work(state)?;
-        // SAFETY: The pointer refers to this thread's variable. `sf_call` sets the line.
+        // SAFETY: The pointer refers to a thread-local variable. `line` is non-zero only if
+        // `sf_call` has run.
         let has_called = unsafe { (*ffi::sf_thread()).line != 0 };
         assert!(state.bound.is_empty() && !has_called, "only setup code can be frozen");
-        // SAFETY: No value borrows from the state. No Lua code has run, so no object has state that a later call could change.
+        // SAFETY: No value borrows from the state. No Lua code has run, so no object has state that
+        // a later call could change.
         unsafe { ffi::sf_freeze(state.raw) };
         Ok(state.raw)
     })?;
@@ -134,15 +140,16 @@ pub(crate) fn freeze<E>(
 fn enter<T>(
     heap: &Heap,
     parent: Option<&Frozen>,
-    context: &Context<'_>,
+    context: &RunContext<'_>,
     work: impl FnOnce(&mut State<'_>) -> T,
 ) -> T {
     let thread = ffi::sf_thread();
-    // SAFETY: The cast shortens the lifetime of the host inside the context, which is sound because the meter never replaces its host.
-    // `running` outlives the state, and resets the thread's pointer when it is dropped.
+    // SAFETY: The cast shortens the lifetime of the host inside the context, which is sound because
+    // the meter never replaces its host. `running` outlives the state, and resets the thread's
+    // pointer when it is dropped.
     unsafe {
         assert!((*thread).running.is_null(), "a script is already running on this thread");
-        let context = &*std::ptr::from_ref(context).cast::<Context<'_>>();
+        let context = &*std::ptr::from_ref(context).cast::<RunContext<'_>>();
         let running = Running { heap, context, thread };
         let pointer = (&raw const running).cast();
         thread.write(ffi::Thread {
@@ -161,17 +168,18 @@ fn enter<T>(
 }
 
 impl State<'_> {
-    /// Access to values, until the next call.
+    /// Returns a handle for accessing values. The handle is valid until the next call into Lua
+    /// code.
     pub(crate) fn lua(&self) -> Lua<'_> {
         // SAFETY: As in `enter`.
-        let context = unsafe { &*std::ptr::from_ref(self.context).cast::<Context<'_>>() };
+        let context = unsafe { &*std::ptr::from_ref(self.context).cast::<RunContext<'_>>() };
         Lua { state: self.raw, context }
     }
 
-    /// Compiles `text` as the script of this state. Error messages call it `name`.
+    /// Compiles `text` as this state's script. `name` is the chunk name used in error messages.
     ///
     /// # Errors
-    /// The compiler's message.
+    /// Returns the compiler's error message if compilation fails.
     pub(crate) fn compile(&mut self, text: &[u8], name: &CStr) -> Result<(), Value<'_>> {
         let mut result = Value::Nil.raw();
         // SAFETY: No value borrows from the state. The result is used before the next collection.
@@ -195,12 +203,16 @@ impl State<'_> {
         self.call(&[Root::Callback, Root::Keys, Root::Arguments].map(|root| root as c_int))
     }
 
-    /// Calls the value in the first slot with those in the others.
+    /// Calls the function in the first slot, with the other slots as arguments.
     fn call(&mut self, slots: &[c_int]) -> (Lua<'_>, Result<Value<'_>, Thrown<'_>>) {
         let (lua, mut result) = (self.lua(), Value::Nil.raw());
-        // SAFETY: No value borrows from the state, and no library function is running. The error handler reads the compiled script.
+        // SAFETY: No value borrows from the state, and no library function is running. The error
+        // handler reads the compiled script.
         unsafe {
-            assert!((*ffi::sf_root(lua.state, SCRIPT)).tag == ffi::FUNCTION, "nothing is compiled");
+            assert!(
+                (*ffi::sf_root(lua.state, SCRIPT)).tag == ffi::FUNCTION,
+                "no script has been compiled"
+            );
             for slot in slots {
                 lua.push(&[Value::from_raw(&*ffi::sf_root(lua.state, *slot))]);
             }
@@ -213,13 +225,14 @@ impl State<'_> {
         }
     }
 
-    /// Makes the existing field `name` of a frozen table refer to the table in `root` for the rest of this run. `table` selects the
-    /// frozen table.
+    /// Points the existing field `name` of a frozen table at the table stored in `root`, for the
+    /// rest of this run. `table` is a function that returns the frozen table.
     pub(crate) fn bind(&mut self, table: fn(Lua<'_>) -> Table<'_>, name: &str, root: Root) {
         let lua = self.lua();
         let slot = table(lua).slot(lua.string(name));
-        // SAFETY: A slot that is not nil lies in the table, which is frozen and so cannot move it. The root keeps the new value alive,
-        // because `set_root` never overwrites one. `drop` restores the old value before the heap is freed.
+        // SAFETY: A non-nil slot is inside the table, and the table is frozen, so the slot cannot
+        // move. The root keeps the new value alive, because `set_root` never overwrites a root.
+        // `drop` restores the old value before the heap is freed.
         unsafe {
             assert!(table(lua).is_frozen() && (*slot).tag != ffi::NIL, "{name} cannot be bound");
             let old = slot.replace(Value::Table(lua.root_table(root)).raw());
@@ -238,7 +251,7 @@ impl Drop for State<'_> {
 }
 
 impl<'a> Lua<'a> {
-    /// The table in `root`.
+    /// Returns the table in `root`.
     pub(crate) fn root_table(self, root: Root) -> Table<'a> {
         // SAFETY: The slot is on the stack of the running state.
         match unsafe { Value::from_raw(&*ffi::sf_root(self.state, root as c_int)) } {
@@ -247,14 +260,14 @@ impl<'a> Lua<'a> {
         }
     }
 
-    /// Sets a root that is still empty.
+    /// Sets a root. The root must not have been set before.
     pub(crate) fn set_root(self, root: Root, value: Value<'a>) {
         // SAFETY: As above.
         let old = unsafe { ffi::sf_root(self.state, root as c_int).replace(value.raw()) };
         assert!(old.tag == ffi::NIL, "a root is set only once");
     }
 
-    /// The instructions that this run has used so far.
+    /// Returns the instructions that this run has used so far.
     pub(crate) fn instructions(self) -> u64 {
         // SAFETY: A `Lua` exists only while its state runs.
         unsafe { Running::current() }.refuel();

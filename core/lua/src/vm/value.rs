@@ -8,10 +8,10 @@ use smallvec::SmallVec;
 use steadfast_core::base::error::ReplyError;
 
 use super::ffi::{self, Object, Payload, RawState, RawValue, StringHeader};
-use crate::context::Context;
+use crate::context::RunContext;
 use crate::meter::Meter;
 
-/// A Lua value. It is valid until garbage may next be collected.
+/// A Lua value. It is valid until the next point at which garbage collection can run.
 #[derive(Clone, Copy)]
 pub(crate) enum Value<'a> {
     Nil,
@@ -37,11 +37,12 @@ pub(crate) struct Str<'a>(Handle<'a>);
 #[derive(Clone, Copy)]
 pub(crate) struct Table<'a>(Handle<'a>);
 
-/// Creates and changes the values of the running state. Any method stops the script if a budget is used up.
+/// A handle for creating and modifying values in the running state. Any of its methods can stop the
+/// script if a budget is exhausted.
 #[derive(Clone, Copy)]
 pub(crate) struct Lua<'a> {
     pub(super) state: RawState,
-    pub(crate) context: &'a Context<'a>,
+    pub(crate) context: &'a RunContext<'a>,
 }
 
 /// A library function that is written in Rust.
@@ -52,17 +53,17 @@ pub(crate) type Results<'a> = SmallVec<[Value<'a>; 1]>;
 
 /// An error that a [`Native`] raises. Scripts can catch it.
 pub(crate) enum Error {
-    /// A message, to which Lua adds the caller's line.
+    /// A message that Lua prefixes with the caller's line number.
     Message(String),
-    /// A message about the argument at a position, counted from 1.
+    /// A message about the argument at the given 1-based position.
     Argument(usize, String),
-    /// A message that is raised as it is.
+    /// A message that is raised unchanged.
     Plain(&'static str),
     /// An error reply, which is raised as a table with the field `err`.
     Reply(ReplyError),
 }
 
-/// The arguments of one call of a [`Native`].
+/// The arguments of a call to a [`Native`].
 #[derive(Clone, Copy)]
 pub(crate) struct Arguments<'a> {
     pub(crate) lua: Lua<'a>,
@@ -75,7 +76,7 @@ impl<'a> Arguments<'a> {
         self.values.len()
     }
 
-    /// The argument at `position`, counted from 1.
+    /// Returns the argument at the 1-based `position`.
     #[inline]
     pub(crate) fn get(&self, position: usize) -> Option<Value<'a>> {
         // SAFETY: The arguments are on the stack of the running state.
@@ -86,19 +87,20 @@ impl<'a> Arguments<'a> {
         (1..=self.count()).filter_map(move |position| self.get(position))
     }
 
-    /// The value that was passed to [`Lua::function`].
+    /// Returns the value that was passed to [`Lua::function`].
     pub(crate) fn upvalue(&self) -> Value<'a> {
-        // SAFETY: The running function holds it.
+        // SAFETY: The running function keeps its upvalue alive.
         unsafe { Value::from_raw(self.upvalue) }
     }
 }
 
 impl Value<'_> {
     /// # Safety
-    /// `raw` is a value of the running state or of its parents, and the lifetime ends before the next collection.
+    /// `raw` must be a value of the running state or one of its ancestors, and the result must not
+    /// be used after the next collection.
     #[inline]
     pub(super) unsafe fn from_raw(raw: &RawValue) -> Self {
-        // SAFETY: The tag says which field of the payload is initialized.
+        // SAFETY: The tag determines which field of the payload is initialized.
         unsafe {
             let handle = || Handle(raw.payload.object, PhantomData);
             match raw.tag {
@@ -130,7 +132,7 @@ impl Value<'_> {
         RawValue { payload, tag }
     }
 
-    /// What Lua's `type` returns.
+    /// Returns the type name that Lua's `type` returns.
     pub(crate) const fn type_name(self) -> &'static str {
         match self {
             Self::Nil => "nil",
@@ -159,10 +161,10 @@ impl<'a> Str<'a> {
 }
 
 impl<'a> Table<'a> {
-    /// Where the value of `key` is stored, or a constant nil.
+    /// Returns a pointer to the value of `key`, or to a constant nil if the key is absent.
     #[inline]
     pub(super) fn slot(self, key: Value<'a>) -> *mut RawValue {
-        // SAFETY: Both are alive.
+        // SAFETY: The table and the key are both alive.
         unsafe { ffi::sf_get(self.0.0, &key.raw()) }
     }
 
@@ -172,13 +174,13 @@ impl<'a> Table<'a> {
         unsafe { Value::from_raw(&*self.slot(key)) }
     }
 
-    /// The element at `index`, counted from 1.
+    /// Returns the element at the 1-based `index`.
     #[inline]
     pub(crate) fn at(self, index: usize) -> Value<'a> {
         self.get(Value::Number(index as f64))
     }
 
-    /// The elements from index 1 up to the first nil.
+    /// Iterates over the elements from index 1 up to the first nil.
     pub(crate) fn elements(self) -> impl Iterator<Item = Value<'a>> {
         (1..).map(move |index| self.at(index)).take_while(|value| !value.is_nil())
     }
@@ -188,18 +190,19 @@ impl<'a> Table<'a> {
         unsafe { ffi::sf_is_frozen(self.0.0) != 0 }
     }
 
-    /// Whether the table may have keys other than array indexes.
+    /// Returns whether the table may have keys other than array indexes.
     pub(crate) fn may_have_fields(self) -> bool {
         // SAFETY: The table is alive.
         unsafe { ffi::sf_has_hash_part(self.0.0) != 0 }
     }
 
-    /// The keys and values, in the order of Lua's `next`.
+    /// Iterates over the keys and values, in the order of Lua's `next`.
     pub(crate) fn entries(self) -> impl Iterator<Item = (Value<'a>, Value<'a>)> {
         let mut position = 0;
         std::iter::from_fn(move || {
             let mut entry = [Value::Nil.raw(); 2];
-            // SAFETY: The table is alive, and `sf_next` checks the position against its current size.
+            // SAFETY: The table is alive, and `sf_next` checks the position against its current
+            // size.
             unsafe {
                 position = ffi::sf_next(self.0.0, position, &raw mut entry);
                 (position != 0).then(|| (Value::from_raw(&entry[0]), Value::from_raw(&entry[1])))
@@ -208,8 +211,8 @@ impl<'a> Table<'a> {
     }
 }
 
-// SAFETY for every block below: `state` is the running state, all values that are passed are alive, and none of the C functions
-// collects garbage.
+// SAFETY for every block below: `state` is the running state, all values that are passed are alive,
+// and none of the C functions collects garbage.
 impl<'a> Lua<'a> {
     pub(crate) const fn meter(self) -> &'a Meter<'a> {
         &self.context.meter
@@ -225,7 +228,7 @@ impl<'a> Lua<'a> {
         Value::String(self.intern(bytes.as_ref()))
     }
 
-    /// Creates a table with room for `array_length` elements.
+    /// Creates a table with capacity for `array_length` elements.
     #[inline]
     pub(crate) fn table(self, array_length: usize) -> Table<'a> {
         // Lua keeps larger indexes in the hash part.
@@ -253,7 +256,7 @@ impl<'a> Lua<'a> {
         unsafe { ffi::sf_set(self.state, table.0.0, &key.raw(), &value.raw()) }
     }
 
-    /// Sets the element at `index`, counted from 1.
+    /// Sets the element at the 1-based `index`.
     #[inline]
     pub(crate) fn set_at(self, table: Table<'a>, index: usize, value: Value<'a>) {
         self.set(table, Value::Number(index as f64), value);
@@ -271,7 +274,7 @@ impl<'a> Lua<'a> {
         unsafe { ffi::sf_set_metatable(self.state, table.0.0, metatable.0.0) }
     }
 
-    /// The environment of the functions that this state compiles.
+    /// Returns the environment of the functions that this state compiles.
     pub(crate) fn globals(self) -> Table<'a> {
         Table(Handle(unsafe { (*ffi::sf_globals(self.state)).payload.object }, PhantomData))
     }
@@ -280,13 +283,14 @@ impl<'a> Lua<'a> {
         unsafe { ffi::sf_globals(self.state).write(Value::Table(globals).raw()) }
     }
 
-    /// Pushes values onto the stack, which may move it.
+    /// Pushes values onto the stack. This may reallocate the stack.
     ///
     /// # Safety
-    /// No [`Arguments`] are used afterwards.
+    /// Existing [`Arguments`] must not be used after this call.
     #[inline]
     pub(super) unsafe fn push(self, values: &[Value<'a>]) -> c_int {
-        let count = c_int::try_from(values.len()).expect("functions limit their results");
+        let count =
+            c_int::try_from(values.len()).expect("library functions limit their number of results");
         let slots = unsafe { ffi::sf_push(self.state, count) };
         for (index, value) in values.iter().enumerate() {
             unsafe { slots.add(index).write(value.raw()) };

@@ -1,23 +1,23 @@
-//! The script engine against a small host: conversions, sandbox, budgets, and that nothing shows but the script.
+//! Tests the script engine with a mock host: conversions, the sandbox, budgets and determinism.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::script::{ScriptEngine, ScriptFailure, sha1_hex};
-use steadfast_lua::Engine;
+use steadfast_lua::LuaEngine;
 
-use crate::host::{Budget, Host, Outcome};
+use crate::host::{MockHost, Outcome, RunLimits};
 
-const BUDGET: Budget = Budget { instructions: 2_000_000, bytes: 8 << 20 };
+const BUDGET: RunLimits = RunLimits { instructions: 2_000_000, bytes: 8 << 20 };
 
-fn run_in(engine: &mut Engine, body: &str) -> Outcome {
-    Host::new(BUDGET).run(engine, body, BUDGET.instructions)
+fn run_in(engine: &mut LuaEngine, body: &str) -> Outcome {
+    MockHost::new(BUDGET).run(engine, body, BUDGET.instructions)
 }
 
 fn run(body: &str) -> Outcome {
-    run_in(&mut Engine::new(), body)
+    run_in(&mut LuaEngine::new(), body)
 }
 
-/// The text of the error that a script must end with.
+/// Runs a script that must fail, and returns the error text.
 fn error_of(body: &str) -> String {
     match run(body) {
         Err(ScriptFailure::Error(error)) => String::from_utf8_lossy(error.text()).into_owned(),
@@ -25,9 +25,8 @@ fn error_of(body: &str) -> String {
     }
 }
 
-/// Lua values become replies, and replies Lua values, by Redis's rules.
 #[test]
-fn conversions() {
+fn values_and_replies_convert_as_in_redis() {
     let text = |text: &str| Reply::bulk_owned(text);
     for (body, expected) in [
         ("return 3.99", Reply::Int(3)),
@@ -38,7 +37,7 @@ fn conversions() {
         ("return {1, 2, nil, 4}", Reply::Array(vec![Reply::Int(1), Reply::Int(2)])),
         ("return {ok = 'fine'}", Reply::Status(b"fine".to_vec().into())),
         ("return redis.status_reply('fine')", Reply::Status(b"fine".to_vec().into())),
-        ("return redis.error_reply('MY error')", Reply::Error(ReplyError::fixed("MY error"))),
+        ("return redis.error_reply('MY error')", Reply::Error(ReplyError::from_static("MY error"))),
         (
             "return {KEYS[2], ARGV[1], #KEYS}",
             Reply::Array(vec![text("k2"), text("a1"), Reply::Int(2)]),
@@ -63,9 +62,8 @@ fn conversions() {
     }
 }
 
-/// Errors carry the words of Redis 7: the message, the script, the line.
 #[test]
-fn error_texts() {
+fn errors_include_message_script_and_line() {
     let body = "\nlocal reply = redis.call('nope')\nreturn reply";
     let sha = String::from_utf8_lossy(&sha1_hex(body.as_bytes())).into_owned();
     assert_eq!(error_of(body), format!("ERR no such command script: {sha}, on @user_script:2."));
@@ -89,9 +87,8 @@ fn error_texts() {
     assert!(error_of("error(5)").starts_with("ERR user_script:1: 5 script: "));
 }
 
-/// What a script must not reach is not there.
 #[test]
-fn sandbox() {
+fn sandbox_hides_unsafe_globals() {
     for name in
         ["io", "debug", "package", "require", "dofile", "loadfile", "print", "newproxy", "getfenv"]
     {
@@ -103,9 +100,8 @@ fn sandbox() {
     assert_eq!(run("return loadstring('return 5')()"), Ok(Reply::Int(5)));
 }
 
-/// Budgets stop every script, and no script can catch that.
 #[test]
-fn budgets() {
+fn budget_errors_cannot_be_caught() {
     for body in [
         "while true do end",
         "while true do pcall(function() while true do end end) end",
@@ -130,7 +126,7 @@ fn budgets() {
     }
 }
 
-/// Deep recursion and hostile calls are errors, not the end of the process.
+/// Deep recursion and hostile calls cause errors instead of crashing the process.
 #[test]
 fn hostile_scripts_are_contained() {
     for body in [
@@ -147,11 +143,11 @@ fn hostile_scripts_are_contained() {
     }
 }
 
-/// The same script has the same outcome in a fresh engine and in a used one, random numbers and loop order included.
+/// Covers random numbers and iteration order.
 #[test]
-fn outcomes_depend_on_the_script_alone() {
-    let mut used = Engine::new();
-    let nasty = [
+fn fresh_and_used_engines_give_same_outcome() {
+    let mut used = LuaEngine::new();
+    let bodies = [
         "return {math.random(1000), math.random(1000), tostring(math.random())}",
         "math.randomseed(5) return math.random(1000000)",
         "local t = {} for i = 1, 50 do t['k' .. i * 7] = i end local o = '' for k, v in pairs(t) do o = o .. k end return o",
@@ -160,7 +156,7 @@ fn outcomes_depend_on_the_script_alone() {
         "return error(setmetatable({}, {__tostring = function() return 'x' end}))",
         "return tostring(print_me or 1)",
     ];
-    for body in nasty {
+    for body in bodies {
         let fresh = run(body);
         let _ = run_in(&mut used, "local t = {} for i = 1, 1000 do t[i] = {} end return 1");
         assert_eq!(run_in(&mut used, body), fresh, "{body}");
@@ -168,10 +164,9 @@ fn outcomes_depend_on_the_script_alone() {
     }
 }
 
-/// Whatever a script did to its libraries, its words and its protocol, the next one finds them as they are in an interpreter that was
-/// made for it alone, and takes as many instructions.
+/// The earlier scripts change library settings, KEYS, ARGV and the protocol version.
 #[test]
-fn nothing_of_an_earlier_script_shows() {
+fn earlier_scripts_do_not_affect_result_or_cost() {
     let changes = [
         "cjson.encode_max_depth(1) cjson.decode_invalid_numbers(false) return cjson.encode({1})",
         "KEYS[1] = 'x' KEYS[3] = 'y' ARGV[1] = nil return #KEYS",
@@ -216,17 +211,18 @@ fn nothing_of_an_earlier_script_shows() {
         "local t = {} for i = 1, 2000 do t[i] = 'a' end local r local function g(n) if n == 0 then r = tostring(select(2, pcall(string.find, unpack(t, 1, 1970)))) return end string.gsub('a', 'a', function() g(n - 1) end, nil, unpack(t)) end g(3) return r",
     ];
     for probe in probes {
-        let (mut fresh, mut used) = (Engine::new(), Engine::new());
+        let (mut fresh, mut used) = (LuaEngine::new(), LuaEngine::new());
         let expected = (run_in(&mut fresh, probe), fresh.last_run_instructions());
         for change in changes {
             let _ = run_in(&mut used, change); // some of them fail
-            let found = (run_in(&mut used, probe), used.last_run_instructions());
-            assert_eq!(found, expected, "{probe}\nafter {change}");
+            let actual = (run_in(&mut used, probe), used.last_run_instructions());
+            assert_eq!(actual, expected, "{probe}\nafter {change}");
         }
     }
 }
 
-/// Replicas of different builds must charge the same. A change of these numbers changes the meaning of existing log entries.
+/// Replicas running different builds must charge the same costs. Changing these numbers changes the
+/// meaning of existing log entries.
 #[test]
 fn costs_are_stable() {
     let costs = [
@@ -238,27 +234,27 @@ fn costs_are_stable() {
         "return cjson.encode(cmsgpack.unpack(cmsgpack.pack({1, 'a', {x = 0.5}})))",
     ]
     .map(|body| {
-        let mut engine = Engine::new();
-        assert!(Host::new(BUDGET).run(&mut engine, body, u64::MAX).is_ok(), "{body}");
+        let mut engine = LuaEngine::new();
+        assert!(MockHost::new(BUDGET).run(&mut engine, body, u64::MAX).is_ok(), "{body}");
         engine.last_run_instructions()
     });
     assert_eq!(costs, [563, 32_540, 138_157, 305_987, 5_308_551, 1143]);
 }
 
-/// Under every memory limit, a script whose code is cached asks the host for the same as one that has to be compiled.
+/// For any memory limit, cached and uncached code make the same requests to the host.
 #[test]
-fn a_cache_hit_is_charged_like_a_miss() {
+fn cache_hit_is_charged_like_miss() {
     let lines: Vec<String> = (0..3000).map(|line| format!("t[{line}] = 'text {line}' ")).collect();
     let body = format!("local t = {{}} {} return #t", lines.concat());
-    let mut cached = Engine::new();
+    let mut cached = LuaEngine::new();
     assert_eq!(run_in(&mut cached, &body), Ok(Reply::Int(2999)));
     let mut failures = 0;
     for bytes in (0..2 << 20).step_by(99_999) {
-        let observe = |engine: &mut Engine| {
-            let mut host = Host::new(Budget { bytes, ..BUDGET });
+        let observe = |engine: &mut LuaEngine| {
+            let mut host = MockHost::new(RunLimits { bytes, ..BUDGET });
             (host.run(engine, &body, BUDGET.instructions), engine.last_run_instructions(), host)
         };
-        let miss = observe(&mut Engine::new());
+        let miss = observe(&mut LuaEngine::new());
         assert_eq!(observe(&mut cached), miss, "with {bytes} bytes");
         failures += usize::from(miss.0.is_err());
     }
@@ -266,20 +262,22 @@ fn a_cache_hit_is_charged_like_a_miss() {
 }
 
 #[test]
-fn texts_with_the_same_sha1_are_not_confused() {
-    let mut engine = Engine::new();
+fn sha1_collision_does_not_reuse_cached_code() {
+    let mut engine = LuaEngine::new();
     for number in [1, 2, 1] {
         let body = format!("return {number}");
-        let reply = engine.run("same", body.as_bytes(), &[], &[], u64::MAX, &mut Host::new(BUDGET));
+        let reply =
+            engine.run("same", body.as_bytes(), &[], &[], u64::MAX, &mut MockHost::new(BUDGET));
         assert_eq!(reply, Ok(Reply::Int(number)));
     }
 }
 
-/// Code that is too large for the cache is compiled for each run, which must pay for all of that.
+/// Code that is too large for the cache is compiled for each run, and each run pays the full cost.
 #[test]
 fn uncached_code_pays_for_compiling() {
     let body = format!("do return end local t = {{{}}}", "1,".repeat(400_000));
-    let (mut engine, mut host) = (Engine::new(), Host::new(Budget { bytes: 64 << 20, ..BUDGET }));
+    let (mut engine, mut host) =
+        (LuaEngine::new(), MockHost::new(RunLimits { bytes: 64 << 20, ..BUDGET }));
     assert_eq!(engine.check("large", body.as_bytes(), &mut host), Ok(()));
     let compiling = engine.last_run_instructions();
     assert_eq!(host.run(&mut engine, &body, u64::MAX), Ok(Reply::Nil));
@@ -289,26 +287,26 @@ fn uncached_code_pays_for_compiling() {
 #[test]
 fn compiling_is_limited() {
     let usual = "if KEYS[1] == 'a' or KEYS[2] then redis.call('int') end\n".repeat(5000);
-    assert_eq!(Host::new(BUDGET).run(&mut Engine::new(), &usual, u64::MAX), Ok(Reply::Nil));
+    assert_eq!(MockHost::new(BUDGET).run(&mut LuaEngine::new(), &usual, u64::MAX), Ok(Reply::Nil));
     let quadratic = format!("local a return {}a", "a or ".repeat(30_000));
     assert!(error_of(&quadratic).contains("too many branches"));
 }
 
 #[test]
-fn the_host_can_kill_a_script() {
+fn host_can_kill_script() {
     for body in [
         "while true do pcall(function() while true do end end) end",
         "return (('a'):rep(3e4)):find(('a*'):rep(20) .. 'b')",
     ] {
-        let mut host = Host { polls_max: Some(5), ..Host::new(BUDGET) };
-        let killed = ScriptFailure::BudgetExceeded(ReplyError::fixed("ERR killed"));
-        assert_eq!(host.run(&mut Engine::new(), body, u64::MAX), Err(killed));
+        let mut host = MockHost { polls_max: Some(5), ..MockHost::new(BUDGET) };
+        let killed = ScriptFailure::BudgetExceeded(ReplyError::from_static("ERR killed"));
+        assert_eq!(host.run(&mut LuaEngine::new(), body, u64::MAX), Err(killed));
     }
 }
 
 #[test]
-fn the_engine_survives_a_panic_of_the_host() {
-    let mut engine = Engine::new();
+fn engine_survives_host_panic() {
+    let mut engine = LuaEngine::new();
     let body =
         "return pcall(string.gsub, 'a', '.', coroutine.wrap(function() redis.call('panic') end))";
     let panicking = std::panic::AssertUnwindSafe(|| run_in(&mut engine, body));
@@ -318,12 +316,14 @@ fn the_engine_survives_a_panic_of_the_host() {
 
 #[test]
 fn log_lines_reach_the_host() {
-    let mut host = Host::new(BUDGET);
-    let outcome = host.run(&mut Engine::new(), "redis.log(redis.LOG_WARNING, 'a', 1.5)", u64::MAX);
+    let mut host = MockHost::new(BUDGET);
+    let outcome =
+        host.run(&mut LuaEngine::new(), "redis.log(redis.LOG_WARNING, 'a', 1.5)", u64::MAX);
     assert_eq!((outcome, host.log), (Ok(Reply::Nil), vec![(3, "a 1.5".to_owned())]));
 }
 
-/// The sign of a NaN, and the conversion of a number that is out of range, depend on the processor unless the engine defines them.
+/// The sign of a NaN and the result of an out-of-range integer conversion are CPU-dependent, so the
+/// engine must define them itself.
 #[test]
 fn numbers_do_not_depend_on_the_processor() {
     for (expression, expected) in [
@@ -342,10 +342,9 @@ fn numbers_do_not_depend_on_the_processor() {
     }
 }
 
-/// However many scripts there are, and however long, each answers what it does alone.
 #[test]
-fn many_scripts_take_turns() {
-    let mut engine = Engine::new();
+fn results_are_correct_under_cache_eviction() {
+    let mut engine = LuaEngine::new();
     let body = |number: usize| {
         let lines: Vec<String> = (0..number * 7 % 400)
             .map(|line| format!("function t.f{line}() return 'text {number} {line}' end "))
@@ -360,13 +359,12 @@ fn many_scripts_take_turns() {
         }
     }
     assert!((1 << 20..5 << 20).contains(&engine.memory_bytes()), "the cache is bounded");
-    engine.forget();
+    engine.flush_cache();
     assert!(engine.memory_bytes() < 100_000);
 }
 
-/// `string.find` and friends answer as Lua 5.1's own do.
 #[test]
-fn string_library() {
+fn string_library_matches_lua_5_1() {
     let list =
         |items: &[&str]| Reply::Array(items.iter().map(|item| Reply::bulk_owned(*item)).collect());
     let int =

@@ -1,42 +1,43 @@
-//! A host with a few made-up commands and a memory limit.
+//! A mock host with a few test commands and a memory limit.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::script::{Called, ScriptEngine, ScriptFailure, ScriptHost, sha1_hex};
-use steadfast_lua::Engine;
+use steadfast_core::script::{CallResult, ScriptEngine, ScriptFailure, ScriptHost, sha1_hex};
+use steadfast_lua::LuaEngine;
 
 /// The limits of one run.
 #[derive(Clone, Copy)]
-pub struct Budget {
+pub struct RunLimits {
     pub instructions: u64,
     pub bytes: usize,
 }
 
 pub type Outcome = Result<Reply<'static>, ScriptFailure>;
 
-/// The error when the limit on memory is reached.
-pub const OUT_OF_MEMORY: &str = "OOM over the budget of memory";
+/// The error that is returned when the memory limit is reached.
+pub const OUT_OF_MEMORY: &str = "OOM memory budget exceeded";
 
 #[derive(Default, PartialEq, Eq, Debug)]
-pub struct Host {
+pub struct MockHost {
     /// Bytes that the engine may still reserve.
     pub available: usize,
-    /// The size of the reservation that has failed, beyond what was available.
-    pub missing: usize,
-    /// The value of the command `incr`.
+    /// The bytes by which the last failed reservation exceeded the available memory.
+    pub shortfall: usize,
+    /// The counter of the `incr` command.
     pub count: i64,
     pub log: Vec<(u8, String)>,
-    /// The script is killed when it has polled this many times.
+    /// If set, the script is killed after this many polls.
     pub polls_max: Option<u32>,
 }
 
-impl Host {
-    pub fn new(budget: Budget) -> Self {
+impl MockHost {
+    pub fn new(budget: RunLimits) -> Self {
         Self { available: budget.bytes, ..Self::default() }
     }
 
-    /// Runs a script with the keys `k1` and `k2` and the argument `a1`, and checks that it releases all its memory.
-    pub fn run(&mut self, engine: &mut Engine, body: &str, instructions_max: u64) -> Outcome {
+    /// Runs a script with the keys `k1` and `k2` and the argument `a1`, and checks that it releases
+    /// all its memory.
+    pub fn run(&mut self, engine: &mut LuaEngine, body: &str, instructions_max: u64) -> Outcome {
         let (sha, available) = (sha1_hex(body.as_bytes()), self.available);
         let sha = std::str::from_utf8(&sha).expect("hex");
         let outcome =
@@ -46,10 +47,10 @@ impl Host {
     }
 }
 
-impl ScriptHost for Host {
-    fn call(&mut self, argv: &[&[u8]]) -> Result<Called, ReplyError> {
+impl ScriptHost for MockHost {
+    fn call(&mut self, argv: &[&[u8]]) -> Result<CallResult, ReplyError> {
         let reply = match argv {
-            [b"echo", word] => Reply::bulk_owned(*word),
+            [b"echo", arg] => Reply::bulk_owned(*arg),
             [b"int"] => Reply::Int(42),
             [b"nil"] => Reply::Nil,
             [b"ok"] => Reply::Ok,
@@ -58,12 +59,12 @@ impl ScriptHost for Host {
                 self.count += 1;
                 Reply::Int(self.count)
             }
-            [b"work"] => return Ok(Called { reply: Reply::Ok, instructions: 100_000 }),
-            [b"panic"] => panic!("planted"),
-            [_] => Reply::Error(ReplyError::fixed("ERR no such command")),
+            [b"work"] => return Ok(CallResult { reply: Reply::Ok, instructions: 100_000 }),
+            [b"panic"] => panic!("injected panic"),
+            [_] => Reply::Error(ReplyError::from_static("ERR no such command")),
             _ => Reply::Int(argv.len() as i64),
         };
-        Ok(Called { reply, instructions: 0 })
+        Ok(CallResult { reply, instructions: 0 })
     }
 
     fn available_bytes(&self) -> usize {
@@ -72,8 +73,8 @@ impl ScriptHost for Host {
 
     fn reserve(&mut self, bytes: usize) -> Result<(), ReplyError> {
         if bytes > self.available {
-            self.missing = bytes - self.available;
-            return Err(ReplyError::fixed(OUT_OF_MEMORY));
+            self.shortfall = bytes - self.available;
+            return Err(ReplyError::from_static(OUT_OF_MEMORY));
         }
         self.available -= bytes;
         Ok(())
@@ -85,7 +86,7 @@ impl ScriptHost for Host {
 
     fn poll(&mut self) -> Result<(), ReplyError> {
         self.polls_max = self.polls_max.map(|polls| polls - 1);
-        if self.polls_max == Some(0) { Err(ReplyError::fixed("ERR killed")) } else { Ok(()) }
+        if self.polls_max == Some(0) { Err(ReplyError::from_static("ERR killed")) } else { Ok(()) }
     }
 
     fn log(&mut self, level: u8, message: &[u8]) {

@@ -1,35 +1,36 @@
-//! Scripts that try to get out, to go on for ever or to take all memory. Whatever they do, two engines agree on the outcome and on the
-//! instructions that it took, in bounded time, and nothing panics.
+//! Tests scripts that try to escape the sandbox, run forever or exhaust memory. Each must end in
+//! bounded time without a panic, and two engines must agree on its outcome and cost.
 
 use steadfast_core::base::reply::Reply;
 use steadfast_core::script::{ScriptEngine, ScriptFailure};
-use steadfast_lua::Engine;
+use steadfast_lua::LuaEngine;
 
-use crate::host::{Budget, Host, OUT_OF_MEMORY, Outcome};
+use crate::host::{MockHost, OUT_OF_MEMORY, Outcome, RunLimits};
 
-const BUDGET: Budget = Budget { instructions: 8_000_000, bytes: 16 << 20 };
-/// Enough instructions for memory to run out first.
-const LONG: Budget = Budget { instructions: 200_000_000, ..BUDGET };
+const BUDGET: RunLimits = RunLimits { instructions: 8_000_000, bytes: 16 << 20 };
+/// Allows enough instructions that memory runs out first.
+const MEMORY_TEST_BUDGET: RunLimits = RunLimits { instructions: 200_000_000, ..BUDGET };
 
-fn run_in(engine: &mut Engine, body: &str, budget: Budget) -> (Outcome, u64) {
-    (Host::new(budget).run(engine, body, budget.instructions), engine.last_run_instructions())
+fn run_in(engine: &mut LuaEngine, body: &str, budget: RunLimits) -> (Outcome, u64) {
+    (MockHost::new(budget).run(engine, body, budget.instructions), engine.last_run_instructions())
 }
 
-/// The outcome, which is the same in a fresh engine, and in one that ran other things before.
+/// Runs a script in a fresh engine and in a used one, checks that they agree, and returns the
+/// outcome.
 pub fn run(body: &str) -> Outcome {
     run_with(body, BUDGET)
 }
 
-fn run_with(body: &str, budget: Budget) -> Outcome {
-    let fresh = run_in(&mut Engine::new(), body, budget);
-    let mut used = Engine::new();
+fn run_with(body: &str, budget: RunLimits) -> Outcome {
+    let fresh = run_in(&mut LuaEngine::new(), body, budget);
+    let mut used = LuaEngine::new();
     let other = "local t = {} for i = 1, 1000 do t[i] = {i .. 'x'} end error(t)";
     assert!(run_in(&mut used, other, BUDGET).0.is_err());
     assert_eq!(run_in(&mut used, body, budget), fresh, "{body}");
     fresh.0
 }
 
-/// The text of the error that ends a script, or that it answers.
+/// Returns the text of the error that a script raises or returns.
 pub fn error_of(body: &str) -> String {
     let error = match run(body) {
         Err(ScriptFailure::Error(error)) | Ok(Reply::Error(error)) => error,
@@ -38,7 +39,7 @@ pub fn error_of(body: &str) -> String {
     String::from_utf8_lossy(error.text()).into_owned()
 }
 
-fn budget_error_of(body: &str, budget: Budget) -> String {
+fn budget_error_of(body: &str, budget: RunLimits) -> String {
     match run_with(body, budget) {
         Err(ScriptFailure::BudgetExceeded(error)) => {
             String::from_utf8_lossy(error.text()).into_owned()
@@ -47,9 +48,8 @@ fn budget_error_of(body: &str, budget: Budget) -> String {
     }
 }
 
-/// No bytecode gets in or out.
 #[test]
-fn no_bytecode() {
+fn bytecode_cannot_be_loaded_or_dumped() {
     for body in [
         "return string.dump == nil",
         "return (loadstring('\\27Lua')) == nil",
@@ -61,9 +61,9 @@ fn no_bytecode() {
     }
 }
 
-/// What scripts share by name can't be changed, nor can its metatables.
+/// Covers the shared libraries and their metatables.
 #[test]
-fn shared_tables_stay() {
+fn shared_tables_are_read_only() {
     let libraries = [
         "_G",
         "string",
@@ -105,9 +105,9 @@ fn shared_tables_stay() {
     }
 }
 
-/// Budgets can't be caught, slept through in coroutines, or spent inside of one library function.
+/// Covers `pcall`, coroutines, and long-running work inside a single library function.
 #[test]
-fn instructions_run_out() {
+fn instruction_budget_cannot_be_evaded() {
     for body in [
         "while true do end",
         "while true do pcall(function() while true do end end) end",
@@ -152,9 +152,9 @@ fn instructions_run_out() {
     }
 }
 
-/// Nor is there memory beyond the budget, inside of the interpreter or out of it.
+/// Covers allocations both inside and outside the interpreter.
 #[test]
-fn memory_runs_out() {
+fn memory_budget_cannot_be_evaded() {
     for body in [
         "local t = {} while true do t[#t + 1] = ('x'):rep(1000) .. #t end",
         "local t = {} while true do pcall(function() t[#t + 1] = ('x'):rep(100000) .. #t end) end",
@@ -171,14 +171,13 @@ fn memory_runs_out() {
         "cjson.encode_sparse_array(false, 0) return cjson.encode({[2147483647] = 1})",
         "return table.concat(setmetatable({}, {}), 'x', 1, 0) .. ('x'):rep(20e6)",
     ] {
-        let text = budget_error_of(body, LONG);
+        let text = budget_error_of(body, MEMORY_TEST_BUDGET);
         assert!(text == OUT_OF_MEMORY, "{body}: {text}");
     }
 }
 
-/// Depth is bounded, whichever way down there is.
 #[test]
-fn depth_runs_out() {
+fn nesting_depth_is_limited() {
     for (body, expected) in [
         ("local function f() return 1 + f() end return f()", "stack overflow"),
         (
@@ -213,22 +212,24 @@ fn depth_runs_out() {
     }
     assert!(run("local t = {} for i = 1, 1000 do t = {t} end return t").is_ok());
     assert!(run("local function f() return pcall(f) end return f()").is_ok());
-    // The deepest C stack: the parser recurses over the targets of an assignment, and then its reader starts another parser.
+    // The worst case for C stack depth. The parser recurses over the targets of an assignment, and
+    // then its reader function starts another parser.
     let parsers = "local function nest(depth) local calls = 0 load(function() calls = calls + 1 \
                    if calls == 1 then return ('a,'):rep(195 - depth) elseif calls == 2 and depth < 190 then nest(depth + 1) end end) end nest(0)";
     assert_eq!(run(parsers), Ok(Reply::Nil));
 }
 
-/// Near the limit of Lua's stack (8000 slots), a call with many arguments or results behaves normally up to some count, and fails with
-/// a stack error for every larger count.
+/// Lua's stack is limited to 8000 slots. A call with many arguments or results must behave normally
+/// up to some count, and fail with a stack error for every larger count.
 #[test]
-fn references_run_out() {
+fn calls_near_stack_limit_fail_cleanly() {
     let spread = |function: &str| {
         format!(
             "local t = {{}} for i = 1, N do t[i] = i .. '' end return (select('#', {function}(unpack(t))))"
         )
     };
-    // Each script has the count `N`, and returns 1 or raises the given error as long as the stack suffices.
+    // `N` stands for the count. As long as the stack is large enough, each script returns 1 or
+    // raises the given error.
     let scripts = [
         (spread("redis.pcall"), None),
         (spread("redis.acl_check_cmd"), Some("acl_check_cmd")),
@@ -257,7 +258,8 @@ fn references_run_out() {
     }
 }
 
-/// Objects are numbered, so their texts and their order as keys are the same in every engine. `run` compares two engines.
+/// Objects are identified by number instead of by address, so their string forms and their order as
+/// table keys are the same in every engine. `run` compares two engines.
 #[test]
 fn no_address_is_visible() {
     let objects = "local t, keys = {}, {} for i = 1, 40 do keys[i] = i % 2 == 0 and {} or function() end t[keys[i]] = i end";
@@ -268,7 +270,8 @@ fn no_address_is_visible() {
         "local order = {} for _, i in pairs(t) do order[#order + 1] = i end return order",
         "for i = 1, 20 do t['name' .. i] = i end for i = 1, 40 do t[keys[i]] = nil end return cjson.encode(t)",
         "return {collectgarbage('count') * 1024, gcinfo()}",
-        // A new object must not be mistaken for a collected key, whose address it may have.
+        // A new object may reuse the address of a collected key, and must not be mistaken for that
+        // key.
         "for i = 1, 2000 do local k = {} t[k] = 1 t[k] = nil end collectgarbage() \
          for i = 1, 2000 do assert(not pcall(next, t, {})) end return 1",
     ] {
@@ -277,7 +280,8 @@ fn no_address_is_visible() {
     assert_eq!(run("return tostring({}) ~= tostring({})"), Ok(Reply::Int(1)));
 }
 
-/// Weak entries disappear when they are collected, and a loop may remove keys while collections happen.
+/// Weak entries disappear when they are collected, and it is safe to remove keys during iteration
+/// even if a collection runs.
 #[test]
 fn collection_follows_the_lua_manual() {
     let count =
@@ -300,7 +304,8 @@ fn collection_follows_the_lua_manual() {
     }
 }
 
-/// Stock Lua hashes only a sample of a long string, so strings that differ elsewhere collide.
+/// Stock Lua hashes only a sample of the bytes of a long string, so strings that differ only in the
+/// other bytes collide.
 #[test]
 fn similar_long_strings_cost_linear_time() {
     let body = "local pad, t = ('x'):rep(500), {} for i = 1, 10000 do t[i] = 'id' .. 100000 + i .. pad end return #t";

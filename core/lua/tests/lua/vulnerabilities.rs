@@ -1,4 +1,5 @@
-//! Faults of Lua 5.1 and its libraries that Redis has fixed. See <https://github.com/redis/redis/security/advisories>.
+//! Vulnerabilities in Lua 5.1 and its libraries that Redis has fixed. See
+//! <https://github.com/redis/redis/security/advisories>.
 
 use steadfast_core::base::reply::Reply;
 
@@ -6,9 +7,11 @@ use crate::sandbox::{error_of, run};
 
 /// CVE-2025-49844: a collection during parsing freed the name of the chunk.
 #[test]
-fn the_parser_keeps_the_name_of_its_chunk() {
-    // The first piece has one byte, so the reader is called again before the parser has stored the name anywhere. `load` copies the name
-    // up to its zero byte, so only the parser refers to the copy. The strings would reuse its memory.
+fn parser_keeps_chunk_name_alive() {
+    // The first read returns a single byte, so the reader is called again before the parser has
+    // stored the name anywhere. `load` copies the name up to its zero byte, so the parser holds the
+    // only reference to the copy. If the copy were freed, the strings that the reader allocates
+    // would reuse its memory.
     let body = "local name, calls, kept = ('n'):rep(20000), 0, {}
         local function reader()
             calls = calls + 1
@@ -21,7 +24,7 @@ fn the_parser_keeps_the_name_of_its_chunk() {
     assert_eq!(run(body), Ok(Reply::bulk_owned(expected)));
 }
 
-/// CVE-2025-46817: the count of results of `unpack` overflowed.
+/// CVE-2025-46817: the number of results in `unpack` overflowed.
 #[test]
 fn unpack_checks_its_range() {
     for range in ["0, 2^31 - 1", "-2^31, 2^31 - 1", "-2, 2^31 - 1", "1, 2^31 - 1", "-2^31, 0"] {
@@ -32,7 +35,8 @@ fn unpack_checks_its_range() {
     assert_eq!(run("return ({1})[-2^31] == nil"), Ok(Reply::Int(1)));
 }
 
-/// CVE-2025-46818: a script could change the metatables and environments that the scripts of other users see.
+/// CVE-2025-46818: a script could change the metatables and environments seen by other users'
+/// scripts.
 #[test]
 fn shared_metatables_cannot_be_changed() {
     for body in [
@@ -56,7 +60,7 @@ fn shared_metatables_cannot_be_changed() {
 
 /// CVE-2025-46819: the level of a long bracket overflowed.
 #[test]
-fn the_level_of_a_long_bracket_is_limited() {
+fn long_bracket_level_is_limited() {
     let compile = |level: u32| {
         run(&format!(
             "local level = ('='):rep({level}) local f, error = loadstring('return [' .. level .. '[x]' .. level .. ']', '=') return error or f()"
@@ -72,9 +76,9 @@ fn tohex_limits_its_digits() {
     assert_eq!(run("return bit.tohex(65535, -2^31)"), Ok(Reply::bulk(b"0000FFFF")));
 }
 
-/// The pattern matcher is recursive, and stock Lua overflows the C stack.
+/// The pattern matcher is recursive. In stock Lua, this pattern overflows the C stack.
 #[test]
-fn the_depth_of_a_pattern_is_limited() {
+fn pattern_depth_is_limited() {
     assert!(
         error_of("return (('a'):rep(3e5)):find(('a?'):rep(3e5))").contains("pattern too complex")
     );

@@ -1,39 +1,40 @@
-//! Doubles, as Redis reads and writes them: scores, and what is computed from them.
+//! Parses and prints doubles, such as scores, the way Redis does.
 
 use alloc::format;
 use alloc::string::{String, ToString};
 
-/// Integers of this size and below are written as integers.
+/// The largest magnitude that is printed as an integer.
 const INTEGER_MAX: f64 = 4_503_599_627_370_495.0;
-/// Significant digits that are written of a number in exponent form.
+/// The maximum number of significant digits in exponent notation.
 const EXPONENT_DIGITS_MAX: usize = 18;
 
-/// A double as C's `strtod` reads one, with Redis's restrictions: the whole text, no blanks in front, no NaN, nothing that is too
-/// large or too small. Infinity is fine.
+/// Parses a double like C's `strtod`, with Redis's restrictions. Returns `None` for leading
+/// whitespace, trailing bytes, NaN, overflow and underflow. Infinity is accepted.
 pub fn parse_double(text: &[u8]) -> Option<f64> {
     let text = core::str::from_utf8(text).ok()?;
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     if let Some(digits) = hex_digits(unsigned) {
-        let (value, vanished) = parse_hex(digits)?;
+        let (value, underflowed) = parse_hex(digits)?;
         let value = if text.starts_with('-') { -value } else { value };
-        return (value.is_finite() && !vanished).then_some(value);
+        return (value.is_finite() && !underflowed).then_some(value);
     }
     let is_number = unsigned.starts_with(|first: char| first.is_ascii_digit() || first == '.');
     let value: f64 = text.parse().ok().filter(|value: &f64| !value.is_nan())?;
-    let mantissa = unsigned.split(['e', 'E']).next().expect("a split yields one part");
-    let vanished = value == 0.0 && mantissa.contains(|digit| matches!(digit, '1'..='9'));
-    (!is_number || (value.is_finite() && !vanished)).then_some(value)
+    let mantissa = unsigned.split(['e', 'E']).next().expect("split yields at least one part");
+    let underflowed = value == 0.0 && mantissa.contains(|digit| matches!(digit, '1'..='9'));
+    (!is_number || (value.is_finite() && !underflowed)).then_some(value)
 }
 
-/// The same as Redis reads the bounds of ranges of scores, which is what `strtod` reads to its end: up to a NUL, blanks in front
-/// are fine, nothing at all is zero, and what is too large or too small for a double is infinite or zero.
+/// Parses the bound of a score range like Redis, which accepts anything that `strtod` consumes
+/// completely. Parsing stops at a NUL and skips leading whitespace. An empty string is zero,
+/// overflow gives infinity and underflow gives zero.
 pub fn parse_double_loosely(text: &[u8]) -> Option<f64> {
-    let text = text.split(|byte| *byte == 0).next().expect("a split yields one part");
+    let text = text.split(|byte| *byte == 0).next().expect("split yields at least one part");
     if text.is_empty() {
         return Some(0.0);
     }
-    let is_blank = |byte: char| byte == ' ' || ('\t'..='\r').contains(&byte);
-    let text = core::str::from_utf8(text).ok()?.trim_start_matches(is_blank);
+    let is_space = |byte: char| byte == ' ' || ('\t'..='\r').contains(&byte);
+    let text = core::str::from_utf8(text).ok()?.trim_start_matches(is_space);
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     if let Some(digits) = hex_digits(unsigned) {
         let (value, _) = parse_hex(digits)?;
@@ -46,7 +47,8 @@ fn hex_digits(unsigned: &str) -> Option<&str> {
     unsigned.strip_prefix("0x").or_else(|| unsigned.strip_prefix("0X"))
 }
 
-/// Hexadecimal digits with an optional point and a binary exponent; and whether they say more than zero, and come to that.
+/// Parses hexadecimal digits with an optional point and binary exponent. Also returns whether a
+/// nonzero number underflowed to zero.
 fn parse_hex(text: &str) -> Option<(f64, bool)> {
     let (digits, exponent) = match text.split_once(['p', 'P']) {
         Some((digits, exponent)) => (digits, exponent.parse::<i32>().ok()?),
@@ -56,7 +58,7 @@ fn parse_hex(text: &str) -> Option<(f64, bool)> {
     if whole.is_empty() && fraction.is_empty() {
         return None;
     }
-    // 60 bits are exact; of those behind, it only matters for rounding whether there is one.
+    // Keep 60 bits exactly. For rounding, it only matters whether any later bit is set.
     let (mut mantissa, mut scale) = (0_u64, exponent);
     for (at, digit) in whole.chars().chain(fraction.chars()).enumerate() {
         let digit = u64::from(digit.to_digit(16)?);
@@ -76,14 +78,16 @@ fn parse_hex(text: &str) -> Option<(f64, bool)> {
     Some((value, value == 0.0 && mantissa != 0))
 }
 
-/// The integer that [`print_double`] prints for a double, if it prints one: most scores are.
+/// Returns the integer that [`print_double`] would print for `value`, if it prints one. Most scores
+/// are integers.
 pub fn printed_as_int(value: f64) -> Option<i64> {
     let whole = value as i64;
     ((-INTEGER_MAX..=INTEGER_MAX).contains(&value) && value.to_bits() == (whole as f64).to_bits())
         .then_some(whole)
 }
 
-/// A double as Redis 7.2 and later write it: the fewest digits that read back as the same one.
+/// Prints a double like Redis 7.2 and later, with the fewest digits that parse back to the same
+/// value.
 pub fn print_double(value: f64) -> String {
     if value.is_nan() {
         return String::from("nan");
@@ -103,7 +107,7 @@ pub fn print_double(value: f64) -> String {
     let digits = mantissa.replace('.', "");
     let exponent: i32 = exponent.parse().expect("`{:e}` prints a decimal exponent");
     let count = digits.len() as i32;
-    let shift = exponent + 1 - count; // the digits times ten to this
+    let shift = exponent + 1 - count; // the value is digits * 10^shift
     if shift >= 0 && exponent.abs() < count + 7 {
         return format!("{sign}{digits}{}", "0".repeat(shift as usize));
     }
@@ -119,8 +123,8 @@ pub fn print_double(value: f64) -> String {
     let digits = &digits[..digits.len().min(EXPONENT_DIGITS_MAX - sign.len())];
     let (first, rest) = digits.split_at(1);
     let point = if rest.is_empty() { "" } else { "." };
-    let mark = if exponent < 0 { '-' } else { '+' };
-    format!("{sign}{first}{point}{rest}e{mark}{}", exponent.abs())
+    let exponent_sign = if exponent < 0 { '-' } else { '+' };
+    format!("{sign}{first}{point}{rest}e{exponent_sign}{}", exponent.abs())
 }
 
 #[cfg(test)]
@@ -129,7 +133,7 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
-    fn doubles_are_read_as_by_redis() {
+    fn parses_doubles_like_redis() {
         for (text, value) in [
             ("1", Some(1.0)),
             ("-1.5", Some(-1.5)),
@@ -161,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_read_as_by_strtod() {
+    fn parses_bounds_like_strtod() {
         for (text, value) in [
             ("", Some(0.0)),
             ("\0", Some(0.0)),
@@ -185,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn doubles_are_written_as_by_redis() {
+    fn prints_doubles_like_redis() {
         for (value, text) in [
             (3.0, "3"),
             (0.1, "0.1"),

@@ -1,5 +1,6 @@
-//! The 80-bit floating point in which Redis computes INCRBYFLOAT (`long double` on x86-64). `rustc_apfloat` does the arithmetic in
-//! software, so every platform gets the same result. This file adds the syntax of `strtold` and the output of `%.17Lf`.
+//! The 80-bit floating-point type that Redis uses for INCRBYFLOAT (`long double` on x86-64).
+//! `rustc_apfloat` does the arithmetic in software, so every platform gets the same result. This
+//! module adds `strtold`-compatible parsing and `%.17Lf` formatting.
 
 use alloc::borrow::Cow;
 use alloc::format;
@@ -8,11 +9,11 @@ use alloc::vec::Vec;
 use rustc_apfloat::ieee::X87DoubleExtended;
 use rustc_apfloat::{Float, Round, Status};
 
-/// The largest finite number is below ten times this power of ten.
+/// The decimal exponent of the largest finite number.
 const POWER_MAX: usize = 4932;
-/// Decimals that are printed.
+/// The number of decimal places that are printed.
 const DECIMALS: usize = 17;
-/// Longest text of a number: the size of Redis's buffer.
+/// The maximum length of a number in text form, which matches the size of Redis's buffer.
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
 
 /// An 80-bit floating-point number. It may be infinite, but is never NaN.
@@ -23,8 +24,9 @@ impl Extended {
     /// Zero.
     pub const ZERO: Self = Self(X87DoubleExtended::ZERO);
 
-    /// Parses what Redis's `getLongDoubleFromObject` accepts, including hexadecimal numbers and infinities. Returns `None` for other
-    /// text, for NaN, and for numbers that round to infinity or to zero.
+    /// Parses what Redis's `getLongDoubleFromObject` accepts, including hexadecimal numbers and
+    /// infinities. Returns `None` for other text, for NaN, and for numbers that round to infinity
+    /// or to zero.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let text = str::from_utf8(bytes).ok().filter(|text| text.len() <= TEXT_BYTES_MAX)?;
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
@@ -32,7 +34,8 @@ impl Extended {
             let infinity = X87DoubleExtended::INFINITY;
             return Some(Self(if text.starts_with('-') { -infinity } else { infinity }));
         }
-        // Unlike `strtold`, the library accepts `1e` and requires an exponent in a hexadecimal number.
+        // Unlike `strtold`, the library accepts `1e` and requires an exponent in a hexadecimal
+        // number.
         let is_hex = unsigned.starts_with("0x") || unsigned.starts_with("0X");
         let text = match text.contains(if is_hex { ['p', 'P'] } else { ['e', 'E'] }) {
             true if !text.ends_with(|last: char| last.is_ascii_digit()) => return None,
@@ -40,12 +43,13 @@ impl Extended {
             _ => Cow::Borrowed(text),
         };
         let parsed = X87DoubleExtended::from_str_r(&text, Round::NearestTiesToEven).ok()?;
-        let has_vanished = parsed.value.is_zero() && parsed.status != Status::OK;
-        Self::finite(parsed.value).filter(|_| !has_vanished)
+        let underflowed = parsed.value.is_zero() && parsed.status != Status::OK;
+        Self::finite(parsed.value).filter(|_| !underflowed)
     }
 
-    /// Estimates the worst-case work of parsing `text` and printing the number, in the unit of `crate::base::cost`. Parsing is quadratic in
-    /// the length of the text, and printing in the number of digits, which an exponent can raise to five thousand.
+    /// Estimates the worst-case work of parsing `text` and printing the number, in the unit of
+    /// `crate::base::cost`. Parsing is quadratic in the length of `text`. Printing is quadratic in
+    /// the number of digits, which can reach about 5000 with a large exponent.
     pub(crate) fn work(text: &[u8]) -> usize {
         if text.len() > TEXT_BYTES_MAX {
             return 0;
@@ -75,7 +79,8 @@ impl Extended {
         self.0 < other.0
     }
 
-    /// Prints the number as Redis does: rounded to 17 decimals, without trailing zeroes, and never with an exponent.
+    /// Prints the number as Redis does: rounded to 17 decimals, without trailing zeroes, and never
+    /// with an exponent.
     pub fn print(self) -> Vec<u8> {
         // The number is `significand / 2^shift`.
         let (significand, shift) = (self.0.to_bits() as u64, 63 - i64::from(self.0.ilogb()));
@@ -105,22 +110,22 @@ mod tests {
     }
 
     #[test]
-    fn they_are_ordered() {
+    fn numbers_are_ordered() {
         let texts =
             ["-inf", "-1e300", "-2.5", "-1e-4940", "0", "1e-70", "1e-9", "2.5", "2.6", "inf"];
-        let numbers = texts.map(|text| Extended::parse(text.as_bytes()).expect("it is one"));
+        let numbers = texts.map(|text| Extended::parse(text.as_bytes()).expect("valid number"));
         for (at, one) in numbers.iter().enumerate() {
-            for (its, other) in numbers.iter().enumerate() {
-                assert_eq!(one.is_below(*other), at < its, "{at} and {its}");
+            for (other_at, other) in numbers.iter().enumerate() {
+                assert_eq!(one.is_below(*other), at < other_at, "{at} and {other_at}");
             }
         }
         let zero = Extended::ZERO;
-        assert!(!zero.minus(zero).expect("it is zero").is_below(zero));
+        assert!(!zero.minus(zero).expect("the difference is finite").is_below(zero));
     }
 
-    /// Sums as redis-server answers them.
+    /// The expected values come from redis-server.
     #[test]
-    fn sums_of_redis() {
+    fn sums_match_redis() {
         for (one, other, expected) in [
             ("10.50", "0.1", "10.6"),
             ("5.0e3", "2.0e2", "5200"),
@@ -134,16 +139,15 @@ mod tests {
             ("-0.5", "0.25", "-0.25"),
             ("0xE", "0x.8", "14.5"),
             ("-1e-18", "0", "0"),
-            ("0x1p-18", "0", "0.00000381469726562"), // ties are printed to even
+            ("0x1p-18", "0", "0.00000381469726562"), // ties round to even
             ("0x3p-18", "0", "0.00001144409179688"),
         ] {
             assert_eq!(sum(one, other).as_deref(), Some(expected), "{one} + {other}");
         }
     }
 
-    /// What is no number, or too large or too small for one, is refused.
     #[test]
-    fn refused() {
+    fn invalid_and_out_of_range_numbers_are_rejected() {
         for text in [
             "",
             "-",
@@ -179,12 +183,11 @@ mod tests {
         assert_eq!(sum("1", "-Infinity"), None);
     }
 
-    /// Digits far behind the point break ties, and only those.
     #[test]
-    fn long_numbers() {
+    fn long_fractions_only_break_ties() {
         let long =
             |head: &str, zeroes: usize, tail: &str| head.to_owned() + &"0".repeat(zeroes) + tail;
-        let tie = "36893488147419103234"; // 2^65 + 2, half way between two numbers of 64 bits
+        let tie = "36893488147419103234"; // 2^65 + 2, halfway between two 64-bit significands
         assert_eq!(sum(tie, "0").as_deref(), Some("36893488147419103232"));
         let more = sum(&long("36893488147419103234.", 2000, "1"), "0");
         assert_eq!(more.as_deref(), Some("36893488147419103236"));

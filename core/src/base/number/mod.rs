@@ -1,4 +1,5 @@
-//! Redis's strict numbers: what parses, and how it prints. Platform-free, so that every replica agrees.
+//! Parses and prints numbers with Redis's strict rules. The results do not depend on the platform,
+//! so all replicas agree.
 
 mod double;
 mod extended;
@@ -20,7 +21,8 @@ const MEMORY_UNITS: [(&str, u64); 8] = [
     ("gb", 1 << 30),
 ];
 
-/// A canonical decimal 64-bit integer, as Redis's `string2ll` takes it: no spaces, no plus sign, no leading zeroes.
+/// Parses a canonical decimal 64-bit integer like Redis's `string2ll`: no spaces, plus sign or
+/// leading zeroes.
 pub fn parse_int(bytes: &[u8]) -> Option<i64> {
     let (negative, digits) = match bytes {
         [b'-', rest @ ..] => (true, rest),
@@ -43,8 +45,9 @@ pub fn parse_int(bytes: &[u8]) -> Option<i64> {
     Some(value)
 }
 
-/// Bytes as Redis writes them: a plain number, or one with `k`, `m`, `g` (thousands) or `kb`, `mb`, `gb` (of 1024), in any
-/// case. As there, no digits are 0, and what is too large to count is as much as can be counted.
+/// Parses a size in bytes: a number with an optional case-insensitive suffix `k`, `m`, `g` (powers
+/// of 1000) or `kb`, `mb`, `gb` (powers of 1024). As in Redis, missing digits mean 0 and overflow
+/// saturates.
 pub fn parse_memory(bytes: &[u8]) -> Option<u64> {
     let split = bytes.iter().position(|byte| !byte.is_ascii_digit()).unwrap_or(bytes.len());
     let (digits, unit) = bytes.split_at(split);
@@ -74,15 +77,15 @@ pub fn push_int(out: &mut Vec<u8>, value: i64) {
     out.extend_from_slice(&digits[at..]);
 }
 
-/// A decimal integer as bytes.
+/// Formats an integer as decimal bytes.
 pub fn int_bytes(value: i64) -> Vec<u8> {
     let mut out = Vec::with_capacity(20);
     push_int(&mut out, value);
     out
 }
 
-/// A number of up to eight bytes, lowest first.
-pub(crate) fn signed(bytes: &[u8]) -> i64 {
+/// Decodes a signed little-endian integer of up to eight bytes.
+pub(crate) fn decode_signed_le(bytes: &[u8]) -> i64 {
     let negative = bytes.last().is_some_and(|byte| *byte >= 0x80);
     let start = if negative { -1 } else { 0 };
     bytes.iter().rev().fold(start, |number, byte| number << 8 | i64::from(*byte))
@@ -92,7 +95,7 @@ pub(crate) fn signed(bytes: &[u8]) -> i64 {
 mod tests {
     use super::*;
 
-    /// Exactly what Redis takes for an integer.
+    /// Accepts exactly the integers that Redis accepts.
     #[test]
     fn integers_are_strict() {
         for (text, value) in [

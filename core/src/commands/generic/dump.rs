@@ -1,17 +1,19 @@
-//! DUMP and RESTORE: a value as bytes, in the form that Redis uses between servers. Table first; handlers below. Scripts:
+//! DUMP and RESTORE, which use Redis's serialization format for single values. Test scripts:
 //! tests/scripts/generic.
 
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
-use crate::rdb::{self, Refusal};
+use crate::rdb::{self, PayloadError};
 use crate::spec::args::Args;
-use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
-use crate::state::local::lru::PastUse;
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
+use crate::state::local::lru::RestoredUsage;
 use crate::txn::{Handler, Txn, View};
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
-    group: Group::Generic,
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Generic,
     commands: &[
         CommandSpec {
             name: "DUMP",
@@ -20,10 +22,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(dump),
-            summary: "Returns a serialized representation of the value stored at a key.",
+            summary: "Serializes a key's value into a payload that RESTORE accepts.",
             syntax: "key",
             since: "2.6.0",
-            complexity: "O(N) where N is the number of bytes and elements of the value",
+            complexity: "O(N) in the size of the value",
         },
         CommandSpec {
             name: "RESTORE",
@@ -32,10 +34,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | KEYSPACE | DANGEROUS),
             handler: Handler::Write(restore),
-            summary: "Creates a key from the serialized representation of a value.",
+            summary: "Loads a DUMP payload into a key.",
             syntax: "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
             since: "2.6.0",
-            complexity: "O(N*log(N)) where N is the number of bytes and elements of the value",
+            complexity: "O(N*log(N)) in the size of the value",
         },
     ],
 };
@@ -43,27 +45,27 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
 fn dump<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(value) = view.value(args.bytes()?) else { return Ok(Reply::Nil) };
     view.work().visit(value.content().tree_size().0);
-    view.budget().reserve(value.with(rdb::dump_bytes_max))?;
-    Ok(Reply::bulk_owned(value.with(|value| rdb::dump(value, view.present()))))
+    view.budget().reserve(value.with_value(rdb::dump_bytes_max))?;
+    Ok(Reply::bulk_owned(value.with_value(|value| rdb::dump(value, view.now_with_offset()))))
 }
 
 fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, ttl, payload) = (args.bytes()?, args.bytes()?, args.bytes()?);
-    let (replace, absolute, past) = options(&mut args)?;
-    if !replace && tx.view().facts(key).is_some() {
-        return Err(ReplyError::fixed("BUSYKEY Target key name already exists."));
+    let (replace, absolute, usage) = parse_restore_options(&mut args)?;
+    if !replace && tx.view().key_info(key).is_some() {
+        return Err(ReplyError::from_static("BUSYKEY Target key name already exists."));
     }
     let ttl = parse_int(ttl).ok_or(ReplyError::NOT_AN_INTEGER)?;
     if ttl < 0 {
-        return Err(ReplyError::fixed("ERR Invalid TTL value, must be >= 0"));
+        return Err(ReplyError::from_static("ERR Invalid TTL value, must be >= 0"));
     }
-    let now = tx.present();
+    let now = tx.now_with_offset();
     let value =
-        rdb::restore(payload, now.wall_offset, tx.view().budget()).map_err(Refusal::error)?;
+        rdb::restore(payload, now.wall_offset, tx.view().budget()).map_err(PayloadError::error)?;
     let expires_at = match (ttl, absolute) {
         (0, _) => None,
         (at, true) => Some(at),
-        // Further than time goes is the past, as in Redis.
+        // As in Redis, a TTL that overflows is treated as already expired.
         (ttl, false) => Some(ttl.checked_add(now.wall_ms() as i64).unwrap_or(0)),
     };
     let expires_at = expires_at.map(|at| now.wall_offset.to_log(at as u64));
@@ -71,28 +73,33 @@ fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         tx.delete(key);
         return Ok(Reply::Ok);
     }
-    tx.restore(key, value, expires_at, past);
+    tx.restore(key, value, expires_at, usage);
     Ok(Reply::Ok)
 }
 
-/// Whether to replace, whether the time is a date, and how the key was used.
-fn options(args: &mut Args<'_>) -> Result<(bool, bool, Option<PastUse>)> {
-    const NO_IDLE_TIME: ReplyError = ReplyError::fixed("ERR Invalid IDLETIME value, must be >= 0");
-    const NO_FREQUENCY: ReplyError =
-        ReplyError::fixed("ERR Invalid FREQ value, must be >= 0 and <= 255");
-    let (mut replace, mut absolute, mut past) = (false, false, None);
+/// Parses the options of RESTORE. Returns `(replace, absolute_ttl, usage)`, where `usage` is the
+/// IDLETIME or FREQ value.
+fn parse_restore_options(args: &mut Args<'_>) -> Result<(bool, bool, Option<RestoredUsage>)> {
+    const INVALID_IDLE_TIME: ReplyError =
+        ReplyError::from_static("ERR Invalid IDLETIME value, must be >= 0");
+    const INVALID_FREQUENCY: ReplyError =
+        ReplyError::from_static("ERR Invalid FREQ value, must be >= 0 and <= 255");
+    let (mut replace, mut absolute, mut usage) = (false, false, None);
     while args.has_more() {
-        if args.eat("REPLACE") {
+        if args.consume("REPLACE") {
             replace = true;
-        } else if args.eat("ABSTTL") {
+        } else if args.consume("ABSTTL") {
             absolute = true;
-        } else if !matches!(past, Some(PastUse::Frequency(_))) && args.eat("IDLETIME") {
-            past = Some(PastUse::Idle(args.int()?.try_into().map_err(|_| NO_IDLE_TIME)?));
-        } else if !matches!(past, Some(PastUse::Idle(_))) && args.eat("FREQ") {
-            past = Some(PastUse::Frequency(args.int()?.try_into().map_err(|_| NO_FREQUENCY)?));
+        } else if !matches!(usage, Some(RestoredUsage::Frequency(_))) && args.consume("IDLETIME") {
+            usage =
+                Some(RestoredUsage::Idle(args.int()?.try_into().map_err(|_| INVALID_IDLE_TIME)?));
+        } else if !matches!(usage, Some(RestoredUsage::Idle(_))) && args.consume("FREQ") {
+            usage = Some(RestoredUsage::Frequency(
+                args.int()?.try_into().map_err(|_| INVALID_FREQUENCY)?,
+            ));
         } else {
             return Err(ReplyError::SYNTAX);
         }
     }
-    Ok((replace, absolute, past))
+    Ok((replace, absolute, usage))
 }

@@ -1,4 +1,4 @@
-//! Commands on keys of any type. Table first; handlers below in the same order. Scripts: tests/scripts/generic.
+//! Commands for keys of any type. Test scripts: tests/scripts/generic.
 
 pub(super) mod dump;
 pub(super) mod object;
@@ -8,18 +8,20 @@ use alloc::vec::Vec;
 
 use super::options::expiry::{ExpiryOption, deadline_or_past};
 use super::options::no_op::nothing_to_delete;
-use super::options::scan::{self, ScanOptions, Scanned};
+use super::options::scan::{self, ScanOptions, ScanTarget};
 use crate::base::budget::REPLY_BYTES;
-use crate::base::canary::{Canary, is_planted};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::glob;
 use crate::base::reply::Reply;
 use crate::spec::args::{Args, keyword};
-use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
-use crate::txn::{Handler, KeyFacts, Txn, View};
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
+use crate::txn::{Handler, KeyInfo, Txn, View};
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::Generic,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Generic,
     commands: &[
         CommandSpec {
             name: "COPY",
@@ -32,10 +34,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM | NOTIFIES_MISSES),
             categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(copy),
-            summary: "Copies the value of a key to a new key.",
+            summary: "Duplicates a key under another name, optionally in another database.",
             syntax: "source destination [DB destination-db] [REPLACE]",
             since: "6.2.0",
-            complexity: "O(N) where N is the length of the value",
+            complexity: "O(N) for a value of length N",
         },
         CommandSpec {
             name: "DEL",
@@ -43,11 +45,11 @@ pub(super) const FAMILY: Family<Handler> = Family {
             keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RM_DELETE },
             flags: flags!(ONLY_DELETES | REQUEST_MULTI_SHARD | RESPONSE_AGG_SUM),
             categories: categories!(WRITE | KEYSPACE),
-            handler: Handler::Unless { no_op: nothing_to_delete, write: del },
-            summary: "Deletes one or more keys.",
+            handler: Handler::WriteUnlessNoOp { no_op: nothing_to_delete, write: del },
+            summary: "Removes the given keys and returns how many existed.",
             syntax: "key [key ...]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of keys",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "EXISTS",
@@ -56,10 +58,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | REQUEST_MULTI_SHARD | RESPONSE_AGG_SUM),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(exists),
-            summary: "Determines whether one or more keys exist.",
+            summary: "Counts how many of the given keys exist.",
             syntax: "key [key ...]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of keys",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "EXPIRE",
@@ -68,7 +70,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(expire),
-            summary: "Sets the expiration time of a key in seconds.",
+            summary: "Makes a key expire after a number of seconds.",
             syntax: "key seconds [NX | XX | GT | LT]",
             since: "1.0.0",
             complexity: "O(1)",
@@ -80,7 +82,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(expireat),
-            summary: "Sets the expiration time of a key to a Unix timestamp.",
+            summary: "Makes a key expire at a Unix time in seconds.",
             syntax: "key unix-time-seconds [NX | XX | GT | LT]",
             since: "1.2.0",
             complexity: "O(1)",
@@ -92,7 +94,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(expiretime),
-            summary: "Returns the expiration time of a key as a Unix timestamp.",
+            summary: "Returns the Unix time in seconds at which a key expires.",
             syntax: "key",
             since: "7.0.0",
             complexity: "O(1)",
@@ -104,10 +106,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(REQUEST_ALL_SHARDS | NONDETERMINISTIC_ORDER),
             categories: categories!(READ | KEYSPACE | DANGEROUS),
             handler: Handler::Read(keys),
-            summary: "Returns all key names that match a pattern.",
+            summary: "Lists the keys in the database that match a glob pattern.",
             syntax: "pattern",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of keys in the database",
+            complexity: "O(N) for a database of N keys",
         },
         CommandSpec {
             name: "MOVE",
@@ -116,7 +118,8 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(move_key),
-            summary: "Moves a key to another database.",
+            summary: "Transfers a key to another database, unless that database already has a key with \
+                 the same name.",
             syntax: "key db",
             since: "1.0.0",
             complexity: "O(1)",
@@ -128,7 +131,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(persist),
-            summary: "Removes the expiration time of a key.",
+            summary: "Clears a key's TTL so that the key no longer expires.",
             syntax: "key",
             since: "2.2.0",
             complexity: "O(1)",
@@ -140,7 +143,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(pexpire),
-            summary: "Sets the expiration time of a key in milliseconds.",
+            summary: "Makes a key expire after a number of milliseconds.",
             syntax: "key milliseconds [NX | XX | GT | LT]",
             since: "2.6.0",
             complexity: "O(1)",
@@ -152,7 +155,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(pexpireat),
-            summary: "Sets the expiration time of a key to a Unix milliseconds timestamp.",
+            summary: "Makes a key expire at a Unix time in milliseconds.",
             syntax: "key unix-time-milliseconds [NX | XX | GT | LT]",
             since: "2.6.0",
             complexity: "O(1)",
@@ -164,7 +167,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(pexpiretime),
-            summary: "Returns the expiration time of a key as a Unix milliseconds timestamp.",
+            summary: "Returns the Unix time in milliseconds at which a key expires.",
             syntax: "key",
             since: "7.0.0",
             complexity: "O(1)",
@@ -176,7 +179,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | NONDETERMINISTIC),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(pttl),
-            summary: "Returns the expiration time in milliseconds of a key.",
+            summary: "Returns how many milliseconds remain until a key expires.",
             syntax: "key",
             since: "2.6.0",
             complexity: "O(1)",
@@ -188,10 +191,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(REQUEST_ALL_SHARDS | RESPONSE_SPECIAL | NONDETERMINISTIC),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(randomkey),
-            summary: "Returns a random key name from the database.",
+            summary: "Picks a key at random and returns its name.",
             syntax: "",
             since: "1.0.0",
-            complexity: "O(log N) where N is the number of slots",
+            complexity: "O(log N) for N slots",
         },
         CommandSpec {
             name: "RENAME",
@@ -204,7 +207,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(rename),
-            summary: "Renames a key and overwrites the destination.",
+            summary: "Changes a key's name, replacing any key that already has the new name.",
             syntax: "key newkey",
             since: "1.0.0",
             complexity: "O(1)",
@@ -220,7 +223,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | KEYSPACE),
             handler: Handler::Write(renamenx),
-            summary: "Renames a key only when the target key name doesn't exist.",
+            summary: "Changes a key's name, unless the new name is taken.",
             syntax: "key newkey",
             since: "1.0.0",
             complexity: "O(1)",
@@ -232,10 +235,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC | REQUEST_SPECIAL | RESPONSE_SPECIAL),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(scan),
-            summary: "Iterates over the key names in the database.",
+            summary: "Lists the keys in the database in batches, using a cursor.",
             syntax: "cursor [MATCH pattern] [COUNT count] [TYPE type]",
             since: "2.8.0",
-            complexity: "O(1) for every call",
+            complexity: "O(1) per call",
         },
         CommandSpec {
             name: "TOUCH",
@@ -244,10 +247,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | REQUEST_MULTI_SHARD | RESPONSE_AGG_SUM),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(touch),
-            summary: "Returns the number of existing keys out of those specified.",
+            summary: "Marks keys as recently used and returns how many exist.",
             syntax: "key [key ...]",
             since: "3.2.1",
-            complexity: "O(N) where N is the number of keys",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "TTL",
@@ -256,7 +259,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | NONDETERMINISTIC),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(ttl),
-            summary: "Returns the expiration time in seconds of a key.",
+            summary: "Returns how many seconds remain until a key expires.",
             syntax: "key",
             since: "1.0.0",
             complexity: "O(1)",
@@ -268,7 +271,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(type_of),
-            summary: "Determines the type of value stored at a key.",
+            summary: "Returns the name of a key's data type.",
             syntax: "key",
             since: "1.0.0",
             complexity: "O(1)",
@@ -279,11 +282,11 @@ pub(super) const FAMILY: Family<Handler> = Family {
             keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RM_DELETE },
             flags: flags!(FAST | ONLY_DELETES | REQUEST_MULTI_SHARD | RESPONSE_AGG_SUM),
             categories: categories!(WRITE | KEYSPACE),
-            handler: Handler::Unless { no_op: nothing_to_delete, write: del },
-            summary: "Deletes one or more keys.",
+            handler: Handler::WriteUnlessNoOp { no_op: nothing_to_delete, write: del },
+            summary: "Removes the given keys, exactly as DEL does.",
             syntax: "key [key ...]",
             since: "4.0.0",
-            complexity: "O(N) where N is the number of keys",
+            complexity: "O(N) for N keys",
         },
     ],
 };
@@ -292,23 +295,23 @@ fn copy(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (from, to) = (args.bytes()?, args.bytes()?);
     let (mut db, mut replace) = (tx.db(), false);
     while args.has_more() {
-        if args.eat("REPLACE") {
+        if args.consume("REPLACE") {
             replace = true;
-        } else if args.eat("DB") {
+        } else if args.consume("DB") {
             db = tx.database(args.database_index()?)?;
         } else {
             return Err(ReplyError::SYNTAX);
         }
     }
     if db == tx.db() && from == to {
-        return Err(ReplyError::fixed("ERR source and destination objects are the same"));
+        return Err(ReplyError::from_static("ERR source and destination objects are the same"));
     }
-    if !replace && tx.view().at_db(db).facts(to).is_some() {
+    if !replace && tx.view().with_db(db).key_info(to).is_some() {
         return Ok(Reply::Int(0));
     }
     let is_copied = tx.copy(from, db, to);
     if is_copied {
-        tx.notify_at(db, "copy_to", to);
+        tx.notify_in_db(db, "copy_to", to);
     }
     Ok(Reply::flag(is_copied))
 }
@@ -319,20 +322,20 @@ fn del(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn exists<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let found = args.rest().iter().filter(|key| view.facts(key).is_some()).count();
+    let found = args.rest().iter().filter(|key| view.key_info(key).is_some()).count();
     Ok(Reply::Int(found as i64))
 }
 
 fn expire(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    expire_by(tx, args, ExpiryOption::Ex, "expire")
+    expire_generic(tx, args, ExpiryOption::Ex, "expire")
 }
 
 fn expireat(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    expire_by(tx, args, ExpiryOption::ExAt, "expireat")
+    expire_generic(tx, args, ExpiryOption::ExAt, "expireat")
 }
 
 fn expiretime<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_expiry(view, args, |at, _| (at + 500) / 1000)
+    expiry_reply(view, args, |at, _| (at + 500) / 1000)
 }
 
 fn keys<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
@@ -340,11 +343,11 @@ fn keys<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     glob::check(pattern)?;
     let mut found = Vec::new();
     view.for_each_key(&mut |key, _| {
-        if view.work().matches(pattern, key) && view.budget().admits(REPLY_BYTES) {
+        if view.work().matches(pattern, key) && view.budget().try_reserve(REPLY_BYTES) {
             found.push(Reply::bulk(key));
         }
     });
-    if is_planted(Canary::KeysLackLast) {
+    if is_injected(Canary::KeysOmitsLast) {
         found.pop();
     }
     Ok(Reply::Array(found))
@@ -354,20 +357,20 @@ fn move_key(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     let db = tx.database(args.database_index()?)?;
     if db == tx.db() {
-        return Err(ReplyError::fixed("ERR source and destination objects are the same"));
+        return Err(ReplyError::from_static("ERR source and destination objects are the same"));
     }
-    if tx.view().at_db(db).facts(key).is_some() || tx.view().facts(key).is_none() {
+    if tx.view().with_db(db).key_info(key).is_some() || tx.view().key_info(key).is_none() {
         return Ok(Reply::Int(0));
     }
     tx.rename(key, db, key);
-    tx.notify_at(tx.db(), "move_from", key);
-    tx.notify_at(db, "move_to", key);
+    tx.notify_in_db(tx.db(), "move_from", key);
+    tx.notify_in_db(db, "move_to", key);
     Ok(Reply::Int(1))
 }
 
 fn persist(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let expires = tx.view().facts(key).is_some_and(|facts| facts.expires_at.is_some());
+    let expires = tx.view().key_info(key).is_some_and(|info| info.expires_at.is_some());
     if expires {
         tx.set_expiry(key, None);
     }
@@ -375,19 +378,19 @@ fn persist(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn pexpire(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    expire_by(tx, args, ExpiryOption::Px, "pexpire")
+    expire_generic(tx, args, ExpiryOption::Px, "pexpire")
 }
 
 fn pexpireat(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    expire_by(tx, args, ExpiryOption::PxAt, "pexpireat")
+    expire_generic(tx, args, ExpiryOption::PxAt, "pexpireat")
 }
 
 fn pexpiretime<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_expiry(view, args, |at, _| at)
+    expiry_reply(view, args, |at, _| at)
 }
 
 fn pttl<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_expiry(view, args, u64::saturating_sub)
+    expiry_reply(view, args, u64::saturating_sub)
 }
 
 fn randomkey<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
@@ -396,76 +399,77 @@ fn randomkey<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
 
 fn rename(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (from, to) = (args.bytes()?, args.bytes()?);
-    if tx.view().facts(from).is_none() {
+    if tx.view().key_info(from).is_none() {
         return Err(ReplyError::NO_SUCH_KEY);
     }
     if from != to {
-        give_name(tx, from, to);
+        rename_and_notify(tx, from, to);
     }
     Ok(Reply::Ok)
 }
 
 fn renamenx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (from, to) = (args.bytes()?, args.bytes()?);
-    if tx.view().facts(from).is_none() {
+    if tx.view().key_info(from).is_none() {
         return Err(ReplyError::NO_SUCH_KEY);
     }
-    if tx.view().facts(to).is_some() {
+    if tx.view().key_info(to).is_some() {
         return Ok(Reply::Int(0));
     }
-    give_name(tx, from, to);
+    rename_and_notify(tx, from, to);
     Ok(Reply::Int(1))
 }
 
 fn scan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let cursor = scan::cursor(&mut args)?;
-    let options = ScanOptions::parse(&mut args, Scanned::Keys)?;
+    let options = ScanOptions::parse(&mut args, ScanTarget::Keys)?;
     let mut found = Vec::new();
     let next = view.scan(cursor, options.count, &mut |key, kind| {
-        let is_wanted = |wanted: &[u8]| kind.name().as_bytes().eq_ignore_ascii_case(wanted);
-        if options.fits(view, key) && options.wanted.is_none_or(is_wanted) {
+        let has_type = |type_name: &[u8]| kind.name().as_bytes().eq_ignore_ascii_case(type_name);
+        if options.accepts(view, key) && options.type_filter.is_none_or(has_type) {
             found.push(Reply::bulk(key));
         }
     });
     Ok(scan::reply(next, found))
 }
 
-/// A value that is looked at counts as used.
+/// Looking up the value records an access to the key.
 fn touch<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let found = args.rest().iter().filter(|key| view.value(key).is_some()).count();
     Ok(Reply::Int(found as i64))
 }
 
 fn ttl<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_expiry(view, args, |at, now| (at.saturating_sub(now) + 500) / 1000)
+    expiry_reply(view, args, |at, now| (at.saturating_sub(now) + 500) / 1000)
 }
 
 fn type_of<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::status(view.facts(args.bytes()?).map_or("none", |facts| facts.type_name.name())))
+    Ok(Reply::status(view.key_info(args.bytes()?).map_or("none", |info| info.type_name.name())))
 }
 
-fn give_name(tx: &mut Txn<'_>, from: &[u8], to: &[u8]) {
+fn rename_and_notify(tx: &mut Txn<'_>, from: &[u8], to: &[u8]) {
     tx.rename(from, tx.db(), to);
-    tx.notify_at(tx.db(), "rename_from", from);
-    tx.notify_at(tx.db(), "rename_to", to);
+    tx.notify_in_db(tx.db(), "rename_from", from);
+    tx.notify_in_db(tx.db(), "rename_to", to);
 }
 
-/// -2 without the key, -1 without an expiry, else what `tell` makes of the deadline and now, both in wall time.
-fn about_expiry<'a>(
+/// Builds the reply for TTL and its variants: -2 if the key is missing, -1 if it has no expiry, and
+/// otherwise `convert(deadline, now)`. Both arguments to `convert` are Unix times in milliseconds.
+fn expiry_reply<'a>(
     view: &View<'a>,
     mut args: Args<'_>,
-    tell: fn(u64, u64) -> u64,
+    convert: fn(u64, u64) -> u64,
 ) -> Result<Reply<'a>> {
-    let facts = view.facts(args.bytes()?);
+    let info = view.key_info(args.bytes()?);
     let wall = |time| view.wall_offset().to_wall(time);
-    Ok(Reply::Int(match facts {
+    Ok(Reply::Int(match info {
         None => -2,
-        Some(KeyFacts { expires_at: None, .. }) => -1,
-        Some(KeyFacts { expires_at: Some(at), .. }) => tell(wall(at), wall(view.clock())) as i64,
+        Some(KeyInfo { expires_at: None, .. }) => -1,
+        Some(KeyInfo { expires_at: Some(at), .. }) => convert(wall(at), wall(view.clock())) as i64,
     }))
 }
 
-fn expire_by(
+fn expire_generic(
     tx: &mut Txn<'_>,
     mut args: Args<'_>,
     option: ExpiryOption,
@@ -473,34 +477,36 @@ fn expire_by(
 ) -> Result<Reply<'static>> {
     let (key, time) = (args.bytes()?, args.bytes()?);
     let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
-    while let Some(word) = args.maybe() {
-        match keyword(word).as_slice() {
+    while let Some(arg) = args.next_arg() {
+        match keyword(arg).as_slice() {
             b"NX" => nx = true,
             b"XX" => xx = true,
             b"GT" => gt = true,
             b"LT" => lt = true,
             _ => {
-                let text = [b"ERR Unsupported option ", word].concat();
-                return Err(ReplyError::made(text));
+                let text = [b"ERR Unsupported option ", arg].concat();
+                return Err(ReplyError::new(text));
             }
         }
     }
     if nx && (xx || gt || lt) {
-        return Err(ReplyError::fixed(
+        return Err(ReplyError::from_static(
             "ERR NX and XX, GT or LT options at the same time are not compatible",
         ));
     }
     if gt && lt {
-        return Err(ReplyError::fixed("ERR GT and LT options at the same time are not compatible"));
+        return Err(ReplyError::from_static(
+            "ERR GT and LT options at the same time are not compatible",
+        ));
     }
-    let at = deadline_or_past(tx.present(), option, time, command)?;
-    let Some(facts) = tx.view().facts(key) else { return Ok(Reply::Int(0)) };
-    let old = facts.expires_at;
-    let refused = (nx && old.is_some())
+    let at = deadline_or_past(tx.now_with_offset(), option, time, command)?;
+    let Some(info) = tx.view().key_info(key) else { return Ok(Reply::Int(0)) };
+    let old = info.expires_at;
+    let is_rejected = (nx && old.is_some())
         || (xx && old.is_none())
         || (gt && old.is_none_or(|old| at <= old))
         || (lt && old.is_some_and(|old| at >= old));
-    if refused {
+    if is_rejected {
         return Ok(Reply::Int(0));
     }
     Ok(Reply::flag(tx.set_expiry(key, Some(at))))

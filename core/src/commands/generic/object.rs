@@ -1,35 +1,41 @@
-//! OBJECT. Table first; handlers below in the same order. Scripts: tests/scripts/generic.
+//! The OBJECT subcommands. Test scripts: tests/scripts/generic.
 //!
-//! What it says is a function of the state, so that every replica says the same. A string's encoding follows from its bytes: which form it
-//! has in memory depends on how it came about, and is no part of the state, so one of few bytes is `embstr` (or `int`) also after APPEND.
-//! IDLETIME and FREQ are the exception: each node notes for itself how keys were used, so a script that all replicas run gets 0.
+//! Replies depend only on the replicated state, so they are the same on every replica. How a string
+//! is laid out in memory depends on how it was built, which is not part of that state. The reported
+//! encoding is therefore derived from the string's contents. For example, a short string is
+//! `embstr` (or `int`) even after APPEND.
+//!
+//! IDLETIME and FREQ are exceptions, because each node tracks key accesses locally. In a script
+//! that runs on all replicas, they return 0.
 
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
 use crate::txn::{Handler, View};
 
 const HELP: [&str; 15] = [
     "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "ENCODING <key>",
-    "    Return the kind of internal representation used in order to store the value",
-    "    associated with a <key>.",
+    "    Show how the value at <key> is encoded, for example as a listpack",
+    "    or a hashtable.",
     "FREQ <key>",
-    "    Return the access frequency index of the <key>. The returned integer is",
-    "    proportional to the logarithm of the recent access frequency of the key.",
+    "    Show this node's LFU counter for <key>. The counter grows logarithmically",
+    "    with recent use.",
     "IDLETIME <key>",
-    "    Return the idle time of the <key>, that is the approximated number of",
-    "    seconds elapsed since the last access to the key.",
+    "    Show the approximate number of seconds since <key> was last read or",
+    "    written, as seen by this node.",
     "REFCOUNT <key>",
-    "    Return the number of references of the value associated with the specified",
-    "    <key>.",
+    "    Show the reference count. Values are never shared, so it is always 1 for",
+    "    an existing <key>.",
     "HELP",
-    "    Print this help.",
+    "    Show this list of subcommands.",
 ];
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
-    group: Group::Generic,
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Generic,
     commands: &[
         CommandSpec {
             name: "OBJECT|ENCODING",
@@ -38,7 +44,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(HIDES_MISSES | NONDETERMINISTIC),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(encoding),
-            summary: "Returns the internal encoding of a Redis object.",
+            summary: "Returns the name of the encoding used for a key's value.",
             syntax: "key",
             since: "2.2.3",
             complexity: "O(1)",
@@ -50,7 +56,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(HIDES_MISSES | NONDETERMINISTIC),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(freq),
-            summary: "Returns the logarithmic access frequency counter of a Redis object.",
+            summary: "Returns this node's LFU counter for a key.",
             syntax: "key",
             since: "4.0.0",
             complexity: "O(1)",
@@ -62,7 +68,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(STALE),
             categories: categories!(KEYSPACE),
             handler: Handler::Read(help),
-            summary: "Returns helpful text about the different subcommands.",
+            summary: "Lists the subcommands of OBJECT.",
             syntax: "",
             since: "6.2.0",
             complexity: "O(1)",
@@ -74,7 +80,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(HIDES_MISSES | NONDETERMINISTIC),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(idletime),
-            summary: "Returns the time since the last access to a Redis object.",
+            summary: "Returns how many seconds a key has been idle on this node.",
             syntax: "key",
             since: "2.2.3",
             complexity: "O(1)",
@@ -86,7 +92,8 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(HIDES_MISSES | NONDETERMINISTIC),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(refcount),
-            summary: "Returns the reference count of a value of a key.",
+            summary: "Returns a key's reference count, which is always 1 because values are never \
+                 shared.",
             syntax: "key",
             since: "2.2.3",
             complexity: "O(1)",
@@ -110,20 +117,20 @@ fn help<'a>(_view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
 
 fn idletime<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = key(&mut args)?;
-    if view.facts(key).is_none() {
+    if view.key_info(key).is_none() {
         return Ok(Reply::Nil);
     }
     if view.frequency(key).is_ok() {
-        return Err(ReplyError::IDLE_TIME_NOT_NOTED);
+        return Err(ReplyError::IDLE_TIME_NOT_TRACKED);
     }
     Ok(Reply::Int(view.idle_seconds(key).unwrap_or(0) as i64))
 }
 
 fn refcount<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(view.facts(key(&mut args)?).map_or(Reply::Nil, |_| Reply::Int(1)))
+    Ok(view.key_info(key(&mut args)?).map_or(Reply::Nil, |_| Reply::Int(1)))
 }
 
-/// The key, behind the subcommand.
+/// Skips the subcommand and returns the key.
 fn key<'a>(args: &mut Args<'a>) -> Result<&'a [u8]> {
     args.bytes()?;
     args.bytes()

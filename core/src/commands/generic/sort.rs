@@ -1,7 +1,7 @@
-//! SORT and SORT_RO. Table first; handlers below. Scripts: tests/scripts/generic/sort*.
+//! SORT and SORT_RO. Test scripts: tests/scripts/generic/sort*.
 //!
-//! Where Redis leaves an order open (members of a set, elements of equal weight) ours is that of bytes or of the source: a function of
-//! the state.
+//! Where Redis leaves the order unspecified (set members, elements of equal weight), we use byte
+//! order or the order of the source, so that the result is deterministic.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -13,13 +13,15 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::number::{parse_double, parse_int};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags, sort_target};
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags, sort_target,
+};
 use crate::txn::{Handler, Txn, View};
 use crate::types::value::CollectionRef;
-use crate::types::{End, Hash, List};
+use crate::types::{Hash, List, ListEnd};
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
-    group: Group::Generic,
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Generic,
     commands: &[
         CommandSpec {
             name: "SORT",
@@ -27,15 +29,16 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             keys: Keys::Sort,
             flags: flags!(DENY_OOM | NOTIFIES_MISSES),
             categories: categories!(WRITE | SET | SORTED_SET | LIST | DANGEROUS),
-            handler: Handler::Either {
+            handler: Handler::ReadOrWrite {
                 changes: |argv| sort_target(argv).is_some(),
                 write: sort,
                 read: sort_ro,
             },
-            summary: "Sorts the elements in a list, a set, or a sorted set, optionally storing the result.",
+            summary: "Orders a list, set or sorted set by value or by external weights, and returns or \
+                 stores the result.",
             syntax: "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA] [STORE destination]",
             since: "1.0.0",
-            complexity: "O(N*log(N)+M) where N is the number of elements and M the number of returned elements",
+            complexity: "O(N*log(N)+M) to sort N elements and return M",
         },
         CommandSpec {
             name: "SORT_RO",
@@ -44,48 +47,52 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | SET | SORTED_SET | LIST | DANGEROUS),
             handler: Handler::Read(sort_ro),
-            summary: "Returns the sorted elements of a list, a set, or a sorted set.",
+            summary: "Works like SORT, but is read-only and has no STORE option.",
             syntax: "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]",
             since: "7.0.0",
-            complexity: "O(N*log(N)+M) where N is the number of elements and M the number of returned elements",
+            complexity: "O(N*log(N)+M) to sort N elements and return M",
         },
     ],
 };
 
 fn sort(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let query = Query::parse(&mut args, true)?;
+    let query = SortQuery::parse(&mut args, true)?;
     let view = tx.view();
     let found = query.run(&view)?;
     let target = query.store.ok_or(ReplyError::SYNTAX)?;
     let mut list = List::default();
     let elements = found.iter().map(|found| found.as_deref().unwrap_or_default());
-    for element in elements.take_while(|element| view.budget().admits_element(element.len(), 1)) {
-        list.push(End::Right, element);
+    for element in
+        elements.take_while(|element| view.budget().try_reserve_element(element.len(), 1))
+    {
+        list.push(ListEnd::Right, element);
     }
     Ok(Reply::Int(tx.store(target, "sortstore", list) as i64))
 }
 
 fn sort_ro<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    Query::parse(&mut args, false)?.run(view).map(reply)
+    SortQuery::parse(&mut args, false)?.run(view).map(reply)
 }
 
 fn reply(found: Vec<Option<Cow<'_, [u8]>>>) -> Reply<'_> {
     Reply::Array(found.into_iter().map(|found| found.map_or(Reply::Nil, Reply::Bulk)).collect())
 }
 
-/// The most that GET patterns may find in the log: the same long value can be found for each element, on every node.
-const FOUND_BYTES_MAX: usize = 256 << 20;
-/// Bytes for each element that is sorted: the element and its weight, in the input, the output and the buffer of the sort.
-const SORTED_BYTES: usize = 128;
+/// The maximum total size of GET results while applying a log entry. A pattern can resolve to the
+/// same large value for every element, and every node would have to copy all of them.
+const GET_RESULT_BYTES_MAX: usize = 256 << 20;
+/// Memory reserved per element: the element and its weight in the input, the output and the sort
+/// buffer.
+const BYTES_PER_SORTED_ELEMENT: usize = 128;
 
-/// The work of reading one byte of a pattern or weight.
+/// The work charged per byte of a pattern or weight.
 const WORK_PER_BYTE: usize = 8;
 
-/// What is asked for.
-struct Query<'a> {
+/// The parsed arguments of SORT.
+struct SortQuery<'a> {
     key: &'a [u8],
     by: Option<&'a [u8]>,
-    /// Some BY had a constant pattern.
+    /// Set if a BY pattern has no `*`, which disables sorting.
     keeps_order: bool,
     get: Vec<&'a [u8]>,
     start: i64,
@@ -95,15 +102,15 @@ struct Query<'a> {
     store: Option<&'a [u8]>,
 }
 
-/// What an element is sorted by.
+/// The sort key of an element.
 enum Weight<'a> {
     Score(f64),
     Text(Option<Cow<'a, [u8]>>),
-    /// The element itself, or nothing.
-    Own,
+    /// No separate weight: the elements themselves are compared.
+    Element,
 }
 
-impl<'q> Query<'q> {
+impl<'q> SortQuery<'q> {
     fn parse(args: &mut Args<'q>, may_store: bool) -> Result<Self> {
         let mut query = Self {
             key: args.bytes()?,
@@ -117,23 +124,23 @@ impl<'q> Query<'q> {
             store: None,
         };
         while args.has_more() {
-            if args.eat("ASC") {
+            if args.consume("ASC") {
                 query.descending = false;
-            } else if args.eat("DESC") {
+            } else if args.consume("DESC") {
                 query.descending = true;
-            } else if args.eat("ALPHA") {
+            } else if args.consume("ALPHA") {
                 query.alpha = true;
-            } else if args.eat("LIMIT") {
+            } else if args.consume("LIMIT") {
                 let (start, count) = (args.bytes()?, args.bytes()?);
-                let int = |word| parse_int(word).ok_or(ReplyError::NOT_AN_INTEGER);
+                let int = |arg| parse_int(arg).ok_or(ReplyError::NOT_AN_INTEGER);
                 (query.start, query.count) = (int(start)?, int(count)?);
-            } else if may_store && args.eat("STORE") {
+            } else if may_store && args.consume("STORE") {
                 query.store = Some(args.bytes()?);
-            } else if args.eat("BY") {
+            } else if args.consume("BY") {
                 let pattern = args.bytes()?;
                 query.by = Some(pattern);
-                query.keeps_order |= star(pattern).is_none();
-            } else if args.eat("GET") {
+                query.keeps_order |= star_position(pattern).is_none();
+            } else if args.consume("GET") {
                 query.get.push(args.bytes()?);
             } else {
                 return Err(ReplyError::SYNTAX);
@@ -142,7 +149,7 @@ impl<'q> Query<'q> {
         Ok(query)
     }
 
-    /// The elements in order, or what the GET patterns make of them.
+    /// Returns the sorted elements, or the results of the GET patterns for each of them.
     fn run<'a>(&self, view: &View<'a>) -> Result<Vec<Option<Cow<'a, [u8]>>>> {
         let elements = self.elements(view)?;
         if self.get.is_empty() {
@@ -152,15 +159,15 @@ impl<'q> Query<'q> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         for element in elements {
             for pattern in &self.get {
-                let part = look_up(view, pattern, &element);
-                bytes += size_of_val(&part) + part.as_ref().map_or(0, |part| part.len());
-                if bytes > FOUND_BYTES_MAX && view.is_applying() {
-                    return Err(ReplyError::fixed(
-                        "ERR the GET patterns find too much; nothing was stored",
+                let value = look_up(view, pattern, &element);
+                bytes += size_of_val(&value) + value.as_ref().map_or(0, |text| text.len());
+                if bytes > GET_RESULT_BYTES_MAX && view.is_applying() {
+                    return Err(ReplyError::from_static(
+                        "ERR the results of the GET patterns are too large; nothing was stored",
                     ));
                 }
                 view.budget().reserve(2 * REPLY_BYTES)?;
-                found.push(part);
+                found.push(value);
             }
         }
         Ok(found)
@@ -177,36 +184,41 @@ impl<'q> Query<'q> {
         };
         let start = usize::try_from(self.start.max(0)).unwrap_or(usize::MAX).min(length);
         let count = usize::try_from(self.count).unwrap_or(usize::MAX).min(length - start);
-        // What is in order already is not gathered beyond what is asked for.
+        // If no sorting is needed, collect only the LIMIT range.
         let (from, gathered) = if self.keeps_order { (start, count) } else { (0, length) };
-        let (up, back) = (!self.descending || !self.keeps_order, length - from);
+        let (forward, back) = (!self.descending || !self.keeps_order, length - from);
         view.work().visit(gathered);
         let is_set = matches!(collection, Some(CollectionRef::Set(_)));
-        view.budget().reserve_each(if is_set { length } else { gathered }, SORTED_BYTES)?;
+        view.budget()
+            .reserve_each(if is_set { length } else { gathered }, BYTES_PER_SORTED_ELEMENT)?;
         let elements = match collection {
             Some(CollectionRef::List(list)) => {
-                let elements = if up { list.iter_from(from) } else { list.iter_back_from(back) };
+                let elements =
+                    if forward { list.iter_from(from) } else { list.iter_back_from(back) };
                 elements.take(gathered).map(Cow::Borrowed).collect()
             }
             Some(CollectionRef::Zset(zset)) => {
-                let members = if up { zset.iter_from(from) } else { zset.iter_back_from(back) };
+                let members =
+                    if forward { zset.iter_from(from) } else { zset.iter_back_from(back) };
                 members.take(gathered).map(|(member, _)| Cow::Borrowed(member)).collect()
             }
             Some(CollectionRef::Set(set)) => {
                 let members = set.iter().collect();
-                // Redis does so where the order must be the same everywhere.
+                // Sets are unordered, so sort the members alphabetically. Redis does the same when
+                // the result must be deterministic.
                 let (by, alpha) =
                     if self.keeps_order { (None, true) } else { (self.by, self.alpha) };
                 return self
                     .sorted(view, members, by, alpha)
-                    .map(|members| cut(members, start, count));
+                    .map(|members| apply_limit(members, start, count));
             }
             _ => Vec::new(),
         };
         if self.keeps_order {
             return Ok(elements);
         }
-        self.sorted(view, elements, self.by, self.alpha).map(|elements| cut(elements, start, count))
+        self.sorted(view, elements, self.by, self.alpha)
+            .map(|elements| apply_limit(elements, start, count))
     }
 
     fn sorted<'a>(
@@ -217,7 +229,7 @@ impl<'q> Query<'q> {
         alpha: bool,
     ) -> Result<Vec<Cow<'a, [u8]>>> {
         if alpha {
-            view.work().visit(8 * elements.len()); // each is compared with many others
+            view.work().visit(8 * elements.len()); // each element is compared many times
         }
         check_lookups(view, &elements, by.as_slice())?;
         let looked_up = by
@@ -227,31 +239,32 @@ impl<'q> Query<'q> {
         check_weights(view, &looked_up)?;
         let mut looked_up = looked_up.into_iter();
         let weigh = |element: &Cow<'a, [u8]>| {
-            view.work().touch(element.len());
+            view.work().add_bytes(element.len());
             let weight = match by {
                 Some(_) => looked_up.next().flatten(),
-                None if alpha => return Ok(Weight::Own),
+                None if alpha => return Ok(Weight::Element),
                 None => Some(element.clone()),
             };
             Ok(match weight {
                 weight if alpha => Weight::Text(weight),
                 None => Weight::Score(0.0),
-                Some(text) => Weight::Score(score(&text).ok_or(ReplyError::fixed(
+                Some(text) => Weight::Score(parse_score(&text).ok_or(ReplyError::from_static(
                     "ERR One or more scores can't be converted into double",
                 ))?),
             })
         };
         let weights: Result<Vec<Weight<'a>>> = elements.iter().map(weigh).collect();
-        let mut weighed: Vec<_> = weights?.into_iter().zip(elements).collect();
-        weighed.sort_by(|one, other| {
+        let mut weighted: Vec<_> = weights?.into_iter().zip(elements).collect();
+        weighted.sort_by(|one, other| {
             let order = compare(one, other);
             if self.descending { order.reverse() } else { order }
         });
-        Ok(weighed.into_iter().map(|(_, element)| element).collect())
+        Ok(weighted.into_iter().map(|(_, element)| element).collect())
     }
 }
 
-/// Checks that building and looking up a key for each element and each pattern stays within the limit on work.
+/// Checks that building and looking up a key for each element and pattern stays within the work
+/// limit.
 fn check_lookups(view: &View<'_>, elements: &[Cow<'_, [u8]>], patterns: &[&[u8]]) -> Result<()> {
     let cause = "it applies many or long patterns to each element";
     let pattern_work: usize =
@@ -267,64 +280,67 @@ fn check_lookups(view: &View<'_>, elements: &[Cow<'_, [u8]>], patterns: &[&[u8]]
         WORK_PER_BYTE * element_bytes,
         cause,
     )?;
-    // The lookups count themselves.
-    view.work().touch(
+    // The lookups themselves are charged separately.
+    view.work().add_bytes(
         elements.len() * (pattern_work - patterns.len() * SEARCH) + patterns.len() * element_bytes,
     );
     Ok(())
 }
 
-/// Checks that parsing or comparing the weights stays within the limit on work: any number of elements may share one long weight.
+/// Checks that parsing or comparing the weights stays within the work limit. The size of the data
+/// does not bound this work, because any number of elements may share one long weight.
 fn check_weights(view: &View<'_>, weights: &[Option<Cow<'_, [u8]>>]) -> Result<()> {
     let bytes: usize = weights.iter().flatten().map(|weight| weight.len()).sum();
     let shared = bytes.saturating_sub(view.database_bytes() as usize + weights.len() * cost::VISIT);
     cost::check_excess(shared, 2 * WORK_PER_BYTE, "many elements have the same long weight")?;
-    view.work().touch(WORK_PER_BYTE * bytes);
+    view.work().add_bytes(WORK_PER_BYTE * bytes);
     Ok(())
 }
 
-fn cut<T>(mut all: Vec<T>, start: usize, count: usize) -> Vec<T> {
+fn apply_limit<T>(mut all: Vec<T>, start: usize, count: usize) -> Vec<T> {
     all.truncate(start + count);
     all.drain(..start);
     all
 }
 
-type Weighed<'a> = (Weight<'a>, Cow<'a, [u8]>);
+type WeightedElement<'a> = (Weight<'a>, Cow<'a, [u8]>);
 
-fn compare(one: &Weighed<'_>, other: &Weighed<'_>) -> Ordering {
+fn compare(one: &WeightedElement<'_>, other: &WeightedElement<'_>) -> Ordering {
     match (&one.0, &other.0) {
         (Weight::Score(a), Weight::Score(b)) => {
             a.partial_cmp(b).unwrap_or(Ordering::Equal).then_with(|| one.1.cmp(&other.1))
         }
-        // None is below everything.
+        // `None` sorts first.
         (Weight::Text(a), Weight::Text(b)) => a.cmp(b),
         _ => one.1.cmp(&other.1),
     }
 }
 
-/// A text up to the first NUL, where Redis stops to look at it.
-fn shown(text: &[u8]) -> &[u8] {
+/// Truncates `text` at the first NUL, because Redis treats it as a C string.
+fn until_nul(text: &[u8]) -> &[u8] {
     memchr::memchr(0, text).map_or(text, |end| &text[..end])
 }
 
-/// Where a pattern has its star.
-fn star(pattern: &[u8]) -> Option<usize> {
-    shown(pattern).iter().position(|byte| *byte == b'*')
+/// Returns the position of the first `*` in a pattern.
+fn star_position(pattern: &[u8]) -> Option<usize> {
+    until_nul(pattern).iter().position(|byte| *byte == b'*')
 }
 
-/// The string, or with `->` the field of a hash, at the key that a pattern names when its star is the element. `#` is the element.
+/// Substitutes `element` for the `*` in `pattern` and returns the string at the resulting key. If
+/// the pattern contains `->`, returns the named hash field instead. The pattern `#` returns the
+/// element itself.
 fn look_up<'a>(view: &View<'a>, pattern: &[u8], element: &Cow<'a, [u8]>) -> Option<Cow<'a, [u8]>> {
-    if shown(pattern) == b"#" {
+    if until_nul(pattern) == b"#" {
         return Some(element.clone());
     }
-    let (prefix, rest) = pattern.split_at_checked(star(pattern)?)?;
+    let (prefix, rest) = pattern.split_at_checked(star_position(pattern)?)?;
     let rest = rest.get(1..)?;
-    let arrow = shown(rest).windows(2).position(|pair| pair == b"->");
+    let arrow = until_nul(rest).windows(2).position(|pair| pair == b"->");
     let (postfix, field) = match arrow {
-        Some(at) if shown(rest).len() > at + 2 => (rest.get(..at)?, rest.get(at + 2..)),
+        Some(at) if until_nul(rest).len() > at + 2 => (rest.get(..at)?, rest.get(at + 2..)),
         _ => (rest, None),
     };
-    view.budget().admits_briefly(pattern.len() + element.len()).then_some(())?;
+    view.budget().try_reserve_temporary(pattern.len() + element.len()).then_some(())?;
     let key = [prefix, element, postfix].concat();
     let found = match field {
         Some(field) => view.get::<Hash>(&key).ok()??.get(field),
@@ -333,15 +349,15 @@ fn look_up<'a>(view: &View<'a>, pattern: &[u8], element: &Cow<'a, [u8]>) -> Opti
     found.map(Cow::Borrowed)
 }
 
-/// A number as C's `strtod` reads it, which takes blanks in front, and nothing at all for zero, and complains of what is too small to be
-/// told exactly.
-fn score(text: &[u8]) -> Option<f64> {
-    let text = shown(text);
+/// Parses a number like C's `strtod`: leading whitespace is skipped, an empty string is zero, and
+/// inexact subnormal values are rejected.
+fn parse_score(text: &[u8]) -> Option<f64> {
+    let text = until_nul(text);
     if text.is_empty() {
         return Some(0.0);
     }
-    let blank = |byte: &u8| matches!(*byte, b' ' | b'\t'..=b'\r');
-    let digits = text.get(text.iter().take_while(|byte| blank(byte)).count()..)?;
+    let is_space = |byte: &u8| matches!(*byte, b' ' | b'\t'..=b'\r');
+    let digits = text.get(text.iter().take_while(|byte| is_space(byte)).count()..)?;
     let is_hex = digits.iter().any(|byte| matches!(byte, b'x' | b'X'));
     parse_double(digits).filter(|value| is_hex || !value.is_subnormal())
 }

@@ -1,24 +1,24 @@
-//! Hash commands. Table first; handlers below in the same order. Scripts: tests/scripts/hash.
+//! Hash commands. Test scripts: tests/scripts/hash.
 
 pub(super) mod ttl;
 
 use alloc::vec::Vec;
 
 use super::options::random;
-use super::options::scan::{self, ScanOptions, Scanned};
+use super::options::scan::{self, ScanOptions, ScanTarget};
 use crate::base::budget::REPLY_BYTES;
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::{Extended, int_bytes, parse_int};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::spec::{
-    Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags, wrong_arity,
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags, wrong_arity,
 };
 use crate::txn::{Handler, Txn, View};
 use crate::types::{Hash, HashRef};
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::Hash,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Hash,
     commands: &[
         CommandSpec {
             name: "HDEL",
@@ -27,10 +27,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hdel),
-            summary: "Deletes one or more fields and their values from a hash. Deletes the hash if no fields remain.",
+            summary: "Removes the given fields from a hash. The hash is deleted if it becomes empty.",
             syntax: "key field [field ...]",
             since: "2.0.0",
-            complexity: "O(N) where N is the number of fields to be removed",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HEXISTS",
@@ -39,7 +39,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hexists),
-            summary: "Determines whether a field exists in a hash.",
+            summary: "Checks whether a hash has a given field.",
             syntax: "key field",
             since: "2.0.0",
             complexity: "O(1)",
@@ -51,7 +51,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hget),
-            summary: "Returns the value of a field in a hash.",
+            summary: "Reads one field of a hash.",
             syntax: "key field",
             since: "2.0.0",
             complexity: "O(1)",
@@ -63,10 +63,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC_ORDER),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hgetall),
-            summary: "Returns all fields and values in a hash.",
+            summary: "Reads a whole hash as field-value pairs.",
             syntax: "key",
             since: "2.0.0",
-            complexity: "O(N) where N is the size of the hash",
+            complexity: "O(N) for a hash of N fields",
         },
         CommandSpec {
             name: "HINCRBY",
@@ -75,8 +75,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hincrby),
-            summary: "Increments the integer value of a field in a hash by a number. \
-                    Uses 0 as initial value if the field doesn't exist.",
+            summary: "Adds an integer to a hash field. A missing field counts as 0.",
             syntax: "key field increment",
             since: "2.0.0",
             complexity: "O(1)",
@@ -88,7 +87,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hincrbyfloat),
-            summary: "Increments the floating point value of a field by a number. Uses 0 as initial value if the field doesn't exist.",
+            summary: "Adds a floating-point number to a hash field. A missing field counts as 0.",
             syntax: "key field increment",
             since: "2.6.0",
             complexity: "O(1)",
@@ -100,10 +99,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC_ORDER),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hkeys),
-            summary: "Returns all fields in a hash.",
+            summary: "Lists the field names of a hash.",
             syntax: "key",
             since: "2.0.0",
-            complexity: "O(N) where N is the size of the hash",
+            complexity: "O(N) for a hash of N fields",
         },
         CommandSpec {
             name: "HLEN",
@@ -112,7 +111,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hlen),
-            summary: "Returns the number of fields in a hash.",
+            summary: "Counts the fields in a hash.",
             syntax: "key",
             since: "2.0.0",
             complexity: "O(1)",
@@ -124,10 +123,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hmget),
-            summary: "Returns the values of all fields in a hash.",
+            summary: "Reads the given fields of a hash.",
             syntax: "key field [field ...]",
             since: "2.0.0",
-            complexity: "O(N) where N is the number of fields being requested",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HMSET",
@@ -136,10 +135,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hmset),
-            summary: "Sets the values of multiple fields.",
+            summary: "Writes hash fields like HSET, but replies with OK.",
             syntax: "key field value [field value ...]",
             since: "2.0.0",
-            complexity: "O(N) where N is the number of fields being set",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HRANDFIELD",
@@ -148,10 +147,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hrandfield),
-            summary: "Returns one or more random fields from a hash.",
+            summary: "Picks random fields from a hash, optionally with their values.",
             syntax: "key [count [WITHVALUES]]",
             since: "6.2.0",
-            complexity: "O(N) where N is the number of fields returned",
+            complexity: "O(N) to return N fields",
         },
         CommandSpec {
             name: "HSCAN",
@@ -160,10 +159,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hscan),
-            summary: "Iterates over fields and values of a hash.",
+            summary: "Reads a hash in batches, using a cursor.",
             syntax: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
             since: "2.8.0",
-            complexity: "O(1) for every call",
+            complexity: "O(1) per call",
         },
         CommandSpec {
             name: "HSET",
@@ -172,10 +171,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hset),
-            summary: "Creates or modifies the value of a field in a hash.",
+            summary: "Writes hash fields and returns how many are new.",
             syntax: "key field value [field value ...]",
             since: "2.0.0",
-            complexity: "O(N) where N is the number of fields being set",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HSETNX",
@@ -184,7 +183,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hsetnx),
-            summary: "Sets the value of a field in a hash only when the field doesn't exist.",
+            summary: "Adds a field to a hash, unless the hash already has it.",
             syntax: "key field value",
             since: "2.0.0",
             complexity: "O(1)",
@@ -196,7 +195,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hstrlen),
-            summary: "Returns the length of the value of a field.",
+            summary: "Returns the size in bytes of a hash field's value.",
             syntax: "key field",
             since: "3.2.0",
             complexity: "O(1)",
@@ -208,10 +207,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC_ORDER),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hvals),
-            summary: "Returns all values in a hash.",
+            summary: "Lists the values of a hash without their field names.",
             syntax: "key",
             since: "2.0.0",
-            complexity: "O(N) where N is the size of the hash",
+            complexity: "O(N) for a hash of N fields",
         },
     ],
 };
@@ -226,24 +225,28 @@ fn hdel(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn hexists<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::flag(value(view, args)?.is_some()))
+    Ok(Reply::flag(field_value(view, args)?.is_some()))
 }
 
 fn hget<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(value(view, args)?.map_or(Reply::Nil, Reply::bulk))
+    Ok(field_value(view, args)?.map_or(Reply::Nil, Reply::bulk))
 }
 
-/// A hash whose fields are all looked at, with those that have ended.
-/// Reserves `replies` elements of the reply for each field.
-fn walked<'a>(view: &View<'a>, mut args: Args<'_>, replies: usize) -> Result<Option<HashRef<'a>>> {
+/// Looks up a hash that will be read in full. Charges the work of skipping expired fields, and
+/// reserves `replies` reply elements per field.
+fn hash_for_full_read<'a>(
+    view: &View<'a>,
+    mut args: Args<'_>,
+    replies: usize,
+) -> Result<Option<HashRef<'a>>> {
     let hash = view.get::<Hash>(args.bytes()?)?;
-    view.work().visit(hash.map_or(0, HashRef::ended));
+    view.work().visit(hash.map_or(0, HashRef::expired_count));
     view.budget().reserve_each(hash.map_or(0, HashRef::len), replies * REPLY_BYTES)?;
     Ok(hash)
 }
 
 fn hgetall<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    let hash = walked(view, args, 2)?;
+    let hash = hash_for_full_read(view, args, 2)?;
     Ok(Reply::Map(hash.into_iter().flat_map(HashRef::iter).map(pair).collect()))
 }
 
@@ -251,39 +254,39 @@ fn hincrby(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, field, by) = (args.bytes()?, args.bytes()?, args.int()?);
     let old = match tx.get::<Hash>(key)?.and_then(|hash| hash.get(field)) {
         Some(value) => {
-            let wrong = ReplyError::fixed("ERR hash value is not an integer");
-            parse_int(value).ok_or(wrong)?
+            let error = ReplyError::from_static("ERR hash value is not an integer");
+            parse_int(value).ok_or(error)?
         }
         None => 0,
     };
-    let overflow = ReplyError::fixed("ERR increment or decrement would overflow");
+    let overflow = ReplyError::from_static("ERR increment or decrement would overflow");
     let new = old.checked_add(by).ok_or(overflow)?;
-    tx.edit::<Hash, _>(key, "hincrby", |hash| (hash.revalue(field, &int_bytes(new)), true))?;
+    tx.edit::<Hash, _>(key, "hincrby", |hash| (hash.set_keep_ttl(field, &int_bytes(new)), true))?;
     Ok(Reply::Int(new))
 }
 
 fn hincrbyfloat(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    tx.view().work().calculate(args.argv().iter().skip(3).copied());
+    tx.view().work().add_float_math(args.argv().iter().skip(3).copied());
     let (key, field, by) = (args.bytes()?, args.bytes()?, args.extended()?);
     if by.plus(Extended::ZERO).is_none() {
-        return Err(ReplyError::fixed("ERR value is NaN or Infinity"));
+        return Err(ReplyError::from_static("ERR value is NaN or Infinity"));
     }
     let old = match tx.get::<Hash>(key)?.and_then(|hash| hash.get(field)) {
         Some(value) => {
-            let wrong = ReplyError::fixed("ERR hash value is not a float");
-            tx.view().work().calculate([value]);
-            Extended::parse(value).ok_or(wrong)?
+            let error = ReplyError::from_static("ERR hash value is not a float");
+            tx.view().work().add_float_math([value]);
+            Extended::parse(value).ok_or(error)?
         }
         None => Extended::ZERO,
     };
-    let infinite = ReplyError::fixed("ERR increment would produce NaN or Infinity");
+    let infinite = ReplyError::from_static("ERR increment would produce NaN or Infinity");
     let new = old.plus(by).ok_or(infinite)?.print();
-    tx.edit::<Hash, _>(key, "hincrbyfloat", |hash| (hash.revalue(field, &new), true))?;
+    tx.edit::<Hash, _>(key, "hincrbyfloat", |hash| (hash.set_keep_ttl(field, &new), true))?;
     Ok(Reply::bulk_owned(new))
 }
 
 fn hkeys<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    let hash = walked(view, args, 1)?;
+    let hash = hash_for_full_read(view, args, 1)?;
     let fields = hash.into_iter().flat_map(HashRef::iter);
     Ok(Reply::Array(fields.map(|(field, _)| Reply::bulk(field)).collect()))
 }
@@ -308,26 +311,26 @@ fn hrandfield<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
     let count = if args.has_more() { Some(random::count(&mut args)?) } else { None };
     let with_values = args.has_more();
-    if with_values && !args.eat("WITHVALUES") {
+    if with_values && !args.consume("WITHVALUES") {
         return Err(ReplyError::SYNTAX);
     }
     args.end()?;
     if with_values && count.is_some_and(|count| count.unsigned_abs() > i64::MAX as u64 / 2) {
-        return Err(ReplyError::fixed("ERR value is out of range"));
+        return Err(ReplyError::from_static("ERR value is out of range"));
     }
     let hash = view.get::<Hash>(key)?;
-    let ending = hash.filter(|hash| hash.ended() > 0);
-    view.work().visit(ending.map_or(0, |hash| hash.len() + hash.ended()));
-    view.budget().reserve_each(ending.map_or(0, HashRef::len), size_of::<[&[u8]; 2]>())?;
-    let lasting: Vec<_> = ending.into_iter().flat_map(HashRef::iter).collect();
+    let with_expired = hash.filter(|hash| hash.expired_count() > 0);
+    view.work().visit(with_expired.map_or(0, |hash| hash.len() + hash.expired_count()));
+    view.budget().reserve_each(with_expired.map_or(0, HashRef::len), size_of::<[&[u8]; 2]>())?;
+    let live_fields: Vec<_> = with_expired.into_iter().flat_map(HashRef::iter).collect();
     let choose = |count| match hash {
-        Some(_) if !lasting.is_empty() => {
-            let nth = |rank| lasting.get(rank).copied();
+        Some(_) if !live_fields.is_empty() => {
+            let nth = |rank| live_fields.get(rank).copied();
             random::choose(
                 (view.seed(), view.budget()),
                 count,
-                lasting.len(),
-                lasting.iter().copied(),
+                live_fields.len(),
+                live_fields.iter().copied(),
                 nth,
             )
         }
@@ -354,12 +357,12 @@ fn hscan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
     let cursor = scan::cursor(&mut args)?;
     let Some(hash) = view.get::<Hash>(key)? else { return Ok(scan::reply(0, Vec::new())) };
-    let options = ScanOptions::parse(&mut args, Scanned::Hash)?;
-    view.work().visit(hash.ended().min(options.count));
+    let options = ScanOptions::parse(&mut args, ScanTarget::Hash)?;
+    view.work().visit(hash.expired_count().min(options.count));
     let mut found = Vec::new();
     let next = hash.scan(cursor, options.count, &mut |field, value| {
         view.work().visit(1);
-        if options.fits(view, field) {
+        if options.accepts(view, field) {
             found.push(Reply::bulk(field));
             found.extend((!options.no_values).then_some(Reply::bulk(value)));
         }
@@ -373,25 +376,25 @@ fn hset(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
 
 fn hsetnx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, field, value) = (args.bytes()?, args.bytes()?, args.bytes()?);
-    let is_free = tx.get::<Hash>(key)?.is_none_or(|hash| hash.get(field).is_none());
-    if is_free {
+    let is_new = tx.get::<Hash>(key)?.is_none_or(|hash| hash.get(field).is_none());
+    if is_new {
         tx.edit::<Hash, _>(key, "hset", |hash| (hash.set(field, value), true))?;
     }
-    Ok(Reply::flag(is_free))
+    Ok(Reply::flag(is_new))
 }
 
 fn hstrlen<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::Int(value(view, args)?.map_or(0, <[u8]>::len) as i64))
+    Ok(Reply::Int(field_value(view, args)?.map_or(0, <[u8]>::len) as i64))
 }
 
 fn hvals<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    let hash = walked(view, args, 1)?;
+    let hash = hash_for_full_read(view, args, 1)?;
     let fields = hash.into_iter().flat_map(HashRef::iter);
     Ok(Reply::Array(fields.map(|(_, value)| Reply::bulk(value)).collect()))
 }
 
-/// The value of the field that the arguments name.
-fn value<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Option<&'a [u8]>> {
+/// Parses a key and a field, and returns the field's value.
+fn field_value<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Option<&'a [u8]>> {
     let (key, field) = (args.bytes()?, args.bytes()?);
     Ok(view.get::<Hash>(key)?.and_then(|hash| hash.get(field)))
 }
@@ -400,15 +403,15 @@ fn pair<'a>((field, value): (&'a [u8], &'a [u8])) -> (Reply<'a>, Reply<'a>) {
     (Reply::bulk(field), Reply::bulk(value))
 }
 
-/// Sets all fields, also to what they were; answers how many are new.
+/// Sets all given fields, even those whose value is unchanged. Returns the number of new fields.
 fn set_fields(tx: &mut Txn<'_>, mut args: Args<'_>, command: &str) -> Result<usize> {
     let key = args.bytes()?;
-    let (pairs, left) = args.rest().as_chunks::<2>();
-    if !left.is_empty() {
+    let (pairs, remainder) = args.rest().as_chunks::<2>();
+    if !remainder.is_empty() {
         return Err(wrong_arity(command));
     }
     tx.edit::<Hash, _>(key, "hset", |hash| {
-        hash.expect(pairs.len());
+        hash.reserve(pairs.len());
         let new = pairs.iter().filter(|[field, value]| hash.set(field, value)).count();
         (new, true)
     })

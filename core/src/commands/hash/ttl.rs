@@ -1,5 +1,5 @@
-//! Deadlines of fields of hashes, and what reads or sets fields together with them. Table first; handlers below in the same order.
-//! Scripts: tests/scripts/hash.
+//! Hash field expiration: HEXPIRE and its variants, HGETDEL, HGETEX and HSETEX. Test scripts:
+//! tests/scripts/hash.
 
 use alloc::vec::Vec;
 
@@ -8,22 +8,24 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::base::stamp::{NEVER, UnixMillis};
-use crate::commands::options::expiry::{ExpiryOption, deadline_or_past, invalid};
-use crate::commands::options::reply_limit::refuse_repetition;
+use crate::commands::options::expiry::{ExpiryOption, deadline_or_past, invalid_expire_time};
+use crate::commands::options::reply_limit::check_repetition;
 use crate::spec::args::Args;
-use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
 use crate::txn::{Handler, Txn, View};
 use crate::types::Hash;
 
-/// The latest deadline that Redis gives a field, in milliseconds.
+/// The maximum field deadline that Redis accepts, as a Unix time in milliseconds.
 pub const FIELD_DEADLINE_MAX: u64 = (1 << 46) - 1;
-/// What is answered for a field that is not there, and for one that has no deadline.
+/// The reply codes for a missing field and for a field without a deadline.
 const NO_FIELD: i64 = -2;
 const NO_DEADLINE: i64 = -1;
-const NO_COUNT: &str = "ERR Number of fields must be a positive integer";
+const INVALID_FIELD_COUNT: &str = "ERR Number of fields must be a positive integer";
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
-    group: Group::Hash,
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Hash,
     commands: &[
         CommandSpec {
             name: "HEXPIRE",
@@ -32,10 +34,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hexpire),
-            summary: "Sets the time to live of fields of a hash in seconds.",
+            summary: "Makes hash fields expire after a number of seconds.",
             syntax: "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
             since: "7.4.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HEXPIREAT",
@@ -44,10 +46,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hexpireat),
-            summary: "Sets the time at which fields of a hash expire, in seconds since the Unix epoch.",
+            summary: "Makes hash fields expire at a Unix time in seconds.",
             syntax: "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
             since: "7.4.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HEXPIRETIME",
@@ -56,10 +58,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hexpiretime),
-            summary: "Returns when fields of a hash expire, in seconds since the Unix epoch.",
+            summary: "Returns the Unix time in seconds at which each given hash field expires.",
             syntax: "key FIELDS numfields field [field ...]",
             since: "7.4.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HGETDEL",
@@ -68,10 +70,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hgetdel),
-            summary: "Returns the values of fields of a hash and deletes them.",
+            summary: "Removes hash fields and returns the values they had.",
             syntax: "key FIELDS numfields field [field ...]",
             since: "8.0.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HGETEX",
@@ -80,10 +82,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hgetex),
-            summary: "Returns the values of fields of a hash after setting their expiration times.",
+            summary: "Reads hash fields, and optionally sets or clears their TTLs.",
             syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] FIELDS numfields field [field ...]",
             since: "8.0.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HPERSIST",
@@ -92,10 +94,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hpersist),
-            summary: "Removes the expiration of fields of a hash.",
+            summary: "Clears the TTLs of hash fields so that they no longer expire.",
             syntax: "key FIELDS numfields field [field ...]",
             since: "7.4.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HPEXPIRE",
@@ -104,10 +106,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hpexpire),
-            summary: "Sets the time to live of fields of a hash in milliseconds.",
+            summary: "Makes hash fields expire after a number of milliseconds.",
             syntax: "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
             since: "7.4.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HPEXPIREAT",
@@ -116,10 +118,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hpexpireat),
-            summary: "Sets the time at which fields of a hash expire, in milliseconds since the Unix epoch.",
+            summary: "Makes hash fields expire at a Unix time in milliseconds.",
             syntax: "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
             since: "7.4.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HPEXPIRETIME",
@@ -128,10 +130,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hpexpiretime),
-            summary: "Returns when fields of a hash expire, in milliseconds since the Unix epoch.",
+            summary: "Returns the Unix time in milliseconds at which each given hash field expires.",
             syntax: "key FIELDS numfields field [field ...]",
             since: "7.4.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HPTTL",
@@ -140,10 +142,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | HASH),
             handler: Handler::Read(hpttl),
-            summary: "Returns the time to live of fields of a hash in milliseconds.",
+            summary: "Returns how many milliseconds remain until each given hash field expires.",
             syntax: "key FIELDS numfields field [field ...]",
             since: "7.4.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HSETEX",
@@ -152,10 +154,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hsetex),
-            summary: "Sets fields of a hash together with their expiration times.",
+            summary: "Writes hash fields and their TTLs in one step.",
             syntax: "key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
             since: "8.0.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
         CommandSpec {
             name: "HTTL",
@@ -164,10 +166,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | HASH),
             handler: Handler::Read(httl),
-            summary: "Returns the time to live of fields of a hash in seconds.",
+            summary: "Returns how many seconds remain until each given hash field expires.",
             syntax: "key FIELDS numfields field [field ...]",
             since: "7.4.0",
-            complexity: "O(N) where N is the number of specified fields",
+            complexity: "O(N) for N fields",
         },
     ],
 };
@@ -181,30 +183,30 @@ fn hexpireat(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn hexpiretime<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_deadlines(view, args, |at, _| at.div_ceil(1000))
+    deadlines_reply(view, args, |at, _| at.div_ceil(1000))
 }
 
 fn hgetdel(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     tx.get::<Hash>(key)?;
-    let fields = fields(&mut args, NO_COUNT)?;
-    take_values(tx, key, fields, "hdel", Hash::remove)
+    let fields = fields(&mut args, INVALID_FIELD_COUNT)?;
+    get_and_modify(tx, key, fields, "hdel", Hash::remove)
 }
 
 fn hgetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     let hash = tx.get::<Hash>(key)?;
-    let Wanted { lifetime, words: fields, .. } = Wanted::parse(tx, args, &HGETEX)?;
+    let ExArgs { lifetime, field_args: fields, .. } = ExArgs::parse(tx, args, &HGETEX)?;
     let value = |field: &&[u8]| hash?.get(field);
-    refuse_repetition(fields.iter(), || {
+    check_repetition(fields.iter(), || {
         fields.iter().filter_map(value).map(|value| value.len() as u64).sum()
     })?;
     match lifetime {
-        FieldLifetime::Unsaid => {
+        FieldLifetime::Unspecified => {
             let value = |field| value(field).map_or(Reply::Nil, Reply::bulk);
-            Ok(tx.view().budget().own(Reply::Array(fields.iter().map(value).collect())))
+            Ok(tx.view().budget().to_owned_reply(Reply::Array(fields.iter().map(value).collect())))
         }
-        FieldLifetime::Word => take_values(tx, key, fields, "hpersist", |hash, field| {
+        FieldLifetime::Keyword => get_and_modify(tx, key, fields, "hpersist", |hash, field| {
             let has_deadline = hash.as_ref().deadline(field).is_some_and(|at| at != NEVER);
             if has_deadline {
                 hash.set_deadline(field, NEVER);
@@ -212,10 +214,10 @@ fn hgetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             has_deadline
         }),
         FieldLifetime::Until(at) => {
-            let end = End::of(tx, at);
+            let expiry = FieldExpiry::new(tx, at);
             reserve_deadlines(tx, fields)?;
-            take_values(tx, key, fields, end.event(), |hash, field| {
-                end.give(hash, field);
+            get_and_modify(tx, key, fields, expiry.event(), |hash, field| {
+                expiry.apply(hash, field);
                 true
             })
         }
@@ -224,10 +226,10 @@ fn hgetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 fn hpersist(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let is_there = tx.get::<Hash>(key)?.is_some();
-    let fields = fields(&mut args, NO_COUNT)?;
-    if !is_there {
-        return Ok(answers(fields.iter().map(|_| NO_FIELD)));
+    let exists = tx.get::<Hash>(key)?.is_some();
+    let fields = fields(&mut args, INVALID_FIELD_COUNT)?;
+    if !exists {
+        return Ok(codes_reply(fields.iter().map(|_| NO_FIELD)));
     }
     tx.edit::<Hash, _>(key, "hpersist", |hash| {
         let persist = |field: &&[u8]| match hash.as_ref().deadline(field) {
@@ -238,11 +240,11 @@ fn hpersist(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
                 1
             }
         };
-        let answers: Vec<i64> = fields.iter().map(persist).collect();
-        let has_changed = answers.contains(&1);
-        (answers, has_changed)
+        let codes: Vec<i64> = fields.iter().map(persist).collect();
+        let has_changed = codes.contains(&1);
+        (codes, has_changed)
     })
-    .map(|found| answers(found.into_iter()))
+    .map(|found| codes_reply(found.into_iter()))
 }
 
 fn hpexpire(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
@@ -254,34 +256,34 @@ fn hpexpireat(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn hpexpiretime<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_deadlines(view, args, |at, _| at)
+    deadlines_reply(view, args, |at, _| at)
 }
 
 fn hpttl<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_deadlines(view, args, u64::saturating_sub)
+    deadlines_reply(view, args, u64::saturating_sub)
 }
 
 fn hsetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let Wanted { lifetime, words, must_be_there } = Wanted::parse(tx, args, &HSETEX)?;
-    let (pairs, _) = words.as_chunks::<2>();
+    let ExArgs { lifetime, field_args, must_exist } = ExArgs::parse(tx, args, &HSETEX)?;
+    let (pairs, _) = field_args.as_chunks::<2>();
     let hash = tx.get::<Hash>(key)?;
-    let is_there = |field: &[u8]| hash.is_some_and(|hash| hash.get(field).is_some());
-    if must_be_there.is_some_and(|must| pairs.iter().any(|[field, _]| is_there(field) != must)) {
+    let exists = |field: &[u8]| hash.is_some_and(|hash| hash.get(field).is_some());
+    if must_exist.is_some_and(|must| pairs.iter().any(|[field, _]| exists(field) != must)) {
         return Ok(Reply::Int(0));
     }
-    let set = if lifetime == FieldLifetime::Word { Hash::revalue } else { Hash::set };
+    let set = if lifetime == FieldLifetime::Keyword { Hash::set_keep_ttl } else { Hash::set };
     tx.edit::<Hash, _>(key, "hset", |hash| {
-        hash.expect(pairs.len());
+        hash.reserve(pairs.len());
         for [field, value] in pairs {
             set(hash, field, value);
         }
         ((), true)
     })?;
     if let FieldLifetime::Until(at) = lifetime {
-        let end = End::of(tx, at);
-        tx.edit::<Hash, _>(key, end.event(), |hash| {
-            pairs.iter().for_each(|[field, _]| end.give(hash, field));
+        let expiry = FieldExpiry::new(tx, at);
+        tx.edit::<Hash, _>(key, expiry.event(), |hash| {
+            pairs.iter().for_each(|[field, _]| expiry.apply(hash, field));
             ((), true)
         })?;
     }
@@ -289,55 +291,59 @@ fn hsetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn httl<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    about_deadlines(view, args, |at, now| at.saturating_sub(now).div_ceil(1000))
+    deadlines_reply(view, args, |at, now| at.saturating_sub(now).div_ceil(1000))
 }
 
-/// Which fields get a deadline, by the one that they have; a field without one would last for ever.
+/// The NX, XX, GT or LT option. For GT and LT, a field without a deadline has an infinite TTL.
 #[derive(Clone, Copy)]
-enum Condition {
+enum ExpireCondition {
     Always,
-    None,
-    Any,
-    Earlier,
-    Later,
+    IfNoDeadline,
+    IfHasDeadline,
+    IfExtends,
+    IfShortens,
 }
 
-impl Condition {
-    fn eat(args: &mut Args<'_>) -> Self {
-        let all =
-            [("NX", Self::None), ("XX", Self::Any), ("GT", Self::Earlier), ("LT", Self::Later)];
-        let found = all.into_iter().find(|(word, _)| args.eat(word));
+impl ExpireCondition {
+    fn parse(args: &mut Args<'_>) -> Self {
+        let all = [
+            ("NX", Self::IfNoDeadline),
+            ("XX", Self::IfHasDeadline),
+            ("GT", Self::IfExtends),
+            ("LT", Self::IfShortens),
+        ];
+        let found = all.into_iter().find(|(name, _)| args.consume(name));
         found.map_or(Self::Always, |(_, condition)| condition)
     }
 
     const fn allows(self, old: u64, new: u64) -> bool {
         match self {
             Self::Always => true,
-            Self::None => old == NEVER,
-            Self::Any => old != NEVER,
-            Self::Earlier => old < new,
-            Self::Later => old > new,
+            Self::IfNoDeadline => old == NEVER,
+            Self::IfHasDeadline => old != NEVER,
+            Self::IfExtends => old < new,
+            Self::IfShortens => old > new,
         }
     }
 }
 
-/// The deadline that a command gives to fields. One that has passed deletes them.
-struct End {
+/// A deadline to set on fields. If the deadline is in the past, the fields are deleted instead.
+struct FieldExpiry {
     at: u64,
     is_past: bool,
 }
 
-impl End {
-    fn of(tx: &Txn<'_>, at: u64) -> Self {
+impl FieldExpiry {
+    fn new(tx: &Txn<'_>, at: u64) -> Self {
         Self { at, is_past: at <= tx.now().0 }
     }
 
-    /// What is told of it.
+    /// Returns the name of the keyspace event.
     const fn event(&self) -> &'static str {
         if self.is_past { "hdel" } else { "hexpire" }
     }
 
-    fn give(&self, hash: &mut Hash, field: &[u8]) {
+    fn apply(&self, hash: &mut Hash, field: &[u8]) {
         if self.is_past {
             hash.remove(field);
         } else {
@@ -346,7 +352,7 @@ impl End {
     }
 }
 
-/// Sets deadlines.
+/// Implements HEXPIRE and its variants.
 fn expire(
     tx: &mut Txn<'_>,
     mut args: Args<'_>,
@@ -354,173 +360,178 @@ fn expire(
     command: &str,
 ) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let is_there = tx.get::<Hash>(key)?.is_some();
+    let exists = tx.get::<Hash>(key)?.is_some();
     let at = field_deadline(tx, option, args.bytes()?, command)?;
-    let condition = Condition::eat(&mut args);
+    let condition = ExpireCondition::parse(&mut args);
     let fields = fields(&mut args, "ERR Parameter `numFields` should be greater than 0")?;
-    if !is_there {
-        return Ok(answers(fields.iter().map(|_| NO_FIELD)));
+    if !exists {
+        return Ok(codes_reply(fields.iter().map(|_| NO_FIELD)));
     }
-    let end = End::of(tx, at);
+    let expiry = FieldExpiry::new(tx, at);
     reserve_deadlines(tx, fields)?;
-    tx.edit::<Hash, _>(key, end.event(), |hash| {
+    tx.edit::<Hash, _>(key, expiry.event(), |hash| {
         let allows = |old| condition.allows(old, at);
         let expire = |field: &&[u8]| {
-            let answer = if end.is_past {
+            let code = if expiry.is_past {
                 let is_allowed = hash.as_ref().deadline(field).map(allows);
                 is_allowed.map(|is_allowed| if is_allowed && hash.remove(field) { 2 } else { 0 })
             } else {
                 hash.set_deadline_if(field, at, allows).map(i64::from)
             };
-            answer.unwrap_or(NO_FIELD)
+            code.unwrap_or(NO_FIELD)
         };
-        let answers: Vec<i64> = fields.iter().map(expire).collect();
-        let has_changed = answers.iter().any(|answer| *answer > 0);
-        (answers, has_changed)
+        let codes: Vec<i64> = fields.iter().map(expire).collect();
+        let has_changed = codes.iter().any(|code| *code > 0);
+        (codes, has_changed)
     })
-    .map(|found| answers(found.into_iter()))
+    .map(|found| codes_reply(found.into_iter()))
 }
 
-/// The deadline that an option's number names, in log time. It may have passed.
+/// Converts the argument of an expiry option to a deadline in log time. The deadline may be in the
+/// past.
 fn field_deadline(tx: &Txn<'_>, option: ExpiryOption, number: &[u8], command: &str) -> Result<u64> {
     if parse_int(number).ok_or(ReplyError::NOT_AN_INTEGER)? < 0 {
-        return Err(ReplyError::fixed("ERR invalid expire time, must be >= 0"));
+        return Err(ReplyError::from_static("ERR invalid expire time, must be >= 0"));
     }
-    let at = deadline_or_past(tx.present(), option, number, command)?;
-    let is_too_late = tx.present().wall_offset.to_wall(at) > FIELD_DEADLINE_MAX;
-    if is_too_late { Err(invalid(command)) } else { Ok(at.0) }
+    let at = deadline_or_past(tx.now_with_offset(), option, number, command)?;
+    let is_too_late = tx.now_with_offset().wall_offset.to_wall(at) > FIELD_DEADLINE_MAX;
+    if is_too_late { Err(invalid_expire_time(command)) } else { Ok(at.0) }
 }
 
-/// The fields that a command names, with their number in front. `wrong` is said of a number that is none.
-fn fields<'a>(args: &mut Args<'a>, wrong: &'static str) -> Result<&'a [&'a [u8]]> {
-    if !args.eat("FIELDS") {
+/// Parses `FIELDS numfields field [field ...]`. Fails with `count_error` if `numfields` is not a
+/// positive integer.
+fn fields<'a>(args: &mut Args<'a>, count_error: &'static str) -> Result<&'a [&'a [u8]]> {
+    if !args.consume("FIELDS") {
         let text = "ERR Mandatory argument FIELDS is missing or not at the right position";
-        return Err(ReplyError::fixed(text));
+        return Err(ReplyError::from_static(text));
     }
     let count = parse_int(args.bytes()?).filter(|count| *count > 0);
-    let count = count.ok_or_else(|| ReplyError::fixed(wrong))?;
+    let count = count.ok_or_else(|| ReplyError::from_static(count_error))?;
     let fields = args.rest();
     if fields.len() as i64 != count {
         let text = "ERR The `numfields` parameter must match the number of arguments";
-        return Err(ReplyError::fixed(text));
+        return Err(ReplyError::from_static(text));
     }
     Ok(fields)
 }
 
-/// What `show` makes of each field's deadline and now, both in wall time.
-fn about_deadlines<'a>(
+/// Replies with `convert(deadline, now)` for each field. Both arguments to `convert` are Unix times
+/// in milliseconds.
+fn deadlines_reply<'a>(
     view: &View<'a>,
     mut args: Args<'_>,
-    show: fn(u64, u64) -> u64,
+    convert: fn(u64, u64) -> u64,
 ) -> Result<Reply<'a>> {
     let hash = view.get::<Hash>(args.bytes()?)?;
-    let fields = fields(&mut args, NO_COUNT)?;
+    let fields = fields(&mut args, INVALID_FIELD_COUNT)?;
     let wall = |time| view.wall_offset().to_wall(time);
-    let answer = |field: &&[u8]| match hash.and_then(|hash| hash.deadline(field)) {
+    let code = |field: &&[u8]| match hash.and_then(|hash| hash.deadline(field)) {
         None => NO_FIELD,
         Some(NEVER) => NO_DEADLINE,
-        Some(at) => show(wall(UnixMillis(at)), wall(view.clock())) as i64,
+        Some(at) => convert(wall(UnixMillis(at)), wall(view.clock())) as i64,
     };
-    Ok(answers(fields.iter().map(answer)))
+    Ok(codes_reply(fields.iter().map(code)))
 }
 
-fn answers<'a>(numbers: impl Iterator<Item = i64>) -> Reply<'a> {
+fn codes_reply<'a>(numbers: impl Iterator<Item = i64>) -> Reply<'a> {
     Reply::Array(numbers.map(Reply::Int).collect())
 }
 
-/// What HGETEX and HSETEX are told about the deadlines of their fields.
+/// The expiry option of HGETEX or HSETEX.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum FieldLifetime {
-    /// Nothing.
-    Unsaid,
-    /// The word without a number: PERSIST of HGETEX, KEEPTTL of HSETEX.
-    Word,
+    Unspecified,
+    /// PERSIST for HGETEX, or KEEPTTL for HSETEX.
+    Keyword,
     /// A deadline in log time.
     Until(u64),
 }
 
-/// What tells HGETEX and HSETEX apart in their arguments.
-struct Form {
+/// The differences in syntax between HGETEX and HSETEX.
+struct ExSyntax {
     command: &'static str,
-    /// The word without a number.
-    word: &'static str,
-    twice: &'static str,
-    /// Each field has its value behind it, and there may be a condition.
+    /// The expiry option that takes no argument.
+    keyword: &'static str,
+    duplicate_error: &'static str,
+    /// Set for HSETEX: each field is followed by a value, and FNX and FXX are allowed.
     has_values: bool,
 }
 
-const HGETEX: Form = Form {
+const HGETEX: ExSyntax = ExSyntax {
     command: "hgetex",
-    word: "PERSIST",
-    twice: "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified",
+    keyword: "PERSIST",
+    duplicate_error: "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified",
     has_values: false,
 };
 
-const HSETEX: Form = Form {
+const HSETEX: ExSyntax = ExSyntax {
     command: "hsetex",
-    word: "KEEPTTL",
-    twice: "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
+    keyword: "KEEPTTL",
+    duplicate_error: "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
     has_values: true,
 };
 
-/// The arguments of HGETEX and HSETEX, which come in any order.
-struct Wanted<'a> {
+/// The parsed arguments of HGETEX or HSETEX. Options may appear in any order.
+struct ExArgs<'a> {
     lifetime: FieldLifetime,
-    /// The fields, with their values if the form has them.
-    words: &'a [&'a [u8]],
-    /// Whether all fields have to be there (FXX), or none (FNX).
-    must_be_there: Option<bool>,
+    /// The fields, alternating with their values for HSETEX.
+    field_args: &'a [&'a [u8]],
+    /// `Some(true)` if all fields must exist (FXX), or `Some(false)` if none may exist (FNX).
+    must_exist: Option<bool>,
 }
 
-impl<'a> Wanted<'a> {
-    fn parse(tx: &Txn<'_>, mut args: Args<'a>, form: &Form) -> Result<Self> {
-        let mut lifetime = FieldLifetime::Unsaid;
-        let (mut words, mut must_be_there) = (None, None);
-        while let Some(word) = args.maybe() {
-            let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+impl<'a> ExArgs<'a> {
+    fn parse(tx: &Txn<'_>, mut args: Args<'a>, syntax: &ExSyntax) -> Result<Self> {
+        let mut lifetime = FieldLifetime::Unspecified;
+        let (mut parsed_fields, mut must_exist) = (None, None);
+        while let Some(arg) = args.next_arg() {
+            let is = |name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
             if is("FIELDS") {
-                if words.is_some() {
-                    return Err(ReplyError::fixed("ERR FIELDS keyword specified multiple times"));
+                if parsed_fields.is_some() {
+                    return Err(ReplyError::from_static(
+                        "ERR FIELDS keyword specified multiple times",
+                    ));
                 }
-                words = Some(counted(&mut args, form)?);
-            } else if let Some(option) = ExpiryOption::of(word) {
-                refuse_second(lifetime != FieldLifetime::Unsaid, form.twice)?;
-                let missing = ReplyError::fixed("ERR missing expire time");
-                let number = args.maybe().ok_or(missing)?;
-                let at = field_deadline(tx, option, number, form.command)?;
+                parsed_fields = Some(parse_counted_fields(&mut args, syntax)?);
+            } else if let Some(option) = ExpiryOption::from_name(arg) {
+                reject_duplicate(lifetime != FieldLifetime::Unspecified, syntax.duplicate_error)?;
+                let missing = ReplyError::from_static("ERR missing expire time");
+                let number = args.next_arg().ok_or(missing)?;
+                let at = field_deadline(tx, option, number, syntax.command)?;
                 lifetime = FieldLifetime::Until(at);
-            } else if is(form.word) {
-                refuse_second(lifetime != FieldLifetime::Unsaid, form.twice)?;
-                lifetime = FieldLifetime::Word;
-            } else if form.has_values && (is("FNX") || is("FXX")) {
-                let twice = "ERR Only one of FXX or FNX arguments can be specified";
-                refuse_second(must_be_there.is_some(), twice)?;
-                must_be_there = Some(is("FXX"));
+            } else if is(syntax.keyword) {
+                reject_duplicate(lifetime != FieldLifetime::Unspecified, syntax.duplicate_error)?;
+                lifetime = FieldLifetime::Keyword;
+            } else if syntax.has_values && (is("FNX") || is("FXX")) {
+                let duplicate_error = "ERR Only one of FXX or FNX arguments can be specified";
+                reject_duplicate(must_exist.is_some(), duplicate_error)?;
+                must_exist = Some(is("FXX"));
             } else {
-                return Err(ReplyError::made([b"ERR unknown argument: ", word].concat()));
+                return Err(ReplyError::new([b"ERR unknown argument: ", arg].concat()));
             }
         }
-        let words = words.ok_or_else(|| crate::spec::wrong_arity(form.command))?;
-        Ok(Self { lifetime, words, must_be_there })
+        let field_args = parsed_fields.ok_or_else(|| crate::spec::wrong_arity(syntax.command))?;
+        Ok(Self { lifetime, field_args, must_exist })
     }
 }
 
-fn refuse_second(is_second: bool, text: &'static str) -> Result<()> {
-    if is_second { Err(ReplyError::fixed(text)) } else { Ok(()) }
+fn reject_duplicate(is_duplicate: bool, text: &'static str) -> Result<()> {
+    if is_duplicate { Err(ReplyError::from_static(text)) } else { Ok(()) }
 }
 
-/// The words behind FIELDS: a number, and so many fields.
-fn counted<'a>(args: &mut Args<'a>, form: &Form) -> Result<&'a [&'a [u8]]> {
-    let number = args.maybe().ok_or_else(|| crate::spec::wrong_arity(form.command))?;
+/// Parses the arguments after FIELDS: a count, followed by that many fields or field-value pairs.
+fn parse_counted_fields<'a>(args: &mut Args<'a>, syntax: &ExSyntax) -> Result<&'a [&'a [u8]]> {
+    let number = args.next_arg().ok_or_else(|| crate::spec::wrong_arity(syntax.command))?;
     let count = parse_int(number).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
-    let count = count.ok_or_else(|| ReplyError::fixed("ERR invalid number of fields"))?;
-    let width = if form.has_values { 2 } else { 1 };
-    let words = args.take(count as usize * width);
-    words.ok_or_else(|| ReplyError::fixed("ERR wrong number of arguments"))
+    let count = count.ok_or_else(|| ReplyError::from_static("ERR invalid number of fields"))?;
+    let width = if syntax.has_values { 2 } else { 1 };
+    let field_args = args.next_n(count as usize * width);
+    field_args.ok_or_else(|| ReplyError::from_static("ERR wrong number of arguments"))
 }
 
-/// Answers the values of fields, and does something with each that is there; `change` answers whether it has changed anything.
-fn take_values(
+/// Replies with the values of `fields`, and calls `change` on each field that exists. `change`
+/// returns true if it modified the hash.
+fn get_and_modify(
     tx: &mut Txn<'_>,
     key: &[u8],
     fields: &[&[u8]],
@@ -532,7 +543,7 @@ fn take_values(
         let mut has_changed = false;
         let take = |field: &&[u8]| {
             let value =
-                hash.as_ref().get(field).filter(|value| budget.admits_copy(value))?.to_vec();
+                hash.as_ref().get(field).filter(|value| budget.try_reserve_copy(value))?.to_vec();
             has_changed |= change(hash, field);
             Some(value)
         };
@@ -541,7 +552,7 @@ fn take_values(
     })
 }
 
-/// Reserves what a deadline for each of these fields stores, in two trees.
+/// Reserves memory for a deadline on each field. Each deadline is stored in two trees.
 fn reserve_deadlines(tx: &mut Txn<'_>, fields: &[&[u8]]) -> Result<()> {
     tx.expect_edits(2 * fields.len());
     tx.view().budget().reserve_each(2, fields.iter().map(|field| field.len() + ELEMENT_BYTES).sum())

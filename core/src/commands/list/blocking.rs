@@ -1,31 +1,33 @@
-//! Lists: the commands that wait for an element. Table first; handlers below in the same order. Each takes what there is as its kin without
-//! the B does (`list`), and says until when it waits if there is nothing. Scripts: tests/scripts/list.
+//! Blocking list commands. Each behaves like its non-blocking variant if an element is available.
+//! Otherwise its handler returns the deadline to wait until. Test scripts: tests/scripts/list.
 
-use super::{ManyPop, end, move_one, pop_one};
+use super::{ListMultiPop, move_one, parse_end, pop_one};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_double;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
 use crate::spec::args::Args;
-use crate::spec::{Arity, Awaits, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
-use crate::txn::{BlockHandler, Blocking, Handler, NothingCame, Txn};
-use crate::types::End;
+use crate::spec::{
+    Arity, AwaitedKeys, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
+use crate::txn::{BlockHandler, Blocking, EmptyReply, Handler, Txn};
+use crate::types::ListEnd;
 use crate::types::value::TypeName;
 
-/// Pops what it finds in any of its keys.
-const fn pops(run: BlockHandler) -> Handler {
-    let (awaits, nothing) = (Awaits::All, NothingCame::NilArray);
-    Handler::Block { run, read: None, kind: TypeName::List, awaits, nothing }
+/// Builds the handler of a blocking pop, which waits on all of its keys.
+const fn pop_handler(run: BlockHandler) -> Handler {
+    let (awaits, empty_reply) = (AwaitedKeys::All, EmptyReply::NilArray);
+    Handler::Block { run, read: None, kind: TypeName::List, awaits, empty_reply }
 }
 
-/// Moves what it finds in its first key.
-const fn moves(run: BlockHandler) -> Handler {
-    let (awaits, nothing) = (Awaits::First, NothingCame::Nil);
-    Handler::Block { run, read: None, kind: TypeName::List, awaits, nothing }
+/// Builds the handler of a blocking move, which waits on its first key.
+const fn move_handler(run: BlockHandler) -> Handler {
+    let (awaits, empty_reply) = (AwaitedKeys::First, EmptyReply::Nil);
+    Handler::Block { run, read: None, kind: TypeName::List, awaits, empty_reply }
 }
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
-    group: Group::List,
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::List,
     commands: &[
         CommandSpec {
             name: "BLMOVE",
@@ -37,8 +39,8 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             },
             flags: flags!(DENY_OOM | BLOCKING),
             categories: categories!(WRITE | LIST),
-            handler: moves(blmove),
-            summary: "Pops an element from a list, pushes it to another list and returns it. Blocks until an element is available otherwise.",
+            handler: move_handler(blmove),
+            summary: "Moves an element from one list to another, waiting if the source is empty.",
             syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
             since: "6.2.0",
             complexity: "O(1)",
@@ -49,11 +51,11 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             keys: Keys::Counted { at: 2, flags: KeyFlags::RW_ACCESS_DELETE },
             flags: flags!(BLOCKING),
             categories: categories!(WRITE | LIST),
-            handler: pops(blmpop),
-            summary: "Pops the first elements from one of several lists. Blocks until an element is available otherwise.",
+            handler: pop_handler(blmpop),
+            summary: "Pops elements from the first non-empty list, waiting if all are empty.",
             syntax: "timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
             since: "7.0.0",
-            complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned",
+            complexity: "O(N+M) to check N keys and return M elements",
         },
         CommandSpec {
             name: "BLPOP",
@@ -61,11 +63,11 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             keys: Keys::Range { first: 1, last: -2, step: 1, flags: KeyFlags::RW_ACCESS_DELETE },
             flags: flags!(BLOCKING),
             categories: categories!(WRITE | LIST),
-            handler: pops(blpop),
-            summary: "Removes and returns the first element in a list. Blocks until an element is available otherwise.",
+            handler: pop_handler(blpop),
+            summary: "Pops the head of the first non-empty list, waiting if all are empty.",
             syntax: "key [key ...] timeout",
             since: "2.0.0",
-            complexity: "O(N) where N is the number of provided keys",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "BRPOP",
@@ -73,11 +75,11 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             keys: Keys::Range { first: 1, last: -2, step: 1, flags: KeyFlags::RW_ACCESS_DELETE },
             flags: flags!(BLOCKING),
             categories: categories!(WRITE | LIST),
-            handler: pops(brpop),
-            summary: "Removes and returns the last element in a list. Blocks until an element is available otherwise.",
+            handler: pop_handler(brpop),
+            summary: "Pops the tail of the first non-empty list, waiting if all are empty.",
             syntax: "key [key ...] timeout",
             since: "2.0.0",
-            complexity: "O(N) where N is the number of provided keys",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "BRPOPLPUSH",
@@ -89,8 +91,9 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             },
             flags: flags!(DENY_OOM | BLOCKING),
             categories: categories!(WRITE | LIST),
-            handler: moves(brpoplpush),
-            summary: "Pops an element from a list, pushes it to another list and returns it. Blocks until an element is available otherwise.",
+            handler: move_handler(brpoplpush),
+            summary: "Moves the tail of one list to the head of another, waiting if the source is \
+                 empty.",
             syntax: "source destination timeout",
             since: "2.2.0",
             complexity: "O(1)",
@@ -100,33 +103,36 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
 
 fn blmove(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
     let (from, to) = (args.bytes()?, args.bytes()?);
-    let (out, into) = (end(&mut args)?, end(&mut args)?);
+    let (from_end, to_end) = (parse_end(&mut args)?, parse_end(&mut args)?);
     let until = deadline(tx, args.bytes()?)?;
-    done_or(move_one(tx, from, out, to, into)?.map(Reply::bulk_owned), until)
+    done_or_wait(move_one(tx, from, from_end, to, to_end)?.map(Reply::bulk_owned), until)
 }
 
 fn blmpop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
-    let (timeout, pop) = (args.bytes()?, ManyPop::parse(&mut args)?);
+    let (timeout, pop) = (args.bytes()?, ListMultiPop::parse(&mut args)?);
     let until = deadline(tx, timeout)?;
-    done_or(pop.run(tx)?, until)
+    done_or_wait(pop.run(tx)?, until)
 }
 
 fn blpop(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Blocking> {
-    pop_first(tx, args, End::Left)
+    pop_first(tx, args, ListEnd::Left)
 }
 
 fn brpop(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Blocking> {
-    pop_first(tx, args, End::Right)
+    pop_first(tx, args, ListEnd::Right)
 }
 
 fn brpoplpush(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
     let (from, to) = (args.bytes()?, args.bytes()?);
     let until = deadline(tx, args.bytes()?)?;
-    done_or(move_one(tx, from, End::Right, to, End::Left)?.map(Reply::bulk_owned), until)
+    done_or_wait(
+        move_one(tx, from, ListEnd::Right, to, ListEnd::Left)?.map(Reply::bulk_owned),
+        until,
+    )
 }
 
-/// Of the first list that there is.
-fn pop_first(tx: &mut Txn<'_>, mut args: Args<'_>, end: End) -> Result<Blocking> {
+/// Pops from the first non-empty list, or blocks.
+fn pop_first(tx: &mut Txn<'_>, mut args: Args<'_>, end: ListEnd) -> Result<Blocking> {
     let Some((timeout, keys)) = args.rest().split_last() else { return Err(ReplyError::SYNTAX) };
     let until = deadline(tx, timeout)?;
     for key in keys {
@@ -138,24 +144,24 @@ fn pop_first(tx: &mut Txn<'_>, mut args: Args<'_>, end: End) -> Result<Blocking>
     Ok(Blocking::wait(until))
 }
 
-pub(super) fn done_or(
+pub(super) fn done_or_wait(
     found: Option<Reply<'static>>,
     until: Option<UnixMillis>,
 ) -> Result<Blocking> {
     Ok(found.map_or_else(|| Blocking::wait(until), Blocking::Done))
 }
 
-/// Until when a command waits: a number of seconds, 0 for ever.
+/// Parses a timeout in seconds and returns the deadline. A timeout of 0 means no deadline.
 ///
 /// # Errors
-/// Redis's own texts.
+/// Fails with Redis's error message if the timeout is negative, out of range, or not a number.
 pub(in crate::commands) fn deadline(tx: &Txn<'_>, seconds: &[u8]) -> Result<Option<UnixMillis>> {
     let seconds = parse_double(seconds)
-        .ok_or(ReplyError::fixed("ERR timeout is not a float or out of range"))?;
-    let out_of_range = ReplyError::fixed("ERR timeout is out of range");
+        .ok_or(ReplyError::from_static("ERR timeout is not a float or out of range"))?;
+    let out_of_range = ReplyError::from_static("ERR timeout is out of range");
     let millis = seconds * 1000.0;
     if millis <= -1.0 {
-        return Err(ReplyError::fixed("ERR timeout is negative"));
+        return Err(ReplyError::from_static("ERR timeout is negative"));
     }
     let millis = ceil(millis).ok_or_else(|| out_of_range.clone())?;
     if millis == 0 {
@@ -165,7 +171,7 @@ pub(in crate::commands) fn deadline(tx: &Txn<'_>, seconds: &[u8]) -> Result<Opti
     Ok(Some(UnixMillis(until as u64)))
 }
 
-/// The next integer that is not below; none beyond 64 bits.
+/// Rounds up to an integer. Returns `None` if the result exceeds `i64::MAX`.
 fn ceil(value: f64) -> Option<i64> {
     const LIMIT: f64 = 9_223_372_036_854_775_807.0;
     if value >= LIMIT {

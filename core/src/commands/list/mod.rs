@@ -1,7 +1,8 @@
-//! List commands that do not wait. Table first; handlers below in the same order. Scripts: tests/scripts/list.
+//! Non-blocking list commands. Test scripts: tests/scripts/list.
 //!
-//! What takes elements (`pop_one`, `pop_some`, `move_one`) stands at the end, apart from the words it is asked in, for the commands that
-//! wait. Somebody may wait for a list to grow (BLMOVEM), so whatever puts an element into one wakes them.
+//! `pop_one`, `pop_many` and `move_one` do no argument parsing, so that the blocking commands can
+//! reuse them. BLMOVEM can wait for a non-empty list to grow, so every command that adds an element
+//! must wake the key's waiters.
 
 pub(super) mod blocking;
 pub(super) mod multi_move;
@@ -16,14 +17,14 @@ use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::spec::{
-    Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags, wrong_arity,
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags, wrong_arity,
 };
-use crate::state::notify::Class;
+use crate::state::notify::EventClass;
 use crate::txn::{Handler, Txn, View};
-use crate::types::{End, List};
+use crate::types::{List, ListEnd};
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::List,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::List,
     commands: &[
         CommandSpec {
             name: "LINDEX",
@@ -32,10 +33,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | LIST),
             handler: Handler::Read(lindex),
-            summary: "Returns an element from a list by its index.",
+            summary: "Reads the list element at a given position.",
             syntax: "key index",
             since: "1.0.0",
-            complexity: "O(log N) where N is the length of the list",
+            complexity: "O(log N) for a list of N elements",
         },
         CommandSpec {
             name: "LINSERT",
@@ -44,10 +45,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(linsert),
-            summary: "Inserts an element before or after another element in a list.",
+            summary: "Adds an element next to the first occurrence of a pivot value in a list.",
             syntax: "key <BEFORE | AFTER> pivot element",
             since: "2.2.0",
-            complexity: "O(N) where N is the length of the list",
+            complexity: "O(N) for a list of N elements",
         },
         CommandSpec {
             name: "LLEN",
@@ -56,7 +57,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | LIST),
             handler: Handler::Read(llen),
-            summary: "Returns the length of a list.",
+            summary: "Counts the elements in a list.",
             syntax: "key",
             since: "1.0.0",
             complexity: "O(1)",
@@ -72,8 +73,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(lmove),
-            summary: "Returns an element after popping it from one list and pushing it to another. \
-                     Deletes the list if the last element was moved.",
+            summary: "Atomically moves an element from either end of one list to either end of another.",
             syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT>",
             since: "6.2.0",
             complexity: "O(1)",
@@ -85,10 +85,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(lmpop),
-            summary: "Returns multiple elements from a list after removing them. Deletes the list if the last element was popped.",
+            summary: "Pops elements from the first non-empty list among the given keys.",
             syntax: "numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
             since: "7.0.0",
-            complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned",
+            complexity: "O(N+M) to check N keys and return M elements",
         },
         CommandSpec {
             name: "LPOP",
@@ -96,11 +96,11 @@ pub(super) const FAMILY: Family<Handler> = Family {
             keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
             flags: flags!(FAST),
             categories: categories!(WRITE | LIST),
-            handler: Handler::Unless { no_op: nothing_to_pop, write: lpop },
-            summary: "Returns the first elements in a list after removing it. Deletes the list if the last element was popped.",
+            handler: Handler::WriteUnlessNoOp { no_op: nothing_to_pop, write: lpop },
+            summary: "Pops elements from the head of a list. The list is deleted if it becomes empty.",
             syntax: "key [count]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of elements returned",
+            complexity: "O(N) to return N elements",
         },
         CommandSpec {
             name: "LPOS",
@@ -109,10 +109,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | LIST),
             handler: Handler::Read(lpos),
-            summary: "Returns the index of matching elements in a list.",
+            summary: "Searches a list for a value and returns the positions where it occurs.",
             syntax: "key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
             since: "6.0.6",
-            complexity: "O(N) where N is the number of elements compared",
+            complexity: "O(N) to compare N elements",
         },
         CommandSpec {
             name: "LPUSH",
@@ -121,10 +121,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(lpush),
-            summary: "Prepends one or more elements to a list. Creates the key if it doesn't exist.",
+            summary: "Pushes elements onto the head of a list, creating it if needed.",
             syntax: "key element [element ...]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of elements pushed",
+            complexity: "O(N) to push N elements",
         },
         CommandSpec {
             name: "LPUSHX",
@@ -133,10 +133,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(lpushx),
-            summary: "Prepends one or more elements to a list only when the list exists.",
+            summary: "Pushes elements onto the head of an existing list.",
             syntax: "key element [element ...]",
             since: "2.2.0",
-            complexity: "O(N) where N is the number of elements pushed",
+            complexity: "O(N) to push N elements",
         },
         CommandSpec {
             name: "LRANGE",
@@ -145,10 +145,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | LIST),
             handler: Handler::Read(lrange),
-            summary: "Returns a range of elements from a list.",
+            summary: "Reads the list elements between two positions, inclusive.",
             syntax: "key start stop",
             since: "1.0.0",
-            complexity: "O(log N+M) where N is the length of the list and M is the number of elements returned",
+            complexity: "O(log N+M) to return M of N elements",
         },
         CommandSpec {
             name: "LREM",
@@ -157,10 +157,11 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(lrem),
-            summary: "Removes elements from a list. Deletes the list if the last element was removed.",
+            summary: "Removes occurrences of a value from a list. The list is deleted if it becomes \
+                 empty.",
             syntax: "key count element",
             since: "1.0.0",
-            complexity: "O(N+M log N) where N is the length of the list and M is the number of elements removed",
+            complexity: "O(N+M log N) to remove M of N elements",
         },
         CommandSpec {
             name: "LSET",
@@ -169,10 +170,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(lset),
-            summary: "Sets the value of an element in a list by its index.",
+            summary: "Overwrites the list element at a given position.",
             syntax: "key index element",
             since: "1.0.0",
-            complexity: "O(log N) where N is the length of the list",
+            complexity: "O(log N) for a list of N elements",
         },
         CommandSpec {
             name: "LTRIM",
@@ -181,10 +182,11 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(ltrim),
-            summary: "Removes elements from both ends a list. Deletes the list if all elements were trimmed.",
+            summary: "Keeps only the list elements between two positions. The list is deleted if it \
+                 becomes empty.",
             syntax: "key start stop",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of elements removed",
+            complexity: "O(N) to remove N elements",
         },
         CommandSpec {
             name: "RPOP",
@@ -192,11 +194,11 @@ pub(super) const FAMILY: Family<Handler> = Family {
             keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
             flags: flags!(FAST),
             categories: categories!(WRITE | LIST),
-            handler: Handler::Unless { no_op: nothing_to_pop, write: rpop },
-            summary: "Returns and removes the last elements of a list. Deletes the list if the last element was popped.",
+            handler: Handler::WriteUnlessNoOp { no_op: nothing_to_pop, write: rpop },
+            summary: "Pops elements from the tail of a list. The list is deleted if it becomes empty.",
             syntax: "key [count]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of elements returned",
+            complexity: "O(N) to return N elements",
         },
         CommandSpec {
             name: "RPOPLPUSH",
@@ -208,9 +210,8 @@ pub(super) const FAMILY: Family<Handler> = Family {
             },
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | LIST),
-            handler: Handler::Unless { no_op: nothing_to_move, write: rpoplpush },
-            summary: "Returns the last element of a list after removing and pushing it to another list. \
-                     Deletes the list if the last element was popped.",
+            handler: Handler::WriteUnlessNoOp { no_op: nothing_to_move, write: rpoplpush },
+            summary: "Atomically moves the tail of one list to the head of another.",
             syntax: "source destination",
             since: "1.2.0",
             complexity: "O(1)",
@@ -222,10 +223,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(rpush),
-            summary: "Appends one or more elements to a list. Creates the key if it doesn't exist.",
+            summary: "Pushes elements onto the tail of a list, creating it if needed.",
             syntax: "key element [element ...]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of elements pushed",
+            complexity: "O(N) to push N elements",
         },
         CommandSpec {
             name: "RPUSHX",
@@ -234,15 +235,16 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(rpushx),
-            summary: "Appends one or more elements to a list only when the list exists.",
+            summary: "Pushes elements onto the tail of an existing list.",
             syntax: "key element [element ...]",
             since: "2.2.0",
-            complexity: "O(N) where N is the number of elements pushed",
+            complexity: "O(N) to push N elements",
         },
     ],
 };
 
-/// An edit in the middle of a list copies a leaf that is this many times as large as usual.
+/// An edit in the middle of a list counts as this many ordinary edits, because it copies a sealed
+/// leaf, which is larger by this factor.
 const SEALED_LEAF_EDITS: usize = 4;
 
 fn lindex<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
@@ -253,20 +255,20 @@ fn lindex<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn linsert(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let behind = args.eat("AFTER");
-    if !behind && !args.eat("BEFORE") {
+    let is_after = args.consume("AFTER");
+    if !is_after && !args.consume("BEFORE") {
         return Err(ReplyError::SYNTAX);
     }
     let (pivot, element) = (args.bytes()?, args.bytes()?);
     let Some(list) = tx.get::<List>(key)? else { return Ok(Reply::Int(0)) };
     let view = tx.view();
-    let mut elements = list.iter_from(0).inspect(|own| view.work().read(own));
-    let Some(rank) = elements.position(|own| own == pivot) else {
+    let mut elements = list.iter_from(0).inspect(|candidate| view.work().read(candidate));
+    let Some(rank) = elements.position(|candidate| candidate == pivot) else {
         return Ok(Reply::Int(-1));
     };
     tx.expect_edits(SEALED_LEAF_EDITS);
     let length = tx.edit(key, "linsert", |list: &mut List| {
-        list.insert(rank + usize::from(behind), element);
+        list.insert(rank + usize::from(is_after), element);
         (list.len(), true)
     })?;
     tx.wake(key);
@@ -280,34 +282,34 @@ fn llen<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn lmove(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (from, to) = (args.bytes()?, args.bytes()?);
-    let (out, into) = (end(&mut args)?, end(&mut args)?);
-    Ok(move_one(tx, from, out, to, into)?.map_or(Reply::Nil, Reply::bulk_owned))
+    let (from_end, to_end) = (parse_end(&mut args)?, parse_end(&mut args)?);
+    Ok(move_one(tx, from, from_end, to, to_end)?.map_or(Reply::Nil, Reply::bulk_owned))
 }
 
 fn lmpop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let request = ManyPop::parse(&mut args)?;
+    let request = ListMultiPop::parse(&mut args)?;
     Ok(request.run(tx)?.unwrap_or(Reply::NilArray))
 }
 
 fn lpop(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    pop(tx, args, End::Left, "lpop")
+    pop(tx, args, ListEnd::Left, "lpop")
 }
 
 fn lpos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (key, element) = (args.bytes()?, args.bytes()?);
-    let Matches { rank, count, longest } = Matches::parse(&mut args)?;
+    let LposOptions { rank, count, max_len } = LposOptions::parse(&mut args)?;
     let found = match view.get::<List>(key)? {
         None => Vec::new(),
         Some(list) => {
             let (back, length) = (rank < 0, list.len());
             let elements = if back { list.iter_back_from(length) } else { list.iter_from(0) };
-            let elements = elements.take(longest).inspect(|own| view.work().read(own));
-            let matching = elements.enumerate().filter(|(_, own)| *own == element);
-            let behind = usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
+            let elements = elements.take(max_len).inspect(|candidate| view.work().read(candidate));
+            let matching = elements.enumerate().filter(|(_, candidate)| *candidate == element);
+            let skipped = usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
             matching
-                .skip(behind)
+                .skip(skipped)
                 .take(count.unwrap_or(1))
-                .take_while(|_| view.budget().admits(REPLY_BYTES))
+                .take_while(|_| view.budget().try_reserve(REPLY_BYTES))
                 .map(|(at, _)| if back { length - 1 - at } else { at })
                 .map(|rank| Reply::Int(rank as i64))
                 .collect()
@@ -320,25 +322,25 @@ fn lpos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn lpush(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    push(tx, args, End::Left, false)
+    push(tx, args, ListEnd::Left, false)
 }
 
 fn lpushx(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    push(tx, args, End::Left, true)
+    push(tx, args, ListEnd::Left, true)
 }
 
 fn lrange<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (key, start, stop) = (args.bytes()?, args.int()?, args.int()?);
     let Some(list) = view.get::<List>(key)? else { return Ok(Reply::Array(Vec::new())) };
-    let range = span(start, stop, list.len());
+    let range = rank_range(start, stop, list.len());
     view.budget().reserve_each(range.len(), REPLY_BYTES)?;
     Ok(Reply::Array(list.iter_from(range.start).take(range.len()).map(Reply::bulk).collect()))
 }
 
 fn lrem(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let (key, count, element) = (args.bytes()?, symmetric(&mut args)?, args.bytes()?);
+    let (key, count, element) = (args.bytes()?, parse_negatable(&mut args)?, args.bytes()?);
     let Some(list) = tx.get::<List>(key)? else { return Ok(Reply::Int(0)) };
-    let most = match count.unsigned_abs() {
+    let max_removed = match count.unsigned_abs() {
         0 => usize::MAX,
         count => usize::try_from(count).unwrap_or(usize::MAX),
     };
@@ -346,17 +348,18 @@ fn lrem(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let back = count < 0;
     let elements = if back { list.iter_back_from(length) } else { list.iter_from(0) };
     let view = tx.view();
-    let elements = elements.inspect(|own| view.work().read(own));
-    let matching = elements.enumerate().filter(|(_, own)| *own == element).take(most);
-    let matching = matching.take_while(|_| view.budget().admits(size_of::<usize>()));
+    let elements = elements.inspect(|candidate| view.work().read(candidate));
+    let matching =
+        elements.enumerate().filter(|(_, candidate)| *candidate == element).take(max_removed);
+    let matching = matching.take_while(|_| view.budget().try_reserve(size_of::<usize>()));
     let mut ranks: Vec<usize> =
         matching.map(|(at, _)| if back { length - 1 - at } else { at }).collect();
     if ranks.is_empty() {
         return Ok(Reply::Int(0));
     }
     if ranks.len() > 1 {
-        // Removing several elements computes the digest of the whole list again.
-        list.iter_from(0).for_each(|own| view.work().read(own));
+        // Removing several elements recomputes the digest of the whole list.
+        list.iter_from(0).for_each(|candidate| view.work().read(candidate));
     }
     if back {
         ranks.reverse();
@@ -372,7 +375,7 @@ fn lset(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     let length = tx.get::<List>(key)?.ok_or(ReplyError::NO_SUCH_KEY)?.len();
     let (index, element) = (args.int()?, args.bytes()?);
-    let rank = rank_of(index, length).ok_or(ReplyError::fixed("ERR index out of range"))?;
+    let rank = rank_of(index, length).ok_or(ReplyError::from_static("ERR index out of range"))?;
     tx.expect_edits(SEALED_LEAF_EDITS);
     tx.edit(key, "lset", |list: &mut List| {
         list.replace(rank, element);
@@ -383,9 +386,9 @@ fn lset(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn ltrim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, start, stop) = (args.bytes()?, args.int()?, args.int()?);
     let Some(length) = tx.get::<List>(key)?.map(List::len) else { return Ok(Reply::Ok) };
-    let range = span(start, stop, length);
+    let range = rank_range(start, stop, length);
     if range.len() == length {
-        tx.notify(Class::List, "ltrim", key); // told as if it had changed something
+        tx.notify(EventClass::List, "ltrim", key); // notify even though nothing changed
         return Ok(Reply::Ok);
     }
     tx.edit(key, "ltrim", |list: &mut List| {
@@ -395,95 +398,98 @@ fn ltrim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn rpop(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    pop(tx, args, End::Right, "rpop")
+    pop(tx, args, ListEnd::Right, "rpop")
 }
 
 fn rpoplpush(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (from, to) = (args.bytes()?, args.bytes()?);
-    let moved = move_one(tx, from, End::Right, to, End::Left)?;
+    let moved = move_one(tx, from, ListEnd::Right, to, ListEnd::Left)?;
     Ok(moved.map_or(Reply::Nil, Reply::bulk_owned))
 }
 
 fn rpush(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    push(tx, args, End::Right, false)
+    push(tx, args, ListEnd::Right, false)
 }
 
 fn rpushx(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    push(tx, args, End::Right, true)
+    push(tx, args, ListEnd::Right, true)
 }
 
-// ---- words ---------------------------------------------------------------------------------------------------
+// ---- argument parsing ----
 
-/// LEFT or RIGHT.
-pub(super) fn end(args: &mut Args<'_>) -> Result<End> {
-    if args.eat("LEFT") {
-        Ok(End::Left)
-    } else if args.eat("RIGHT") {
-        Ok(End::Right)
+/// Parses LEFT or RIGHT.
+pub(super) fn parse_end(args: &mut Args<'_>) -> Result<ListEnd> {
+    if args.consume("LEFT") {
+        Ok(ListEnd::Left)
+    } else if args.consume("RIGHT") {
+        Ok(ListEnd::Right)
     } else {
         Err(ReplyError::SYNTAX)
     }
 }
 
-/// An integer that is not below `least`; the same error says that it is, and that it is none.
-fn at_least(args: &mut Args<'_>, least: i64, error: &'static str) -> Result<i64> {
-    let number = parse_int(args.bytes()?).filter(|number| *number >= least);
-    number.ok_or_else(|| ReplyError::fixed(error))
+/// Parses an integer that is at least `min`. Fails with `error` if it is smaller or not an integer.
+fn parse_at_least(args: &mut Args<'_>, min: i64, error: &'static str) -> Result<i64> {
+    let number = parse_int(args.bytes()?).filter(|number| *number >= min);
+    number.ok_or_else(|| ReplyError::from_static(error))
 }
 
-/// An integer that has a negative.
-fn symmetric(args: &mut Args<'_>) -> Result<i64> {
-    let out_of_range = ReplyError::fixed(
+/// Parses any integer except `i64::MIN`, which cannot be negated.
+fn parse_negatable(args: &mut Args<'_>) -> Result<i64> {
+    let out_of_range = ReplyError::from_static(
         "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
     );
     Some(args.int()?).filter(|number| *number != i64::MIN).ok_or(out_of_range)
 }
 
-/// The rank of an index that counts from the end when it is negative; none if there is no such element.
+/// Converts an index to a rank. A negative index counts from the end. Returns `None` if it is out
+/// of range.
 fn rank_of(index: i64, length: usize) -> Option<usize> {
     let rank = if index < 0 { index + length as i64 } else { index };
     usize::try_from(rank).ok().filter(|rank| *rank < length)
 }
 
-/// The ranks from one index to another, both included, as far as there are any.
-fn span(start: i64, stop: i64, length: usize) -> Range<usize> {
+/// Converts inclusive indexes to a range of ranks, clamped to the list.
+fn rank_range(start: i64, stop: i64, length: usize) -> Range<usize> {
     let from_end = |index: i64| if index < 0 { index + length as i64 } else { index };
     let start = usize::try_from(from_end(start).max(0)).unwrap_or(usize::MAX);
     let end = usize::try_from(from_end(stop).saturating_add(1)).unwrap_or(0).min(length);
     if start < end { start..end } else { 0..0 }
 }
 
-/// Which matches LPOS wants.
-struct Matches {
-    /// The first one; negative counts from the end.
+/// The options of LPOS.
+struct LposOptions {
+    /// Which match to return first. A negative rank searches from the tail.
     rank: i64,
-    /// How many; none if the answer is no array.
+    /// The maximum number of matches to return. If `None`, the reply is a single match instead of
+    /// an array.
     count: Option<usize>,
-    /// Elements to compare.
-    longest: usize,
+    /// The maximum number of elements to compare.
+    max_len: usize,
 }
 
-impl Matches {
+impl LposOptions {
     fn parse(args: &mut Args<'_>) -> Result<Self> {
-        let mut matches = Self { rank: 1, count: None, longest: usize::MAX };
-        // No limit is written as 0.
+        let mut matches = Self { rank: 1, count: None, max_len: usize::MAX };
+        // 0 means no limit.
         let limit = |number: i64| match number {
             0 => usize::MAX,
             number => usize::try_from(number).unwrap_or(usize::MAX),
         };
         while args.has_more() {
-            if args.eat("RANK") {
-                matches.rank = symmetric(args)?;
+            if args.consume("RANK") {
+                matches.rank = parse_negatable(args)?;
                 if matches.rank == 0 {
-                    return Err(ReplyError::fixed(
+                    return Err(ReplyError::from_static(
                         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... \
                          or use negative to start from the end of the list",
                     ));
                 }
-            } else if args.eat("COUNT") {
-                matches.count = Some(limit(at_least(args, 0, "ERR COUNT can't be negative")?));
-            } else if args.eat("MAXLEN") {
-                matches.longest = limit(at_least(args, 0, "ERR MAXLEN can't be negative")?);
+            } else if args.consume("COUNT") {
+                matches.count =
+                    Some(limit(parse_at_least(args, 0, "ERR COUNT can't be negative")?));
+            } else if args.consume("MAXLEN") {
+                matches.max_len = limit(parse_at_least(args, 0, "ERR MAXLEN can't be negative")?);
             } else {
                 return Err(ReplyError::SYNTAX);
             }
@@ -492,29 +498,31 @@ impl Matches {
     }
 }
 
-/// What LMPOP and BLMPOP ask for.
-pub(super) struct ManyPop<'a> {
+/// The parsed arguments of LMPOP or BLMPOP.
+pub(super) struct ListMultiPop<'a> {
     pub(crate) keys: &'a [&'a [u8]],
-    pub(super) end: End,
+    pub(super) end: ListEnd,
     pub(crate) count: usize,
 }
 
-impl<'a> ManyPop<'a> {
-    /// From the number of keys on, to the end.
+impl<'a> ListMultiPop<'a> {
+    /// Parses `numkeys` and all arguments after it.
     pub(crate) fn parse(args: &mut Args<'a>) -> Result<Self> {
-        let keys = at_least(args, 1, "ERR numkeys should be greater than 0")?;
+        let keys = parse_at_least(args, 1, "ERR numkeys should be greater than 0")?;
         let rest = args.rest();
         let keys = usize::try_from(keys).ok().and_then(|keys| rest.split_at_checked(keys));
         let (keys, options) = keys.ok_or(ReplyError::SYNTAX)?;
         let (end, options) = match options.split_first() {
-            Some((word, options)) if word.eq_ignore_ascii_case(b"LEFT") => (End::Left, options),
-            Some((word, options)) if word.eq_ignore_ascii_case(b"RIGHT") => (End::Right, options),
+            Some((arg, options)) if arg.eq_ignore_ascii_case(b"LEFT") => (ListEnd::Left, options),
+            Some((direction, options)) if direction.eq_ignore_ascii_case(b"RIGHT") => {
+                (ListEnd::Right, options)
+            }
             _ => return Err(ReplyError::SYNTAX),
         };
         let count = match options {
             [] => 1,
-            [word, count, more @ ..] if word.eq_ignore_ascii_case(b"COUNT") => {
-                let error = ReplyError::fixed("ERR count should be greater than 0");
+            [arg, count, more @ ..] if arg.eq_ignore_ascii_case(b"COUNT") => {
+                let error = ReplyError::from_static("ERR count should be greater than 0");
                 let count = parse_int(count).filter(|count| *count > 0).ok_or(error)?;
                 if !more.is_empty() {
                     return Err(ReplyError::SYNTAX);
@@ -526,22 +534,24 @@ impl<'a> ManyPop<'a> {
         Ok(Self { keys, end, count })
     }
 
-    /// Pops from the first list there is; answers its key and the elements.
+    /// Pops from the first non-empty list, and returns its key and the elements.
     pub(super) fn run(&self, tx: &mut Txn<'_>) -> Result<Option<Reply<'static>>> {
         for key in self.keys {
-            if let Some(elements) = pop_some(tx, key, self.end, self.count)? {
-                return Ok(Some(Reply::Array([Reply::bulk_owned(*key), bulks(elements)].into())));
+            if let Some(elements) = pop_many(tx, key, self.end, self.count)? {
+                return Ok(Some(Reply::Array(
+                    [Reply::bulk_owned(*key), bulk_array(elements)].into(),
+                )));
             }
         }
         Ok(None)
     }
 }
 
-pub(super) fn bulks(elements: Vec<Vec<u8>>) -> Reply<'static> {
+pub(super) fn bulk_array(elements: Vec<Vec<u8>>) -> Reply<'static> {
     Reply::Array(elements.into_iter().map(Reply::bulk_owned).collect())
 }
 
-fn pop(tx: &mut Txn<'_>, mut args: Args<'_>, end: End, name: &str) -> Result<Reply<'static>> {
+fn pop(tx: &mut Txn<'_>, mut args: Args<'_>, end: ListEnd, name: &str) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     if !args.has_more() {
         return Ok(pop_one(tx, key, end)?.map_or(Reply::Nil, Reply::bulk_owned));
@@ -549,22 +559,22 @@ fn pop(tx: &mut Txn<'_>, mut args: Args<'_>, end: End, name: &str) -> Result<Rep
     if args.argv().len() > 3 {
         return Err(wrong_arity(name));
     }
-    let count = at_least(&mut args, 0, "ERR value is out of range, must be positive")?;
+    let count = parse_at_least(&mut args, 0, "ERR value is out of range, must be positive")?;
     let count = usize::try_from(count).unwrap_or(usize::MAX);
-    Ok(pop_some(tx, key, end, count)?.map_or(Reply::NilArray, bulks))
+    Ok(pop_many(tx, key, end, count)?.map_or(Reply::NilArray, bulk_array))
 }
 
 fn push(
     tx: &mut Txn<'_>,
     mut args: Args<'_>,
-    end: End,
+    end: ListEnd,
     only_existing: bool,
 ) -> Result<Reply<'static>> {
     let (key, elements) = (args.bytes()?, args.rest());
     if only_existing && tx.get::<List>(key)?.is_none() {
         return Ok(Reply::Int(0));
     }
-    let length = tx.edit(key, pushed(end), |list: &mut List| {
+    let length = tx.edit(key, push_event(end), |list: &mut List| {
         elements.iter().for_each(|element| list.push(end, element));
         (list.len(), true)
     })?;
@@ -572,98 +582,102 @@ fn push(
     Ok(Reply::Int(length as i64))
 }
 
-/// What is told of a push at this end.
-pub(super) const fn pushed(end: End) -> &'static str {
+/// Returns the name of the keyspace event for a push.
+pub(super) const fn push_event(end: ListEnd) -> &'static str {
     match end {
-        End::Left => "lpush",
-        End::Right => "rpush",
+        ListEnd::Left => "lpush",
+        ListEnd::Right => "rpush",
     }
 }
 
-/// What is told of a pop.
-pub(super) const fn popped(end: End) -> &'static str {
+/// Returns the name of the keyspace event for a pop.
+pub(super) const fn pop_event(end: ListEnd) -> &'static str {
     match end {
-        End::Left => "lpop",
-        End::Right => "rpop",
+        ListEnd::Left => "lpop",
+        ListEnd::Right => "rpop",
     }
 }
 
-// ---- taking elements -----------------------------------------------------------------------------------------
+// ---- popping and moving ----
 
-/// Takes the element at one end of a list; none if there is no list.
-pub(super) fn pop_one(tx: &mut Txn<'_>, key: &[u8], end: End) -> Result<Option<Vec<u8>>> {
+/// Pops one element. Returns `None` if the list does not exist.
+pub(super) fn pop_one(tx: &mut Txn<'_>, key: &[u8], end: ListEnd) -> Result<Option<Vec<u8>>> {
     let budget = tx.budget();
-    tx.edit(key, popped(end), |list: &mut List| {
-        // Finding the element takes as long as removing it, so its size is checked in advance only if it might not fit.
-        let fits = budget.has_room(list.bytes()) || {
-            let rank = if end == End::Left { 0 } else { list.len().saturating_sub(1) };
-            list.get(rank).is_some_and(|element| budget.admits_briefly(element.len()))
+    tx.edit(key, pop_event(end), |list: &mut List| {
+        // Looking up the element costs as much as popping it, so only check its size when the
+        // budget is tight.
+        let fits = budget.would_fit(list.bytes()) || {
+            let rank = if end == ListEnd::Left { 0 } else { list.len().saturating_sub(1) };
+            list.get(rank).is_some_and(|element| budget.try_reserve_temporary(element.len()))
         };
         let element = if fits { list.pop(end) } else { None };
         if let Some(element) = &element {
-            budget.admits_copy(element);
+            budget.try_reserve_copy(element);
         }
-        let takes = element.is_some();
-        (element, takes)
+        let has_changed = element.is_some();
+        (element, has_changed)
     })
 }
 
-/// Takes elements at one end of a list, as many as there are up to `count`, the outermost first; none if there is no list.
-pub(super) fn pop_some(
+/// Pops up to `count` elements and returns them in pop order. Returns `None` if the list does not
+/// exist.
+pub(super) fn pop_many(
     tx: &mut Txn<'_>,
     key: &[u8],
-    end: End,
+    end: ListEnd,
     count: usize,
 ) -> Result<Option<Vec<Vec<u8>>>> {
     if tx.get::<List>(key)?.is_none() {
         return Ok(None);
     }
     let budget = tx.budget();
-    tx.edit(key, popped(end), |list: &mut List| {
+    tx.edit(key, pop_event(end), |list: &mut List| {
         let (length, taken) = (list.len(), count.min(list.len()));
         let elements = match end {
-            End::Left => list.iter_from(0),
-            End::Right => list.iter_back_from(length),
+            ListEnd::Left => list.iter_from(0),
+            ListEnd::Right => list.iter_back_from(length),
         };
-        let elements = elements.take(taken).take_while(|element| budget.admits_copy(element));
+        let elements = elements.take(taken).take_while(|element| budget.try_reserve_copy(element));
         let elements = elements.map(<[u8]>::to_vec).collect();
         match end {
             _ if taken == 0 => {}
-            End::Left => list.trim(taken, length),
-            End::Right => list.trim(0, length - taken),
+            ListEnd::Left => list.trim(taken, length),
+            ListEnd::Right => list.trim(0, length - taken),
         }
         (Some(elements), taken > 0)
     })
 }
 
-/// Takes the element at one end of a list to an end of another one, or of the same; none if there is no list to take it from.
+/// Pops an element from `from` and pushes it to `to`, which may be the same list. Returns `None` if
+/// `from` does not exist.
 pub(super) fn move_one(
     tx: &mut Txn<'_>,
     from: &[u8],
-    out: End,
+    from_end: ListEnd,
     to: &[u8],
-    into: End,
+    to_end: ListEnd,
 ) -> Result<Option<Vec<u8>>> {
     let Some(list) = tx.get::<List>(from)? else { return Ok(None) };
-    let rank = if out == End::Left { 0 } else { list.len() - 1 };
+    let rank = if from_end == ListEnd::Left { 0 } else { list.len() - 1 };
     tx.view().budget().reserve_each(3, list.get(rank).map_or(0, <[u8]>::len))?;
     let element = list.get(rank).map(<[u8]>::to_vec);
     tx.get::<List>(to)?;
     if from == to {
-        // In one edit: a list of one element must not go away in between, and its expiry with it.
-        tx.edit(from, pushed(into), |list: &mut List| {
-            list.pop(out).iter().for_each(|element| list.push(into, element));
+        // Use a single edit. Otherwise a one-element list would be deleted between the pop and the
+        // push, and would lose its TTL.
+        tx.edit(from, push_event(to_end), |list: &mut List| {
+            list.pop(from_end).iter().for_each(|element| list.push(to_end, element));
             ((), true)
         })?;
-        tx.notify(Class::List, popped(out), from);
+        tx.notify(EventClass::List, pop_event(from_end), from);
         return Ok(element);
     }
-    tx.edit(to, pushed(into), |list: &mut List| {
-        element.iter().for_each(|element| list.push(into, element));
+    tx.edit(to, push_event(to_end), |list: &mut List| {
+        element.iter().for_each(|element| list.push(to_end, element));
         ((), true)
     })?;
     tx.wake(to);
-    let element = pop_one(tx, from, out)?;
+    let element = pop_one(tx, from, from_end)?;
     tx.count_two_changes_as_one();
     Ok(element)
 }

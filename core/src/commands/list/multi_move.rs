@@ -1,22 +1,24 @@
-//! Lists: the commands that move several elements at once, as Redis 8.10 has them. Table first; handlers below in the same order. Scripts:
+//! LMOVEM and BLMOVEM (Redis 8.10), which move several list elements at once. Test scripts:
 //! tests/scripts/list.
 
 use alloc::vec::Vec;
 
-use super::blocking::{deadline, done_or};
-use super::{bulks, end, pop_some, popped, pushed};
+use super::blocking::{deadline, done_or_wait};
+use super::{bulk_array, parse_end, pop_event, pop_many, push_event};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::{Arity, Awaits, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
-use crate::state::notify::Class;
-use crate::txn::{Blocking, Handler, NothingCame, Txn};
+use crate::spec::{
+    Arity, AwaitedKeys, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
+use crate::state::notify::EventClass;
+use crate::txn::{Blocking, EmptyReply, Handler, Txn};
 use crate::types::value::TypeName;
-use crate::types::{End, List};
+use crate::types::{List, ListEnd};
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
-    group: Group::List,
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::List,
     commands: &[
         CommandSpec {
             name: "BLMOVEM",
@@ -32,14 +34,13 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
                 run: blmovem,
                 read: None,
                 kind: TypeName::List,
-                awaits: Awaits::First,
-                nothing: NothingCame::NilArray,
+                awaits: AwaitedKeys::First,
+                empty_reply: EmptyReply::NilArray,
             },
-            summary: "Moves up to (or exactly) a number of elements from one list to another and returns them. \
-                     Blocks until the elements are available otherwise. Deletes the source list if it becomes empty.",
+            summary: "Transfers a batch of elements between lists, waiting until the source has enough.",
             syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout [<COUNT count | EXACTLY exactly> <OBO | BULK>]",
             since: "8.10.0",
-            complexity: "O(N) where N is the number of elements moved.",
+            complexity: "O(N) to move N elements",
         },
         CommandSpec {
             name: "LMOVEM",
@@ -52,113 +53,115 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(lmovem),
-            summary: "Moves up to (or exactly) a number of elements from one list to another and returns them. \
-                     Deletes the source list if it becomes empty.",
+            summary: "Transfers a batch of elements between lists and replies with the batch.",
             syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> [<COUNT count | EXACTLY exactly> <OBO | BULK>]",
             since: "8.10.0",
-            complexity: "O(N) where N is the number of elements moved.",
+            complexity: "O(N) to move N elements",
         },
     ],
 };
 
 fn blmovem(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
-    let way = Way::parse(&mut args)?;
+    let list_move = ListMove::parse(&mut args)?;
     let until = deadline(tx, args.bytes()?)?;
-    done_or(way.go(tx, &HowMany::parse(args.rest())?)?, until)
+    done_or_wait(list_move.run(tx, &MoveCount::parse(args.rest())?)?, until)
 }
 
 fn lmovem(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let way = Way::parse(&mut args)?;
-    Ok(way.go(tx, &HowMany::parse(args.rest())?)?.unwrap_or(Reply::NilArray))
+    let list_move = ListMove::parse(&mut args)?;
+    Ok(list_move.run(tx, &MoveCount::parse(args.rest())?)?.unwrap_or(Reply::NilArray))
 }
 
-/// From which end of which list to which end of which other one.
-struct Way<'a> {
+/// The source and destination of a move.
+struct ListMove<'a> {
     from: &'a [u8],
     to: &'a [u8],
-    out: End,
-    into: End,
+    from_end: ListEnd,
+    to_end: ListEnd,
 }
 
-/// How many elements are moved at once.
-struct HowMany {
-    /// Fewer are not.
-    least: usize,
-    most: usize,
-    /// Whether each is moved by itself: between two heads, or two tails, they come to stand the other way round.
+/// How many elements to move, and in which order.
+struct MoveCount {
+    /// Nothing is moved if the source has fewer elements than this.
+    min: usize,
+    max: usize,
+    /// OBO: move the elements one at a time. This reverses their order in a head-to-head or
+    /// tail-to-tail move.
     one_by_one: bool,
 }
 
-impl HowMany {
-    fn parse(words: &[&[u8]]) -> Result<Self> {
-        let [selector, count, order] = words else {
-            let is_one = words.is_empty();
-            let one = Self { least: 1, most: 1, one_by_one: true };
+impl MoveCount {
+    fn parse(options: &[&[u8]]) -> Result<Self> {
+        let [selector, count, order] = options else {
+            let is_one = options.is_empty();
+            let one = Self { min: 1, max: 1, one_by_one: true };
             return is_one.then_some(one).ok_or(ReplyError::SYNTAX);
         };
-        let is = |word: &[u8], option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+        let is = |arg: &[u8], option: &str| arg.eq_ignore_ascii_case(option.as_bytes());
         let is_exact = is(selector, "EXACTLY");
         if !is_exact && !is(selector, "COUNT") {
             return Err(ReplyError::SYNTAX);
         }
         let count = parse_int(count).filter(|count| *count > 0);
-        let count = count.ok_or(ReplyError::fixed("ERR count should be greater than 0"))?;
-        let most = usize::try_from(count).unwrap_or(usize::MAX);
+        let count = count.ok_or(ReplyError::from_static("ERR count should be greater than 0"))?;
+        let max = usize::try_from(count).unwrap_or(usize::MAX);
         let one_by_one = is(order, "OBO");
         if !one_by_one && !is(order, "BULK") {
             return Err(ReplyError::SYNTAX);
         }
-        Ok(Self { least: if is_exact { most } else { 1 }, most, one_by_one })
+        Ok(Self { min: if is_exact { max } else { 1 }, max, one_by_one })
     }
 }
 
-impl<'a> Way<'a> {
+impl<'a> ListMove<'a> {
     fn parse(args: &mut Args<'a>) -> Result<Self> {
         let (from, to) = (args.bytes()?, args.bytes()?);
-        Ok(Self { from, to, out: end(args)?, into: end(args)? })
+        Ok(Self { from, to, from_end: parse_end(args)?, to_end: parse_end(args)? })
     }
 
-    /// Moves elements, and answers them as they stand in their new place; none if there are too few.
-    fn go(&self, tx: &mut Txn<'_>, how: &HowMany) -> Result<Option<Reply<'static>>> {
-        let Self { from, to, out, into } = *self;
+    /// Moves the elements and returns them in the order they have in the destination. Returns
+    /// `None` if the source has too few elements.
+    fn run(&self, tx: &mut Txn<'_>, amount: &MoveCount) -> Result<Option<Reply<'static>>> {
+        let Self { from, to, from_end, to_end } = *self;
         let Some(list) = tx.get::<List>(from)? else { return Ok(None) };
         let length = list.len();
-        if length < how.least {
+        if length < amount.min {
             return Ok(None);
         }
-        let count = how.most.min(length);
-        let first = if out == End::Left { 0 } else { length - count };
+        let count = amount.max.min(length);
+        let first = if from_end == ListEnd::Left { 0 } else { length - count };
         let budget = tx.view().budget();
         let fits = |element: &&[u8]| {
-            budget.admits_copy(element) && budget.admits_element(element.len(), 1)
+            budget.try_reserve_copy(element) && budget.try_reserve_element(element.len(), 1)
         };
         let mut moved: Vec<Vec<u8>> =
             list.iter_from(first).take(count).take_while(fits).map(<[u8]>::to_vec).collect();
-        if how.one_by_one && out == into {
+        if amount.one_by_one && from_end == to_end {
             moved.reverse();
         }
         tx.get::<List>(to)?;
         tx.view().work().visit(count);
-        let put = |list: &mut List| match into {
-            End::Left => moved.iter().rev().for_each(|element| list.push(into, element)),
-            End::Right => moved.iter().for_each(|element| list.push(into, element)),
+        let push_all = |list: &mut List| match to_end {
+            ListEnd::Left => moved.iter().rev().for_each(|element| list.push(to_end, element)),
+            ListEnd::Right => moved.iter().for_each(|element| list.push(to_end, element)),
         };
         if from == to {
-            // In one edit: a list must not go away in between, and its expiry with it.
-            tx.edit(from, pushed(into), |list: &mut List| {
-                match out {
-                    End::Left => list.trim(count, length),
-                    End::Right => list.trim(0, length - count),
+            // Use a single edit. Otherwise the list could be deleted between the pop and the push,
+            // and would lose its TTL.
+            tx.edit(from, push_event(to_end), |list: &mut List| {
+                match from_end {
+                    ListEnd::Left => list.trim(count, length),
+                    ListEnd::Right => list.trim(0, length - count),
                 }
-                put(list);
+                push_all(list);
                 ((), true)
             })?;
-            tx.notify(Class::List, popped(out), from);
+            tx.notify(EventClass::List, pop_event(from_end), from);
         } else {
-            tx.edit(to, pushed(into), |list: &mut List| (put(list), true))?;
-            pop_some(tx, from, out, count)?;
+            tx.edit(to, push_event(to_end), |list: &mut List| (push_all(list), true))?;
+            pop_many(tx, from, from_end, count)?;
             tx.wake(to);
         }
-        Ok(Some(bulks(moved)))
+        Ok(Some(bulk_array(moved)))
     }
 }

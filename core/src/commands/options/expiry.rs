@@ -1,4 +1,5 @@
-//! The expiry options that commands share, made absolute by the stamp. Seconds and milliseconds that overflow are refused.
+//! Expiry options that several commands share. Relative times are resolved against the entry's
+//! stamp, and times that overflow are rejected.
 
 use alloc::format;
 
@@ -8,7 +9,7 @@ use crate::base::stamp::{Now, UnixMillis};
 use crate::spec::args::Args;
 use crate::txn::Expiry;
 
-/// EX, PX, EXAT, PXAT.
+/// An option that takes an expiry time: EX, PX, EXAT or PXAT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::commands) enum ExpiryOption {
     Ex,
@@ -21,67 +22,73 @@ impl ExpiryOption {
     const ALL: [(&'static str, Self); 4] =
         [("EX", Self::Ex), ("PX", Self::Px), ("EXAT", Self::ExAt), ("PXAT", Self::PxAt)];
 
-    /// The one of this name.
-    pub(in crate::commands) fn of(word: &[u8]) -> Option<Self> {
-        let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    /// Returns the option with the given name, ignoring case.
+    pub(in crate::commands) fn from_name(arg: &[u8]) -> Option<Self> {
+        let is = |name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
         Self::ALL.into_iter().find(|(name, _)| is(name)).map(|(_, option)| option)
     }
 
-    /// Eats an option's name.
-    pub(in crate::commands) fn eat(args: &mut Args<'_>) -> Option<Self> {
-        Self::ALL.into_iter().find(|(name, _)| args.eat(name)).map(|(_, option)| option)
+    /// Consumes the next argument if it is the name of an option.
+    pub(in crate::commands) fn parse_next(args: &mut Args<'_>) -> Option<Self> {
+        Self::ALL.into_iter().find(|(name, _)| args.consume(name)).map(|(_, option)| option)
     }
 }
 
-/// What SET and GETEX are told about the deadline. An option may come again, and the last number counts; two different ones
-/// contradict each other.
+/// The expiry argument of commands such as SET and GETEX. An option may be repeated, and its last
+/// value applies. Two different options are a syntax error.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::commands) enum Lifetime<'a> {
-    /// Nothing.
-    Unsaid,
-    /// The word without a number: KEEPTTL of SET, PERSIST of GETEX.
-    Word,
-    /// An option and its number, not looked at yet: Redis reads all words before it judges numbers.
-    Until(ExpiryOption, &'a [u8]),
+pub(in crate::commands) enum ExpiryArg<'a> {
+    /// No expiry option was given.
+    Unspecified,
+    /// The option that takes no value: KEEPTTL for SET, PERSIST for GETEX.
+    Keyword,
+    /// An option and its unparsed value. Redis checks the syntax of all arguments before it
+    /// validates numbers.
+    Timed(ExpiryOption, &'a [u8]),
 }
 
-impl<'a> Lifetime<'a> {
-    /// Eats `word`, or an option with its number.
+impl<'a> ExpiryArg<'a> {
+    /// Consumes `keyword`, or an option and its value.
     ///
     /// # Errors
-    /// The next word is neither, lacks its number, or contradicts what was said.
-    pub(in crate::commands) fn eat(&mut self, args: &mut Args<'a>, word: &str) -> Result<()> {
+    /// The next argument is neither of these, has no value, or conflicts with an earlier option.
+    pub(in crate::commands) fn parse_next(
+        &mut self,
+        args: &mut Args<'a>,
+        keyword: &str,
+    ) -> Result<()> {
         *self = match *self {
-            Self::Unsaid | Self::Word if args.eat(word) => Self::Word,
-            Self::Word => return Err(ReplyError::SYNTAX),
-            said => {
-                let option = ExpiryOption::eat(args).ok_or(ReplyError::SYNTAX)?;
-                if matches!(said, Self::Until(other, _) if other != option) {
+            Self::Unspecified | Self::Keyword if args.consume(keyword) => Self::Keyword,
+            Self::Keyword => return Err(ReplyError::SYNTAX),
+            previous => {
+                let option = ExpiryOption::parse_next(args).ok_or(ReplyError::SYNTAX)?;
+                if matches!(previous, Self::Timed(other, _) if other != option) {
                     return Err(ReplyError::SYNTAX);
                 }
-                Self::Until(option, args.bytes()?)
+                Self::Timed(option, args.bytes()?)
             }
         };
         Ok(())
     }
 
-    /// What it makes of a key's deadline; `word` is what the word without a number does, `otherwise` what silence does.
+    /// Returns the expiry to give the key: `keyword` for KEEPTTL or PERSIST, and `default` if no
+    /// option was given.
     pub(in crate::commands) fn expiry(
         self,
         now: Now,
         command: &str,
-        word: Expiry,
-        otherwise: Expiry,
+        keyword: Expiry,
+        default: Expiry,
     ) -> Result<Expiry> {
         Ok(match self {
-            Self::Unsaid => otherwise,
-            Self::Word => word,
-            Self::Until(option, number) => Expiry::At(deadline(now, option, number, command)?),
+            Self::Unspecified => default,
+            Self::Keyword => keyword,
+            Self::Timed(option, number) => Expiry::At(deadline(now, option, number, command)?),
         })
     }
 }
 
-/// The deadline in log time that an option and its number name; the number must be positive.
+/// Converts an option and its value to a deadline in log time. The value must be positive.
 pub(in crate::commands) fn deadline(
     now: Now,
     option: ExpiryOption,
@@ -90,12 +97,13 @@ pub(in crate::commands) fn deadline(
 ) -> Result<UnixMillis> {
     let value = parse_int(number).ok_or(ReplyError::NOT_AN_INTEGER)?;
     if value <= 0 {
-        return Err(invalid(command));
+        return Err(invalid_expire_time(command));
     }
     deadline_or_past(now, option, number, command)
 }
 
-/// The same for the EXPIRE family, where a time in the past deletes.
+/// Like [`deadline`], but also accepts zero and negative values. The EXPIRE commands use these to
+/// delete the key.
 pub(in crate::commands) fn deadline_or_past(
     now: Now,
     option: ExpiryOption,
@@ -113,10 +121,10 @@ pub(in crate::commands) fn deadline_or_past(
         }
         ExpiryOption::ExAt | ExpiryOption::PxAt => millis,
     };
-    let at = at.ok_or_else(|| invalid(command))?;
+    let at = at.ok_or_else(|| invalid_expire_time(command))?;
     Ok(now.wall_offset.to_log(u64::try_from(at).unwrap_or(0)))
 }
 
-pub(in crate::commands) fn invalid(command: &str) -> ReplyError {
-    ReplyError::made(format!("ERR invalid expire time in '{command}' command"))
+pub(in crate::commands) fn invalid_expire_time(command: &str) -> ReplyError {
+    ReplyError::new(format!("ERR invalid expire time in '{command}' command"))
 }

@@ -6,16 +6,16 @@ use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::txn::View;
 
-/// Of a command that takes one element from a key that is not there: LPOP, RPOP, SPOP.
+/// The no-op check for LPOP, RPOP and SPOP without a count: replies nil if the key does not exist.
 pub(in crate::commands) fn nothing_to_pop(
     view: &View<'_>,
     mut args: Args<'_>,
 ) -> Option<Reply<'static>> {
     let [key] = args.rest() else { return None };
-    view.facts(key).is_none().then_some(Reply::Nil)
+    view.key_info(key).is_none().then_some(Reply::Nil)
 }
 
-/// The same of ZPOPMIN and ZPOPMAX.
+/// The no-op check for ZPOPMIN and ZPOPMAX: replies with an empty array if the key does not exist.
 pub(in crate::commands) fn no_member_to_pop(
     view: &View<'_>,
     args: Args<'_>,
@@ -23,18 +23,18 @@ pub(in crate::commands) fn no_member_to_pop(
     nothing_to_pop(view, args).map(|_| Reply::Array(Vec::new()))
 }
 
-/// The same of RPOPLPUSH, which does not look at its destination then.
+/// The no-op check for RPOPLPUSH, which ignores the destination if the source does not exist.
 pub(in crate::commands) fn nothing_to_move(
     view: &View<'_>,
     mut args: Args<'_>,
 ) -> Option<Reply<'static>> {
-    view.facts(args.maybe()?).is_none().then_some(Reply::Nil)
+    view.key_info(args.next_arg()?).is_none().then_some(Reply::Nil)
 }
 
-/// Of DEL and UNLINK.
+/// The no-op check for DEL and UNLINK: replies 0 if none of the keys exists.
 pub(in crate::commands) fn nothing_to_delete(
     view: &View<'_>,
     mut args: Args<'_>,
 ) -> Option<Reply<'static>> {
-    args.rest().iter().all(|key| view.facts(key).is_none()).then_some(Reply::Int(0))
+    args.rest().iter().all(|key| view.key_info(key).is_none()).then_some(Reply::Int(0))
 }

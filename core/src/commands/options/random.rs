@@ -1,4 +1,5 @@
-//! Random choices among the elements of a collection: functions of a seed alone. HRANDFIELD, SRANDMEMBER and SPOP choose by them.
+//! Random sampling of a collection's elements, for HRANDFIELD, SRANDMEMBER and SPOP. The result
+//! depends only on the seed.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -8,25 +9,29 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::rng::Rng;
 use crate::spec::args::Args;
 
-/// Elements that one command may ask for with repetition. Redis has no bound, and dies of what it then builds.
+/// The maximum number of elements that one command may sample with repetition. Redis has no limit
+/// and can run out of memory.
 const REPEATED_MAX: u64 = 1 << 20;
-/// Where more than one element of so many is wanted, walking over all is faster than finding each.
-const WALK_ONE_OF: usize = 8;
-/// Bytes for each chosen element: its rank, its place in the result, and two elements of the reply.
+/// A full scan is faster than individual lookups when more than `1 / FULL_SCAN_RATIO` of the
+/// elements are requested.
+const FULL_SCAN_RATIO: usize = 8;
+/// Bytes reserved for each chosen element: its rank, its slot in the result, and two reply
+/// elements.
 pub(in crate::commands) const CHOSEN_BYTES: usize = 4 * REPLY_BYTES;
 
-/// How many elements are wanted: negative with repetition.
+/// Parses the count argument. A negative count allows repetition.
 pub(in crate::commands) fn count(args: &mut Args<'_>) -> Result<i64> {
     let count = args.int()?;
     if count == i64::MIN {
-        return Err(ReplyError::fixed(
+        return Err(ReplyError::from_static(
             "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
         ));
     }
     Ok(count)
 }
 
-/// So many ranks below `length`, in order, each choice as likely as any other (Floyd's algorithm; Bentley, "A sample of brilliance", 1987).
+/// Returns `count` distinct ranks below `length`, sampled uniformly with Floyd's algorithm
+/// (Bentley, "A sample of brilliance", 1987).
 pub(in crate::commands) fn ranks(rng: &mut Rng, count: usize, length: usize) -> BTreeSet<usize> {
     let mut chosen = BTreeSet::new();
     for last in length.saturating_sub(count)..length {
@@ -38,15 +43,16 @@ pub(in crate::commands) fn ranks(rng: &mut Rng, count: usize, length: usize) -> 
     chosen
 }
 
-/// A rank below `length`, which is not 0.
+/// Returns a random rank below `length`, which must not be 0.
 pub(super) fn rank(rng: &mut Rng, length: usize) -> usize {
     rng.below(length as u64) as usize
 }
 
-/// Chooses `count` of `length` elements, which `all` walks over and `at` finds by rank.
+/// Samples `count` of `length` elements, with repetition if `count` is negative. `all` iterates
+/// over the elements, and `at` looks one up by rank.
 ///
 /// # Errors
-/// With repetition, more are wanted than there is room for.
+/// The sample exceeds the memory budget or the limit on repetition.
 pub(in crate::commands) fn choose<T: Clone>(
     (seed, budget): (u64, &Budget),
     count: i64,
@@ -55,31 +61,34 @@ pub(in crate::commands) fn choose<T: Clone>(
     at: impl Fn(usize) -> Option<T>,
 ) -> Result<Vec<T>> {
     let mut rng = Rng::seeded(seed);
-    let wanted = count.unsigned_abs();
+    let requested = count.unsigned_abs();
     if length == 0 {
         return Ok(Vec::new());
     }
     if count < 0 {
-        if wanted > REPEATED_MAX {
-            return Err(ReplyError::fixed("ERR value is out of range"));
+        if requested > REPEATED_MAX {
+            return Err(ReplyError::from_static("ERR value is out of range"));
         }
-        budget.reserve_each(wanted as usize, CHOSEN_BYTES)?;
-        if wanted <= (length / WALK_ONE_OF) as u64 {
-            return Ok((0..wanted).filter_map(|_| at(rank(&mut rng, length))).collect());
+        budget.reserve_each(requested as usize, CHOSEN_BYTES)?;
+        if requested <= (length / FULL_SCAN_RATIO) as u64 {
+            return Ok((0..requested).filter_map(|_| at(rank(&mut rng, length))).collect());
         }
         budget.reserve_each(length, size_of::<T>())?;
         let all: Vec<T> = all.collect();
-        return Ok((0..wanted).filter_map(|_| all.get(rank(&mut rng, length)).cloned()).collect());
+        return Ok((0..requested)
+            .filter_map(|_| all.get(rank(&mut rng, length)).cloned())
+            .collect());
     }
-    budget.reserve_each(wanted.min(length as u64) as usize, CHOSEN_BYTES)?;
-    let Some(wanted) = usize::try_from(wanted).ok().filter(|wanted| *wanted < length) else {
+    budget.reserve_each(requested.min(length as u64) as usize, CHOSEN_BYTES)?;
+    let Some(sample_size) = usize::try_from(requested).ok().filter(|requested| *requested < length)
+    else {
         return Ok(all.collect());
     };
-    let ranks = ranks(&mut rng, wanted, length);
-    if wanted <= length / WALK_ONE_OF {
+    let ranks = ranks(&mut rng, sample_size, length);
+    if sample_size <= length / FULL_SCAN_RATIO {
         return Ok(ranks.into_iter().filter_map(at).collect());
     }
-    let (mut chosen, mut next) = (Vec::with_capacity(wanted), 0);
+    let (mut chosen, mut next) = (Vec::with_capacity(sample_size), 0);
     for rank in ranks {
         chosen.extend(all.nth(rank - next));
         next = rank + 1;
@@ -93,11 +102,11 @@ mod tests {
 
     fn chosen(seed: u64, count: i64, length: usize) -> Vec<usize> {
         choose((seed, &Budget::default()), count, length, 0..length, Some)
-            .expect("the count is small")
+            .expect("count is within the limit")
     }
 
     #[test]
-    fn choices_are_distinct_or_not_as_asked() {
+    fn only_negative_count_allows_duplicates() {
         for (seed, length) in (0..200).map(|seed| (seed, 1 + seed as usize % 90)) {
             for count in [0, 1, 2, 5, 40, 89, 90, 91, i64::MAX] {
                 let choice = chosen(seed, count, length);
@@ -115,14 +124,13 @@ mod tests {
         assert!(chosen(1, i64::MIN + 1, 0).is_empty());
     }
 
-    /// Every pair of five comes about as often as any other.
     #[test]
-    fn choices_are_fair() {
-        let mut times = alloc::collections::BTreeMap::<Vec<usize>, u32>::new();
+    fn choices_are_uniform() {
+        let mut counts = alloc::collections::BTreeMap::<Vec<usize>, u32>::new();
         for seed in 0..10_000 {
-            *times.entry(chosen(seed, 2, 5)).or_default() += 1;
+            *counts.entry(chosen(seed, 2, 5)).or_default() += 1;
         }
-        assert_eq!(times.len(), 10);
-        assert!(times.values().all(|times| (850..1150).contains(times)), "{times:?}");
+        assert_eq!(counts.len(), 10);
+        assert!(counts.values().all(|counts| (850..1150).contains(counts)), "{counts:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! What SCAN, HSCAN and SSCAN have in common: cursors, options and the shape of the reply.
+//! Cursors, options and the reply format shared by SCAN, HSCAN and SSCAN.
 
 use alloc::vec::Vec;
 
@@ -9,41 +9,43 @@ use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::txn::View;
 
-/// What is scanned: some options are for one thing only.
+/// The kind of collection being scanned. Some options are valid for only one kind.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::commands) enum Scanned {
+pub(in crate::commands) enum ScanTarget {
     Keys,
     Hash,
     Members,
 }
 
-/// Options of a scan.
+/// The parsed options of a scan command.
 pub(in crate::commands) struct ScanOptions<'a> {
     pattern: Option<&'a [u8]>,
-    /// About how many are visited.
+    /// The approximate number of elements to visit.
     pub(crate) count: usize,
-    /// TYPE.
-    pub(in crate::commands) wanted: Option<&'a [u8]>,
+    /// The value of the TYPE option.
+    pub(in crate::commands) type_filter: Option<&'a [u8]>,
     pub(in crate::commands) no_values: bool,
 }
 
 impl<'a> ScanOptions<'a> {
-    pub(crate) fn parse(args: &mut Args<'a>, scanned: Scanned) -> Result<Self> {
-        let mut options = Self { pattern: None, count: 10, wanted: None, no_values: false };
+    pub(crate) fn parse(args: &mut Args<'a>, target: ScanTarget) -> Result<Self> {
+        let mut options = Self { pattern: None, count: 10, type_filter: None, no_values: false };
         while args.has_more() {
-            if args.eat("MATCH") {
+            if args.consume("MATCH") {
                 options.pattern = Some(args.bytes()?);
-            } else if args.eat("COUNT") {
+            } else if args.consume("COUNT") {
                 let count = args.int()?;
                 if count < 1 {
                     return Err(ReplyError::SYNTAX);
                 }
                 options.count = usize::try_from(count).unwrap_or(usize::MAX);
-            } else if scanned == Scanned::Keys && args.eat("TYPE") {
-                options.wanted = Some(args.bytes()?);
-            } else if args.eat("NOVALUES") {
-                if scanned != Scanned::Hash {
-                    return Err(ReplyError::fixed("ERR NOVALUES option can only be used in HSCAN"));
+            } else if target == ScanTarget::Keys && args.consume("TYPE") {
+                options.type_filter = Some(args.bytes()?);
+            } else if args.consume("NOVALUES") {
+                if target != ScanTarget::Hash {
+                    return Err(ReplyError::from_static(
+                        "ERR NOVALUES option can only be used in HSCAN",
+                    ));
                 }
                 options.no_values = true;
             } else {
@@ -54,23 +56,24 @@ impl<'a> ScanOptions<'a> {
         Ok(options)
     }
 
-    /// Whether the pattern, if there is one, matches.
-    pub(in crate::commands) fn fits(&self, view: &View<'_>, word: &[u8]) -> bool {
-        // A match takes up to two elements of the reply, and a score in digits.
-        self.pattern.is_none_or(|pattern| view.work().matches(pattern, word))
-            && view.budget().admits(3 * REPLY_BYTES)
+    /// Returns whether to include `name` in the reply. It must match the pattern, if there is one,
+    /// and fit in the memory budget.
+    pub(in crate::commands) fn accepts(&self, view: &View<'_>, name: &[u8]) -> bool {
+        // A match needs up to two reply elements and a formatted score.
+        self.pattern.is_none_or(|pattern| view.work().matches(pattern, name))
+            && view.budget().try_reserve(3 * REPLY_BYTES)
     }
 }
 
-/// The next cursor, and what was found.
+/// Builds a scan reply from the next cursor and the matching elements.
 pub(in crate::commands) fn reply(next: u64, found: Vec<Reply<'_>>) -> Reply<'_> {
     let next = alloc::format!("{next}").into_bytes();
     Reply::Array([Reply::bulk_owned(next), Reply::Array(found)].into())
 }
 
-/// A number that blanks and a plus may stand in front of, as Redis 7.4 reads it.
+/// Parses a cursor. Like Redis 7.4, accepts leading whitespace and a plus sign.
 pub(in crate::commands) fn cursor(args: &mut Args<'_>) -> Result<u64> {
     let number = core::str::from_utf8(args.bytes()?).ok();
     let number = number.and_then(|text| text.trim_start_matches([' ', '\t']).parse().ok());
-    number.ok_or(ReplyError::fixed("ERR invalid cursor"))
+    number.ok_or(ReplyError::from_static("ERR invalid cursor"))
 }

@@ -1,4 +1,4 @@
-//! Libraries of functions, and calls of these. Table first; handlers below in the same order. Scripts: tests/scripts/functions.
+//! The FUNCTION and FCALL commands. Tests: tests/scripts/functions.
 
 use alloc::vec::Vec;
 
@@ -9,15 +9,16 @@ use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::rdb::libraries as payloads;
 use crate::script::ScriptFlags;
-use crate::script::functions::{Function, Library, Present};
+use crate::script::functions::{ConflictPolicy, Function, Library};
 use crate::spec::args::Args;
 use crate::spec::{
-    Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags, wrong_subcommand,
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+    wrong_subcommand,
 };
 use crate::txn::{Handler, Txn, View};
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
-    group: Group::Scripting,
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Scripting,
     commands: &[
         CommandSpec {
             name: "FCALL",
@@ -26,10 +27,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | RUNS_LIBRARY),
             categories: categories!(SCRIPTING),
             handler: Handler::Script { is_read_only: is_no_writes, write: fcall },
-            summary: "Invokes a function.",
+            summary: "Calls a function from a loaded library.",
             syntax: "function numkeys [key [key ...]] [arg [arg ...]]",
             since: "7.0.0",
-            complexity: "Depends on the function that is executed.",
+            complexity: "Determined by the function's code.",
         },
         CommandSpec {
             name: "FCALL_RO",
@@ -38,10 +39,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | RUNS_LIBRARY),
             categories: categories!(SCRIPTING),
             handler: Handler::Script { is_read_only: |_, _| true, write: fcall_ro },
-            summary: "Invokes a read-only function.",
+            summary: "Calls a library function without allowing it to write.",
             syntax: "function numkeys [key [key ...]] [arg [arg ...]]",
             since: "7.0.0",
-            complexity: "Depends on the function that is executed.",
+            complexity: "Determined by the function's code.",
         },
         CommandSpec {
             name: "FUNCTION|DELETE",
@@ -50,7 +51,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(WRITE | SCRIPTING),
             handler: Handler::Write(delete),
-            summary: "Deletes a library and its functions.",
+            summary: "Removes a library together with the functions that it defines.",
             syntax: "library-name",
             since: "7.0.0",
             complexity: "O(1)",
@@ -62,10 +63,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(dump),
-            summary: "Dumps all libraries into a serialized binary payload.",
+            summary: "Serializes every library for use with FUNCTION RESTORE.",
             syntax: "",
             since: "7.0.0",
-            complexity: "O(N) where N is the number of functions",
+            complexity: "O(N) for N functions",
         },
         CommandSpec {
             name: "FUNCTION|FLUSH",
@@ -74,10 +75,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(WRITE | SCRIPTING),
             handler: Handler::Write(flush),
-            summary: "Deletes all libraries and functions.",
+            summary: "Removes every function library.",
             syntax: "[ASYNC | SYNC]",
             since: "7.0.0",
-            complexity: "O(N) where N is the number of functions deleted",
+            complexity: "O(N) for N functions",
         },
         CommandSpec {
             name: "FUNCTION|HELP",
@@ -86,7 +87,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(help),
-            summary: "Returns helpful text about the different subcommands.",
+            summary: "Lists the FUNCTION subcommands.",
             syntax: "",
             since: "7.0.0",
             complexity: "O(1)",
@@ -98,7 +99,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ONE_SUCCEEDED),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(kill),
-            summary: "Terminates a function during execution.",
+            summary: "Stops a running read-only function.",
             syntax: "",
             since: "7.0.0",
             complexity: "O(1)",
@@ -110,10 +111,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | NONDETERMINISTIC_ORDER),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(list),
-            summary: "Returns information about all libraries.",
+            summary: "Describes the loaded libraries and their functions.",
             syntax: "[LIBRARYNAME library-name-pattern] [WITHCODE]",
             since: "7.0.0",
-            complexity: "O(N) where N is the number of functions",
+            complexity: "O(N) for N functions",
         },
         CommandSpec {
             name: "FUNCTION|LOAD",
@@ -124,10 +125,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             ),
             categories: categories!(WRITE | SCRIPTING),
             handler: Handler::Write(load),
-            summary: "Creates a library.",
+            summary: "Loads a function library from source code.",
             syntax: "[REPLACE] function-code",
             since: "7.0.0",
-            complexity: "O(1) (considering compilation time is redundant)",
+            complexity: "O(1), excluding compilation",
         },
         CommandSpec {
             name: "FUNCTION|RESTORE",
@@ -138,10 +139,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             ),
             categories: categories!(WRITE | SCRIPTING),
             handler: Handler::Write(restore),
-            summary: "Restores all libraries from a payload.",
+            summary: "Loads the libraries in a FUNCTION DUMP payload.",
             syntax: "serialized-value [FLUSH | APPEND | REPLACE]",
             since: "7.0.0",
-            complexity: "O(N) where N is the number of functions on the payload",
+            complexity: "O(N) for N functions in the payload",
         },
         CommandSpec {
             name: "FUNCTION|STATS",
@@ -150,7 +151,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(stats),
-            summary: "Returns information about a function during execution.",
+            summary: "Reports the running function and the number of libraries and functions.",
             syntax: "",
             since: "7.0.0",
             complexity: "O(1)",
@@ -162,15 +163,17 @@ fn call(tx: &mut Txn<'_>, mut args: Args<'_>, read_only: bool) -> Result<Reply<'
     let (name, count) = (args.bytes()?, args.bytes()?);
     let rest = args.rest();
     if tx.libraries().function(name).is_none() {
-        return Err(ReplyError::fixed("ERR Function not found")); // whatever else is wrong
+        // takes precedence over other errors
+        return Err(ReplyError::from_static("ERR Function not found"));
     }
-    let count = parse_int(count).ok_or(ReplyError::fixed("ERR Bad number of keys provided"))?;
+    let count =
+        parse_int(count).ok_or(ReplyError::from_static("ERR Bad number of keys provided"))?;
     let count = usize::try_from(count)
-        .map_err(|_| ReplyError::fixed("ERR Number of keys can't be negative"))?;
-    let words = rest
-        .split_at_checked(count)
-        .ok_or(ReplyError::fixed("ERR Number of keys can't be greater than number of args"))?;
-    tx.call_function(name, words, read_only)
+        .map_err(|_| ReplyError::from_static("ERR Number of keys can't be negative"))?;
+    let keys_and_args = rest.split_at_checked(count).ok_or(ReplyError::from_static(
+        "ERR Number of keys can't be greater than number of args",
+    ))?;
+    tx.call_function(name, keys_and_args, read_only)
 }
 
 fn is_no_writes(view: &View<'_>, name: &[u8]) -> bool {
@@ -191,7 +194,7 @@ fn delete(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let name = core::str::from_utf8(args.bytes()?);
     args.end()?;
     let is_deleted = name.is_ok_and(|name| tx.delete_library(name));
-    if is_deleted { Ok(Reply::Ok) } else { Err(ReplyError::fixed("ERR Library not found")) }
+    if is_deleted { Ok(Reply::Ok) } else { Err(ReplyError::from_static("ERR Library not found")) }
 }
 
 fn dump<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
@@ -201,39 +204,40 @@ fn dump<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
 
 fn flush(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // FLUSH
-    if args.left() > 1 {
+    if args.remaining() > 1 {
         return Err(wrong_subcommand("FUNCTION", args.argv()));
     }
-    if args.has_more() && !args.eat("SYNC") && !args.eat("ASYNC") {
-        return Err(ReplyError::fixed("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
+    if args.has_more() && !args.consume("SYNC") && !args.consume("ASYNC") {
+        return Err(ReplyError::from_static("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
     }
     tx.flush_libraries();
     Ok(Reply::Ok)
 }
 
-/// Bytes of the reply of FUNCTION LIST for a library or a function.
+/// The approximate size of one library or function in the FUNCTION LIST reply, in bytes.
 const DESCRIPTION_BYTES: usize = 384;
 
 const HELP: [&str; 19] = [
     "FUNCTION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "DELETE <library-name>",
-    "    Delete a library and its functions.",
+    "    Remove the library and the functions that it defines.",
     "DUMP",
-    "    Return all libraries as FUNCTION RESTORE takes them.",
+    "    Serialize every library for use with FUNCTION RESTORE.",
     "FLUSH [ASYNC|SYNC]",
-    "    Delete all libraries.",
+    "    Remove every library.",
     "KILL",
-    "    Kill the running function, if it is read-only and not in the log.",
+    "    Stop the running function, if it is read-only and runs outside the log.",
     "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
-    "    Return libraries with their functions, and their code.",
+    "    List the libraries and their functions. WITHCODE adds the source code.",
     "LOAD [REPLACE] <function-code>",
-    "    Load a library, whose first line names it: #!lua name=mylib",
+    "    Load a library. The first line of the code names it, for example: #!lua name=mylib",
     "RESTORE <serialized-value> [FLUSH|APPEND|REPLACE]",
-    "    Load what FUNCTION DUMP has returned, instead of all libraries, beside them, or in the place of those of the same name.",
+    "    Load a FUNCTION DUMP payload. FLUSH removes all libraries first, APPEND fails on a name \
+     conflict, and REPLACE overwrites.",
     "STATS",
-    "    Return the running function, and the numbers of libraries and functions.",
+    "    Show the running function and the number of libraries and functions.",
     "HELP",
-    "    Print this help.",
+    "    Show this list.",
 ];
 
 fn help<'a>(_: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
@@ -244,63 +248,63 @@ fn list<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     args.bytes()?; // LIST
     let (mut pattern, mut with_code) = (None, false);
     while args.has_more() {
-        if !with_code && args.eat("WITHCODE") {
+        if !with_code && args.consume("WITHCODE") {
             with_code = true;
-        } else if pattern.is_none() && args.eat("LIBRARYNAME") {
-            let missing = ReplyError::fixed("ERR library name argument was not given");
-            let word = args.maybe().ok_or(missing)?;
-            view.budget().reserve(word.len())?;
-            pattern = Some(word.to_ascii_lowercase());
+        } else if pattern.is_none() && args.consume("LIBRARYNAME") {
+            let missing = ReplyError::from_static("ERR library name argument was not given");
+            let arg = args.next_arg().ok_or(missing)?;
+            view.budget().reserve(arg.len())?;
+            pattern = Some(arg.to_ascii_lowercase());
         } else {
-            let word = args.bytes()?;
-            view.budget().reserve(word.len())?;
-            return Err(ReplyError::made([b"ERR Unknown argument ", word].concat()));
+            let arg = args.bytes()?;
+            view.budget().reserve(arg.len())?;
+            return Err(ReplyError::new([b"ERR Unknown argument ", arg].concat()));
         }
     }
     pattern.as_deref().map_or(Ok(()), glob::check)?;
-    let is_asked = |library: &&Library| {
+    let matches_pattern = |library: &&Library| {
         let name = library.name.to_ascii_lowercase();
         pattern.as_ref().is_none_or(|pattern| view.work().matches(pattern, name.as_bytes()))
     };
-    let all = view.libraries().iter().map(|library| &**library).filter(is_asked);
+    let all = view.libraries().iter().map(|library| &**library).filter(matches_pattern);
     let all = all.take_while(|library| {
-        view.budget().admits((1 + library.functions.len()) * DESCRIPTION_BYTES)
+        view.budget().try_reserve((1 + library.functions.len()) * DESCRIPTION_BYTES)
     });
     Ok(Reply::Array(all.map(|library| describe(library, with_code)).collect()))
 }
 
-fn named<'a>(name: &'static str, value: Reply<'a>) -> (Reply<'a>, Reply<'a>) {
+fn field<'a>(name: &'static str, value: Reply<'a>) -> (Reply<'a>, Reply<'a>) {
     (Reply::Bulk(name.as_bytes().into()), value)
 }
 
 fn describe(library: &Library, with_code: bool) -> Reply<'_> {
     let functions = library.functions.iter().map(describe_function).collect();
-    let mut facts = Vec::from([
-        named("library_name", Reply::Bulk(library.name.as_bytes().into())),
-        named("engine", Reply::Bulk(b"LUA".into())),
-        named("functions", Reply::Array(functions)),
+    let mut fields = Vec::from([
+        field("library_name", Reply::Bulk(library.name.as_bytes().into())),
+        field("engine", Reply::Bulk(b"LUA".into())),
+        field("functions", Reply::Array(functions)),
     ]);
     if with_code {
-        facts.push(named("library_code", Reply::Bulk(library.text().into())));
+        fields.push(field("library_code", Reply::Bulk(library.text().into())));
     }
-    Reply::Map(facts)
+    Reply::Map(fields)
 }
 
 fn describe_function(function: &Function) -> Reply<'_> {
     let description = function.description.as_deref();
     Reply::Map(Vec::from([
-        named("name", Reply::Bulk(function.name.as_bytes().into())),
-        named("description", description.map_or(Reply::Nil, |text| Reply::Bulk(text.into()))),
-        named("flags", Reply::Set(function.flags.names().map(Reply::status).collect())),
+        field("name", Reply::Bulk(function.name.as_bytes().into())),
+        field("description", description.map_or(Reply::Nil, |text| Reply::Bulk(text.into()))),
+        field("flags", Reply::Set(function.flags.names().map(Reply::status).collect())),
     ]))
 }
 
 fn load(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // LOAD
     let mut replace = false;
-    while args.left() > 1 {
-        if !args.eat("REPLACE") {
-            return Err(ReplyError::made([b"ERR Unknown option given: ", args.bytes()?].concat()));
+    while args.remaining() > 1 {
+        if !args.consume("REPLACE") {
+            return Err(ReplyError::new([b"ERR Unknown option given: ", args.bytes()?].concat()));
         }
         replace = true;
     }
@@ -311,25 +315,26 @@ fn load(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // RESTORE
     let payload = args.bytes()?;
-    if args.left() > 1 {
+    if args.remaining() > 1 {
         return Err(wrong_subcommand("FUNCTION", args.argv()));
     }
-    let present = if !args.has_more() || args.eat("APPEND") {
-        Present::Stay
-    } else if args.eat("REPLACE") {
-        Present::Replaced
-    } else if args.eat("FLUSH") {
-        Present::Flushed
+    let policy = if !args.has_more() || args.consume("APPEND") {
+        ConflictPolicy::Append
+    } else if args.consume("REPLACE") {
+        ConflictPolicy::Replace
+    } else if args.consume("FLUSH") {
+        ConflictPolicy::Flush
     } else {
-        return Err(ReplyError::fixed(
+        return Err(ReplyError::from_static(
             "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
         ));
     };
     let budget = tx.budget();
-    tx.load_libraries(payloads::restore(payload, &budget)?, present)?;
+    tx.load_libraries(payloads::restore(payload, &budget)?, policy)?;
     Ok(Reply::Ok)
 }
 
 fn stats<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
-    Ok(view.libraries().stats_reply(Reply::Nil)) // while a function runs, the node's `ScriptMonitor` answers
+    // while a function runs, the node's `ScriptMonitor` replies instead
+    Ok(view.libraries().stats_reply(Reply::Nil))
 }

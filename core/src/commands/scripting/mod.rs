@@ -1,4 +1,4 @@
-//! Script commands. Table first; handlers below in the same order. Scripts: tests/scripts/scripting.
+//! The EVAL and SCRIPT commands. Tests: tests/scripts/scripting.
 
 pub(super) mod functions;
 
@@ -10,11 +10,13 @@ use crate::base::reply::Reply;
 use crate::script::cache::ScriptSha;
 use crate::script::{Script, sha1_hex};
 use crate::spec::args::Args;
-use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
 use crate::txn::{Handler, Txn, View};
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::Scripting,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Scripting,
     commands: &[
         CommandSpec {
             name: "EVAL",
@@ -26,10 +28,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
                 is_read_only: |_, body| Script::declares_no_writes(body),
                 write: eval,
             },
-            summary: "Executes a server-side Lua script.",
+            summary: "Runs a Lua script atomically.",
             syntax: "script numkeys [key [key ...]] [arg [arg ...]]",
             since: "2.6.0",
-            complexity: "Depends on the script that is executed.",
+            complexity: "Determined by the script's code.",
         },
         CommandSpec {
             name: "EVALSHA",
@@ -41,10 +43,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
                 is_read_only: |view, sha| view.is_no_writes_script(sha),
                 write: evalsha,
             },
-            summary: "Executes a server-side Lua script by SHA1 digest.",
+            summary: "Runs the cached Lua script with the given SHA1 hash.",
             syntax: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
             since: "2.6.0",
-            complexity: "Depends on the script that is executed.",
+            complexity: "Determined by the script's code.",
         },
         CommandSpec {
             name: "EVALSHA_RO",
@@ -53,10 +55,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | SCRIPT_BY_SHA),
             categories: categories!(SCRIPTING),
             handler: Handler::Script { is_read_only: |_, _| true, write: evalsha_ro },
-            summary: "Executes a read-only server-side Lua script by SHA1 digest.",
+            summary: "Runs a cached Lua script without allowing it to write.",
             syntax: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
             since: "7.0.0",
-            complexity: "Depends on the script that is executed.",
+            complexity: "Determined by the script's code.",
         },
         CommandSpec {
             name: "EVAL_RO",
@@ -65,10 +67,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT),
             categories: categories!(SCRIPTING),
             handler: Handler::Script { is_read_only: |_, _| true, write: eval_ro },
-            summary: "Executes a read-only server-side Lua script.",
+            summary: "Runs a Lua script without allowing it to write.",
             syntax: "script numkeys [key [key ...]] [arg [arg ...]]",
             since: "7.0.0",
-            complexity: "Depends on the script that is executed.",
+            complexity: "Determined by the script's code.",
         },
         CommandSpec {
             name: "SCRIPT|DEBUG",
@@ -77,7 +79,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(debug),
-            summary: "Sets the debug mode of server-side Lua scripts.",
+            summary: "Accepts only NO, because the Lua debugger is not supported.",
             syntax: "YES | SYNC | NO",
             since: "3.2.0",
             complexity: "O(1)",
@@ -89,10 +91,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_AGG_LOGICAL_AND),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(exists),
-            summary: "Determines whether server-side Lua scripts exist in the script cache.",
+            summary: "Reports which of the given scripts are cached.",
             syntax: "sha1 [sha1 ...]",
             since: "2.6.0",
-            complexity: "O(N) with N being the number of scripts to check.",
+            complexity: "O(N) for N hashes",
         },
         CommandSpec {
             name: "SCRIPT|FLUSH",
@@ -101,10 +103,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(SCRIPTING),
             handler: Handler::Write(flush),
-            summary: "Removes all server-side Lua scripts from the script cache.",
+            summary: "Empties the script cache.",
             syntax: "[ASYNC | SYNC]",
             since: "2.6.0",
-            complexity: "O(N) with N being the number of scripts in cache",
+            complexity: "O(N) for N cached scripts",
         },
         CommandSpec {
             name: "SCRIPT|HELP",
@@ -113,7 +115,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(help),
-            summary: "Returns helpful text about the different subcommands.",
+            summary: "Lists the SCRIPT subcommands.",
             syntax: "",
             since: "5.0.0",
             complexity: "O(1)",
@@ -125,7 +127,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ONE_SUCCEEDED),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(kill),
-            summary: "Terminates a server-side Lua script during execution.",
+            summary: "Stops a running read-only script.",
             syntax: "",
             since: "2.6.0",
             complexity: "O(1)",
@@ -137,10 +139,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(SCRIPTING),
             handler: Handler::Write(load),
-            summary: "Loads a server-side Lua script to the script cache.",
+            summary: "Caches a Lua script and returns its SHA1 hash.",
             syntax: "script",
             since: "2.6.0",
-            complexity: "O(N) with N being the length in bytes of the script body.",
+            complexity: "O(N) for a script of N bytes",
         },
         CommandSpec {
             name: "SCRIPT|SHOW",
@@ -149,31 +151,32 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NO_SCRIPT),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(show),
-            summary: "Returns the source of a Lua script in the script cache.",
+            summary: "Returns the source code of a cached script.",
             syntax: "sha1",
             since: "8.0.0",
-            complexity: "O(N) with N being the length in bytes of the script body.",
+            complexity: "O(N) for a script of N bytes",
         },
     ],
 };
 
-type Words<'a> = &'a [&'a [u8]];
+type ArgSlice<'a> = &'a [&'a [u8]];
 
-/// The keys and arguments of EVAL and EVALSHA, behind the script.
-fn keys_and_rest<'a>(args: &mut Args<'a>) -> Result<(Words<'a>, Words<'a>)> {
+/// Parses `numkeys` and splits the remaining arguments of EVAL or EVALSHA into keys and script
+/// arguments.
+fn split_keys_and_args<'a>(args: &mut Args<'a>) -> Result<(ArgSlice<'a>, ArgSlice<'a>)> {
     let count = args.int()?;
     let rest = args.rest();
     let count = usize::try_from(count)
-        .map_err(|_| ReplyError::fixed("ERR Number of keys can't be negative"))?;
+        .map_err(|_| ReplyError::from_static("ERR Number of keys can't be negative"))?;
     rest.split_at_checked(count)
-        .ok_or(ReplyError::fixed("ERR Number of keys can't be greater than number of args"))
+        .ok_or(ReplyError::from_static("ERR Number of keys can't be greater than number of args"))
 }
 
 fn run(tx: &mut Txn<'_>, mut args: Args<'_>, read_only: bool) -> Result<Reply<'static>> {
     let body = args.bytes()?;
-    let (keys, rest) = keys_and_rest(&mut args)?;
+    let (keys, rest) = split_keys_and_args(&mut args)?;
     let sha = sha1_hex(body);
-    // A full cache is no reason to refuse: the script runs, and EVALSHA will not find it.
+    // If the cache is full, the script still runs, but EVALSHA will not find it.
     tx.cache_script(sha, body, true).or_else(|error| match error {
         error if error == Txn::SCRIPT_CACHE_FULL => Ok(()),
         error => Err(error),
@@ -188,9 +191,9 @@ fn run_cached(tx: &mut Txn<'_>, mut args: Args<'_>, read_only: bool) -> Result<R
         ReplyError::NO_SCRIPT
     };
     if sha.len() != size_of::<ScriptSha>() {
-        return Err(unknown()); // whatever else is wrong
+        return Err(unknown()); // takes precedence over other errors
     }
-    let (keys, rest) = keys_and_rest(&mut args)?;
+    let (keys, rest) = split_keys_and_args(&mut args)?;
     let (sha, body) = tx.cached_script(sha, read_only).ok_or_else(unknown)?;
     tx.run_script((&sha, &body), (keys, rest), read_only)
 }
@@ -213,11 +216,12 @@ fn eval_ro(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
 
 fn debug<'a>(_: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     args.bytes()?; // DEBUG
-    if args.eat("NO") {
+    if args.consume("NO") {
         return Ok(Reply::Ok);
     }
-    Err(ReplyError::fixed(if args.eat("YES") || args.eat("SYNC") {
-        "ERR there is no debugger here, since every replica runs the script: debug it with redis-cli --ldb on a Redis of your own"
+    Err(ReplyError::from_static(if args.consume("YES") || args.consume("SYNC") {
+        "ERR script debugging is not supported, because scripts run on every replica. Use \
+         redis-cli --ldb with a separate Redis server"
     } else {
         "ERR Use SCRIPT DEBUG YES/SYNC/NO"
     }))
@@ -232,9 +236,9 @@ fn exists<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn flush(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // FLUSH
-    let known = !args.has_more() || args.eat("SYNC") || args.eat("ASYNC");
-    if !known || args.has_more() {
-        return Err(ReplyError::fixed("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
+    let is_valid_mode = !args.has_more() || args.consume("SYNC") || args.consume("ASYNC");
+    if !is_valid_mode || args.has_more() {
+        return Err(ReplyError::from_static("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
     }
     tx.flush_scripts();
     Ok(Reply::Ok)
@@ -243,19 +247,19 @@ fn flush(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 const HELP: [&str; 15] = [
     "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "DEBUG NO",
-    "    Nothing: there is no debugger.",
+    "    Has no effect. The Lua debugger is not supported.",
     "EXISTS <sha1> [<sha1> ...]",
-    "    Return information about the existence of the scripts in the script cache.",
+    "    Report which of the given scripts are cached.",
     "FLUSH [ASYNC|SYNC]",
-    "    Flush the Lua scripts cache.",
+    "    Empty the script cache.",
     "KILL",
-    "    Kill the running script, if it is read-only and not in the log.",
+    "    Stop the running script, if it is read-only and runs outside the log.",
     "LOAD <script>",
-    "    Load a script into the scripts cache without executing it.",
+    "    Cache a script for EVALSHA and return its SHA1 hash.",
     "SHOW <sha1>",
-    "    Show a script from the scripts cache.",
+    "    Return the source code of a cached script.",
     "HELP",
-    "    Print this help.",
+    "    Show this list.",
 ];
 
 fn help<'a>(_: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
@@ -263,8 +267,8 @@ fn help<'a>(_: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
 }
 
 pub(super) fn kill<'a>(_: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
-    // While a script runs, the node's `ScriptMonitor` answers instead.
-    Err(ReplyError::fixed("NOTBUSY No scripts in execution right now."))
+    // While a script runs, the node's `ScriptMonitor` replies instead.
+    Err(ReplyError::from_static("NOTBUSY No scripts in execution right now."))
 }
 
 fn load(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -281,5 +285,5 @@ fn show<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     args.bytes()?; // SHOW
     view.script(args.bytes()?)
         .map(Reply::bulk)
-        .ok_or(ReplyError::fixed("NOSCRIPT No matching script."))
+        .ok_or(ReplyError::from_static("NOSCRIPT No matching script."))
 }

@@ -1,9 +1,10 @@
-//! The parts of ACL that are in the log: SETUSER, DELUSER and LOAD, in words that only gateways say (`server/src/commands/acl.rs`). They
-//! have looked at what can be known without the state, and put hashes in the place of passwords.
+//! The replicated ACL subcommands: SETUSER, DELUSER and LOAD. They use an internal syntax that only
+//! gateways generate (`server/src/commands/acl.rs`). The gateway has already run the stateless
+//! checks and replaced passwords with their hashes.
 
 use alloc::sync::Arc;
 
-use crate::acl::{DEFAULT, KEEP_PASSWORDS, Part, User, Users};
+use crate::acl::{AclPart, DEFAULT, KEEP_PASSWORDS, User, Users};
 use crate::base::cost::check_excess;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
@@ -12,9 +13,9 @@ use crate::spec::args::Args;
 use crate::spec::{CommandSpec, local_commands};
 use crate::txn::{Handler, Txn};
 
-/// Users are kept on every node, in memory.
-const TOO_MANY: ReplyError = ReplyError::fixed(
-    "ERR there is no room for more ACL rules: all users together may take 16 MiB. Nothing was changed",
+/// Every node keeps all users in memory, so their total size is limited.
+const ACL_MEMORY_EXCEEDED: ReplyError = ReplyError::from_static(
+    "ERR ACL users would exceed their total size limit of 16 MiB; the command was not applied",
 );
 
 static DELUSER: CommandSpec<Handler> =
@@ -23,7 +24,7 @@ static LOAD: CommandSpec<Handler> = local_commands::ACL_LOAD.with_handler(Handle
 static SETUSER: CommandSpec<Handler> =
     local_commands::ACL_SETUSER.with_handler(Handler::Write(set));
 
-/// The command of a call that only a gateway can have made.
+/// Returns the command spec if `argv` is one of the internal ACL commands.
 pub(crate) fn resolve(argv: &[&[u8]]) -> Option<&'static CommandSpec<Handler>> {
     match argv {
         [b"ACL", b"DELUSER", _, ..] => Some(&DELUSER),
@@ -33,28 +34,30 @@ pub(crate) fn resolve(argv: &[&[u8]]) -> Option<&'static CommandSpec<Handler>> {
     }
 }
 
-/// `allchannels` or `resetchannels`, whichever holds for new users, then the name and the rules. All of them are followed, or none.
+/// Creates or updates a user, applying the rules atomically. The arguments are the default channel
+/// permission for new users (`allchannels` or `resetchannels`), the user name and the rules.
 fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // SETUSER
     let all_channels = args.bytes()? == b"allchannels";
     let name = args.bytes()?;
-    let known = tx.users().get(name).map(|user| User::clone(user));
-    let mut user = known.unwrap_or_else(|| User::new(all_channels));
+    let existing = tx.users().get(name).map(|user| User::clone(user));
+    let mut user = existing.unwrap_or_else(|| User::new(all_channels));
     let rules = args.rest();
-    // The name and each rule are copied into the user, and twice more while the user is encoded.
+    // The name and each rule are copied three times: once into the user, and twice while encoding
+    // it.
     let bytes = name.len() + rules.iter().map(|rule| rule.len()).sum::<usize>();
     tx.view().budget().reserve_each(3, bytes)?;
     let work = user.work_to_set(rules);
     check_excess(1, work, "it has too many rules")?;
-    tx.view().work().touch(work);
+    tx.view().work().add_bytes(work);
     for rule in rules {
-        user.set(rule, all_channels, &TABLE).map_err(|why| {
-            let why = why.text().as_bytes();
-            ReplyError::made([b"ERR Error in ACL SETUSER modifier '", *rule, b"': ", why].concat())
+        user.set(rule, all_channels, &TABLE).map_err(|reason| {
+            let error = reason.text().as_bytes();
+            ReplyError::new([b"ERR Error in ACL SETUSER modifier '", *rule, b"': ", error].concat())
         })?;
     }
-    if !tx.users().has_room(name, &user) {
-        return Err(TOO_MANY);
+    if !tx.users().can_fit(name, &user) {
+        return Err(ACL_MEMORY_EXCEEDED);
     }
     tx.put_user(name, Some(Arc::new(user)));
     Ok(Reply::Ok)
@@ -64,7 +67,7 @@ fn delete(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // DELUSER
     let names = args.rest();
     if names.contains(&DEFAULT) {
-        return Err(ReplyError::fixed("ERR The 'default' user cannot be removed"));
+        return Err(ReplyError::from_static("ERR The 'default' user cannot be removed"));
     }
     let mut deleted = 0;
     for name in names {
@@ -76,15 +79,15 @@ fn delete(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     Ok(Reply::Int(deleted))
 }
 
-/// Replaces all users with those of the argument, which has the form of [`Users::write`].
+/// Replaces all users with those in the argument, which is encoded by [`Users::write`].
 fn load(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // LOAD
     let mut new = Users::read(args.bytes()?, &TABLE).ok_or(ReplyError::SYNTAX)?;
     if args.rest() == [KEEP_PASSWORDS] {
-        new = new.with(Part::DefaultPasswords, tx.users());
+        new = new.with(AclPart::DefaultPasswords, tx.users());
     }
-    if !new.fit() {
-        return Err(TOO_MANY);
+    if !new.is_within_limit() {
+        return Err(ACL_MEMORY_EXCEEDED);
     }
     replace_users(tx, &new);
     Ok(Reply::Ok)
@@ -93,6 +96,6 @@ fn load(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 /// Replaces all users.
 pub(super) fn replace_users(tx: &mut Txn<'_>, new: &Users) {
     for changed in new.changes_since(tx.users()) {
-        tx.put_user(&changed.name, changed.now);
+        tx.put_user(&changed.name, changed.after);
     }
 }

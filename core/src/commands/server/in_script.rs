@@ -1,5 +1,6 @@
-//! `INFO`, `LASTSAVE`, `WAIT` and `WAITAOF` as scripts see them. A client gets these from its own node. A script runs on every replica,
-//! so it gets only values that are equal on all of them.
+//! The versions of `INFO`, `LASTSAVE`, `WAIT` and `WAITAOF` that scripts call. When a client sends
+//! these commands, its own node handles them. A script runs on every replica, so it may only see
+//! values that are identical on all replicas.
 
 use alloc::format;
 use alloc::string::String;
@@ -13,10 +14,11 @@ use crate::spec::args::Args;
 use crate::spec::local_commands::{INFO, LASTSAVE, WAIT, WAITAOF};
 use crate::txn::{DatabaseStats, ReadHandler, View};
 
-/// The Redis release whose behaviour clients may expect. Scripts can store it, so a change needs a new semantics level.
+/// The Redis release whose behaviour clients may expect. A script can write this value to a key, so
+/// changing it requires a new semantics level.
 pub const REDIS_VERSION: &str = "7.4.1";
 
-/// The handlers that scripts get instead of the server's.
+/// The handlers that replace the server's handlers inside scripts.
 pub(in crate::commands) static COMMANDS: [CommandSpec<ReadHandler>; 4] = [
     INFO.with_handler::<ReadHandler>(info),
     LASTSAVE.with_handler::<ReadHandler>(lastsave),
@@ -24,9 +26,9 @@ pub(in crate::commands) static COMMANDS: [CommandSpec<ReadHandler>; 4] = [
     WAITAOF.with_handler::<ReadHandler>(waitaof),
 ];
 
-type Section = (&'static str, fn(&View<'_>) -> String);
+type ScriptInfoSection = (&'static str, fn(&View<'_>) -> String);
 
-const SECTIONS: [Section; 4] = [
+const SECTIONS: [ScriptInfoSection; 4] = [
     ("Server", |_| format!("redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\n")),
     ("Replication", |_| "role:master\r\nconnected_slaves:0\r\n".into()),
     ("Cluster", |_| "cluster_enabled:0\r\n".into()),
@@ -37,10 +39,11 @@ fn info<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let names = args.rest();
     view.work().visit(names.len());
     let is_named = |name: &str| names.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
-    let wants_all = names.is_empty() || ["default", "all", "everything"].into_iter().any(is_named);
+    let all_sections =
+        names.is_empty() || ["default", "all", "everything"].into_iter().any(is_named);
     let sections: Vec<String> = SECTIONS
         .iter()
-        .filter(|(name, _)| wants_all || is_named(name))
+        .filter(|(name, _)| all_sections || is_named(name))
         .map(|(name, fields)| format!("# {name}\r\n{}", fields(view)))
         .collect();
     Ok(Reply::Verbatim(sections.join("\r\n").into_bytes().into()))
@@ -49,7 +52,7 @@ fn info<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 fn keyspace(view: &View<'_>) -> String {
     let line = |db| {
         let DatabaseStats { keys, expires, avg_ttl_ms, subexpiry } =
-            view.at_db(db).database_stats();
+            view.with_db(db).database_stats();
         view.work().visit(1);
         format!(
             "db{db}:keys={keys},expires={expires},avg_ttl={avg_ttl_ms},subexpiry={subexpiry}\r\n"
@@ -58,25 +61,29 @@ fn keyspace(view: &View<'_>) -> String {
     view.databases_in_use().map(line).collect()
 }
 
-/// Each node takes snapshots at its own times, but the log has saved everything up to the last entry.
+/// Returns the current time, because the log has already persisted every entry. The time of the
+/// last snapshot cannot be used, since it differs between nodes.
 fn lastsave<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::Int((view.present().wall_ms() / 1000) as i64))
+    Ok(Reply::Int((view.now_with_offset().wall_ms() / 1000) as i64))
 }
 
-/// A script cannot block, and the replicas do not agree on how many of them have acknowledged an entry.
+/// Always replies 0, because a script cannot block and the number of acknowledgements is not
+/// replicated.
 fn wait<'a>(_: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     args.int()?;
     match parse_int(args.bytes()?) {
-        None => Err(ReplyError::fixed("ERR timeout is not an integer or out of range")),
-        Some(..0) => Err(ReplyError::fixed("ERR timeout is negative")),
+        None => Err(ReplyError::from_static("ERR timeout is not an integer or out of range")),
+        Some(..0) => Err(ReplyError::from_static("ERR timeout is negative")),
         Some(_) => Ok(Reply::Int(0)),
     }
 }
 
-/// Like [`wait`]: a script learns of no disk that has its writes.
+/// Always replies with zeros, for the same reasons as [`wait`].
 fn waitaof<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     if !matches!(args.int()?, 0 | 1) {
-        return Err(ReplyError::fixed("ERR value is out of range, value must between 0 and 1"));
+        return Err(ReplyError::from_static(
+            "ERR value is out of range, value must between 0 and 1",
+        ));
     }
     Ok(Reply::Array([Reply::Int(0), wait(view, args)?].into()))
 }

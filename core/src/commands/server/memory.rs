@@ -1,16 +1,19 @@
-//! MEMORY USAGE. The rest of MEMORY is about a node, which answers it itself. Script: tests/scripts/server.
+//! MEMORY USAGE. The other MEMORY subcommands are node-local and handled by the server. Tests:
+//! tests/scripts/server.
 //!
-//! What it says is what the state counts for a key, and what all keys together are counted by: the same on every replica. So there is
-//! nothing to be sampled.
+//! The reply comes from the state's own memory accounting, which is identical on every replica.
+//! Nothing is sampled, so SAMPLES is ignored.
 
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::{Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags};
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
 use crate::txn::{Handler, View};
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
-    group: Group::Server,
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Server,
     commands: &[CommandSpec {
         name: "MEMORY|USAGE",
         arity: Arity::AtLeast(3),
@@ -18,7 +21,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
         flags: flags!(),
         categories: categories!(READ),
         handler: Handler::Read(usage),
-        summary: "Estimates the memory usage of a key.",
+        summary: "Returns the memory usage of a key and its value, in bytes.",
         syntax: "key [SAMPLES count]",
         since: "4.0.0",
         complexity: "O(1)",
@@ -26,13 +29,13 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
 };
 
 fn usage<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    args.bytes()?; // the subcommand
+    args.bytes()?; // USAGE
     let key = args.bytes()?;
-    while let Some(option) = args.maybe() {
+    while let Some(option) = args.next_arg() {
         if !option.eq_ignore_ascii_case(b"SAMPLES") {
             return Err(ReplyError::SYNTAX);
         }
-        let samples = args.maybe().ok_or(ReplyError::SYNTAX)?;
+        let samples = args.next_arg().ok_or(ReplyError::SYNTAX)?;
         let samples = crate::base::number::parse_int(samples).ok_or(ReplyError::NOT_AN_INTEGER)?;
         if samples < 0 {
             return Err(ReplyError::SYNTAX);

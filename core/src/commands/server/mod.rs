@@ -1,6 +1,5 @@
-//! Commands of Redis's server group.
-//!
-//! Commands on whole databases. Table first; handlers below in the same order. Scripts: tests/scripts/server.
+//! Commands of Redis's server group, most of which act on whole databases. Tests:
+//! tests/scripts/server.
 
 pub(crate) mod acl;
 pub(crate) mod config;
@@ -13,11 +12,11 @@ use alloc::vec;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::{Arity, CommandSpec, Family, Group, Keys, categories, flags};
+use crate::spec::{Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags};
 use crate::txn::{Handler, Txn, View};
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::Server,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Server,
     commands: &[
         CommandSpec {
             name: "DBSIZE",
@@ -26,7 +25,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | REQUEST_ALL_SHARDS | RESPONSE_AGG_SUM),
             categories: categories!(READ | KEYSPACE),
             handler: Handler::Read(dbsize),
-            summary: "Returns the number of keys in the database.",
+            summary: "Counts the keys in the selected database.",
             syntax: "",
             since: "1.0.0",
             complexity: "O(1)",
@@ -38,10 +37,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(ONLY_DELETES | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(WRITE | KEYSPACE | DANGEROUS),
             handler: Handler::Write(flushall),
-            summary: "Removes all keys from all databases.",
+            summary: "Empties every database.",
             syntax: "[ASYNC | SYNC]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of keys",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "FLUSHDB",
@@ -50,10 +49,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(ONLY_DELETES | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(WRITE | KEYSPACE | DANGEROUS),
             handler: Handler::Write(flushdb),
-            summary: "Removes all keys from the current database.",
+            summary: "Empties the selected database.",
             syntax: "[ASYNC | SYNC]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of keys",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "SWAPDB",
@@ -62,7 +61,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | KEYSPACE | DANGEROUS),
             handler: Handler::Write(swapdb),
-            summary: "Swaps two databases.",
+            summary: "Exchanges the contents of two databases.",
             syntax: "index1 index2",
             since: "4.0.0",
             complexity: "O(1)",
@@ -74,7 +73,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | STALE | NONDETERMINISTIC),
             categories: categories!(),
             handler: Handler::Read(time),
-            summary: "Returns the server time.",
+            summary: "Returns the current Unix time in seconds and microseconds.",
             syntax: "",
             since: "2.6.0",
             complexity: "O(1)",
@@ -87,19 +86,19 @@ fn dbsize<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn flushall(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    flush_mode(args)?;
+    check_flush_mode(args)?;
     tx.flush_all();
     Ok(Reply::Ok)
 }
 
 fn flushdb(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    flush_mode(args)?;
+    check_flush_mode(args)?;
     tx.flush_db(tx.db());
     Ok(Reply::Ok)
 }
 
 fn swapdb(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let invalid = |text| move |_| ReplyError::fixed(text);
+    let invalid = |text| move |_| ReplyError::from_static(text);
     let one = args.database_index().map_err(invalid("ERR invalid first DB index"))?;
     let other = args.database_index().map_err(invalid("ERR invalid second DB index"))?;
     let (one, other) = (tx.database(one)?, tx.database(other)?);
@@ -109,16 +108,16 @@ fn swapdb(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     Ok(Reply::Ok)
 }
 
-/// Seconds and microseconds, of which a stamp has the thousands.
+/// Replies with seconds and microseconds. Stamps have only millisecond resolution.
 fn time<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
     let now = view.wall_offset().to_wall(view.clock());
-    let word = |number: u64| Reply::bulk_owned(number.to_string());
-    Ok(Reply::Array(vec![word(now / 1000), word(now % 1000 * 1000)]))
+    let bulk = |number: u64| Reply::bulk_owned(number.to_string());
+    Ok(Reply::Array(vec![bulk(now / 1000), bulk(now % 1000 * 1000)]))
 }
 
-/// ASYNC and SYNC are the same here: the memory is freed off the answer's path either way.
-fn flush_mode(mut args: Args<'_>) -> Result<()> {
-    if args.has_more() && !args.eat("ASYNC") && !args.eat("SYNC") {
+/// Accepts ASYNC or SYNC. They are equivalent, because memory is always freed in the background.
+fn check_flush_mode(mut args: Args<'_>) -> Result<()> {
+    if args.has_more() && !args.consume("ASYNC") && !args.consume("SYNC") {
         return Err(ReplyError::SYNTAX);
     }
     args.end()

@@ -1,22 +1,22 @@
-//! Commands that delete entries with a thought for the groups that know of them, as Redis 8.2 has them. Table first; handlers below in the
-//! same order. Scripts: tests/scripts/stream.
+//! XACKDEL and XDELEX (Redis 8.2), which delete entries and control what happens to consumer
+//! groups' references to them. Test scripts: tests/scripts/stream.
 
 use alloc::vec::Vec;
 
-use super::{PENDING_EDITS, ids};
+use super::{PENDING_EDITS, parse_ids};
 use crate::base::cost::{self, FREE_PASSES, SEARCH};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::spec::{
-    Arity, CommandSpec, Family, Group as Families, KeyFlags, Keys, categories, flags,
+    Arity, CommandFamily, CommandGroup as Families, CommandSpec, KeyFlags, Keys, categories, flags,
 };
-use crate::state::notify::Class;
+use crate::state::notify::EventClass;
 use crate::txn::{Handler, Txn, View};
-use crate::types::{Group, Id, Stream};
+use crate::types::{ConsumerGroup, Stream, StreamId};
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: Families::Stream,
     commands: &[
         CommandSpec {
@@ -26,10 +26,11 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xackdel),
-            summary: "Acknowledges and deletes one or multiple messages for a stream consumer group.",
+            summary: "Acknowledges entries for a consumer group and removes them from the stream in \
+                 one step.",
             syntax: "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
             since: "8.2.0",
-            complexity: "O(1) for each message ID processed.",
+            complexity: "O(1) per ID",
         },
         CommandSpec {
             name: "XDELEX",
@@ -38,55 +39,57 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xdelex),
-            summary: "Deletes one or multiple entries from the stream.",
+            summary: "Removes stream entries by ID, with control over references from consumer groups.",
             syntax: "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
             since: "8.2.0",
-            complexity: "O(1) for each single item to delete in the stream, regardless of the stream size.",
+            complexity: "O(1) per ID",
         },
     ],
 };
 
-/// What an entry is deleted with.
+/// How a deletion treats references from consumer groups.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum References {
-    /// What is pending stays so, and has no entry any more.
+pub(super) enum RefPolicy {
+    /// KEEPREF: pending IDs remain after the entry is deleted.
     #[default]
-    Stay,
-    /// Nothing of it is pending any more.
-    Go,
-    /// It is deleted only if every group was given it and has acknowledged it.
-    MustBeNone,
+    Keep,
+    /// DELREF: the ID is removed from every pending entries list.
+    Delete,
+    /// ACKED: the entry is deleted only if every group has read and acknowledged it.
+    RequireAcked,
 }
 
-/// What became of an entry.
+/// The result for one ID. The discriminant is the reply code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Deleted {
+pub(super) enum DeleteOutcome {
     Missing = -1,
-    Yes = 1,
-    Wanted = 2,
+    Deleted = 1,
+    StillReferenced = 2,
 }
 
-impl References {
-    pub(super) fn eat(args: &mut Args<'_>) -> Option<Self> {
-        let all = [("KEEPREF", Self::Stay), ("DELREF", Self::Go), ("ACKED", Self::MustBeNone)];
-        all.into_iter().find(|(word, _)| args.eat(word)).map(|(_, references)| references)
+impl RefPolicy {
+    pub(super) fn parse(args: &mut Args<'_>) -> Option<Self> {
+        let all =
+            [("KEEPREF", Self::Keep), ("DELREF", Self::Delete), ("ACKED", Self::RequireAcked)];
+        all.into_iter().find(|(keyword, _)| args.consume(keyword)).map(|(_, ref_policy)| ref_policy)
     }
 
-    /// Returns the consumer groups that must be consulted to delete `entries` entries, and counts that work.
+    /// Returns the consumer groups that must be checked when deleting `entries` entries, and
+    /// charges for that work.
     ///
     /// # Errors
-    /// Consulting every group for every entry would exceed the limit on work.
+    /// Checking every group for every entry would exceed the work limit.
     pub(super) fn groups(
         self,
         view: &View<'_>,
         stream: &Stream,
         entries: usize,
-    ) -> Result<Vec<Group>> {
-        if self == Self::Stay || entries == 0 {
+    ) -> Result<Vec<ConsumerGroup>> {
+        if self == Self::Keep || entries == 0 {
             return Ok(Vec::new());
         }
-        view.budget().reserve_each(stream.ledger.group_count(), size_of::<Group>())?;
-        let groups = stream.ledger.groups().inspect(|(name, _)| view.work().read(name));
+        view.budget().reserve_each(stream.metadata.group_count(), size_of::<ConsumerGroup>())?;
+        let groups = stream.metadata.groups().inspect(|(name, _)| view.work().read(name));
         let groups: Vec<_> = groups.map(|(_, group)| group).collect();
         let cause = "it looks up each entry in many consumer groups";
         cost::check_excess(groups.len().saturating_sub(FREE_PASSES), entries * SEARCH, cause)?;
@@ -95,95 +98,101 @@ impl References {
     }
 
     /// Deletes one entry. `groups` is the result of [`Self::groups`].
-    pub(super) fn delete(self, stream: &mut Stream, groups: &[Group], id: Id) -> Deleted {
+    pub(super) fn delete(
+        self,
+        stream: &mut Stream,
+        groups: &[ConsumerGroup],
+        id: StreamId,
+    ) -> DeleteOutcome {
         match self {
-            Self::Stay => {}
-            Self::Go => groups.iter().for_each(|group| {
-                stream.ledger.acknowledge(group, id);
+            Self::Keep => {}
+            Self::Delete => groups.iter().for_each(|group| {
+                stream.metadata.acknowledge(group, id);
             }),
-            Self::MustBeNone => {
-                let is_wanted = groups
-                    .iter()
-                    .any(|group| group.last < id || stream.ledger.pending(group, id).is_some());
-                if is_wanted {
-                    return Deleted::Wanted;
+            Self::RequireAcked => {
+                let is_referenced = groups.iter().any(|group| {
+                    group.last_delivered < id || stream.metadata.pending(group, id).is_some()
+                });
+                if is_referenced {
+                    return DeleteOutcome::StillReferenced;
                 }
             }
         }
-        if stream.delete(id) { Deleted::Yes } else { Deleted::Missing }
+        if stream.delete(id) { DeleteOutcome::Deleted } else { DeleteOutcome::Missing }
     }
 }
 
-/// The words behind the key, and the group if there is one: ids, and what they are deleted with.
-fn asked(mut args: Args<'_>) -> Result<(References, Vec<Id>)> {
-    let (mut references, mut ids_asked) = (None, None);
+/// Parses the reference policy and the IDs, which follow the key and group.
+fn parse_delete_args(mut args: Args<'_>) -> Result<(RefPolicy, Vec<StreamId>)> {
+    let (mut ref_policy, mut parsed_ids) = (None, None);
     while args.has_more() {
-        if ids_asked.is_none() && args.eat("IDS") {
+        if parsed_ids.is_none() && args.consume("IDS") {
             let count = parse_int(args.bytes()?).and_then(|count| usize::try_from(count).ok());
             let count = count.filter(|count| *count > 0);
-            let count =
-                count.ok_or(ReplyError::fixed("ERR Number of IDs must be a positive integer"))?;
-            if args.left() < count {
+            let count = count
+                .ok_or(ReplyError::from_static("ERR Number of IDs must be a positive integer"))?;
+            if args.remaining() < count {
                 let text = "ERR The `numids` parameter must match the number of arguments";
-                return Err(ReplyError::fixed(text));
+                return Err(ReplyError::from_static(text));
             }
-            let words: Vec<&[u8]> = (0..count).filter_map(|_| args.maybe()).collect();
-            ids_asked = Some(ids(&words)?);
-        } else if references.is_none()
-            && let Some(found) = References::eat(&mut args)
+            let id_args: Vec<&[u8]> = (0..count).filter_map(|_| args.next_arg()).collect();
+            parsed_ids = Some(parse_ids(&id_args)?);
+        } else if ref_policy.is_none()
+            && let Some(found) = RefPolicy::parse(&mut args)
         {
-            references = Some(found);
+            ref_policy = Some(found);
         } else {
             return Err(ReplyError::SYNTAX);
         }
     }
-    Ok((references.unwrap_or_default(), ids_asked.ok_or(ReplyError::SYNTAX)?))
+    Ok((ref_policy.unwrap_or_default(), parsed_ids.ok_or(ReplyError::SYNTAX)?))
 }
 
 fn xackdel(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, name) = (args.bytes()?, args.bytes()?);
-    let (references, ids) = asked(args)?;
-    let group = tx.get::<Stream>(key)?.and_then(|stream| stream.ledger.group(name));
-    delete(tx, key, references, ids, |stream, groups, id| {
-        let is_pending = group.is_some_and(|group| stream.ledger.acknowledge(&group, id));
-        match is_pending.then(|| references.delete(stream, groups, id)) {
-            None => Deleted::Missing,
-            Some(Deleted::Missing) => Deleted::Yes, // it was deleted before
-            Some(deleted) => deleted,
+    let (ref_policy, ids) = parse_delete_args(args)?;
+    let group = tx.get::<Stream>(key)?.and_then(|stream| stream.metadata.group(name));
+    delete(tx, key, ref_policy, ids, |stream, groups, id| {
+        let is_pending = group.is_some_and(|group| stream.metadata.acknowledge(&group, id));
+        match is_pending.then(|| ref_policy.delete(stream, groups, id)) {
+            None => DeleteOutcome::Missing,
+            Some(DeleteOutcome::Missing) => DeleteOutcome::Deleted, // the entry was already deleted
+            Some(outcome) => outcome,
         }
     })
 }
 
 fn xdelex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let (references, ids) = asked(args)?;
-    delete(tx, key, references, ids, |stream, groups, id| references.delete(stream, groups, id))
+    let (ref_policy, ids) = parse_delete_args(args)?;
+    delete(tx, key, ref_policy, ids, |stream, groups, id| ref_policy.delete(stream, groups, id))
 }
 
-/// Deletes one entry after the other; answers what became of each.
+/// Calls `delete_one` for each ID in order, and replies with the outcomes.
 fn delete(
     tx: &mut Txn<'_>,
     key: &[u8],
-    references: References,
-    ids: Vec<Id>,
-    mut one: impl FnMut(&mut Stream, &[Group], Id) -> Deleted,
+    ref_policy: RefPolicy,
+    ids: Vec<StreamId>,
+    mut delete_one: impl FnMut(&mut Stream, &[ConsumerGroup], StreamId) -> DeleteOutcome,
 ) -> Result<Reply<'static>> {
-    let answers = |all: Vec<Deleted>| {
-        Reply::Array(all.into_iter().map(|deleted| Reply::Int(deleted as i64)).collect())
+    let to_reply = |all: Vec<DeleteOutcome>| {
+        Reply::Array(all.into_iter().map(|outcome| Reply::Int(outcome as i64)).collect())
     };
     let Some(stream) = tx.get::<Stream>(key)? else {
-        return Ok(answers(ids.iter().map(|_| Deleted::Missing).collect()));
+        return Ok(to_reply(ids.iter().map(|_| DeleteOutcome::Missing).collect()));
     };
-    let groups = references.groups(&tx.view(), stream, ids.len())?;
+    let groups = ref_policy.groups(&tx.view(), stream, ids.len())?;
     tx.view().work().search(ids.len());
     tx.expect_edits(PENDING_EDITS * groups.len() * ids.len());
-    let (all, shrinks) = tx.change_stream(key, |stream| {
+    let (all, any_deleted) = tx.change_stream(key, |stream| {
         let length = stream.len();
-        let all: Vec<Deleted> = ids.into_iter().map(|id| one(stream, &groups, id)).collect();
+        let all: Vec<DeleteOutcome> =
+            ids.into_iter().map(|id| delete_one(stream, &groups, id)).collect();
         ((all, stream.len() < length), true)
     })?;
-    if shrinks {
-        tx.notify(Class::Stream, "xdel", key);
+    if any_deleted {
+        tx.notify(EventClass::Stream, "xdel", key);
     }
-    Ok(answers(all))
+    Ok(to_reply(all))
 }

@@ -1,34 +1,38 @@
-//! Groups of consumers, who share a stream's entries: what is pending with whom, until it is acknowledged. Table first; handlers below in
-//! the same order. Scripts: tests/scripts/stream.
+//! Consumer group commands. A group distributes a stream's entries among its consumers, and tracks
+//! each delivered entry as pending until it is acknowledged. Test scripts: tests/scripts/stream.
 
 use alloc::vec::Vec;
 
-use super::{ENTRY_BYTES, PENDING_EDITS, end, id, ids, no_group, show, shown, start};
+use super::{
+    ENTRY_BYTES, PENDING_EDITS, entry_reply, id_reply, no_group, parse_id, parse_ids,
+    parse_range_end, parse_range_start,
+};
 use crate::base::budget::{Budget, REPLY_BYTES};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::{int_bytes, parse_int};
 use crate::base::reply::Reply;
 use crate::base::stamp::Now;
-use crate::commands::options::reply_limit::refuse_repetition;
+use crate::commands::options::reply_limit::check_repetition;
 use crate::spec::args::Args;
 use crate::spec::{
-    Arity, CommandSpec, Family, Group as Families, KeyFlags, Keys, categories, flags,
+    Arity, CommandFamily, CommandGroup as Families, CommandSpec, KeyFlags, Keys, categories, flags,
     wrong_subcommand,
 };
-use crate::state::notify::Class;
+use crate::state::notify::EventClass;
 use crate::txn::{Handler, Txn, View};
-use crate::types::{Consumer, Entry, Group, Id, Ledger, Pending, Stream};
+use crate::types::{
+    Consumer, ConsumerGroup, PendingEntry, Stream, StreamEntry, StreamId, StreamMetadata,
+};
 
-/// Entries that XAUTOCLAIM looks at for each that it may claim.
-const LOOKED_AT: usize = 10;
-/// Words of XPENDING behind the group.
-const WORDS_MAX: usize = 6;
-/// What it takes to look at an entry that is pending, and to give it to another.
-const SEARCHES: usize = 3;
-/// What XAUTOCLAIM claims if it is not told.
-const CLAIMED: usize = 100;
+/// XAUTOCLAIM scans at most `COUNT * AUTOCLAIM_SCAN_FACTOR` pending entries.
+const AUTOCLAIM_SCAN_FACTOR: usize = 10;
+/// The maximum number of XPENDING arguments after the group.
+const XPENDING_ARGS_MAX: usize = 6;
+/// The cost, in lookups, of examining a pending entry and reassigning it.
+const SEARCHES_PER_CLAIM: usize = 3;
+const AUTOCLAIM_DEFAULT_COUNT: usize = 100;
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: Families::Stream,
     commands: &[
         CommandSpec {
@@ -38,10 +42,11 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xack),
-            summary: "Returns the number of messages that were successfully acknowledged by the consumer group member of a stream.",
+            summary: "Marks pending entries as processed for a consumer group, and returns how many \
+                 were pending.",
             syntax: "key group id [id ...]",
             since: "5.0.0",
-            complexity: "O(1) for each message ID processed.",
+            complexity: "O(1) per ID",
         },
         CommandSpec {
             name: "XAUTOCLAIM",
@@ -50,10 +55,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | NONDETERMINISTIC),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xautoclaim),
-            summary: "Changes, or acquires, ownership of messages in a consumer group, as if the messages were delivered to as consumer group member.",
+            summary: "Scans a group's pending entries and reassigns the idle ones to a consumer.",
             syntax: "key group consumer min-idle-time start [COUNT count] [JUSTID]",
             since: "6.2.0",
-            complexity: "O(1) if COUNT is small.",
+            complexity: "O(N) for a COUNT of N",
         },
         CommandSpec {
             name: "XCLAIM",
@@ -62,10 +67,11 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | NONDETERMINISTIC),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xclaim),
-            summary: "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered a consumer group member.",
+            summary: "Reassigns the given pending entries to a consumer if they have been idle long \
+                 enough.",
             syntax: "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
             since: "5.0.0",
-            complexity: "O(log N) with N being the number of messages in the PEL of the consumer group.",
+            complexity: "O(log N) per ID, for a group with N pending entries",
         },
         CommandSpec {
             name: "XGROUP|CREATE",
@@ -74,7 +80,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xgroup_create),
-            summary: "Creates a consumer group.",
+            summary: "Adds a consumer group to a stream, starting at a given ID.",
             syntax: "key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]",
             since: "5.0.0",
             complexity: "O(1)",
@@ -86,7 +92,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xgroup_createconsumer),
-            summary: "Creates a consumer in a consumer group.",
+            summary: "Adds a named consumer to a group.",
             syntax: "key group consumer",
             since: "6.2.0",
             complexity: "O(1)",
@@ -98,10 +104,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xgroup_delconsumer),
-            summary: "Deletes a consumer from a consumer group.",
+            summary: "Removes a consumer from its group and discards its pending entries.",
             syntax: "key group consumer",
             since: "5.0.0",
-            complexity: "O(1)",
+            complexity: "O(N) for a consumer with N pending entries",
         },
         CommandSpec {
             name: "XGROUP|DESTROY",
@@ -110,10 +116,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xgroup_destroy),
-            summary: "Destroys a consumer group.",
+            summary: "Removes a group from a stream, along with its consumers and pending entries.",
             syntax: "key group",
             since: "5.0.0",
-            complexity: "O(N) where N is the number of entries in the group's pending entries list (PEL).",
+            complexity: "O(N) for a group with N pending entries",
         },
         CommandSpec {
             name: "XGROUP|HELP",
@@ -122,7 +128,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(STALE),
             categories: categories!(STREAM),
             handler: Handler::Read(xgroup_help),
-            summary: "Returns helpful text about the different subcommands.",
+            summary: "Lists the subcommands of XGROUP.",
             syntax: "",
             since: "5.0.0",
             complexity: "O(1)",
@@ -134,7 +140,7 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xgroup_setid),
-            summary: "Sets the last-delivered ID of a consumer group.",
+            summary: "Moves the position from which a consumer group reads new entries.",
             syntax: "key group <id | $> [ENTRIESREAD entries-read]",
             since: "5.0.0",
             complexity: "O(1)",
@@ -146,10 +152,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC),
             categories: categories!(READ | STREAM),
             handler: Handler::Read(xpending),
-            summary: "Returns the information and entries from a stream consumer group's pending entries list.",
+            summary: "Summarizes or lists a group's delivered but unacknowledged entries.",
             syntax: "key group [[IDLE min-idle-time] start end count [consumer]]",
             since: "5.0.0",
-            complexity: "O(N) with N being the number of elements returned, so asking for a small fixed number of entries per call is O(1). O(M), where M is the total number of entries scanned when used with the IDLE filter. When the command returns just the summary and the list of consumers is small, it runs in O(1) time; otherwise, an additional O(N) time for iterating every consumer.",
+            complexity: "O(N) to scan N pending entries, or to summarize a group of N consumers",
         },
     ],
 };
@@ -157,68 +163,68 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
 const HELP: [&str; 17] = [
     "XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "CREATE <key> <groupname> <id|$> [option]",
-    "    Create a new consumer group. Options are:",
+    "    Add a group that reads the entries after <id> ($ for new entries only). Options:",
     "    * MKSTREAM",
-    "      Create the empty stream if it does not exist.",
+    "      Start with an empty stream if <key> is missing.",
     "    * ENTRIESREAD entries_read",
-    "      Set the group's entries_read counter (internal use).",
+    "      Record how many entries the group has already read, for computing its lag.",
     "CREATECONSUMER <key> <groupname> <consumer>",
-    "    Create a new consumer in the specified group.",
+    "    Add <consumer> to the group.",
     "DELCONSUMER <key> <groupname> <consumer>",
-    "    Remove the specified consumer.",
+    "    Delete <consumer> and discard its pending entries.",
     "DESTROY <key> <groupname>",
-    "    Remove the specified group.",
+    "    Delete the group along with its consumers and pending entries.",
     "SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]",
-    "    Set the current group ID and entries_read counter.",
+    "    Make the group continue after <id>, optionally with a new read count.",
     "HELP",
-    "    Print this help.",
+    "    Show this list of subcommands.",
 ];
 
 fn xack(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, name) = (args.bytes()?, args.bytes()?);
     let stream = tx.get::<Stream>(key)?;
-    let Some(group) = stream.and_then(|stream| stream.ledger.group(name)) else {
+    let Some(group) = stream.and_then(|stream| stream.metadata.group(name)) else {
         return Ok(Reply::Int(0));
     };
-    let ids = ids(args.rest())?;
+    let ids = parse_ids(args.rest())?;
     let count = tx.change_groups(key, |stream| {
-        let acknowledged = ids.iter().filter(|id| stream.ledger.acknowledge(&group, **id));
+        let acknowledged = ids.iter().filter(|id| stream.metadata.acknowledge(&group, **id));
         let count = acknowledged.count();
         (count, count > 0)
     })?;
     Ok(Reply::Int(count as i64))
 }
 
-/// What is claimed, and for whom.
+/// The parameters of XCLAIM or XAUTOCLAIM.
 struct Claim<'a> {
-    group: Group,
+    group: ConsumerGroup,
     consumer: &'a [u8],
-    /// Only what was not delivered for so many milliseconds.
+    /// Claim only entries that have been idle for at least this many milliseconds.
     min_idle: u64,
-    /// When it counts as delivered.
-    at: u64,
+    /// The delivery time to record, in log time.
+    delivered_at: u64,
     now: u64,
-    /// How often it counts as delivered, if that is said.
+    /// RETRYCOUNT: the delivery count to record.
     deliveries: Option<u64>,
-    /// What is pending with nobody, too.
+    /// FORCE: also claim entries that are not pending.
     is_forced: bool,
-    /// Answers ids alone, and counts no delivery.
+    /// JUSTID: return only IDs, and do not increment the delivery count.
     only_ids: bool,
     budget: &'a Budget,
 }
 
-/// What became of an entry that was to be claimed.
-enum Claimed {
-    Answer(Reply<'static>),
-    /// It does not exist any more, and is pending no more.
+/// The result of trying to claim one entry.
+enum ClaimOutcome {
+    Claimed(Reply<'static>),
+    /// The entry no longer exists, and its ID was removed from the pending entries list.
     Deleted,
-    /// It stays where it is.
-    No,
+    /// The entry was not eligible.
+    Skipped,
 }
 
 impl<'a> Claim<'a> {
     const fn new(
-        group: Group,
+        group: ConsumerGroup,
         consumer: &'a [u8],
         min_idle: u64,
         now: u64,
@@ -229,7 +235,7 @@ impl<'a> Claim<'a> {
             group,
             consumer,
             min_idle,
-            at: now,
+            delivered_at: now,
             now,
             deliveries: None,
             is_forced,
@@ -239,167 +245,172 @@ impl<'a> Claim<'a> {
     }
 
     /// Claims an entry for a consumer.
-    fn claim(&self, stream: &mut Stream, consumer: &mut Consumer, id: Id) -> Claimed {
-        let pending = stream.ledger.pending(&self.group, id);
+    fn claim(&self, stream: &mut Stream, consumer: &mut Consumer, id: StreamId) -> ClaimOutcome {
+        let pending = stream.metadata.pending(&self.group, id);
         let Some(entry) = stream.get(id) else {
-            let was_pending = stream.ledger.acknowledge(&self.group, id);
-            return if was_pending { Claimed::Deleted } else { Claimed::No };
+            let was_pending = stream.metadata.acknowledge(&self.group, id);
+            return if was_pending { ClaimOutcome::Deleted } else { ClaimOutcome::Skipped };
         };
-        let is_idle = |pending: &Pending| {
-            pending.is_given_back() || self.now.saturating_sub(pending.at) >= self.min_idle
+        let is_idle = |pending: &PendingEntry| {
+            pending.is_released() || self.now.saturating_sub(pending.delivered_at) >= self.min_idle
         };
         if !pending.as_ref().map_or(self.is_forced, is_idle) {
-            return Claimed::No;
+            return ClaimOutcome::Skipped;
         }
-        let answer =
-            if self.only_ids { show(id) } else { self.budget.own(shown(entry, self.budget)) };
+        let reply = if self.only_ids {
+            id_reply(id)
+        } else {
+            self.budget.to_owned_reply(entry_reply(entry, self.budget))
+        };
         let before = pending.map_or(1, |pending| pending.deliveries);
         let more = before.saturating_add(u64::from(!self.only_ids));
-        stream.ledger.deliver(consumer, id, self.at, self.deliveries.unwrap_or(more));
-        consumer.active = Some(self.now);
-        Claimed::Answer(answer)
+        stream.metadata.deliver(consumer, id, self.delivered_at, self.deliveries.unwrap_or(more));
+        consumer.active_at = Some(self.now);
+        ClaimOutcome::Claimed(reply)
     }
 
-    /// Has `work` done on behalf of the consumer, who is made if there is none; whether that was so.
-    fn on_behalf<T>(
+    /// Runs `work` on the consumer, creating the consumer if needed. Also returns whether it was
+    /// created.
+    fn with_consumer<T>(
         &self,
         stream: &mut Stream,
         work: impl FnOnce(&mut Stream, &mut Consumer) -> T,
     ) -> (T, bool) {
-        let known = stream.ledger.consumer(&self.group, self.consumer);
+        let known = stream.metadata.consumer(&self.group, self.consumer);
         let mut consumer = known
-            .unwrap_or_else(|| stream.ledger.add_consumer(&self.group, self.consumer, self.now));
-        consumer.seen = self.now;
+            .unwrap_or_else(|| stream.metadata.add_consumer(&self.group, self.consumer, self.now));
+        consumer.seen_at = self.now;
         let outcome = work(stream, &mut consumer);
-        stream.ledger.set_consumer(self.consumer, &consumer);
+        stream.metadata.set_consumer(self.consumer, &consumer);
         (outcome, known.is_none())
     }
 }
 
-fn min_idle(word: &[u8], command: &str) -> Result<u64> {
+fn parse_min_idle(arg: &[u8], command: &str) -> Result<u64> {
     let text = [b"ERR Invalid min-idle-time argument for ", command.as_bytes()].concat();
-    let number = parse_int(word).ok_or_else(|| ReplyError::made(text))?;
+    let number = parse_int(arg).ok_or_else(|| ReplyError::new(text))?;
     Ok(u64::try_from(number).unwrap_or(0))
 }
 
 fn xautoclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, name, consumer) = (args.bytes()?, args.bytes()?, args.bytes()?);
-    let min_idle = min_idle(args.bytes()?, "XAUTOCLAIM")?;
-    let from = start(args.bytes()?)?;
-    let (mut count, mut only_ids) = (CLAIMED, false);
+    let min_idle = parse_min_idle(args.bytes()?, "XAUTOCLAIM")?;
+    let from = parse_range_start(args.bytes()?)?;
+    let (mut count, mut only_ids) = (AUTOCLAIM_DEFAULT_COUNT, false);
     while args.has_more() {
-        if args.left() > 1 && args.eat("COUNT") {
-            let most = i64::MAX / 16;
-            let asked = parse_int(args.bytes()?).filter(|count| (1..=most).contains(count));
-            count = asked.ok_or(ReplyError::fixed("ERR COUNT must be > 0"))? as usize;
-        } else if args.eat("JUSTID") {
+        if args.remaining() > 1 && args.consume("COUNT") {
+            let max = i64::MAX / 16;
+            let requested = parse_int(args.bytes()?).filter(|count| (1..=max).contains(count));
+            count = requested.ok_or(ReplyError::from_static("ERR COUNT must be > 0"))? as usize;
+        } else if args.consume("JUSTID") {
             only_ids = true;
         } else {
             return Err(ReplyError::SYNTAX);
         }
     }
     let stream = tx.get::<Stream>(key)?;
-    let group = stream.and_then(|stream| stream.ledger.group(name));
+    let group = stream.and_then(|stream| stream.metadata.group(name));
     let group = group.ok_or_else(|| no_group(key, name, ""))?;
     let now = tx.now().0;
-    let pending = stream.map_or(0, |stream| stream.ledger.pending_count(&group));
+    let pending = stream.map_or(0, |stream| stream.metadata.pending_count(&group));
     tx.expect_edits(PENDING_EDITS * count.min(pending));
     let budget = tx.budget();
     let claim = Claim { only_ids, ..Claim::new(group, consumer, min_idle, now, &budget) };
-    let ((reply, looks), is_new) = tx.change_groups(key, |stream| {
+    let ((reply, scanned), is_new) = tx.change_groups(key, |stream| {
         let work = |stream: &mut Stream, consumer: &mut Consumer| {
             claim_from(&claim, stream, consumer, from, count)
         };
-        (claim.on_behalf(stream, work), true)
+        (claim.with_consumer(stream, work), true)
     })?;
-    tx.view().work().search(SEARCHES * looks);
+    tx.view().work().search(SEARCHES_PER_CLAIM * scanned);
     if is_new {
-        tx.notify(Class::Stream, "xgroup-createconsumer", key);
+        tx.notify(EventClass::Stream, "xgroup-createconsumer", key);
     }
     Ok(reply)
 }
 
-/// Claims up to so many entries from an id on; answers where to go on, what was claimed, and what is there no more. And at how many it has
-/// looked.
+/// Claims up to `count` entries, starting at `from`. Returns the XAUTOCLAIM reply (next cursor,
+/// claimed entries, deleted IDs) and the number of entries scanned.
 fn claim_from(
     claim: &Claim<'_>,
     stream: &mut Stream,
     consumer: &mut Consumer,
-    from: Id,
+    from: StreamId,
     count: usize,
 ) -> (Reply<'static>, usize) {
     let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
-    let (mut next, mut looks, most) = (Some(from), 0, count.saturating_mul(LOOKED_AT));
-    let pending_from = |stream: &Stream, from: Option<Id>| {
-        stream.ledger.pending_from(&claim.group, from?).next().map(|pending| pending.id)
+    let (mut next, mut scanned, max) = (Some(from), 0, count.saturating_mul(AUTOCLAIM_SCAN_FACTOR));
+    let pending_from = |stream: &Stream, from: Option<StreamId>| {
+        stream.metadata.pending_from(&claim.group, from?).next().map(|pending| pending.id)
     };
-    while looks < most
+    while scanned < max
         && claimed.len() + deleted.len() < count
-        && claim.budget.admits(3 * REPLY_BYTES)
+        && claim.budget.try_reserve(3 * REPLY_BYTES)
         && let Some(id) = pending_from(stream, next)
     {
-        looks += 1;
-        next = id.next();
+        scanned += 1;
+        next = id.successor();
         match claim.claim(stream, consumer, id) {
-            Claimed::Answer(answer) => claimed.push(answer),
-            Claimed::Deleted => deleted.push(show(id)),
-            Claimed::No => {}
+            ClaimOutcome::Claimed(reply) => claimed.push(reply),
+            ClaimOutcome::Deleted => deleted.push(id_reply(id)),
+            ClaimOutcome::Skipped => {}
         }
     }
     let next = pending_from(stream, next).unwrap_or_default();
-    let reply = [show(next), Reply::Array(claimed), Reply::Array(deleted)];
-    (Reply::Array(reply.into()), looks)
+    let reply = [id_reply(next), Reply::Array(claimed), Reply::Array(deleted)];
+    (Reply::Array(reply.into()), scanned)
 }
 
 fn xclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, name, consumer) = (args.bytes()?, args.bytes()?, args.bytes()?);
     let stream = tx.get::<Stream>(key)?;
-    let group = stream.and_then(|stream| stream.ledger.group(name));
+    let group = stream.and_then(|stream| stream.metadata.group(name));
     let group = group.ok_or_else(|| no_group(key, name, ""))?;
-    let min_idle = min_idle(args.bytes()?, "XCLAIM")?;
+    let min_idle = parse_min_idle(args.bytes()?, "XCLAIM")?;
     let now = tx.now().0;
     let budget = tx.budget();
     let mut claim = Claim::new(group, consumer, min_idle, now, &budget);
-    let words = args.rest();
-    tx.view().work().search(SEARCHES * words.len());
-    let ids: Vec<Id> = words.iter().map_while(|word| id(word).ok()).collect();
-    let last = claim.options(&words[ids.len()..], tx.present())?;
-    refuse_repetition(ids.iter(), || {
-        let entry = |id: &Id| stream.and_then(|stream| stream.get(*id));
-        let fields = ids.iter().filter_map(entry).flat_map(Entry::fields);
+    let rest = args.rest();
+    tx.view().work().search(SEARCHES_PER_CLAIM * rest.len());
+    let ids: Vec<StreamId> = rest.iter().map_while(|arg| parse_id(arg).ok()).collect();
+    let last = claim.parse_options(&rest[ids.len()..], tx.now_with_offset())?;
+    check_repetition(ids.iter(), || {
+        let entry = |id: &StreamId| stream.and_then(|stream| stream.get(*id));
+        let fields = ids.iter().filter_map(entry).flat_map(StreamEntry::fields);
         fields.map(|(name, value)| (REPLY_BYTES + name.len() + value.len()) as u64).sum()
     })?;
-    let (answers, is_new) = tx.change_groups(key, |stream| {
-        if last > claim.group.last {
-            claim.group.last = last;
-            stream.ledger.set_group(name, &claim.group);
+    let (replies, is_new) = tx.change_groups(key, |stream| {
+        if last > claim.group.last_delivered {
+            claim.group.last_delivered = last;
+            stream.metadata.set_group(name, &claim.group);
         }
-        let done = claim.on_behalf(stream, |stream, consumer| {
+        let done = claim.with_consumer(stream, |stream, consumer| {
             let claimed = ids.iter().map(|id| claim.claim(stream, consumer, *id));
-            let answers = claimed.filter_map(|claimed| match claimed {
-                Claimed::Answer(answer) => Some(answer),
-                Claimed::Deleted | Claimed::No => None,
+            let entries = claimed.filter_map(|claimed| match claimed {
+                ClaimOutcome::Claimed(reply) => Some(reply),
+                ClaimOutcome::Deleted | ClaimOutcome::Skipped => None,
             });
-            answers.collect()
+            entries.collect()
         });
         (done, true)
     })?;
     if is_new {
-        tx.notify(Class::Stream, "xgroup-createconsumer", key);
+        tx.notify(EventClass::Stream, "xgroup-createconsumer", key);
     }
-    Ok(Reply::Array(answers))
+    Ok(Reply::Array(replies))
 }
 
 impl Claim<'_> {
-    /// Reads what stands behind the ids; answers the last id that the group is to have been given at least.
-    fn options(&mut self, words: &[&[u8]], now: Now) -> Result<Id> {
-        let (mut words, mut last) = (words.iter().copied(), Id::MIN);
-        while let Some(word) = words.next() {
-            let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+    /// Parses the options after the IDs. Returns LASTID. The group's last delivered ID is advanced
+    /// to LASTID if it is lower.
+    fn parse_options(&mut self, rest: &[&[u8]], now: Now) -> Result<StreamId> {
+        let (mut remaining, mut last) = (rest.iter().copied(), StreamId::MIN);
+        while let Some(arg) = remaining.next() {
+            let is = |option: &str| arg.eq_ignore_ascii_case(option.as_bytes());
             let mut number = |text: &'static str| {
-                let value = words.next();
+                let value = remaining.next();
                 value
-                    .map(|value| parse_int(value).ok_or_else(|| ReplyError::fixed(text)))
+                    .map(|value| parse_int(value).ok_or_else(|| ReplyError::from_static(text)))
                     .transpose()
             };
             let known = if is("FORCE") {
@@ -411,110 +422,117 @@ impl Claim<'_> {
             } else if is("IDLE") {
                 let idle = number("ERR Invalid IDLE option argument for XCLAIM")?;
                 idle.map(|idle| {
-                    self.at = Self::sane((now.wall_ms() as i64).saturating_sub(idle), now);
+                    self.delivered_at =
+                        Self::clamp_delivery_time((now.wall_ms() as i64).saturating_sub(idle), now);
                 })
             } else if is("TIME") {
-                let at = number("ERR Invalid TIME option argument for XCLAIM")?;
-                at.map(|at| self.at = Self::sane(at, now))
+                let delivered_at = number("ERR Invalid TIME option argument for XCLAIM")?;
+                delivered_at.map(|delivered_at| {
+                    self.delivered_at = Self::clamp_delivery_time(delivered_at, now)
+                })
             } else if is("RETRYCOUNT") {
                 let count = number("ERR Invalid RETRYCOUNT option argument for XCLAIM")?;
                 count.map(|count| self.deliveries = u64::try_from(count).ok())
             } else if is("LASTID") {
-                words.next().map(|word| id(word).map(|id| last = id)).transpose()?
+                remaining.next().map(|value| parse_id(value).map(|id| last = id)).transpose()?
             } else {
                 None
             };
             if known.is_none() {
-                let text = [b"ERR Unrecognized XCLAIM option '", word, b"'"].concat();
-                return Err(ReplyError::made(text));
+                let text = [b"ERR Unrecognized XCLAIM option '", arg, b"'"].concat();
+                return Err(ReplyError::new(text));
             }
         }
         Ok(last)
     }
 
-    /// The log time of a Unix time. A time that is to come, or never was, is now: clients count by clocks of their own.
-    fn sane(at: i64, now: Now) -> u64 {
-        u64::try_from(at).map_or(now.time, |at| now.wall_offset.to_log(at).min(now.time)).0
+    /// Converts a Unix time to log time. A future or negative time becomes the current time,
+    /// because client clocks may be skewed.
+    fn clamp_delivery_time(delivered_at: i64, now: Now) -> u64 {
+        u64::try_from(delivered_at)
+            .map_or(now.time, |delivered_at| now.wall_offset.to_log(delivered_at).min(now.time))
+            .0
     }
 }
 
-/// The subcommand's own word, its key and its group.
+/// Skips the subcommand and returns the key and the group name.
 fn key_and_group<'a>(args: &mut Args<'a>) -> Result<(&'a [u8], &'a [u8])> {
     args.bytes()?;
     Ok((args.bytes()?, args.bytes()?))
 }
 
-/// The stream of a subcommand of XGROUP, which must be there.
-fn stream_of<'t>(tx: &'t Txn<'_>, key: &[u8]) -> Result<&'t Stream> {
-    tx.get::<Stream>(key)?.ok_or(ReplyError::fixed(
+/// Returns the stream for an XGROUP subcommand, or an error if the key does not exist.
+fn require_stream<'t>(tx: &'t Txn<'_>, key: &[u8]) -> Result<&'t Stream> {
+    tx.get::<Stream>(key)?.ok_or(ReplyError::from_static(
         "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.",
     ))
 }
 
-/// What is said of a group that a stream does not have.
+/// Builds the error for a group that does not exist in the stream.
 pub(super) fn unknown_group(key: &[u8], name: &[u8]) -> ReplyError {
     let text = [b"NOGROUP No such consumer group '", name, b"' for key name '", key, b"'"].concat();
-    ReplyError::made(text)
+    ReplyError::new(text)
 }
 
-/// Options of XGROUP CREATE and SETID: whether the stream is made, and how many entries the group has read, if that is known.
-fn group_options(args: &mut Args<'_>, creates: bool) -> Result<(bool, Option<u64>)> {
-    let (mut makes_stream, mut read) = (false, None);
+/// Parses the options of XGROUP CREATE and SETID. Returns `(mkstream, entries_read)`.
+/// `entries_read` is `None` if the count is unknown.
+fn parse_group_options(args: &mut Args<'_>, creates: bool) -> Result<(bool, Option<u64>)> {
+    let (mut creates_stream, mut read) = (false, None);
     while args.has_more() {
-        if creates && args.eat("MKSTREAM") {
-            makes_stream = true;
-        } else if args.left() > 1 && args.eat("ENTRIESREAD") {
+        if creates && args.consume("MKSTREAM") {
+            creates_stream = true;
+        } else if args.remaining() > 1 && args.consume("ENTRIESREAD") {
             let count = args.int()?;
             if count < -1 {
                 let text = "ERR value for ENTRIESREAD must be positive or -1";
-                return Err(ReplyError::fixed(text));
+                return Err(ReplyError::from_static(text));
             }
             read = u64::try_from(count).ok();
         } else {
             return Err(wrong_subcommand("XGROUP", args.argv()));
         }
     }
-    Ok((makes_stream, read))
+    Ok((creates_stream, read))
 }
 
-/// An option may not come twice, which is found out late.
-fn check_words(args: &Args<'_>, most: usize) -> Result<()> {
-    if args.argv().len() > most { Err(wrong_subcommand("XGROUP", args.argv())) } else { Ok(()) }
+/// Rejects duplicate options by counting the arguments. This check runs after the key lookup.
+fn check_arg_count(args: &Args<'_>, max: usize) -> Result<()> {
+    if args.argv().len() > max { Err(wrong_subcommand("XGROUP", args.argv())) } else { Ok(()) }
 }
 
 fn xgroup_create(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let ((key, name), word) = (key_and_group(&mut args)?, args.bytes()?);
-    let (makes_stream, read) = group_options(&mut args, true)?;
-    if !makes_stream {
-        stream_of(tx, key)?;
+    let ((key, name), arg) = (key_and_group(&mut args)?, args.bytes()?);
+    let (creates_stream, read) = parse_group_options(&mut args, true)?;
+    if !creates_stream {
+        require_stream(tx, key)?;
     }
     let stream = tx.get::<Stream>(key)?;
-    check_words(&args, 8)?;
-    let last = match word {
-        b"$" => stream.map_or(Id::MIN, |stream| stream.head().last),
-        _ => id(word)?,
+    check_arg_count(&args, 8)?;
+    let last = match arg {
+        b"$" => stream.map_or(StreamId::MIN, |stream| stream.header().last_id),
+        _ => parse_id(arg)?,
     };
-    if stream.is_some_and(|stream| stream.ledger.group(name).is_some()) {
-        return Err(ReplyError::fixed("BUSYGROUP Consumer Group name already exists"));
+    if stream.is_some_and(|stream| stream.metadata.group(name).is_some()) {
+        return Err(ReplyError::from_static("BUSYGROUP Consumer Group name already exists"));
     }
     tx.edit::<Stream, _>(key, "xgroup-create", |stream| {
-        (stream.ledger.add_group(name, last, read), true)
+        (stream.metadata.add_group(name, last, read), true)
     })?;
     Ok(Reply::Ok)
 }
 
-/// A group that a subcommand needs.
-fn known_group(tx: &Txn<'_>, key: &[u8], name: &[u8]) -> Result<Group> {
-    stream_of(tx, key)?.ledger.group(name).ok_or_else(|| unknown_group(key, name))
+/// Returns the group, or an error if the stream or the group does not exist.
+fn require_group(tx: &Txn<'_>, key: &[u8], name: &[u8]) -> Result<ConsumerGroup> {
+    require_stream(tx, key)?.metadata.group(name).ok_or_else(|| unknown_group(key, name))
 }
 
 fn xgroup_createconsumer(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let ((key, name), consumer) = (key_and_group(&mut args)?, args.bytes()?);
-    let (group, now) = (known_group(tx, key, name)?, tx.now().0);
+    let (group, now) = (require_group(tx, key, name)?, tx.now().0);
     let is_new = tx.edit::<Stream, _>(key, "xgroup-createconsumer", |stream| {
-        let is_new = stream.ledger.consumer(&group, consumer).is_none();
+        let is_new = stream.metadata.consumer(&group, consumer).is_none();
         if is_new {
-            stream.ledger.add_consumer(&group, consumer, now);
+            stream.metadata.add_consumer(&group, consumer, now);
         }
         (is_new, is_new)
     })?;
@@ -523,14 +541,14 @@ fn xgroup_createconsumer(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'
 
 fn xgroup_delconsumer(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let ((key, name), consumer) = (key_and_group(&mut args)?, args.bytes()?);
-    let group = known_group(tx, key, name)?;
-    let ledger = &stream_of(tx, key)?.ledger;
-    let owned = ledger.consumer(&group, consumer).map_or(0, |known| ledger.owned_count(&known));
-    tx.view().budget().reserve_each(owned, size_of::<Id>())?;
+    let group = require_group(tx, key, name)?;
+    let metadata = &require_stream(tx, key)?.metadata;
+    let owned = metadata.consumer(&group, consumer).map_or(0, |known| metadata.owned_count(&known));
+    tx.view().budget().reserve_each(owned, size_of::<StreamId>())?;
     tx.expect_edits(PENDING_EDITS * owned);
     let pending = tx.edit::<Stream, _>(key, "xgroup-delconsumer", |stream| {
-        match stream.ledger.consumer(&group, consumer) {
-            Some(known) => (stream.ledger.remove_consumer(consumer, &known), true),
+        match stream.metadata.consumer(&group, consumer) {
+            Some(known) => (stream.metadata.remove_consumer(consumer, &known), true),
             None => (0, false),
         }
     })?;
@@ -539,15 +557,15 @@ fn xgroup_delconsumer(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'sta
 
 fn xgroup_destroy(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, name) = key_and_group(&mut args)?;
-    stream_of(tx, key)?;
-    let was_there = tx.edit::<Stream, _>(key, "xgroup-destroy", |stream| {
-        let was_there = stream.ledger.remove_group(name);
-        (was_there, was_there)
+    require_stream(tx, key)?;
+    let existed = tx.edit::<Stream, _>(key, "xgroup-destroy", |stream| {
+        let is_removed = stream.metadata.remove_group(name);
+        (is_removed, is_removed)
     })?;
-    if was_there {
-        tx.wake(key); // who waits on its behalf is told
+    if existed {
+        tx.wake(key); // clients blocked on the group get an error
     }
-    Ok(Reply::flag(was_there))
+    Ok(Reply::flag(existed))
 }
 
 fn xgroup_help<'a>(_: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
@@ -555,19 +573,19 @@ fn xgroup_help<'a>(_: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn xgroup_setid(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let ((key, name), word) = (key_and_group(&mut args)?, args.bytes()?);
-    let (_, read) = group_options(&mut args, false)?;
-    let mut group = known_group(tx, key, name)?;
-    check_words(&args, 7)?;
-    group.read = read;
-    group.last = match word {
-        b"$" => stream_of(tx, key)?.head().last,
-        b"-" => Id::MIN,
-        b"+" => Id::MAX,
-        _ => id(word)?,
+    let ((key, name), arg) = (key_and_group(&mut args)?, args.bytes()?);
+    let (_, read) = parse_group_options(&mut args, false)?;
+    let mut group = require_group(tx, key, name)?;
+    check_arg_count(&args, 7)?;
+    group.entries_read = read;
+    group.last_delivered = match arg {
+        b"$" => require_stream(tx, key)?.header().last_id,
+        b"-" => StreamId::MIN,
+        b"+" => StreamId::MAX,
+        _ => parse_id(arg)?,
     };
     tx.edit::<Stream, _>(key, "xgroup-setid", |stream| {
-        (stream.ledger.set_group(name, &group), true)
+        (stream.metadata.set_group(name, &group), true)
     })?;
     Ok(Reply::Ok)
 }
@@ -576,7 +594,7 @@ fn xpending<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (key, name) = (args.bytes()?, args.bytes()?);
     let range = PendingRange::parse(args.rest())?;
     let stream = view.get::<Stream>(key)?;
-    let found = stream.and_then(|stream| stream.ledger.group(name).map(|group| (stream, group)));
+    let found = stream.and_then(|stream| stream.metadata.group(name).map(|group| (stream, group)));
     let (stream, group) = found.ok_or_else(|| no_group(key, name, ""))?;
     Ok(match range {
         Some(range) => range.read(view, stream, &group),
@@ -584,51 +602,53 @@ fn xpending<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     })
 }
 
-/// How much is pending, and with whom.
-fn summary<'a>(view: &View<'a>, stream: &'a Stream, group: &Group) -> Reply<'a> {
-    let ledger = &stream.ledger;
-    let first = ledger.pending_from(group, Id::MIN).next().map(|pending| pending.id);
-    let Some((first, last)) = first.zip(ledger.last_pending(group)) else {
+/// Builds the summary form of XPENDING: the total, the ID range and the count per consumer.
+fn summary<'a>(view: &View<'a>, stream: &'a Stream, group: &ConsumerGroup) -> Reply<'a> {
+    let metadata = &stream.metadata;
+    let first = metadata.pending_from(group, StreamId::MIN).next().map(|pending| pending.id);
+    let Some((first, last)) = first.zip(metadata.last_pending(group)) else {
         return Reply::Array([Reply::Int(0), Reply::Nil, Reply::Nil, Reply::NilArray].into());
     };
     let mut consumers = Vec::new();
-    for (name, consumer) in ledger.consumers(group) {
+    for (name, consumer) in metadata.consumers(group) {
         view.work().search(1);
-        let count = ledger.owned_count(&consumer);
-        if count > 0 && view.budget().admits(ENTRY_BYTES) {
+        let count = metadata.owned_count(&consumer);
+        if count > 0 && view.budget().try_reserve(ENTRY_BYTES) {
             let count = Reply::bulk_owned(int_bytes(count as i64));
             consumers.push(Reply::Array([Reply::bulk(name), count].into()));
         }
     }
-    let count = Reply::Int(ledger.pending_count(group) as i64);
-    Reply::Array([count, show(first), show(last), Reply::Array(consumers)].into())
+    let count = Reply::Int(metadata.pending_count(group) as i64);
+    Reply::Array([count, id_reply(first), id_reply(last), Reply::Array(consumers)].into())
 }
 
-/// Which of what is pending XPENDING shows.
+/// The filter of the extended form of XPENDING.
 struct PendingRange<'a> {
     min_idle: u64,
-    from: Id,
-    to: Id,
+    from: StreamId,
+    to: StreamId,
     count: usize,
     consumer: Option<&'a [u8]>,
 }
 
 impl<'a> PendingRange<'a> {
-    /// Reads the words behind the group; none where there are none.
-    fn parse(words: &[&'a [u8]]) -> Result<Option<Self>> {
-        let (min_idle, words) = match words {
+    /// Parses the arguments after the group. Returns `None` if there are none.
+    fn parse(rest: &[&'a [u8]]) -> Result<Option<Self>> {
+        let (min_idle, range_args) = match rest {
             [] => return Ok(None),
-            _ if words.len() > WORDS_MAX => return Err(ReplyError::SYNTAX),
-            [word, idle, words @ ..] if word.eq_ignore_ascii_case(b"IDLE") && !words.is_empty() => {
+            _ if rest.len() > XPENDING_ARGS_MAX => return Err(ReplyError::SYNTAX),
+            [arg, idle, after_idle @ ..]
+                if arg.eq_ignore_ascii_case(b"IDLE") && !after_idle.is_empty() =>
+            {
                 let idle = parse_int(idle).ok_or(ReplyError::NOT_AN_INTEGER)?;
-                (u64::try_from(idle).unwrap_or(0), words)
+                (u64::try_from(idle).unwrap_or(0), after_idle)
             }
-            _ => (0, words),
+            _ => (0, rest),
         };
-        let (from, to, count, consumer) = match words {
+        let (from, to, count, consumer) = match range_args {
             [from, to, count] => (from, to, count, None),
             [from, to, count, consumer, ..] =>
-            // Redis does not look at what stands behind
+            // Redis ignores any further arguments.
             {
                 (from, to, count, Some(*consumer))
             }
@@ -636,44 +656,54 @@ impl<'a> PendingRange<'a> {
         };
         let count = parse_int(count).ok_or(ReplyError::NOT_AN_INTEGER)?;
         let count = usize::try_from(count).unwrap_or(0);
-        Ok(Some(Self { min_idle, from: start(from)?, to: end(to)?, count, consumer }))
+        Ok(Some(Self {
+            min_idle,
+            from: parse_range_start(from)?,
+            to: parse_range_end(to)?,
+            count,
+            consumer,
+        }))
     }
 
-    fn read<'v>(&self, view: &View<'v>, stream: &'v Stream, group: &Group) -> Reply<'v> {
-        let ledger = &stream.ledger;
+    fn read<'v>(&self, view: &View<'v>, stream: &'v Stream, group: &ConsumerGroup) -> Reply<'v> {
+        let metadata = &stream.metadata;
         let Some(name) = self.consumer else {
-            return self.list(view, ledger, group, ledger.pending_from(group, self.from));
+            return self.list(view, metadata, group, metadata.pending_from(group, self.from));
         };
-        let Some(consumer) = ledger.consumer(group, name) else { return Reply::Array(Vec::new()) };
-        let owned = ledger.owned(&consumer, self.from);
-        self.list(view, ledger, group, owned.filter_map(|id| ledger.pending(group, id)))
+        let Some(consumer) = metadata.consumer(group, name) else {
+            return Reply::Array(Vec::new());
+        };
+        let owned = metadata.owned(&consumer, self.from);
+        self.list(view, metadata, group, owned.filter_map(|id| metadata.pending(group, id)))
     }
 
     fn list<'v>(
         &self,
         view: &View<'v>,
-        ledger: &'v Ledger,
-        group: &Group,
-        all: impl Iterator<Item = Pending>,
+        metadata: &'v StreamMetadata,
+        group: &ConsumerGroup,
+        all: impl Iterator<Item = PendingEntry>,
     ) -> Reply<'v> {
-        let (mut shown, now) = (Vec::new(), view.clock().0);
+        let (mut rows, now) = (Vec::new(), view.clock().0);
         for pending in all.take_while(|pending| pending.id <= self.to) {
-            if shown.len() >= self.count {
+            if rows.len() >= self.count {
                 break;
             }
             view.work().search(1);
-            let idle = now.saturating_sub(pending.at);
-            if idle < self.min_idle && !pending.is_given_back() {
+            let idle = now.saturating_sub(pending.delivered_at);
+            if idle < self.min_idle && !pending.is_released() {
                 continue;
             }
-            let idle = Reply::Int(if pending.is_given_back() { -1 } else { idle as i64 });
-            if !view.budget().admits(ENTRY_BYTES) {
+            let idle = Reply::Int(if pending.is_released() { -1 } else { idle as i64 });
+            if !view.budget().try_reserve(ENTRY_BYTES) {
                 break;
             }
-            let owner = ledger.owner(group, &pending);
-            let times = Reply::Int(i64::try_from(pending.deliveries).unwrap_or(i64::MAX));
-            shown.push(Reply::Array([show(pending.id), Reply::bulk(owner), idle, times].into()));
+            let owner = metadata.owner(group, &pending);
+            let deliveries = Reply::Int(i64::try_from(pending.deliveries).unwrap_or(i64::MAX));
+            rows.push(Reply::Array(
+                [id_reply(pending.id), Reply::bulk(owner), idle, deliveries].into(),
+            ));
         }
-        Reply::Array(shown)
+        Reply::Array(rows)
     }
 }

@@ -1,5 +1,7 @@
-//! Commands on streams. Here are those on entries, table first, handlers below in the same order; beside it those that read what comes
-//! (`read`), that share it among consumers (`groups`, `nack`), and that tell of it (`info`). Scripts: tests/scripts/stream.
+//! Stream commands. Test scripts: tests/scripts/stream.
+//!
+//! This module adds, deletes and lists entries. `read` has the blocking reads, `groups` and `nack`
+//! have the consumer group commands, and `info` has XINFO.
 
 pub(super) mod delete;
 pub(super) mod groups;
@@ -10,21 +12,21 @@ mod trim;
 
 use alloc::vec::Vec;
 
-use trim::{AskedId, Options};
+use trim::{RequestedId, TrimOptions};
 
 use crate::base::budget::{Budget, REPLY_BYTES};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::spec::{
-    Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags, wrong_arity,
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags, wrong_arity,
 };
-use crate::state::notify::Class;
+use crate::state::notify::EventClass;
 use crate::txn::{Handler, Txn, View};
-use crate::types::{Entry, Id, Stream};
+use crate::types::{Stream, StreamEntry, StreamId};
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::Stream,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Stream,
     commands: &[
         CommandSpec {
             name: "XADD",
@@ -33,10 +35,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM | FAST | NONDETERMINISTIC),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xadd),
-            summary: "Appends a new message to a stream. Creates the key if it doesn't exist.",
+            summary: "Adds an entry at the end of a stream, optionally trimming old entries.",
             syntax: "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]",
             since: "5.0.0",
-            complexity: "O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.",
+            complexity: "O(1), plus O(N) to trim N entries",
         },
         CommandSpec {
             name: "XDEL",
@@ -45,10 +47,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xdel),
-            summary: "Returns the number of messages after removing them from a stream.",
+            summary: "Removes stream entries by ID and returns how many existed.",
             syntax: "key id [id ...]",
             since: "5.0.0",
-            complexity: "O(1) for each single item to delete in the stream, regardless of the stream size.",
+            complexity: "O(1) per ID",
         },
         CommandSpec {
             name: "XLEN",
@@ -57,7 +59,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | STREAM),
             handler: Handler::Read(xlen),
-            summary: "Return the number of messages in a stream.",
+            summary: "Counts the entries in a stream.",
             syntax: "key",
             since: "5.0.0",
             complexity: "O(1)",
@@ -69,10 +71,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | STREAM),
             handler: Handler::Read(xrange),
-            summary: "Returns the messages from a stream within a range of IDs.",
+            summary: "Reads the stream entries between two IDs, oldest first.",
             syntax: "key start end [COUNT count]",
             since: "5.0.0",
-            complexity: "O(N) with N being the number of elements being returned. If N is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1).",
+            complexity: "O(N) to return N entries",
         },
         CommandSpec {
             name: "XREVRANGE",
@@ -81,10 +83,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | STREAM),
             handler: Handler::Read(xrevrange),
-            summary: "Returns the messages from a stream within a range of IDs in reverse order.",
+            summary: "Reads the stream entries between two IDs, newest first.",
             syntax: "key end start [COUNT count]",
             since: "5.0.0",
-            complexity: "O(N) with N being the number of elements returned. If N is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1).",
+            complexity: "O(N) to return N entries",
         },
         CommandSpec {
             name: "XSETID",
@@ -93,7 +95,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM | FAST),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xsetid),
-            summary: "An internal command for replicating stream values.",
+            summary: "Overwrites a stream's last ID and related counters.",
             syntax: "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
             since: "5.0.0",
             complexity: "O(1)",
@@ -105,119 +107,128 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(NONDETERMINISTIC),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xtrim),
-            summary: "Deletes messages from the beginning of a stream.",
+            summary: "Drops the oldest entries of a stream, down to a maximum length or a minimum ID.",
             syntax: "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
             since: "5.0.0",
-            complexity: "O(N), with N being the number of evicted entries. Constant times are very small however, since entries are organized in macro nodes containing multiple entries that can be released with a single deallocation.",
+            complexity: "O(N) to remove N entries",
         },
     ],
 };
 
-/// Bytes of a reply for an entry or a pending id, without its fields.
+/// Reply memory reserved for an entry or pending ID, excluding its fields.
 const ENTRY_BYTES: usize = 8 * REPLY_BYTES;
-/// Places in the ledger that change when a pending id is delivered again or is removed.
+/// The number of edits to the stream metadata when a pending ID is redelivered or removed.
 const PENDING_EDITS: usize = 3;
 
 const INVALID_ID: ReplyError =
-    ReplyError::fixed("ERR Invalid stream ID specified as stream command argument");
+    ReplyError::from_static("ERR Invalid stream ID specified as stream command argument");
 
-/// What a group is missed by that is not there, or whose key is not.
-fn no_group(key: &[u8], group: &[u8], behind: &str) -> ReplyError {
+/// Builds the error for a missing key or group.
+fn no_group(key: &[u8], group: &[u8], suffix: &str) -> ReplyError {
     let text = [b"NOGROUP No such key '", key, b"' or consumer group '", group, b"'"].concat();
-    ReplyError::made([&text, behind.as_bytes()].concat())
+    ReplyError::new([&text, suffix.as_bytes()].concat())
 }
 
-/// An id, of which the number behind the milliseconds may be missing.
-fn id(word: &[u8]) -> Result<Id> {
-    Id::parse(word, 0).ok_or(INVALID_ID)
+/// Parses an ID. The sequence number defaults to 0.
+fn parse_id(arg: &[u8]) -> Result<StreamId> {
+    StreamId::parse(arg, 0).ok_or(INVALID_ID)
 }
 
-fn ids(words: &[&[u8]]) -> Result<Vec<Id>> {
-    words.iter().map(|word| id(word)).collect()
+fn parse_ids(id_args: &[&[u8]]) -> Result<Vec<StreamId>> {
+    id_args.iter().map(|arg| parse_id(arg)).collect()
 }
 
-/// The start of a range.
-fn start(word: &[u8]) -> Result<Id> {
-    match word {
-        b"-" => Ok(Id::MIN),
-        b"+" => Ok(Id::MAX),
-        [b'(', word @ ..] if !word.is_empty() => {
-            id(word)?.next().ok_or(ReplyError::fixed("ERR invalid start ID for the interval"))
-        }
-        _ => id(word),
+/// Parses the start of an ID range and returns an inclusive bound.
+fn parse_range_start(arg: &[u8]) -> Result<StreamId> {
+    match arg {
+        b"-" => Ok(StreamId::MIN),
+        b"+" => Ok(StreamId::MAX),
+        [b'(', bound @ ..] if !bound.is_empty() => parse_id(bound)?
+            .successor()
+            .ok_or(ReplyError::from_static("ERR invalid start ID for the interval")),
+        _ => parse_id(arg),
     }
 }
 
-/// The end of a range.
-fn end(word: &[u8]) -> Result<Id> {
-    let last = |word| Id::parse(word, u64::MAX).ok_or(INVALID_ID);
-    match word {
-        b"-" => Ok(Id::MIN),
-        b"+" => Ok(Id::MAX),
-        [b'(', word @ ..] if !word.is_empty() => {
-            last(word)?.before().ok_or(ReplyError::fixed("ERR invalid end ID for the interval"))
-        }
-        _ => last(word),
+/// Parses the end of an ID range and returns an inclusive bound.
+fn parse_range_end(arg: &[u8]) -> Result<StreamId> {
+    let last = |bound| StreamId::parse(bound, u64::MAX).ok_or(INVALID_ID);
+    match arg {
+        b"-" => Ok(StreamId::MIN),
+        b"+" => Ok(StreamId::MAX),
+        [b'(', bound @ ..] if !bound.is_empty() => last(bound)?
+            .predecessor()
+            .ok_or(ReplyError::from_static("ERR invalid end ID for the interval")),
+        _ => last(arg),
     }
 }
 
-fn show(id: Id) -> Reply<'static> {
-    Reply::bulk_owned(id.show())
+fn id_reply(id: StreamId) -> Reply<'static> {
+    Reply::bulk_owned(id.to_text())
 }
 
-/// An entry as its id, and as its fields with their values.
-/// Stops early if the budget is exceeded.
-fn parts<'a>(entry: Entry<'a>, budget: &Budget) -> [Reply<'a>; 2] {
-    budget.admits(ENTRY_BYTES);
-    // Values that are stored as integers are printed, which takes an allocation each.
-    let fields = entry.fields().take_while(|_| budget.admits(3 * REPLY_BYTES));
-    let words = fields.flat_map(|(name, value)| [Reply::Bulk(name), Reply::Bulk(value)]);
-    [show(entry.id), Reply::Array(words.collect())]
+/// Returns the replies for an entry's ID and for its fields and values. Stops early if the budget
+/// is exceeded.
+fn entry_parts<'a>(entry: StreamEntry<'a>, budget: &Budget) -> [Reply<'a>; 2] {
+    budget.try_reserve(ENTRY_BYTES);
+    // Formatting a value that is stored as an integer needs an extra allocation.
+    let fields = entry.fields().take_while(|_| budget.try_reserve(3 * REPLY_BYTES));
+    let fields_and_values =
+        fields.flat_map(|(name, value)| [Reply::Bulk(name), Reply::Bulk(value)]);
+    [id_reply(entry.id), Reply::Array(fields_and_values.collect())]
 }
 
-/// The same as an array.
-fn shown<'a>(entry: Entry<'a>, budget: &Budget) -> Reply<'a> {
-    Reply::Array(parts(entry, budget).into())
+/// Returns an entry as an array of its ID and its fields.
+fn entry_reply<'a>(entry: StreamEntry<'a>, budget: &Budget) -> Reply<'a> {
+    Reply::Array(entry_parts(entry, budget).into())
 }
 
-/// Entries as elements of a reply. Stops early if the budget is exceeded.
-fn all_shown<'a>(entries: impl Iterator<Item = Entry<'a>>, budget: &Budget) -> Vec<Reply<'a>> {
-    budget.collect(entries.map(|entry| shown(entry, budget)))
+/// Returns a reply for each entry. Stops early if the budget is exceeded.
+fn entry_replies<'a>(
+    entries: impl Iterator<Item = StreamEntry<'a>>,
+    budget: &Budget,
+) -> Vec<Reply<'a>> {
+    budget.collect(entries.map(|entry| entry_reply(entry, budget)))
 }
 
 fn xadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let nodes = tx.settings().stream_node_limits();
-    let (options, asked) = Options::of_add(&mut args, nodes)?;
-    let words = args.rest();
-    let Some(asked) = asked.filter(|_| !words.is_empty() && words.len().is_multiple_of(2)) else {
+    let node_limits = tx.settings().stream_node_limits();
+    let (options, requested_id) = TrimOptions::parse_xadd(&mut args, node_limits)?;
+    let fields_and_values = args.rest();
+    let Some(id_arg) = requested_id
+        .filter(|_| !fields_and_values.is_empty() && fields_and_values.len().is_multiple_of(2))
+    else {
         return Err(wrong_arity("xadd"));
     };
-    if asked == AskedId::Whole(Id::MIN) {
-        return Err(ReplyError::fixed("ERR The ID specified in XADD must be greater than 0-0"));
+    if id_arg == RequestedId::Explicit(StreamId::MIN) {
+        return Err(ReplyError::from_static(
+            "ERR The ID specified in XADD must be greater than 0-0",
+        ));
     }
     let stream = tx.get::<Stream>(key)?;
     if stream.is_none() && options.only_existing {
         return Ok(Reply::Nil);
     }
-    let last = stream.map_or(Id::MIN, |stream| stream.head().last);
-    if last == Id::MAX {
+    let last = stream.map_or(StreamId::MIN, |stream| stream.header().last_id);
+    if last == StreamId::MAX {
         let text = "ERR The stream has exhausted the last possible ID, unable to add more items";
-        return Err(ReplyError::fixed(text));
+        return Err(ReplyError::from_static(text));
     }
-    let id = asked.behind(last, tx.present().wall_ms()).ok_or(ReplyError::fixed(
-        "ERR The ID specified in XADD is equal or smaller than the target stream top item",
-    ))?;
+    let id =
+        id_arg.resolve(last, tx.now_with_offset().wall_ms()).ok_or(ReplyError::from_static(
+            "ERR The ID specified in XADD is equal or smaller than the target stream top item",
+        ))?;
     let groups = options.groups(&tx.view(), stream, Some(id))?;
     let trimmed = tx.edit::<Stream, _>(key, "xadd", |stream| {
-        stream.add(id, words, nodes);
+        stream.add(id, fields_and_values, node_limits);
         (options.trim(stream, &groups), true)
     })?;
     if trimmed > 0 {
-        tx.notify(Class::Stream, "xtrim", key);
+        tx.notify(EventClass::Stream, "xtrim", key);
     }
     tx.wake(key);
-    Ok(show(id))
+    Ok(id_reply(id))
 }
 
 fn xdel(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -225,8 +236,8 @@ fn xdel(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if tx.get::<Stream>(key)?.is_none() {
         return Ok(Reply::Int(0));
     }
-    let ids = ids(args.rest())?;
-    tx.expect_edits(4 * ids.len()); // the leaves of a stream are four times as large as usual
+    let ids = parse_ids(args.rest())?;
+    tx.expect_edits(4 * ids.len()); // stream leaves are four times the usual size
     let count = tx.edit::<Stream, _>(key, "xdel", |stream| {
         let count = ids.into_iter().filter(|id| stream.delete(*id)).count();
         (count, count > 0)
@@ -240,23 +251,23 @@ fn xlen<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn xrange<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
-    let (from, to) = (start(args.bytes()?)?, end(args.bytes()?)?);
-    range(view, args, key, |stream, count| {
-        all_shown(stream.range(from, to).take(count), view.budget())
+    let (from, to) = (parse_range_start(args.bytes()?)?, parse_range_end(args.bytes()?)?);
+    range_reply(view, args, key, |stream, count| {
+        entry_replies(stream.range(from, to).take(count), view.budget())
     })
 }
 
 fn xrevrange<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
-    let (to, from) = (args.bytes()?, start(args.bytes()?)?);
-    let to = end(to)?;
-    range(view, args, key, |stream, count| {
-        all_shown(stream.range_back(from, to).take(count), view.budget())
+    let (to, from) = (args.bytes()?, parse_range_start(args.bytes()?)?);
+    let to = parse_range_end(to)?;
+    range_reply(view, args, key, |stream, count| {
+        entry_replies(stream.range_rev(from, to).take(count), view.budget())
     })
 }
 
-/// The entries that `read` takes of a stream, as many as COUNT says.
-fn range<'a>(
+/// Parses COUNT and replies with the entries that `read` returns.
+fn range_reply<'a>(
     view: &View<'a>,
     mut args: Args<'_>,
     key: &[u8],
@@ -264,7 +275,7 @@ fn range<'a>(
 ) -> Result<Reply<'a>> {
     let mut count = usize::MAX;
     while args.has_more() {
-        if !args.eat("COUNT") {
+        if !args.consume("COUNT") {
             return Err(ReplyError::SYNTAX);
         }
         count = usize::try_from(args.int()?).unwrap_or(0);
@@ -277,19 +288,19 @@ fn range<'a>(
 }
 
 fn xsetid(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let refusal = |text| Err(ReplyError::fixed(text));
-    let (key, last) = (args.bytes()?, id(args.bytes()?)?);
-    let (mut added, mut deleted) = (None, Id::MIN);
+    let error = |text| Err(ReplyError::from_static(text));
+    let (key, last) = (args.bytes()?, parse_id(args.bytes()?)?);
+    let (mut added, mut deleted) = (None, StreamId::MIN);
     while args.has_more() {
-        if args.left() > 1 && args.eat("ENTRIESADDED") {
+        if args.remaining() > 1 && args.consume("ENTRIESADDED") {
             let Ok(count) = u64::try_from(args.int()?) else {
-                return refusal("ERR entries_added must be positive");
+                return error("ERR entries_added must be positive");
             };
             added = Some(count);
-        } else if args.left() > 1 && args.eat("MAXDELETEDID") {
-            deleted = id(args.bytes()?)?;
+        } else if args.remaining() > 1 && args.consume("MAXDELETEDID") {
+            deleted = parse_id(args.bytes()?)?;
             if last < deleted {
-                return refusal(
+                return error(
                     "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
                 );
             }
@@ -298,34 +309,32 @@ fn xsetid(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         }
     }
     let stream = tx.get::<Stream>(key)?.ok_or(ReplyError::NO_SUCH_KEY)?;
-    let mut head = stream.head();
-    if last < head.deleted {
-        return refusal(
+    let mut header = stream.header();
+    if last < header.max_deleted_id {
+        return error(
             "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
         );
     }
     if stream.last().is_some_and(|entry| last < entry.id) {
-        return refusal(
-            "ERR The ID specified in XSETID is smaller than the target stream top item",
-        );
+        return error("ERR The ID specified in XSETID is smaller than the target stream top item");
     }
     if added.is_some_and(|added| stream.len() as u64 > added) {
-        return refusal(
+        return error(
             "ERR The entries_added specified in XSETID is smaller than the target stream length",
         );
     }
-    head.last = last;
-    head.added = added.unwrap_or(head.added);
-    if deleted != Id::MIN {
-        head.deleted = deleted;
+    header.last_id = last;
+    header.entries_added = added.unwrap_or(header.entries_added);
+    if deleted != StreamId::MIN {
+        header.max_deleted_id = deleted;
     }
-    tx.edit::<Stream, _>(key, "xsetid", |stream| (stream.set_head(head), true))?;
+    tx.edit::<Stream, _>(key, "xsetid", |stream| (stream.set_header(header), true))?;
     Ok(Reply::Ok)
 }
 
 fn xtrim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let options = Options::of_trim(&mut args, tx.settings().stream_node_limits())?;
+    let options = TrimOptions::parse_xtrim(&mut args, tx.settings().stream_node_limits())?;
     let Some(stream) = tx.get::<Stream>(key)? else { return Ok(Reply::Int(0)) };
     let groups = options.groups(&tx.view(), Some(stream), None)?;
     let trimmed = tx.edit::<Stream, _>(key, "xtrim", |stream| {

@@ -1,25 +1,31 @@
-//! Commands that read what comes into streams, and wait for it if they are told to: XREAD for itself, XREADGROUP on behalf of a group,
-//! which remembers who was given what. Table first; handlers below in the same order. Scripts: tests/scripts/stream.
+//! XREAD and XREADGROUP, which read new stream entries and can block until some arrive. XREADGROUP
+//! also records which consumer received each entry. Test scripts: tests/scripts/stream.
 
 use alloc::vec::Vec;
 
-use super::{ENTRY_BYTES, PENDING_EDITS, all_shown, id, no_group, parts, show, shown};
+use super::{
+    ENTRY_BYTES, PENDING_EDITS, entry_parts, entry_replies, entry_reply, id_reply, no_group,
+    parse_id,
+};
 use crate::base::budget::Budget;
-use crate::base::canary::{Canary, is_planted};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::{self, FREE_PASSES};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
-use crate::commands::options::reply_limit::refuse_repetition;
+use crate::commands::options::reply_limit::check_repetition;
 use crate::spec::args::Args;
-use crate::spec::{Arity, Awaits, CommandSpec, Family, Group as Families, Keys, categories, flags};
-use crate::state::notify::Class;
-use crate::txn::{Blocking, Handler, NothingCame, Txn, View, Wait};
+use crate::spec::{
+    Arity, AwaitedKeys, CommandFamily, CommandGroup as Families, CommandSpec, Keys, categories,
+    flags,
+};
+use crate::state::notify::EventClass;
+use crate::txn::{Blocking, EmptyReply, Handler, Txn, View, Wait};
 use crate::types::value::TypeName;
-use crate::types::{Consumer, Group, Id, Stream};
+use crate::types::{Consumer, ConsumerGroup, Stream, StreamId};
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: Families::Stream,
     commands: &[
         CommandSpec {
@@ -30,15 +36,16 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             categories: categories!(READ | STREAM),
             handler: Handler::Block {
                 run: xread,
-                read: Some(xread_at_once),
+                read: Some(xread_nonblocking),
                 kind: TypeName::Stream,
-                awaits: Awaits::All,
-                nothing: NothingCame::NilArray,
+                awaits: AwaitedKeys::All,
+                empty_reply: EmptyReply::NilArray,
             },
-            summary: "Returns messages from multiple streams with IDs greater than the ones requested. Blocks until a message is available otherwise.",
+            summary: "Reads the entries that follow the given IDs in one or more streams, optionally \
+                 waiting for new entries.",
             syntax: "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
             since: "5.0.0",
-            complexity: "",
+            complexity: "O(M) per stream to return M entries; XADD takes O(N) to serve N blocked clients",
         },
         CommandSpec {
             name: "XREADGROUP",
@@ -50,41 +57,42 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
                 run: xreadgroup,
                 read: None,
                 kind: TypeName::Stream,
-                awaits: Awaits::AllWhileThere,
-                nothing: NothingCame::NilArray,
+                awaits: AwaitedKeys::AllWhileExisting,
+                empty_reply: EmptyReply::NilArray,
             },
-            summary: "Returns new or historical messages from a stream for a consumer in a group. Blocks until a message is available otherwise.",
+            summary: "Delivers stream entries to a consumer in a group, optionally waiting for new \
+                 entries.",
             syntax: "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]",
             since: "5.0.0",
-            complexity: "For each stream mentioned: O(M) with M being the number of elements returned. If M is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1). On the other side when XREADGROUP blocks, XADD will pay the O(N) time in order to serve the N clients blocked on the stream getting new data.",
+            complexity: "O(M) per stream to return M entries; XADD takes O(N) to serve N blocked clients",
         },
     ],
 };
 
-/// What it takes to note that an entry was delivered.
-const SEARCHES: usize = 3;
-/// The work of encoding, finding and storing one byte of a group or consumer name.
+/// The cost, in lookups, of recording a delivery.
+const SEARCHES_PER_DELIVERY: usize = 3;
+/// The work charged per byte of a group or consumer name, for encoding, looking up and storing it.
 const NAME_WORK_PER_BYTE: usize = 16;
 
-/// What is asked for.
-struct Asked<'a> {
-    /// Whether it waits if there is nothing, and until when; none is for ever.
-    waits: bool,
+/// The parsed arguments of XREAD or XREADGROUP.
+struct StreamReadArgs<'a> {
+    /// Whether BLOCK was given. If so, `until` is the deadline, or `None` to wait indefinitely.
+    blocks: bool,
     until: Option<UnixMillis>,
     count: usize,
-    /// The group, and who asks on its behalf.
+    /// The names of the group and the consumer.
     group: Option<(&'a [u8], &'a [u8])>,
     no_ack: bool,
-    /// For how many milliseconds nobody must have been given what is claimed of others, if anything is.
+    /// CLAIM: also claim pending entries that have been idle for at least this many milliseconds.
     claim: Option<u64>,
-    /// Keys, and behind them as many ids.
+    /// The keys, followed by one ID per key.
     streams: &'a [&'a [u8]],
 }
 
-impl<'a> Asked<'a> {
+impl<'a> StreamReadArgs<'a> {
     fn parse(mut args: Args<'a>, now: UnixMillis, is_for_group: bool) -> Result<Self> {
-        let mut asked = Self {
-            waits: false,
+        let mut request = Self {
+            blocks: false,
             until: None,
             count: usize::MAX,
             group: None,
@@ -92,57 +100,57 @@ impl<'a> Asked<'a> {
             claim: None,
             streams: &[],
         };
-        while asked.streams.is_empty() {
-            let has_more = args.left() > 1;
-            if has_more && args.eat("BLOCK") {
-                (asked.waits, asked.until) = (true, deadline(now, args.bytes()?)?);
-            } else if has_more && args.eat("COUNT") {
+        while request.streams.is_empty() {
+            let has_more = args.remaining() > 1;
+            if has_more && args.consume("BLOCK") {
+                (request.blocks, request.until) = (true, deadline(now, args.bytes()?)?);
+            } else if has_more && args.consume("COUNT") {
                 let count = usize::try_from(args.int()?).unwrap_or(0);
-                asked.count = if count == 0 { usize::MAX } else { count };
-            } else if has_more && args.eat("STREAMS") {
-                asked.streams = args.rest();
-                if !asked.streams.len().is_multiple_of(2) {
-                    return Err(ReplyError::fixed(if is_for_group {
+                request.count = if count == 0 { usize::MAX } else { count };
+            } else if has_more && args.consume("STREAMS") {
+                request.streams = args.rest();
+                if !request.streams.len().is_multiple_of(2) {
+                    return Err(ReplyError::from_static(if is_for_group {
                         "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified."
                     } else {
                         "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified."
                     }));
                 }
-            } else if args.left() > 2 && args.eat("GROUP") {
+            } else if args.remaining() > 2 && args.consume("GROUP") {
                 if !is_for_group {
-                    return Err(ReplyError::fixed(
+                    return Err(ReplyError::from_static(
                         "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.",
                     ));
                 }
-                asked.group = Some((args.bytes()?, args.bytes()?));
-            } else if args.eat("NOACK") {
+                request.group = Some((args.bytes()?, args.bytes()?));
+            } else if args.consume("NOACK") {
                 if !is_for_group {
-                    return Err(ReplyError::fixed(
+                    return Err(ReplyError::from_static(
                         "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.",
                     ));
                 }
-                asked.no_ack = true;
-            } else if has_more && args.eat("CLAIM") {
+                request.no_ack = true;
+            } else if has_more && args.consume("CLAIM") {
                 if !is_for_group {
-                    return Err(ReplyError::fixed(
+                    return Err(ReplyError::from_static(
                         "ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.",
                     ));
                 }
-                asked.claim = Some(min_idle(args.bytes()?)?);
+                request.claim = Some(min_idle(args.bytes()?)?);
             } else {
                 return Err(ReplyError::SYNTAX);
             }
         }
-        if is_for_group && asked.group.is_none() {
-            return Err(ReplyError::fixed("ERR Missing GROUP option for XREADGROUP"));
+        if is_for_group && request.group.is_none() {
+            return Err(ReplyError::from_static("ERR Missing GROUP option for XREADGROUP"));
         }
-        Ok(asked)
+        Ok(request)
     }
 
-    /// In the log a stream is read once or twice, or is short.
-    fn refuse_repetition(&self, view: &View<'_>) -> Result<()> {
+    /// Limits the reply size of a logged command that names the same large stream many times.
+    fn check_repeated_streams(&self, view: &View<'_>) -> Result<()> {
         let keys = || self.pairs().map(|(key, _)| key);
-        refuse_repetition(keys(), || keys().filter_map(|key| view.used_bytes(key)).sum())
+        check_repetition(keys(), || keys().filter_map(|key| view.used_bytes(key)).sum())
     }
 
     fn pairs(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
@@ -151,288 +159,329 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// Until when a command waits: a number of milliseconds, 0 for ever.
+/// Parses a timeout in milliseconds and returns the deadline. A timeout of 0 means no deadline.
 fn deadline(now: UnixMillis, millis: &[u8]) -> Result<Option<UnixMillis>> {
     let millis = parse_int(millis)
-        .ok_or(ReplyError::fixed("ERR timeout is not an integer or out of range"))?;
+        .ok_or(ReplyError::from_static("ERR timeout is not an integer or out of range"))?;
     if millis < 0 {
-        return Err(ReplyError::fixed("ERR timeout is negative"));
+        return Err(ReplyError::from_static("ERR timeout is negative"));
     }
     let until = millis.checked_add(now.0 as i64);
-    let until = until.ok_or(ReplyError::fixed("ERR timeout is out of range"))?;
+    let until = until.ok_or(ReplyError::from_static("ERR timeout is out of range"))?;
     Ok((millis > 0).then_some(UnixMillis(until as u64)))
 }
 
-/// A number of milliseconds.
-fn min_idle(word: &[u8]) -> Result<u64> {
-    let number = parse_int(word)
-        .ok_or(ReplyError::fixed("ERR min-idle-time is not an integer or out of range"))?;
+/// Parses the argument of CLAIM, in milliseconds.
+fn min_idle(arg: &[u8]) -> Result<u64> {
+    let number = parse_int(arg)
+        .ok_or(ReplyError::from_static("ERR min-idle-time is not an integer or out of range"))?;
     let text = "ERR min-idle-time must be a positive integer";
-    u64::try_from(number).map_err(|_| ReplyError::fixed(text))
+    u64::try_from(number).map_err(|_| ReplyError::from_static(text))
 }
 
-/// What streams answer, each behind its key; nothing if none does.
-fn replied<'a>(found: Vec<(Reply<'a>, Reply<'a>)>) -> Reply<'a> {
+/// Builds the reply from each stream's key and entries. The reply is a nil array if there are none.
+fn streams_reply<'a>(found: Vec<(Reply<'a>, Reply<'a>)>) -> Reply<'a> {
     if found.is_empty() { Reply::NilArray } else { Reply::Sections(found) }
 }
 
 fn xread(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Blocking> {
-    let asked = Asked::parse(args, tx.now(), false)?;
-    asked.refuse_repetition(&tx.view())?;
-    let behind = ids_behind(&tx.view(), &asked)?;
-    let reply = newer(&tx.view(), &asked, &behind)?;
-    if reply != Reply::NilArray || !asked.waits {
-        return Ok(Blocking::Done(tx.view().budget().own(reply)));
+    let request = StreamReadArgs::parse(args, tx.now(), false)?;
+    request.check_repeated_streams(&tx.view())?;
+    let after = resolve_start_ids(&tx.view(), &request)?;
+    let reply = read_after(&tx.view(), &request, &after)?;
+    if reply != Reply::NilArray || !request.blocks {
+        return Ok(Blocking::Done(tx.view().budget().to_owned_reply(reply)));
     }
-    // It waits for what comes behind the entries that there are now.
+    // Replace `$` and `+` with concrete IDs, so that a retry returns the entries added while the
+    // client was blocked.
     let argv = args.argv();
-    let kept = argv.len() - behind.len();
-    let words = argv[..kept].iter().map(|word| word.to_vec());
-    let words = words.chain(behind.iter().map(|id| id.show())).collect();
-    Ok(Blocking::Wait(Wait { until: asked.until, again: None, words: Some(words) }))
+    let kept = argv.len() - after.len();
+    let retry_argv = argv[..kept].iter().map(|arg| arg.to_vec());
+    let resolved_argv = retry_argv.chain(after.iter().map(|id| id.to_text())).collect();
+    Ok(Blocking::Wait(Wait {
+        until: request.until,
+        retry_at: None,
+        retry_argv: Some(resolved_argv),
+    }))
 }
 
-fn xread_at_once<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    let asked = Asked::parse(args, view.now(), false)?;
+fn xread_nonblocking<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
+    let request = StreamReadArgs::parse(args, view.now(), false)?;
     if view.is_applying() {
-        asked.refuse_repetition(view)?;
+        request.check_repeated_streams(view)?;
     }
-    newer(view, &asked, &ids_behind(view, &asked)?)
+    read_after(view, &request, &resolve_start_ids(view, &request)?)
 }
 
-/// The ids behind which something is asked for.
-fn ids_behind(view: &View<'_>, asked: &Asked<'_>) -> Result<Vec<Id>> {
-    let behind = asked.pairs().map(|(key, word)| {
+/// Returns, for each stream, the ID after which to read.
+fn resolve_start_ids(view: &View<'_>, request: &StreamReadArgs<'_>) -> Result<Vec<StreamId>> {
+    let after = request.pairs().map(|(key, arg)| {
         let stream = view.get::<Stream>(key)?;
-        match word {
-            b"$" => Ok(stream.map_or(Id::MIN, |stream| stream.head().last)),
+        match arg {
+            b"$" => Ok(stream.map_or(StreamId::MIN, |stream| stream.header().last_id)),
             b"+" => {
-                let last = stream.and_then(Stream::last).and_then(|entry| entry.id.before());
-                Ok(last.unwrap_or(Id::MIN))
+                let last = stream.and_then(Stream::last).and_then(|entry| entry.id.predecessor());
+                Ok(last.unwrap_or(StreamId::MIN))
             }
-            b">" => Err(ReplyError::fixed(
+            b">" => Err(ReplyError::from_static(
                 "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
             )),
-            _ => id(word),
+            _ => parse_id(arg),
         }
     });
-    behind.collect()
+    after.collect()
 }
 
-fn newer<'a>(view: &View<'a>, asked: &Asked<'_>, behind: &[Id]) -> Result<Reply<'a>> {
+fn read_after<'a>(
+    view: &View<'a>,
+    request: &StreamReadArgs<'_>,
+    after: &[StreamId],
+) -> Result<Reply<'a>> {
     let mut found = Vec::new();
-    for ((key, _), behind) in asked.pairs().zip(behind) {
-        let (Some(stream), Some(from)) = (view.get::<Stream>(key)?, behind.next()) else {
+    for ((key, _), after_id) in request.pairs().zip(after) {
+        let (Some(stream), Some(from)) = (view.get::<Stream>(key)?, after_id.successor()) else {
             continue;
         };
         let entries: Vec<Reply<'a>> =
-            all_shown(stream.range(from, Id::MAX).take(asked.count), view.budget());
+            entry_replies(stream.range(from, StreamId::MAX).take(request.count), view.budget());
         if !entries.is_empty() {
             found.push((Reply::bulk_owned(key), Reply::Array(entries)));
         }
     }
-    Ok(replied(found))
+    Ok(streams_reply(found))
 }
 
 fn xreadgroup(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Blocking> {
-    let asked = Asked::parse(args, tx.now(), true)?;
-    asked.refuse_repetition(&tx.view())?;
-    let (group, consumer) = asked.group.expect("parsing demands the option GROUP");
+    let request = StreamReadArgs::parse(args, tx.now(), true)?;
+    request.check_repeated_streams(&tx.view())?;
+    let (group, consumer) = request.group.expect("the parser requires the GROUP option");
     let name_work = NAME_WORK_PER_BYTE * (group.len() + consumer.len());
-    let streams = asked.streams.len() / 2;
+    let streams = request.streams.len() / 2;
     cost::check_excess(
         streams.saturating_sub(FREE_PASSES),
         name_work,
         "it looks up long names in many streams",
     )?;
-    tx.view().work().touch(streams * name_work);
-    let mut wanted = Vec::new();
-    for (key, word) in asked.pairs() {
+    tx.view().work().add_bytes(streams * name_work);
+    let mut reads = Vec::new();
+    for (key, arg) in request.pairs() {
         let stream = tx.get::<Stream>(key)?;
-        if stream.and_then(|stream| stream.ledger.group(group)).is_none() {
+        if stream.and_then(|stream| stream.metadata.group(group)).is_none() {
             return Err(no_group(key, group, " in XREADGROUP with GROUP option"));
         }
-        let behind = match word {
-            b"$" => Err(ReplyError::fixed(
+        let after = match arg {
+            b"$" => Err(ReplyError::from_static(
                 "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
             )),
-            b"+" => Err(ReplyError::fixed(
+            b"+" => Err(ReplyError::from_static(
                 "ERR The + ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The + ID would just return an empty result set.",
             )),
             b">" => Ok(None),
-            _ => id(word).map(Some),
+            _ => parse_id(arg).map(Some),
         };
-        wanted.push((key, behind?));
+        reads.push((key, after?));
     }
-    let (mut found, mut claim, mut again) = (Vec::new(), asked.claim, None);
+    let (mut found, mut claim, mut retry_at) = (Vec::new(), request.claim, None);
     let budget = tx.budget();
-    for (key, behind) in wanted {
-        // As in Redis, nothing more is claimed behind a stream whose history is asked for.
-        claim = claim.filter(|_| behind.is_none());
-        let reader =
-            Reader { group, consumer, now: tx.now().0, asked: &asked, claim, budget: &budget };
-        if behind.is_some() || claim.is_some() {
-            let pending = tx
-                .get::<Stream>(key)?
-                .and_then(|stream| Some(stream.ledger.pending_count(&stream.ledger.group(group)?)));
-            tx.expect_edits(PENDING_EDITS * asked.count.min(pending.unwrap_or(0)));
+    for (key, after) in reads {
+        // As in Redis, once a stream is read with an explicit ID, CLAIM is ignored for that stream
+        // and all later ones.
+        claim = claim.filter(|_| after.is_none());
+        let reader = GroupReader {
+            group,
+            consumer,
+            now: tx.now().0,
+            request: &request,
+            claim,
+            budget: &budget,
+        };
+        if after.is_some() || claim.is_some() {
+            let pending = tx.get::<Stream>(key)?.and_then(|stream| {
+                Some(stream.metadata.pending_count(&stream.metadata.group(group)?))
+            });
+            tx.expect_edits(PENDING_EDITS * request.count.min(pending.unwrap_or(0)));
         }
-        budget.reserve(key.len() + 3 * consumer.len())?; // the consumer may be new to each stream
-        let (read, is_new) = tx.change_groups(key, |stream| (reader.read(stream, behind), true))?;
+        // the consumer may be created in each stream
+        budget.reserve(key.len() + 3 * consumer.len())?;
+        let (read, is_new) = tx.change_groups(key, |stream| (reader.read(stream, after), true))?;
         if is_new {
-            tx.notify(Class::Stream, "xgroup-createconsumer", key);
+            tx.notify(EventClass::Stream, "xgroup-createconsumer", key);
         }
-        tx.view().work().search(SEARCHES * read.looks);
+        tx.view().work().search(SEARCHES_PER_DELIVERY * read.scanned);
         match read.entries {
             Some(entries) => found.push((Reply::bulk_owned(key), Reply::Array(entries))),
-            None => again = again.into_iter().chain(read.next_idle).min(),
+            None => retry_at = retry_at.into_iter().chain(read.next_claimable_at).min(),
         }
     }
-    if found.is_empty() && asked.waits {
-        return Ok(Blocking::Wait(Wait { until: asked.until, again, words: None }));
+    if found.is_empty() && request.blocks {
+        return Ok(Blocking::Wait(Wait { until: request.until, retry_at, retry_argv: None }));
     }
-    Ok(Blocking::Done(replied(found)))
+    Ok(Blocking::Done(streams_reply(found)))
 }
 
-/// Who reads on behalf of a group.
-struct Reader<'a> {
+/// Reads a stream for one consumer of a group.
+struct GroupReader<'a> {
     group: &'a [u8],
     consumer: &'a [u8],
     now: u64,
-    asked: &'a Asked<'a>,
-    /// What is claimed of others, as in [`Asked`].
+    request: &'a StreamReadArgs<'a>,
+    /// The minimum idle time for claiming, as in [`StreamReadArgs`].
     claim: Option<u64>,
     budget: &'a Budget,
 }
 
-/// What a stream has for a consumer.
+/// The result of reading one stream for a consumer.
 #[derive(Default)]
-struct Read {
-    /// None if there is nothing.
+struct GroupReadResult {
+    /// `None` if the stream is left out of the reply.
     entries: Option<Vec<Reply<'static>>>,
-    /// Entries that were looked at.
-    looks: usize,
-    /// When the next one can be claimed.
-    next_idle: Option<UnixMillis>,
+    /// The number of entries examined.
+    scanned: usize,
+    /// When the next pending entry becomes claimable.
+    next_claimable_at: Option<UnixMillis>,
 }
 
-impl Reader<'_> {
-    /// What is pending with the consumer behind an id, or else what can be claimed for it and what is new to its group. And whether the
-    /// consumer is new.
-    fn read(&self, stream: &mut Stream, behind: Option<Id>) -> (Read, bool) {
-        let Some(mut group) = stream.ledger.group(self.group) else {
-            return (Read::default(), false);
+impl GroupReader<'_> {
+    /// If `after` is given, reads the consumer's pending entries after that ID. Otherwise claims
+    /// idle entries and then reads entries that are new to the group. Also returns whether the
+    /// consumer was created.
+    fn read(&self, stream: &mut Stream, after: Option<StreamId>) -> (GroupReadResult, bool) {
+        let Some(mut group) = stream.metadata.group(self.group) else {
+            return (GroupReadResult::default(), false);
         };
-        let known = stream.ledger.consumer(&group, self.consumer);
+        let known = stream.metadata.consumer(&group, self.consumer);
         let mut consumer =
-            known.unwrap_or_else(|| stream.ledger.add_consumer(&group, self.consumer, self.now));
-        consumer.seen = self.now;
-        let read = if let Some(behind) = behind {
-            self.history(stream, &group, &consumer, behind)
+            known.unwrap_or_else(|| stream.metadata.add_consumer(&group, self.consumer, self.now));
+        consumer.seen_at = self.now;
+        let read = if let Some(after_id) = after {
+            self.read_history(stream, &group, &consumer, after_id)
         } else {
-            let (mut entries, mut looks) = self.claimed(stream, &group, &mut consumer);
-            let fresh = self.fresh(stream, &mut group, &mut consumer, entries.len());
-            looks += fresh.len();
-            entries.extend(fresh);
+            let (mut entries, mut scanned) = self.claimed_entries(stream, &group, &mut consumer);
+            let new_entries = self.read_new(stream, &mut group, &mut consumer, entries.len());
+            scanned += new_entries.len();
+            entries.extend(new_entries);
             let entries = Some(entries).filter(|all| !all.is_empty());
-            let next_idle = self.next_idle(stream, &group).filter(|_| entries.is_none());
-            Read { entries, looks, next_idle }
+            let next_claimable_at =
+                self.next_claimable_at(stream, &group).filter(|_| entries.is_none());
+            GroupReadResult { entries, scanned, next_claimable_at }
         };
-        stream.ledger.set_consumer(self.consumer, &consumer);
+        stream.metadata.set_consumer(self.consumer, &consumer);
         (read, known.is_none())
     }
 
-    fn history(&self, stream: &mut Stream, group: &Group, consumer: &Consumer, behind: Id) -> Read {
-        let pending = behind.next().map(|from| stream.ledger.owned(consumer, from));
-        let ids = pending.into_iter().flatten().take(self.asked.count);
-        let ids: Vec<Id> = ids.take_while(|_| self.budget.admits(ENTRY_BYTES)).collect();
-        let looks = ids.len();
-        let again = ids.into_iter().map(|id| {
-            let Some(entry) =
-                stream.get(id).map(|entry| self.budget.own(shown(entry, self.budget)))
-            else {
-                return Reply::Array([show(id), Reply::NilArray].into()); // it was deleted
-            };
-            let times = stream.ledger.pending(group, id).map_or(0, |it| it.deliveries);
-            stream.ledger.deliver(consumer, id, self.now, times.saturating_add(1));
-            entry
-        });
-        Read { entries: Some(again.collect()), looks, next_idle: None }
-    }
-
-    /// Takes what nobody was given for as long as is asked for, whoever has it; what that was longest ago for comes first. Each entry says
-    /// how long ago, and how often it was delivered before. And at how many it has looked: those that were deleted stay where they are.
-    fn claimed(
+    fn read_history(
         &self,
         stream: &mut Stream,
-        group: &Group,
+        group: &ConsumerGroup,
+        consumer: &Consumer,
+        after: StreamId,
+    ) -> GroupReadResult {
+        let pending = after.successor().map(|from| stream.metadata.owned(consumer, from));
+        let ids = pending.into_iter().flatten().take(self.request.count);
+        let ids: Vec<StreamId> = ids.take_while(|_| self.budget.try_reserve(ENTRY_BYTES)).collect();
+        let scanned = ids.len();
+        let redelivered = ids.into_iter().map(|id| {
+            let Some(entry) = stream
+                .get(id)
+                .map(|entry| self.budget.to_owned_reply(entry_reply(entry, self.budget)))
+            else {
+                return Reply::Array([id_reply(id), Reply::NilArray].into()); // the entry was deleted
+            };
+            let deliveries =
+                stream.metadata.pending(group, id).map_or(0, |pending| pending.deliveries);
+            stream.metadata.deliver(consumer, id, self.now, deliveries.saturating_add(1));
+            entry
+        });
+        GroupReadResult { entries: Some(redelivered.collect()), scanned, next_claimable_at: None }
+    }
+
+    /// Claims pending entries that have reached the minimum idle time, whichever consumer owns
+    /// them, starting with the longest idle. Deleted entries are skipped and stay pending.
+    ///
+    /// Returns the claimed entries and the number of entries examined. Each claimed entry includes
+    /// its idle time and previous delivery count.
+    fn claimed_entries(
+        &self,
+        stream: &mut Stream,
+        group: &ConsumerGroup,
         consumer: &mut Consumer,
     ) -> (Vec<Reply<'static>>, usize) {
         let Some(latest) = self.claim.and_then(|min_idle| self.now.checked_sub(min_idle)) else {
             return (Vec::new(), 0);
         };
-        let mut looks = 0;
-        let idle = stream.ledger.delivered_from(group, 0).take_while(|(at, _)| *at <= latest);
-        let there = idle.inspect(|_| looks += 1).filter_map(|(at, id)| {
+        let mut scanned = 0;
+        let idle = stream.metadata.delivered_from(group, 0).take_while(|(at, _)| *at <= latest);
+        let candidates = idle.inspect(|_| scanned += 1).filter_map(|(at, id)| {
             let entry = stream.get(id)?;
-            Some((at, id, parts(entry, self.budget).map(|part| self.budget.own(part))))
+            Some((
+                at,
+                id,
+                entry_parts(entry, self.budget).map(|part| self.budget.to_owned_reply(part)),
+            ))
         });
-        let there: Vec<_> =
-            there.take(self.asked.count).take_while(|_| self.budget.admits(ENTRY_BYTES)).collect();
-        let claimed = there.into_iter().map(|(at, id, parts)| {
-            let times = stream.ledger.pending(group, id).map_or(0, |it| it.deliveries);
-            stream.ledger.deliver(consumer, id, self.now, times.saturating_add(1));
-            consumer.active = Some(self.now);
-            with_delivery(parts, self.now - at, times)
+        let selected: Vec<_> = candidates
+            .take(self.request.count)
+            .take_while(|_| self.budget.try_reserve(ENTRY_BYTES))
+            .collect();
+        let claimed_entries = selected.into_iter().map(|(at, id, parts)| {
+            let deliveries =
+                stream.metadata.pending(group, id).map_or(0, |pending| pending.deliveries);
+            stream.metadata.deliver(consumer, id, self.now, deliveries.saturating_add(1));
+            consumer.active_at = Some(self.now);
+            with_delivery(parts, self.now - at, deliveries)
         });
-        (claimed.collect(), looks)
+        (claimed_entries.collect(), scanned)
     }
 
-    /// Takes what is new to the group; so many entries are there already.
-    fn fresh(
+    /// Delivers entries that are new to the group. `count` is the number of entries already in the
+    /// reply, which reduces the COUNT limit.
+    fn read_new(
         &self,
         stream: &mut Stream,
-        group: &mut Group,
+        group: &mut ConsumerGroup,
         consumer: &mut Consumer,
         count: usize,
     ) -> Vec<Reply<'static>> {
-        let is_noted = !self.asked.no_ack && !is_planted(Canary::JobUnnoted);
-        let from = group.last.next();
-        let entries = from.map(|from| stream.range(from, Id::MAX)).into_iter().flatten();
-        // Each entry becomes pending, which adds to the ledger.
-        let entries = entries.take(self.asked.count.saturating_sub(count));
-        let entries = entries.take_while(|_| self.budget.admits(ENTRY_BYTES)).map(|entry| {
-            let (id, parts) =
-                (entry.id, parts(entry, self.budget).map(|part| self.budget.own(part)));
+        let adds_pending = !self.request.no_ack && !is_injected(Canary::DeliveryNotPending);
+        let from = group.last_delivered.successor();
+        let entries = from.map(|from| stream.range(from, StreamId::MAX)).into_iter().flatten();
+        // Each entry becomes pending, which grows the stream metadata.
+        let entries = entries.take(self.request.count.saturating_sub(count));
+        let entries = entries.take_while(|_| self.budget.try_reserve(ENTRY_BYTES)).map(|entry| {
+            let (id, parts) = (
+                entry.id,
+                entry_parts(entry, self.budget).map(|part| self.budget.to_owned_reply(part)),
+            );
             let is_claiming = self.claim.is_some();
             (id, if is_claiming { with_delivery(parts, 0, 0) } else { Reply::Array(parts.into()) })
         });
-        let (ids, entries): (Vec<Id>, Vec<_>) = entries.unzip();
+        let (ids, entries): (Vec<StreamId>, Vec<_>) = entries.unzip();
         if ids.is_empty() {
             return entries;
         }
-        *group = stream.after(*group, ids.iter().copied());
-        if !self.asked.waits || !is_planted(Canary::GivenStaysNew) {
-            stream.ledger.set_group(self.group, group);
+        *group = stream.advance_group(*group, ids.iter().copied());
+        if !self.request.blocks || !is_injected(Canary::GroupCursorNotAdvanced) {
+            stream.metadata.set_group(self.group, group);
         }
-        if is_noted {
-            consumer.active = Some(self.now);
-            ids.iter().for_each(|id| stream.ledger.deliver(consumer, *id, self.now, 1));
+        if adds_pending {
+            consumer.active_at = Some(self.now);
+            ids.iter().for_each(|id| stream.metadata.deliver(consumer, *id, self.now, 1));
         }
         entries
     }
 
-    /// When the next entry can be claimed of whoever has it, if nothing else becomes of it.
-    fn next_idle(&self, stream: &Stream, group: &Group) -> Option<UnixMillis> {
+    /// Returns when the next pending entry will become claimable, unless it is acknowledged or
+    /// redelivered first.
+    fn next_claimable_at(&self, stream: &Stream, group: &ConsumerGroup) -> Option<UnixMillis> {
         let min_idle = self.claim?;
-        // Those before it could have been claimed already.
+        // Entries delivered before this time are already claimable.
         let from = self.now.checked_sub(min_idle).map_or(0, |latest| latest + 1);
-        let (at, _) = stream.ledger.delivered_from(group, from).next()?;
+        let (at, _) = stream.metadata.delivered_from(group, from).next()?;
         at.checked_add(min_idle).map(UnixMillis)
     }
 }
 
-/// An entry with how long ago it was delivered, and how often.
-fn with_delivery([id, fields]: [Reply<'static>; 2], idle: u64, times: u64) -> Reply<'static> {
-    Reply::Array([id, fields, Reply::Int(idle as i64), Reply::Int(times as i64)].into())
+/// Builds the reply for an entry with its idle time and delivery count.
+fn with_delivery([id, fields]: [Reply<'static>; 2], idle: u64, deliveries: u64) -> Reply<'static> {
+    Reply::Array([id, fields, Reply::Int(idle as i64), Reply::Int(deliveries as i64)].into())
 }

@@ -1,225 +1,238 @@
-//! What XADD and XTRIM are told beside the entry: how much of a stream stays, and which id comes next.
+//! The options of XADD and XTRIM: trimming, and the ID of a new entry.
 
 use alloc::vec::Vec;
 
-use super::delete::{Deleted, References};
-use super::{Id, id};
+use super::delete::{DeleteOutcome, RefPolicy};
+use super::{StreamId, parse_id};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::spec::args::Args;
 use crate::txn::View;
-use crate::types::{Group, NodeLimits, Stream};
+use crate::types::{ConsumerGroup, NodeLimits, Stream};
 
-/// Without LIMIT, approximate trimming removes at most the entries of this many full nodes.
+/// Without LIMIT, approximate trimming removes at most this many full nodes.
 const DEFAULT_LIMIT_NODES: u64 = 100;
-/// The default LIMIT if the entries of a node are not limited, and its upper bound otherwise.
+/// The default LIMIT when nodes have no entry limit. Otherwise the default is derived from the node
+/// size and capped at `DEFAULT_LIMIT_ENTRIES_MAX`.
 const DEFAULT_LIMIT_ENTRIES: u64 = 10_000;
 const DEFAULT_LIMIT_ENTRIES_MAX: u64 = 1_000_000;
 
-/// So many entries that have to stay are passed over at the most.
-const PASSED_OVER_MAX: usize = 10_000;
+/// The maximum number of still-referenced entries that trimming skips.
+const SKIPPED_ENTRIES_MAX: usize = 10_000;
 
-/// What stays of a stream.
+/// Which entries trimming keeps.
 #[derive(Clone, Copy, Debug)]
-enum Threshold {
-    /// So many entries, the last ones.
-    Length(usize),
-    /// From this id on.
-    From(Id),
+enum TrimThreshold {
+    /// MAXLEN: keep this many of the newest entries.
+    MaxLen(usize),
+    /// MINID: keep the entries with this ID or a greater one.
+    MinId(StreamId),
 }
 
-/// See the file's head.
+/// The parsed options of XADD or XTRIM.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Options {
-    /// NOMKSTREAM: nothing is added where there is no stream.
+pub(super) struct TrimOptions {
+    /// NOMKSTREAM: do not create a missing stream.
     pub(super) only_existing: bool,
-    threshold: Option<Threshold>,
-    is_rough: bool,
-    /// So many entries go at the most; 0 stands for any number.
+    threshold: Option<TrimThreshold>,
+    is_approximate: bool,
+    /// The maximum number of entries to remove, or 0 for no limit.
     limit: Option<usize>,
-    references: Option<References>,
+    ref_policy: Option<RefPolicy>,
 }
 
-/// The id that a new entry is to have.
+/// The ID argument of XADD.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum AskedId {
-    /// The next one as of now.
-    Next,
-    /// The next one of this millisecond.
-    Of(u64),
-    Whole(Id),
+pub(super) enum RequestedId {
+    /// `*`: generate the ID from the current time.
+    Auto,
+    /// `<ms>-*`: generate only the sequence number.
+    AutoSequence(u64),
+    Explicit(StreamId),
 }
 
-impl AskedId {
-    fn parse(word: &[u8]) -> Result<Self> {
-        Ok(match word.strip_suffix(b"-*") {
-            Some(millis) if !millis.contains(&b'-') => Self::Of(id(millis)?.ms),
-            _ => Self::Whole(id(word)?),
+impl RequestedId {
+    fn parse(arg: &[u8]) -> Result<Self> {
+        Ok(match arg.strip_suffix(b"-*") {
+            Some(millis) if !millis.contains(&b'-') => Self::AutoSequence(parse_id(millis)?.ms),
+            _ => Self::Explicit(parse_id(arg)?),
         })
     }
 
-    /// The id itself, behind the last one; none if it is not behind that.
-    pub(super) fn behind(self, last: Id, wall_ms: u64) -> Option<Id> {
+    /// Returns the ID for the new entry, or `None` if it would not be greater than `last`.
+    pub(super) fn resolve(self, last: StreamId, wall_ms: u64) -> Option<StreamId> {
         match self {
-            Self::Next if wall_ms > last.ms => Some(Id { ms: wall_ms, seq: 0 }),
-            Self::Next => last.next(),
-            Self::Of(ms) if ms == last.ms => last.next().filter(|next| next.ms == ms),
-            Self::Of(ms) => Some(Id { ms, seq: 0 }).filter(|id| *id > last),
-            Self::Whole(id) => Some(id).filter(|id| *id > last),
+            Self::Auto if wall_ms > last.ms => Some(StreamId { ms: wall_ms, seq: 0 }),
+            Self::Auto => last.successor(),
+            Self::AutoSequence(ms) if ms == last.ms => {
+                last.successor().filter(|next| next.ms == ms)
+            }
+            Self::AutoSequence(ms) => Some(StreamId { ms, seq: 0 }).filter(|id| *id > last),
+            Self::Explicit(id) => Some(id).filter(|id| *id > last),
         }
     }
 }
 
-impl Options {
-    /// Those of XADD, and the id behind them.
-    pub(super) fn of_add(
+impl TrimOptions {
+    /// Parses the options of XADD and the ID that follows them.
+    pub(super) fn parse_xadd(
         args: &mut Args<'_>,
-        nodes: NodeLimits,
-    ) -> Result<(Self, Option<AskedId>)> {
+        node_limits: NodeLimits,
+    ) -> Result<(Self, Option<RequestedId>)> {
         let mut options = Self::default();
         while args.has_more() {
-            if args.eat("*") {
-                return options.checked(nodes).map(|options| (options, Some(AskedId::Next)));
+            if args.consume("*") {
+                return options
+                    .validate(node_limits)
+                    .map(|options| (options, Some(RequestedId::Auto)));
             }
-            if options.eat(args)? {
+            if options.parse_trim_option(args)? {
                 continue;
             }
-            if args.eat("NOMKSTREAM") {
+            if args.consume("NOMKSTREAM") {
                 options.only_existing = true;
                 continue;
             }
-            if options.eat_references(args) {
+            if options.parse_ref_policy(args) {
                 continue;
             }
-            let asked = AskedId::parse(args.bytes()?)?;
-            return options.checked(nodes).map(|options| (options, Some(asked)));
+            let requested_id = RequestedId::parse(args.bytes()?)?;
+            return options.validate(node_limits).map(|options| (options, Some(requested_id)));
         }
-        options.checked(nodes).map(|options| (options, None))
+        options.validate(node_limits).map(|options| (options, None))
     }
 
-    pub(super) fn of_trim(args: &mut Args<'_>, nodes: NodeLimits) -> Result<Self> {
+    pub(super) fn parse_xtrim(args: &mut Args<'_>, node_limits: NodeLimits) -> Result<Self> {
         let mut options = Self::default();
         while args.has_more() {
-            if !options.eat(args)? && !options.eat_references(args) {
+            if !options.parse_trim_option(args)? && !options.parse_ref_policy(args) {
                 return Err(ReplyError::SYNTAX);
             }
         }
-        let is_lacking = options.threshold.is_none() && options.limit.unwrap_or(0) == 0;
-        if is_lacking {
-            return Err(ReplyError::fixed(
+        let is_missing_strategy = options.threshold.is_none() && options.limit.unwrap_or(0) == 0;
+        if is_missing_strategy {
+            return Err(ReplyError::from_static(
                 "ERR syntax error, XTRIM must be called with a trimming strategy",
             ));
         }
-        options.checked(nodes)
+        options.validate(node_limits)
     }
 
-    /// Takes the word that says what entries are deleted with, which may come once.
-    fn eat_references(&mut self, args: &mut Args<'_>) -> bool {
-        if self.references.is_some() {
+    /// Parses KEEPREF, DELREF or ACKED, of which only one is allowed. Returns true if it consumed
+    /// an argument.
+    fn parse_ref_policy(&mut self, args: &mut Args<'_>) -> bool {
+        if self.ref_policy.is_some() {
             return false;
         }
-        self.references = References::eat(args);
-        self.references.is_some()
+        self.ref_policy = RefPolicy::parse(args);
+        self.ref_policy.is_some()
     }
 
-    /// Takes one option about trimming, if it is one.
-    fn eat(&mut self, args: &mut Args<'_>) -> Result<bool> {
-        if args.left() < 2 {
+    /// Parses MAXLEN, MINID or LIMIT. Returns false if the next argument is none of them.
+    fn parse_trim_option(&mut self, args: &mut Args<'_>) -> Result<bool> {
+        if args.remaining() < 2 {
             return Ok(false);
         }
-        let by_length = args.eat("MAXLEN");
-        if by_length || args.eat("MINID") {
+        let by_length = args.consume("MAXLEN");
+        if by_length || args.consume("MINID") {
             if self.threshold.is_some() {
-                return Err(ReplyError::fixed(
+                return Err(ReplyError::from_static(
                     "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
                 ));
             }
-            self.is_rough = args.left() > 1 && args.eat("~");
-            if !self.is_rough && args.left() > 1 {
-                args.eat("=");
+            self.is_approximate = args.remaining() > 1 && args.consume("~");
+            if !self.is_approximate && args.remaining() > 1 {
+                args.consume("=");
             }
             self.threshold = Some(if by_length {
                 let length = usize::try_from(args.int()?);
-                let negative = ReplyError::fixed("ERR The MAXLEN argument must be >= 0.");
-                Threshold::Length(length.map_err(|_| negative)?)
+                let negative = ReplyError::from_static("ERR The MAXLEN argument must be >= 0.");
+                TrimThreshold::MaxLen(length.map_err(|_| negative)?)
             } else {
-                Threshold::From(id(args.bytes()?)?)
+                TrimThreshold::MinId(parse_id(args.bytes()?)?)
             });
             return Ok(true);
         }
-        let has_limit = args.eat("LIMIT");
+        let has_limit = args.consume("LIMIT");
         if has_limit {
             let limit = parse_int(args.bytes()?).ok_or(ReplyError::NOT_AN_INTEGER)?;
-            let negative = ReplyError::fixed("ERR The LIMIT argument must be >= 0.");
+            let negative = ReplyError::from_static("ERR The LIMIT argument must be >= 0.");
             self.limit = Some(usize::try_from(limit).map_err(|_| negative)?);
         }
         Ok(has_limit)
     }
 
     /// Rejects contradictory options, and supplies the default LIMIT.
-    fn checked(self, nodes: NodeLimits) -> Result<Self> {
+    fn validate(self, node_limits: NodeLimits) -> Result<Self> {
         if self.threshold.is_none() && self.limit.is_some_and(|limit| limit > 0) {
-            return Err(ReplyError::fixed(
+            return Err(ReplyError::from_static(
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
             ));
         }
-        if self.limit.is_some() && !self.is_rough {
-            return Err(ReplyError::fixed(
+        if self.limit.is_some() && !self.is_approximate {
+            return Err(ReplyError::from_static(
                 "ERR syntax error, LIMIT cannot be used without the special ~ option",
             ));
         }
-        let default = match nodes.entries.saturating_mul(DEFAULT_LIMIT_NODES) {
+        let default = match node_limits.entries.saturating_mul(DEFAULT_LIMIT_NODES) {
             0 => DEFAULT_LIMIT_ENTRIES,
             entries => entries.min(DEFAULT_LIMIT_ENTRIES_MAX),
         };
-        Ok(Self { limit: self.limit.or_else(|| self.is_rough.then_some(default as usize)), ..self })
+        Ok(Self {
+            limit: self.limit.or_else(|| self.is_approximate.then_some(default as usize)),
+            ..self
+        })
     }
 
-    /// Returns the consumer groups that [`Self::trim`] needs after the entry `added`, if any, was appended to `stream`.
+    /// Returns the consumer groups to pass to [`Self::trim`]. `added` is the ID of an entry that
+    /// will be appended to `stream` before trimming, if any.
     ///
     /// # Errors
-    /// Consulting every group for every trimmed entry would exceed the limit on work.
+    /// Checking every group for every trimmed entry would exceed the work limit.
     pub(super) fn groups(
         &self,
         view: &View<'_>,
         stream: Option<&Stream>,
-        added: Option<Id>,
-    ) -> Result<Vec<Group>> {
-        let (Some(stream), Some(references)) = (stream, self.references) else {
+        added: Option<StreamId>,
+    ) -> Result<Vec<ConsumerGroup>> {
+        let (Some(stream), Some(ref_policy)) = (stream, self.ref_policy) else {
             return Ok(Vec::new());
         };
-        let count = self.surplus(stream, added);
-        let by_length = matches!(self.threshold, Some(Threshold::Length(_)));
-        let may_skip = count > 0 && by_length && references == References::MustBeNone;
-        let skipped = if may_skip { PASSED_OVER_MAX.min(stream.len()) } else { 0 };
-        if count > 0 && references != References::Stay {
-            // The ids are listed, and removing them one by one may copy the whole ledger.
-            view.budget()
-                .reserve((count + skipped) * size_of::<Id>() + stream.ledger.records().bytes())?;
+        let count = self.excess_entries(stream, added);
+        let by_length = matches!(self.threshold, Some(TrimThreshold::MaxLen(_)));
+        let may_skip = count > 0 && by_length && ref_policy == RefPolicy::RequireAcked;
+        let skipped = if may_skip { SKIPPED_ENTRIES_MAX.min(stream.len()) } else { 0 };
+        if count > 0 && ref_policy != RefPolicy::Keep {
+            // Reserve memory for the list of IDs and for a full copy of the stream metadata, which
+            // removing the IDs one by one may cause.
+            view.budget().reserve(
+                (count + skipped) * size_of::<StreamId>() + stream.metadata.records().bytes(),
+            )?;
         }
-        references.groups(view, stream, count + skipped)
+        ref_policy.groups(view, stream, count + skipped)
     }
 
-    /// The most entries to trim after the entry `added`, if any, was appended to `stream`. Approximate trimming may remove fewer.
-    fn surplus(&self, stream: &Stream, added: Option<Id>) -> usize {
+    /// Returns the maximum number of entries to trim. `added` is the ID of an entry that will be
+    /// appended to `stream` first, if any. Approximate trimming may remove fewer entries.
+    fn excess_entries(&self, stream: &Stream, added: Option<StreamId>) -> usize {
         let length = stream.len() + usize::from(added.is_some());
-        let beyond = match self.threshold {
+        let excess = match self.threshold {
             None => 0,
-            Some(Threshold::Length(most)) => length.saturating_sub(most),
-            Some(Threshold::From(id)) => {
+            Some(TrimThreshold::MaxLen(max_len)) => length.saturating_sub(max_len),
+            Some(TrimThreshold::MinId(id)) => {
                 stream.rank(id) + usize::from(added.is_some_and(|added| added < id))
             }
         };
-        self.limit.filter(|limit| *limit > 0).map_or(beyond, |limit| beyond.min(limit))
+        self.limit.filter(|limit| *limit > 0).map_or(excess, |limit| excess.min(limit))
     }
 
-    /// Takes out what is too much; answers how many entries that was.
-    pub(super) fn trim(&self, stream: &mut Stream, groups: &[Group]) -> usize {
-        let count = self.surplus(stream, None);
-        let count = if self.is_rough { stream.entries_in_whole_nodes(count) } else { count };
-        let references = self.references.unwrap_or_default();
-        if references != References::Stay {
-            return self.trim_each(stream, groups, count, references);
+    /// Trims the stream and returns the number of entries removed.
+    pub(super) fn trim(&self, stream: &mut Stream, groups: &[ConsumerGroup]) -> usize {
+        let count = self.excess_entries(stream, None);
+        let count = if self.is_approximate { stream.entries_in_whole_nodes(count) } else { count };
+        let ref_policy = self.ref_policy.unwrap_or_default();
+        if ref_policy != RefPolicy::Keep {
+            return self.trim_each(stream, groups, count, ref_policy);
         }
         if count > 0 {
             stream.trim(count);
@@ -227,23 +240,25 @@ impl Options {
         count
     }
 
-    /// The same where groups are asked about each entry: one that has to stay is passed over, and by length another one goes in its place.
+    /// Trims one entry at a time, applying the reference policy to each. Entries that are still
+    /// referenced are skipped. With MAXLEN, later entries are removed in their place.
     fn trim_each(
         &self,
         stream: &mut Stream,
-        groups: &[Group],
+        groups: &[ConsumerGroup],
         count: usize,
-        references: References,
+        ref_policy: RefPolicy,
     ) -> usize {
         if count == 0 {
             return 0;
         }
-        let by_id = matches!(self.threshold, Some(Threshold::From(_)));
-        let candidates = stream.range(Id::MIN, Id::MAX).map(|entry| entry.id);
-        let ids: Vec<Id> =
-            candidates.take(if by_id { count } else { count + PASSED_OVER_MAX }).collect();
-        let gone =
-            ids.into_iter().filter(|id| references.delete(stream, groups, *id) == Deleted::Yes);
-        gone.take(count).count()
+        let by_id = matches!(self.threshold, Some(TrimThreshold::MinId(_)));
+        let candidates = stream.range(StreamId::MIN, StreamId::MAX).map(|entry| entry.id);
+        let ids: Vec<StreamId> =
+            candidates.take(if by_id { count } else { count + SKIPPED_ENTRIES_MAX }).collect();
+        let deleted = ids
+            .into_iter()
+            .filter(|id| ref_policy.delete(stream, groups, *id) == DeleteOutcome::Deleted);
+        deleted.take(count).count()
     }
 }

@@ -1,5 +1,5 @@
-//! Strings that are changed only if they are what somebody thinks: the conditions of SET and DELEX, and what they compare by. A lock is
-//! released so without a script. Table first; handlers below in the same order. Scripts: tests/scripts/string.
+//! Compare-and-set conditions for SET and DELEX, and related commands. They let a client release a
+//! lock without a script. Tests: tests/scripts/string.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,29 +9,29 @@ use crate::base::reply::Reply;
 use crate::base::xxh3::xxh3_64;
 use crate::spec::args::Args;
 use crate::spec::{
-    Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags, wrong_arity,
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags, wrong_arity,
 };
 use crate::txn::{Handler, Txn, View};
 
-pub(in crate::commands) const FAMILY: Family<Handler> = Family {
-    group: Group::String,
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::String,
     commands: &[
         CommandSpec {
             name: "DELEX",
             arity: Arity::AtLeast(2),
             keys: Keys::Variable {
                 flags: KeyFlags::RW_DELETE,
-                of_call: |argv| {
+                for_call: |argv| {
                     if argv.len() == 2 { KeyFlags::RM_DELETE } else { KeyFlags::RW_DELETE }
                 },
             },
             flags: flags!(FAST),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(delex),
-            summary: "Deletes a key if its value, or the digest of that, is or is not the given one.",
+            summary: "Deletes a key, optionally only if its value or digest passes a comparison.",
             syntax: "key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]",
             since: "8.4.0",
-            complexity: "O(N) with N being the length of the value.",
+            complexity: "O(N) for a value of N bytes",
         },
         CommandSpec {
             name: "DELIFEQ",
@@ -40,10 +40,10 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(delifeq),
-            summary: "Deletes a key if its value is the given one.",
+            summary: "Deletes a key only if it holds the given value.",
             syntax: "key value",
             since: "9.0.0",
-            complexity: "O(N) with N being the length of the value.",
+            complexity: "O(N) for a value of N bytes",
         },
         CommandSpec {
             name: "DIGEST",
@@ -52,48 +52,48 @@ pub(in crate::commands) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | STRING),
             handler: Handler::Read(digest),
-            summary: "Returns the hash digest of a string value: XXH3 of 64 bits, in hexadecimal.",
+            summary: "Computes the 64-bit XXH3 hash of a string, in hexadecimal.",
             syntax: "key",
             since: "8.4.0",
-            complexity: "O(N) with N being the length of the value.",
+            complexity: "O(N) for a value of N bytes",
         },
     ],
 };
 
-/// What is asked of the string that a key holds.
+/// A condition on the string value of a key: IFEQ, IFNE, IFDEQ or IFDNE.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Condition<'a> {
-    /// Whether the digest is compared, and not the value.
+    /// Whether to compare the value's digest instead of the value.
     by_digest: bool,
-    /// Whether they are to be equal, or not.
+    /// Whether the condition tests for equality or inequality.
     equal: bool,
     operand: &'a [u8],
 }
 
 impl<'a> Condition<'a> {
-    /// Eats the name of one and its operand, if one comes next.
+    /// Consumes a condition and its operand, if the next argument names one.
     ///
     /// # Errors
-    /// It lacks its operand.
-    pub(in crate::commands) fn eat(args: &mut Args<'a>) -> Result<Option<Self>> {
+    /// The operand is missing.
+    pub(in crate::commands) fn parse_next(args: &mut Args<'a>) -> Result<Option<Self>> {
         const NAMES: [(&str, bool, bool); 4] = [
             ("IFEQ", false, true),
             ("IFNE", false, false),
             ("IFDEQ", true, true),
             ("IFDNE", true, false),
         ];
-        let found = NAMES.into_iter().find(|(name, ..)| args.eat(name));
+        let found = NAMES.into_iter().find(|(name, ..)| args.consume(name));
         let Some((_, by_digest, equal)) = found else { return Ok(None) };
         Ok(Some(Self { by_digest, equal, operand: args.bytes()? }))
     }
 
-    /// Whether it holds for what is at this key. What is not there equals nothing.
+    /// Evaluates the condition for `key`. A missing key never equals the operand.
     ///
     /// # Errors
-    /// It is no string.
+    /// The key does not hold a string.
     pub(super) fn holds(&self, view: &View<'_>, key: &[u8]) -> Result<bool> {
         let Some(value) = view.string(key)? else { return Ok(!self.equal) };
-        view.work().touch(value.len());
+        view.work().add_bytes(value.len());
         let is_equal = if self.by_digest {
             digest_of(&value).as_bytes().eq_ignore_ascii_case(self.operand)
         } else {
@@ -110,18 +110,19 @@ fn digest_of(value: &[u8]) -> String {
 fn delex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     if args.has_more() {
-        if args.left() != 2 {
+        if args.remaining() != 2 {
             return Err(wrong_arity("delex"));
         }
-        // A key that is not there answers for whatever is wrong besides, as in Redis.
-        if tx.view().facts(key).is_none() {
+        // As in Redis, a missing key takes precedence over an invalid condition.
+        if tx.view().key_info(key).is_none() {
             return Ok(Reply::Int(0));
         }
-        let no_string =
-            ReplyError::fixed("ERR Key should be of string type if conditions are specified");
-        tx.view().string(key).map_err(|_| no_string)?;
-        let unknown = ReplyError::fixed("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
-        let condition = Condition::eat(&mut args)?.ok_or(unknown)?;
+        let not_a_string =
+            ReplyError::from_static("ERR Key should be of string type if conditions are specified");
+        tx.view().string(key).map_err(|_| not_a_string)?;
+        let unknown =
+            ReplyError::from_static("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+        let condition = Condition::parse_next(&mut args)?.ok_or(unknown)?;
         if !condition.holds(&tx.view(), key)? {
             return Ok(Reply::Int(0));
         }
@@ -137,6 +138,6 @@ fn delifeq(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 fn digest<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(value) = view.string(args.bytes()?)? else { return Ok(Reply::Nil) };
-    view.work().touch(value.len());
+    view.work().add_bytes(value.len());
     Ok(Reply::bulk_owned(digest_of(&value)))
 }

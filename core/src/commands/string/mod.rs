@@ -1,4 +1,4 @@
-//! String commands. Table first; handlers below in the same order. Scripts: tests/scripts/string.
+//! String commands. Tests: tests/scripts/string.
 
 pub(super) mod condition;
 pub(super) mod fence;
@@ -10,22 +10,22 @@ use core::ops::Range;
 
 use condition::Condition;
 
-use super::options::expiry::{ExpiryOption, Lifetime, deadline};
+use super::options::expiry::{ExpiryArg, ExpiryOption, deadline};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::{int_bytes, parse_int};
 use crate::base::reply::Reply;
 use crate::base::stamp::Now;
 use crate::spec::args::Args;
 use crate::spec::{
-    Arity, CommandSpec, Family, Group, KeyFlags, Keys, categories, flags, wrong_arity,
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags, wrong_arity,
 };
-use crate::state::notify::Class;
+use crate::state::notify::EventClass;
 use crate::txn::{Expiry, Handler, Txn, View};
-use crate::types::lcs::{Table, table_bytes};
+use crate::types::lcs::{LcsTable, table_bytes};
 use crate::types::value::STRING_BYTES_MAX;
 
-pub(super) const FAMILY: Family<Handler> = Family {
-    group: Group::String,
+pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::String,
     commands: &[
         CommandSpec {
             name: "APPEND",
@@ -34,7 +34,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(append),
-            summary: "Appends a string to the value of a key. Creates the key if it doesn't exist.",
+            summary: "Adds bytes to the end of a string. A missing key counts as empty.",
             syntax: "key value",
             since: "2.0.0",
             complexity: "O(1)",
@@ -46,7 +46,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(decr),
-            summary: "Decrements the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.",
+            summary: "Subtracts 1 from the integer at a key. A missing key counts as 0.",
             syntax: "key",
             since: "1.0.0",
             complexity: "O(1)",
@@ -58,7 +58,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(decrby),
-            summary: "Decrements a number from the integer value of a key. Uses 0 as initial value if the key doesn't exist.",
+            summary: "Subtracts the given amount from the integer at a key. A missing key counts as 0.",
             syntax: "key decrement",
             since: "1.0.0",
             complexity: "O(1)",
@@ -70,7 +70,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | STRING),
             handler: Handler::Read(get),
-            summary: "Returns the string value of a key.",
+            summary: "Reads the string at a key.",
             syntax: "key",
             since: "1.0.0",
             complexity: "O(1)",
@@ -82,7 +82,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | NOTIFIES_MISSES),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(getdel),
-            summary: "Returns the string value of a key after deleting the key.",
+            summary: "Deletes a key and returns the string that it held.",
             syntax: "key",
             since: "6.2.0",
             complexity: "O(1)",
@@ -93,8 +93,12 @@ pub(super) const FAMILY: Family<Handler> = Family {
             keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
             flags: flags!(FAST | NOTIFIES_MISSES),
             categories: categories!(WRITE | STRING),
-            handler: Handler::Either { changes: |argv| argv.len() > 2, write: getex, read: get },
-            summary: "Returns the string value of a key after setting its expiration time.",
+            handler: Handler::ReadOrWrite {
+                changes: |argv| argv.len() > 2,
+                write: getex,
+                read: get,
+            },
+            summary: "Reads a string and optionally changes its expiry.",
             syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
             since: "6.2.0",
             complexity: "O(1)",
@@ -106,10 +110,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | STRING),
             handler: Handler::Read(getrange),
-            summary: "Returns a substring of the string stored at a key.",
+            summary: "Reads a range of bytes from a string.",
             syntax: "key start end",
             since: "2.4.0",
-            complexity: "O(N) where N is the length of the returned string",
+            complexity: "O(N) for N bytes returned",
         },
         CommandSpec {
             name: "GETSET",
@@ -118,7 +122,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM | NOTIFIES_MISSES),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(getset),
-            summary: "Returns the previous string value of a key after setting it to a new value.",
+            summary: "Replaces a string and returns the old one.",
             syntax: "key value",
             since: "1.0.0",
             complexity: "O(1)",
@@ -130,7 +134,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(incr),
-            summary: "Increments the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.",
+            summary: "Adds 1 to the integer at a key. A missing key counts as 0.",
             syntax: "key",
             since: "1.0.0",
             complexity: "O(1)",
@@ -142,7 +146,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(incrby),
-            summary: "Increments the integer value of a key by a number. Uses 0 as initial value if the key doesn't exist.",
+            summary: "Adds the given amount to the integer at a key. A missing key counts as 0.",
             syntax: "key increment",
             since: "1.0.0",
             complexity: "O(1)",
@@ -154,7 +158,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(incrbyfloat),
-            summary: "Increments the floating point value of a key by a number. Uses 0 as initial value if the key doesn't exist.",
+            summary: "Adds a floating-point amount to the number at a key. A missing key counts as 0.",
             syntax: "key increment",
             since: "2.6.0",
             complexity: "O(1)",
@@ -166,10 +170,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | STRING),
             handler: Handler::Read(lcs),
-            summary: "Finds the longest common substring.",
+            summary: "Computes the longest common subsequence of two strings.",
             syntax: "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
             since: "7.0.0",
-            complexity: "O(N*M) where N and M are the lengths of s1 and s2, respectively",
+            complexity: "O(N*M) for strings of N and M bytes",
         },
         CommandSpec {
             name: "MGET",
@@ -178,10 +182,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST | REQUEST_MULTI_SHARD),
             categories: categories!(READ | STRING),
             handler: Handler::Read(mget),
-            summary: "Returns the string values of one or more keys.",
+            summary: "Reads the strings at several keys.",
             syntax: "key [key ...]",
             since: "1.0.0",
-            complexity: "O(N) where N is the number of keys",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "MSET",
@@ -190,10 +194,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM | REQUEST_MULTI_SHARD | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(mset),
-            summary: "Sets the string values of one or more keys.",
+            summary: "Stores several strings atomically.",
             syntax: "key value [key value ...]",
             since: "1.0.1",
-            complexity: "O(N) where N is the number of keys",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "MSETEX",
@@ -202,10 +206,11 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM | REQUEST_MULTI_SHARD | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(msetex),
-            summary: "Sets several strings at once, with one expiration time, if none or all of them exist.",
+            summary: "Stores several strings with a shared expiry, optionally only if none or all of \
+                 the keys exist.",
             syntax: "numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
             since: "8.4.0",
-            complexity: "O(N) where N is the number of keys to set.",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "MSETNX",
@@ -214,10 +219,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(msetnx),
-            summary: "Sets the string values of one or more keys only when all keys don't exist.",
+            summary: "Stores several strings, unless any of the keys already exists.",
             syntax: "key value [key value ...]",
             since: "1.0.1",
-            complexity: "O(N) where N is the number of keys",
+            complexity: "O(N) for N keys",
         },
         CommandSpec {
             name: "PSETEX",
@@ -226,7 +231,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(psetex),
-            summary: "Sets both string value and expiration time in milliseconds of a key.",
+            summary: "Stores a string that expires after the given number of milliseconds.",
             syntax: "key milliseconds value",
             since: "2.6.0",
             complexity: "O(1)",
@@ -234,11 +239,12 @@ pub(super) const FAMILY: Family<Handler> = Family {
         CommandSpec {
             name: "SET",
             arity: Arity::AtLeast(3),
-            keys: Keys::Variable { flags: KeyFlags::RW_ACCESS_UPDATE, of_call: set_key_flags },
+            keys: Keys::Variable { flags: KeyFlags::RW_ACCESS_UPDATE, for_call: set_key_flags },
             flags: flags!(DENY_OOM | NOTIFIES_MISSES),
             categories: categories!(WRITE | STRING),
-            handler: Handler::Unless { no_op: set_no_op, write: set },
-            summary: "Sets the string value of a key, ignoring its type. The key is created if it doesn't exist.",
+            handler: Handler::WriteUnlessNoOp { no_op: set_no_op, write: set },
+            summary: "Stores a string at a key, replacing any existing value. Options add a condition \
+                 or an expiry.",
             syntax: "key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
             since: "1.0.0",
             complexity: "O(1)",
@@ -250,7 +256,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(setex),
-            summary: "Sets the string value and expiration time of a key. Creates the key if it doesn't exist.",
+            summary: "Stores a string that expires after the given number of seconds.",
             syntax: "key seconds value",
             since: "2.0.0",
             complexity: "O(1)",
@@ -261,8 +267,8 @@ pub(super) const FAMILY: Family<Handler> = Family {
             keys: Keys::at(1, KeyFlags::OW_INSERT),
             flags: flags!(FAST | DENY_OOM),
             categories: categories!(WRITE | STRING),
-            handler: Handler::Unless { no_op: setnx_no_op, write: setnx },
-            summary: "Sets the string value of a key only when the key doesn't exist.",
+            handler: Handler::WriteUnlessNoOp { no_op: setnx_no_op, write: setnx },
+            summary: "Stores a string unless the key already exists.",
             syntax: "key value",
             since: "1.0.0",
             complexity: "O(1)",
@@ -274,10 +280,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(DENY_OOM),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(setrange),
-            summary: "Overwrites a part of a string value with another by an offset. Creates the key if it doesn't exist.",
+            summary: "Writes bytes into a string at an offset, padding with zero bytes if needed.",
             syntax: "key offset value",
             since: "2.2.0",
-            complexity: "O(M) where M is the length of the value",
+            complexity: "O(M) for M bytes written",
         },
         CommandSpec {
             name: "STRLEN",
@@ -286,7 +292,7 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(FAST),
             categories: categories!(READ | STRING),
             handler: Handler::Read(strlen),
-            summary: "Returns the length of a string value.",
+            summary: "Returns the size of a string in bytes.",
             syntax: "key",
             since: "2.2.0",
             complexity: "O(1)",
@@ -298,10 +304,10 @@ pub(super) const FAMILY: Family<Handler> = Family {
             flags: flags!(),
             categories: categories!(READ | STRING),
             handler: Handler::Read(getrange),
-            summary: "Returns a substring from a string value.",
+            summary: "Reads a range of bytes from a string. An older name for GETRANGE.",
             syntax: "key start end",
             since: "1.0.0",
-            complexity: "O(N) where N is the length of the returned string",
+            complexity: "O(N) for N bytes returned",
         },
     ],
 };
@@ -311,18 +317,18 @@ fn append(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let length = tx.view().string(key)?.map_or(0, |value| value.len());
     check_length(length.saturating_add(tail.len()))?;
     let length = tx.append(key, tail)?;
-    tx.notify(Class::String, "append", key);
+    tx.notify(EventClass::String, "append", key);
     Ok(Reply::Int(length as i64))
 }
 
 fn decr(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    increase(tx, args.bytes()?, -1)
+    increment_by(tx, args.bytes()?, -1)
 }
 
 fn decrby(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, by) = (args.bytes()?, args.int()?);
-    let by = by.checked_neg().ok_or(ReplyError::fixed("ERR decrement would overflow"))?;
-    increase(tx, key, by)
+    let by = by.checked_neg().ok_or(ReplyError::from_static("ERR decrement would overflow"))?;
+    increment_by(tx, key, by)
 }
 
 fn get<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
@@ -338,15 +344,15 @@ fn getdel(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 fn getex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let mut lifetime = Lifetime::Unsaid;
+    let mut expiry_arg = ExpiryArg::Unspecified;
     while args.has_more() {
-        lifetime.eat(&mut args, "PERSIST")?;
+        expiry_arg.parse_next(&mut args, "PERSIST")?;
     }
     let Some(old) = tx.view().string(key)? else { return Ok(Reply::Nil) };
-    let old = tx.view().budget().own(Reply::Bulk(old));
-    match lifetime.expiry(tx.present(), "getex", Expiry::Clear, Expiry::Keep)? {
+    let old = tx.view().budget().to_owned_reply(Reply::Bulk(old));
+    match expiry_arg.expiry(tx.now_with_offset(), "getex", Expiry::Clear, Expiry::Keep)? {
         Expiry::At(at) => drop(tx.set_expiry(key, Some(at))),
-        Expiry::Clear if tx.view().facts(key).is_some_and(|facts| facts.expires_at.is_some()) => {
+        Expiry::Clear if tx.view().key_info(key).is_some_and(|info| info.expires_at.is_some()) => {
             tx.set_expiry(key, None);
         }
         Expiry::Clear | Expiry::Keep => {}
@@ -378,81 +384,82 @@ fn getset(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn incr(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    increase(tx, args.bytes()?, 1)
+    increment_by(tx, args.bytes()?, 1)
 }
 
 fn incrby(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, by) = (args.bytes()?, args.int()?);
-    increase(tx, key, by)
+    increment_by(tx, key, by)
 }
 
 fn incrbyfloat(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     let work = tx.view().work();
-    work.calculate(args.argv().iter().skip(2).copied());
-    let old = match tx.view().string(key)?.inspect(|value| work.calculate([&**value])) {
+    work.add_float_math(args.argv().iter().skip(2).copied());
+    let old = match tx.view().string(key)?.inspect(|value| work.add_float_math([&**value])) {
         Some(value) => {
             crate::base::number::Extended::parse(&value).ok_or(ReplyError::NOT_A_FLOAT)?
         }
         None => crate::base::number::Extended::ZERO,
     };
     let by = args.extended()?;
-    let infinite = ReplyError::fixed("ERR increment would produce NaN or Infinity");
+    let infinite = ReplyError::from_static("ERR increment would produce NaN or Infinity");
     let sum = old.plus(by).ok_or(infinite)?.print();
     tx.set_string(key, &sum, Expiry::Keep);
-    tx.notify(Class::String, "incrbyfloat", key);
+    tx.notify(EventClass::String, "incrbyfloat", key);
     Ok(Reply::bulk_owned(sum))
 }
 
 fn lcs<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (one, other) = (args.bytes()?, args.bytes()?);
     let (Ok(one), Ok(other)) = (view.string(one), view.string(other)) else {
-        return Err(ReplyError::fixed("ERR The specified keys must contain string values"));
+        return Err(ReplyError::from_static("ERR The specified keys must contain string values"));
     };
     let (one, other) = (one.unwrap_or_default(), other.unwrap_or_default());
-    let (mut is_length, mut is_indexed, mut with_lengths, mut least) = (false, false, false, 0);
+    let (mut len_only, mut with_indexes, mut with_lengths, mut min_match_len) =
+        (false, false, false, 0);
     while args.has_more() {
-        if args.eat("IDX") {
-            is_indexed = true;
-        } else if args.eat("LEN") {
-            is_length = true;
-        } else if args.eat("WITHMATCHLEN") {
+        if args.consume("IDX") {
+            with_indexes = true;
+        } else if args.consume("LEN") {
+            len_only = true;
+        } else if args.consume("WITHMATCHLEN") {
             with_lengths = true;
-        } else if args.eat("MINMATCHLEN") {
-            least = args.int()?;
+        } else if args.consume("MINMATCHLEN") {
+            min_match_len = args.int()?;
         } else {
             return Err(ReplyError::SYNTAX);
         }
     }
-    if is_length && is_indexed {
-        return Err(ReplyError::fixed(
+    if len_only && with_indexes {
+        return Err(ReplyError::from_static(
             "ERR If you want both the length and indexes, please just use IDX.",
         ));
     }
     let bytes = table_bytes(one.len(), other.len()).filter(|bytes| *bytes <= STRING_BYTES_MAX);
-    let bytes = bytes.ok_or(ReplyError::fixed(
+    let bytes = bytes.ok_or(ReplyError::from_static(
         "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
     ))?;
-    view.work().touch(2 * bytes); // written and read
+    view.work().add_bytes(2 * bytes); // the table is written once and read once
     view.budget().reserve(bytes)?;
-    let table = Table::new(&one, &other);
+    let table = LcsTable::new(&one, &other);
     let length = Reply::Int(i64::from(table.length()));
-    if is_length {
+    if len_only {
         return Ok(length);
     }
-    let mut stretches = table.stretches();
-    if !is_indexed {
-        let parts = stretches.iter().rev().flat_map(|it| &one[it.one.clone()]);
+    let mut ranges = table.matches();
+    if !with_indexes {
+        let parts = ranges.iter().rev().flat_map(|it| &one[it.a.clone()]);
         return Ok(Reply::bulk_owned(parts.copied().collect::<Vec<u8>>()));
     }
-    stretches.retain(|it| it.one.len() as i64 >= least);
-    let ends = |range: &Range<usize>| {
+    ranges.retain(|it| it.a.len() as i64 >= min_match_len);
+    let to_bounds = |range: &Range<usize>| {
         Reply::Array([range.start, range.end - 1].map(|at| Reply::Int(at as i64)).into())
     };
-    let matches = stretches.iter().map(|it| {
-        let mut facts = alloc::vec![ends(&it.one), ends(&it.other)];
-        facts.extend(with_lengths.then_some(Reply::Int(it.one.len() as i64)));
-        Reply::Array(facts)
+    let matches = ranges.iter().map(|it| {
+        let mut fields = alloc::vec![to_bounds(&it.a), to_bounds(&it.b)];
+        fields.extend(with_lengths.then_some(Reply::Int(it.a.len() as i64)));
+        Reply::Array(fields)
     });
     let matches = Reply::Array(matches.collect());
     Ok(Reply::Map(alloc::vec![(Reply::bulk(b"matches"), matches), (Reply::bulk(b"len"), length)]))
@@ -461,7 +468,7 @@ fn lcs<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 fn mget<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let keys = args.rest();
     let values = keys.iter().enumerate().map(|(position, key)| {
-        view.look_ahead(keys, position, |key| key);
+        view.prefetch_ahead(keys, position, |key| key);
         view.string(key).ok().flatten().map_or(Reply::Nil, Reply::Bulk)
     });
     Ok(Reply::Array(values.collect()))
@@ -470,7 +477,7 @@ fn mget<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 fn mset(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let pairs = pairs(&mut args, "mset")?;
     for (position, [key, value]) in pairs.iter().enumerate() {
-        tx.view().look_ahead(pairs, position, |[key, _]| key);
+        tx.view().prefetch_ahead(pairs, position, |[key, _]| key);
         set_value(tx, key, value, Expiry::Clear);
     }
     Ok(Reply::Ok)
@@ -479,37 +486,37 @@ fn mset(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn msetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let count = parse_int(args.bytes()?).and_then(|count| usize::try_from(count).ok());
     let count = count.filter(|count| *count > 0);
-    let count = count.ok_or(ReplyError::fixed("ERR invalid numkeys value"))?;
-    if count > args.left() / 2 {
-        return Err(ReplyError::fixed("ERR wrong number of key-value pairs"));
+    let count = count.ok_or(ReplyError::from_static("ERR invalid numkeys value"))?;
+    if count > args.remaining() / 2 {
+        return Err(ReplyError::from_static("ERR wrong number of key-value pairs"));
     }
     let mut pairs = Vec::with_capacity(count);
     for _ in 0..count {
         pairs.push((args.bytes()?, args.bytes()?));
     }
-    let (mut nx, mut xx, mut lifetime) = (false, false, Lifetime::Unsaid);
+    let (mut nx, mut xx, mut expiry_arg) = (false, false, ExpiryArg::Unspecified);
     while args.has_more() {
-        if !xx && args.eat("NX") {
+        if !xx && args.consume("NX") {
             nx = true;
-        } else if !nx && args.eat("XX") {
+        } else if !nx && args.consume("XX") {
             xx = true;
         } else {
-            lifetime.eat(&mut args, "KEEPTTL")?;
+            expiry_arg.parse_next(&mut args, "KEEPTTL")?;
         }
     }
-    let expiry = lifetime.expiry(tx.present(), "msetex", Expiry::Keep, Expiry::Clear)?;
-    if (nx || xx) && pairs.iter().any(|(key, _)| tx.view().facts(key).is_some() == nx) {
+    let expiry = expiry_arg.expiry(tx.now_with_offset(), "msetex", Expiry::Keep, Expiry::Clear)?;
+    if (nx || xx) && pairs.iter().any(|(key, _)| tx.view().key_info(key).is_some() == nx) {
         return Ok(Reply::Int(0));
     }
     for (key, value) in pairs {
-        set_as_asked(tx, (key, value), expiry, nx);
+        set_value_or_lock(tx, (key, value), expiry, nx);
     }
     Ok(Reply::Int(1))
 }
 
 fn msetnx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let pairs = pairs(&mut args, "msetnx")?;
-    if pairs.iter().any(|[key, _]| tx.view().facts(key).is_some()) {
+    if pairs.iter().any(|[key, _]| tx.view().key_info(key).is_some()) {
         return Ok(Reply::Int(0));
     }
     for [key, value] in pairs {
@@ -522,7 +529,7 @@ fn psetex(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
     set_with_ttl(tx, args, ExpiryOption::Px, "psetex")
 }
 
-/// What SET is told behind its value.
+/// The options that follow the value in SET.
 struct SetOptions<'a> {
     nx: bool,
     xx: bool,
@@ -533,49 +540,52 @@ struct SetOptions<'a> {
 
 impl<'a> SetOptions<'a> {
     #[inline(always)]
-    #[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
+    // runs on every SET, and the call overhead would be about as large as the body
+    #[allow(clippy::inline_always)]
     fn parse(mut args: Args<'a>, now: Now) -> Result<Self> {
-        let (mut nx, mut xx, mut get, mut lifetime) = (false, false, false, Lifetime::Unsaid);
+        let (mut nx, mut xx, mut get, mut expiry_arg) =
+            (false, false, false, ExpiryArg::Unspecified);
         let mut condition = None;
         while args.has_more() {
-            if !xx && condition.is_none() && args.eat("NX") {
+            if !xx && condition.is_none() && args.consume("NX") {
                 nx = true;
-            } else if !nx && condition.is_none() && args.eat("XX") {
+            } else if !nx && condition.is_none() && args.consume("XX") {
                 xx = true;
-            } else if args.eat("GET") {
+            } else if args.consume("GET") {
                 get = true;
-            } else if let Some(found) = Condition::eat(&mut args)? {
+            } else if let Some(found) = Condition::parse_next(&mut args)? {
                 if nx || xx || condition.is_some() {
                     return Err(ReplyError::SYNTAX);
                 }
                 condition = Some(found);
             } else {
-                lifetime.eat(&mut args, "KEEPTTL")?;
+                expiry_arg.parse_next(&mut args, "KEEPTTL")?;
             }
         }
-        let expiry = lifetime.expiry(now, "set", Expiry::Keep, Expiry::Clear)?;
+        let expiry = expiry_arg.expiry(now, "set", Expiry::Keep, Expiry::Clear)?;
         Ok(Self { nx, xx, get, condition, expiry })
     }
 }
 
-/// SET reads the old value only with the option GET.
+/// SET reads the old value only if the GET option is given.
 fn set_key_flags(argv: &[&[u8]]) -> KeyFlags {
     let gets = argv.iter().skip(3).any(|option| option.eq_ignore_ascii_case(b"GET"));
     if gets { KeyFlags::RW_ACCESS_UPDATE } else { KeyFlags::OW_UPDATE }
 }
 
 fn set_no_op(view: &View<'_>, mut args: Args<'_>) -> Option<Reply<'static>> {
-    let [key, _] = args.take(2).filter(|_| args.has_more())? else { return None };
-    let SetOptions { nx, get, .. } = SetOptions::parse(args, view.present()).ok()?;
-    (nx && !get && view.facts(key).is_some()).then_some(Reply::Nil)
+    let [key, _] = args.next_n(2).filter(|_| args.has_more())? else { return None };
+    let SetOptions { nx, get, .. } = SetOptions::parse(args, view.now_with_offset()).ok()?;
+    (nx && !get && view.key_info(key).is_some()).then_some(Reply::Nil)
 }
 
 fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, value) = (args.bytes()?, args.bytes()?);
-    let SetOptions { nx, xx, get, condition, expiry } = SetOptions::parse(args, tx.present())?;
+    let SetOptions { nx, xx, get, condition, expiry } =
+        SetOptions::parse(args, tx.now_with_offset())?;
     let old = if get { Some(old_value(tx, key)?) } else { None };
     if nx || xx {
-        if tx.view().facts(key).is_some() == nx {
+        if tx.view().key_info(key).is_some() == nx {
             return Ok(old.unwrap_or(Reply::Nil));
         }
     } else if let Some(condition) = condition {
@@ -583,9 +593,9 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             return Ok(old.unwrap_or(Reply::Nil));
         }
     } else {
-        tx.view().work().search(1); // scripts pay for the search all the same
+        tx.view().work().search(1); // scripts are still charged for the lookup
     }
-    set_as_asked(tx, (key, value), expiry, nx);
+    set_value_or_lock(tx, (key, value), expiry, nx);
     Ok(old.unwrap_or(Reply::Ok))
 }
 
@@ -595,28 +605,28 @@ fn setex(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
 
 fn setnx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, value) = (args.bytes()?, args.bytes()?);
-    let free = tx.view().facts(key).is_none();
-    if free {
+    let is_absent = tx.view().key_info(key).is_none();
+    if is_absent {
         set_value(tx, key, value, Expiry::Clear);
     }
-    Ok(Reply::flag(free))
+    Ok(Reply::flag(is_absent))
 }
 
 fn setnx_no_op(view: &View<'_>, mut args: Args<'_>) -> Option<Reply<'static>> {
-    view.facts(args.maybe()?).map(|_| Reply::flag(false))
+    view.key_info(args.next_arg()?).map(|_| Reply::flag(false))
 }
 
 fn setrange(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, offset, bytes) = (args.bytes()?, args.int()?, args.bytes()?);
-    let offset =
-        usize::try_from(offset).map_err(|_| ReplyError::fixed("ERR offset is out of range"))?;
+    let offset = usize::try_from(offset)
+        .map_err(|_| ReplyError::from_static("ERR offset is out of range"))?;
     let length = tx.view().string(key)?.map_or(0, |value| value.len());
     if bytes.is_empty() {
         return Ok(Reply::Int(length as i64));
     }
     check_length(offset.saturating_add(bytes.len()))?;
     let length = tx.overwrite(key, offset, bytes)?;
-    tx.notify(Class::String, "setrange", key);
+    tx.notify(EventClass::String, "setrange", key);
     Ok(Reply::Int(length as i64))
 }
 
@@ -624,50 +634,53 @@ fn strlen<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     Ok(Reply::Int(view.string(args.bytes()?)?.map_or(0, |value| value.len() as i64)))
 }
 
-/// The string as a reply of its own, nil if there is none.
+/// Returns the string at `key` as an owned reply, or nil if the key does not exist.
 fn old_value(tx: &Txn<'_>, key: &[u8]) -> Result<Reply<'static>> {
     Ok(tx
         .view()
         .string(key)?
-        .map_or(Reply::Nil, |value| tx.view().budget().own(Reply::Bulk(value))))
+        .map_or(Reply::Nil, |value| tx.view().budget().to_owned_reply(Reply::Bulk(value))))
 }
 
 pub(super) fn set_value(tx: &mut Txn<'_>, key: &[u8], value: &[u8], expiry: Expiry) {
-    set_as_asked(tx, (key, value), expiry, false);
+    set_value_or_lock(tx, (key, value), expiry, false);
 }
 
-/// The same where it may be a lock: what is new, and has a deadline.
+/// Sets a string and emits its notifications. If the key is set with both NX (`is_new`) and an
+/// expiry, it is stored as a lock and gets a fencing token.
 #[inline(always)]
-#[allow(clippy::inline_always)] // every SET runs it, and the call costs about as much as the body
-fn set_as_asked(tx: &mut Txn<'_>, (key, value): (&[u8], &[u8]), expiry: Expiry, is_new: bool) {
+// runs on every SET, and the call overhead would be about as large as the body
+#[allow(clippy::inline_always)]
+fn set_value_or_lock(tx: &mut Txn<'_>, (key, value): (&[u8], &[u8]), expiry: Expiry, is_new: bool) {
     match expiry {
         Expiry::At(until) if is_new => tx.set_lock(key, value, until),
         _ => tx.set_string(key, value, expiry),
     }
-    tell(tx, "set", key, expiry);
+    notify_write(tx, "set", key, expiry);
 }
 
-/// Tells of what happened to a string, and of the expiry that it gets: of one in the past also that it is over.
+/// Emits the keyspace notification `event`. Also emits `expire` if the write sets a deadline, and
+/// then `expired` if the deadline has already passed.
 #[inline]
-pub(super) fn tell(tx: &mut Txn<'_>, event: &'static str, key: &[u8], expiry: Expiry) {
-    tx.notify(Class::String, event, key);
+pub(super) fn notify_write(tx: &mut Txn<'_>, event: &'static str, key: &[u8], expiry: Expiry) {
+    tx.notify(EventClass::String, event, key);
     if let Expiry::At(at) = expiry {
-        tx.notify(Class::Generic, "expire", key);
+        tx.notify(EventClass::Generic, "expire", key);
         if at <= tx.now() {
-            tx.notify(Class::Expired, "expired", key);
+            tx.notify(EventClass::Expired, "expired", key);
         }
     }
 }
 
-fn increase(tx: &mut Txn<'_>, key: &[u8], by: i64) -> Result<Reply<'static>> {
+fn increment_by(tx: &mut Txn<'_>, key: &[u8], by: i64) -> Result<Reply<'static>> {
     let old = match tx.view().string(key)? {
         Some(value) => parse_int(&value).ok_or(ReplyError::NOT_AN_INTEGER)?,
         None => 0,
     };
-    let overflow = ReplyError::fixed("ERR increment or decrement would overflow");
+    let overflow = ReplyError::from_static("ERR increment or decrement would overflow");
     let new = old.checked_add(by).ok_or(overflow)?;
     tx.set_string(key, &int_bytes(new), Expiry::Keep);
-    tx.notify(Class::String, "incrby", key);
+    tx.notify(EventClass::String, "incrby", key);
     Ok(Reply::Int(new))
 }
 
@@ -678,19 +691,19 @@ fn set_with_ttl(
     command: &str,
 ) -> Result<Reply<'static>> {
     let (key, ttl, value) = (args.bytes()?, args.bytes()?, args.bytes()?);
-    let at = deadline(tx.present(), option, ttl, command)?;
+    let at = deadline(tx.now_with_offset(), option, ttl, command)?;
     set_value(tx, key, value, Expiry::At(at));
     Ok(Reply::Ok)
 }
 
 fn pairs<'a>(args: &mut Args<'a>, command: &str) -> Result<&'a [[&'a [u8]; 2]]> {
-    let (pairs, left) = args.rest().as_chunks::<2>();
-    if left.is_empty() { Ok(pairs) } else { Err(wrong_arity(command)) }
+    let (pairs, remainder) = args.rest().as_chunks::<2>();
+    if remainder.is_empty() { Ok(pairs) } else { Err(wrong_arity(command)) }
 }
 
 fn check_length(bytes: usize) -> Result<()> {
     if bytes > STRING_BYTES_MAX {
-        return Err(ReplyError::fixed(
+        return Err(ReplyError::from_static(
             "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
         ));
     }

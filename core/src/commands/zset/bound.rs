@@ -1,4 +1,5 @@
-//! Ranges of a sorted set: by index, by score, or by member where scores leave members in their own order. Every range is one of ranks.
+//! Sorted set ranges by index, by score or in lexicographic order. Every range is resolved to a
+//! range of ranks.
 
 use core::ops;
 
@@ -6,17 +7,17 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::number::{parse_double_loosely, parse_int};
 use crate::types::ZsetRef;
 
-/// How a range is given.
+/// The type of a range's bounds.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum By {
+pub(super) enum RangeBy {
     Index,
     Score,
     Member,
 }
 
-/// A range that has been read.
-pub(super) enum Range<'a> {
-    /// Both ends are part of it; negative ones count from the end.
+/// A parsed range.
+pub(super) enum ZsetRange<'a> {
+    /// Both bounds are inclusive. Negative indexes count from the end.
     Indexes {
         start: i64,
         stop: i64,
@@ -31,13 +32,13 @@ pub(super) enum Range<'a> {
     },
 }
 
-/// `(1` is exclusive.
+/// A score bound. The prefix `(` makes it exclusive.
 pub(super) struct ScoreBound {
     score: f64,
     is_exclusive: bool,
 }
 
-/// `-`, `+`, `[member` or `(member`.
+/// A lexicographic bound: `-`, `+`, `[member` or `(member`.
 pub(super) enum MemberBound<'a> {
     Lowest,
     Highest,
@@ -45,18 +46,18 @@ pub(super) enum MemberBound<'a> {
 }
 
 impl ScoreBound {
-    fn parse(word: &[u8]) -> Option<Self> {
-        let (is_exclusive, number) = match word {
+    fn parse(arg: &[u8]) -> Option<Self> {
+        let (is_exclusive, number) = match arg {
             [b'(', rest @ ..] => (true, rest),
-            _ => (false, word),
+            _ => (false, arg),
         };
         parse_double_loosely(number).map(|score| Self { score, is_exclusive })
     }
 }
 
 impl<'a> MemberBound<'a> {
-    fn parse(word: &'a [u8]) -> Option<Self> {
-        match word {
+    fn parse(arg: &'a [u8]) -> Option<Self> {
+        match arg {
             [b'-'] | [b'-', 0, ..] => Some(Self::Lowest),
             [b'+'] | [b'+', 0, ..] => Some(Self::Highest),
             [b'[', member @ ..] => Some(Self::At { member, is_exclusive: false }),
@@ -65,7 +66,8 @@ impl<'a> MemberBound<'a> {
         }
     }
 
-    /// How many members are below it; as an upper bound, how many it does not shut out.
+    /// Returns the first rank in the range for a lower bound, or the first rank past the range for
+    /// an upper bound.
     fn rank(&self, zset: ZsetRef<'_>, is_upper: bool) -> usize {
         match self {
             Self::Lowest => 0,
@@ -77,37 +79,38 @@ impl<'a> MemberBound<'a> {
     }
 }
 
-impl<'a> Range<'a> {
-    /// Reads the two ends of a range, the lower one first.
-    pub(super) fn parse(by: By, min: &'a [u8], max: &'a [u8]) -> Result<Self> {
+impl<'a> ZsetRange<'a> {
+    /// Parses the lower and upper bound of a range.
+    pub(super) fn parse(by: RangeBy, min: &'a [u8], max: &'a [u8]) -> Result<Self> {
         match by {
-            By::Index => {
-                let index = |word| parse_int(word).ok_or(ReplyError::NOT_AN_INTEGER);
+            RangeBy::Index => {
+                let index = |arg| parse_int(arg).ok_or(ReplyError::NOT_AN_INTEGER);
                 Ok(Self::Indexes { start: index(min)?, stop: index(max)? })
             }
-            By::Score => {
+            RangeBy::Score => {
                 let bounds = ScoreBound::parse(min).zip(ScoreBound::parse(max));
                 let (min, max) =
-                    bounds.ok_or(ReplyError::fixed("ERR min or max is not a float"))?;
+                    bounds.ok_or(ReplyError::from_static("ERR min or max is not a float"))?;
                 Ok(Self::Scores { min, max })
             }
-            By::Member => {
+            RangeBy::Member => {
                 let bounds = MemberBound::parse(min).zip(MemberBound::parse(max));
-                let refused = ReplyError::fixed("ERR min or max not valid string range item");
-                let (min, max) = bounds.ok_or(refused)?;
+                let error = ReplyError::from_static("ERR min or max not valid string range item");
+                let (min, max) = bounds.ok_or(error)?;
                 Ok(Self::Members { min, max })
             }
         }
     }
 
-    /// The ranks that lie in it. Indexes count from the highest member on if `is_reverse`.
+    /// Returns the ranks in the range. If `is_reverse` is set, indexes count from the highest
+    /// member.
     pub(super) fn ranks(&self, zset: ZsetRef<'_>, is_reverse: bool) -> ops::Range<usize> {
         let length = zset.len();
         let ranks = match self {
             Self::Indexes { start, stop } => {
-                let counted = |index: i64| if index < 0 { length as i64 + index } else { index };
-                let from = counted(*start).max(0).min(length as i64) as usize;
-                let to = counted(*stop).saturating_add(1).clamp(0, length as i64) as usize;
+                let resolve = |index: i64| if index < 0 { length as i64 + index } else { index };
+                let from = resolve(*start).max(0).min(length as i64) as usize;
+                let to = resolve(*stop).saturating_add(1).clamp(0, length as i64) as usize;
                 if is_reverse { length - to..length - from } else { from..to }
             }
             Self::Scores { min, max } => {

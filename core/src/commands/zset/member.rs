@@ -1,4 +1,4 @@
-//! Single members, their scores and ranks; and the size of a sorted set.
+//! Commands that work on individual members and their scores and ranks, plus ZCARD.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -11,52 +11,56 @@ use crate::spec::wrong_arity;
 use crate::txn::{Txn, View};
 use crate::types::{Zset, ZsetRef};
 
-/// What ZADD is told in front of the scores.
+/// The options of ZADD.
 #[derive(Default)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a word that stands there or not")]
-struct Conditions {
-    is_new: bool,
-    exists: bool,
-    is_greater: bool,
-    is_less: bool,
+#[expect(clippy::struct_excessive_bools, reason = "each field is an independent command flag")]
+struct ZaddOptions {
+    only_new: bool,
+    only_existing: bool,
+    only_greater: bool,
+    only_less: bool,
     counts_changes: bool,
     increments: bool,
 }
 
-/// What became of one member.
+/// The effect of ZADD on one member.
 #[derive(Clone, Copy, PartialEq)]
-enum Fate {
-    /// The conditions are not met.
-    Refused,
-    /// It has this score already.
-    Same(f64),
+enum ZaddOutcome {
+    /// NX, XX, GT or LT prevented the update.
+    Skipped,
+    /// The member already has this score.
+    Unchanged(f64),
     Updated(f64),
     Added(f64),
 }
 
-impl Conditions {
-    /// The conditions, and the words behind them: scores and members.
-    fn parse<'a>(words: &'a [&'a [u8]]) -> (Self, &'a [&'a [u8]]) {
-        let (mut conditions, mut words) = (Self::default(), words);
-        while let [word, rest @ ..] = words {
-            match keyword(word).as_slice() {
-                b"NX" => conditions.is_new = true,
-                b"XX" => conditions.exists = true,
-                b"GT" => conditions.is_greater = true,
-                b"LT" => conditions.is_less = true,
-                b"CH" => conditions.counts_changes = true,
-                b"INCR" => conditions.increments = true,
+impl ZaddOptions {
+    /// Parses the options, and returns them with the remaining score-member arguments.
+    fn parse<'a>(remaining: &'a [&'a [u8]]) -> (Self, &'a [&'a [u8]]) {
+        let (mut options, mut unparsed) = (Self::default(), remaining);
+        while let [arg, rest @ ..] = unparsed {
+            match keyword(arg).as_slice() {
+                b"NX" => options.only_new = true,
+                b"XX" => options.only_existing = true,
+                b"GT" => options.only_greater = true,
+                b"LT" => options.only_less = true,
+                b"CH" => options.counts_changes = true,
+                b"INCR" => options.increments = true,
                 _ => break,
             }
-            words = rest;
+            unparsed = rest;
         }
-        (conditions, words)
+        (options, unparsed)
     }
 
-    fn check(&self, pairs: usize) -> Result<()> {
-        let refusal = if self.is_new && self.exists {
+    fn validate(&self, pairs: usize) -> Result<()> {
+        let error = if self.only_new && self.only_existing {
             "ERR XX and NX options at the same time are not compatible"
-        } else if [self.is_new, self.is_greater, self.is_less].iter().filter(|is| **is).count() > 1
+        } else if [self.only_new, self.only_greater, self.only_less]
+            .iter()
+            .filter(|is| **is)
+            .count()
+            > 1
         {
             "ERR GT, LT, and/or NX options at the same time are not compatible"
         } else if self.increments && pairs > 1 {
@@ -64,37 +68,42 @@ impl Conditions {
         } else {
             return Ok(());
         };
-        Err(ReplyError::fixed(refusal))
+        Err(ReplyError::from_static(error))
     }
 
-    /// What is to become of a member with the score `old`, given `score`; none if that is no number.
-    fn judge(&self, old: Option<f64>, score: f64) -> Option<Fate> {
+    /// Decides the outcome for a member whose current score is `old`. Returns `None` if the new
+    /// score would be NaN.
+    fn decide(&self, old: Option<f64>, score: f64) -> Option<ZaddOutcome> {
         let Some(old) = old else {
-            return Some(if self.exists { Fate::Refused } else { Fate::Added(score) });
+            return Some(if self.only_existing {
+                ZaddOutcome::Skipped
+            } else {
+                ZaddOutcome::Added(score)
+            });
         };
-        if self.is_new {
-            return Some(Fate::Refused);
+        if self.only_new {
+            return Some(ZaddOutcome::Skipped);
         }
         let score = if self.increments { old + score } else { score };
         Some(match score.partial_cmp(&old)? {
-            Ordering::Less if self.is_greater => Fate::Refused,
-            Ordering::Greater if self.is_less => Fate::Refused,
-            Ordering::Equal if self.is_less || self.is_greater => Fate::Refused,
-            Ordering::Equal => Fate::Same(score),
-            Ordering::Less | Ordering::Greater => Fate::Updated(score),
+            Ordering::Less if self.only_greater => ZaddOutcome::Skipped,
+            Ordering::Greater if self.only_less => ZaddOutcome::Skipped,
+            Ordering::Equal if self.only_less || self.only_greater => ZaddOutcome::Skipped,
+            Ordering::Equal => ZaddOutcome::Unchanged(score),
+            Ordering::Less | Ordering::Greater => ZaddOutcome::Updated(score),
         })
     }
 
-    fn apply(&self, zset: &mut Zset, member: &[u8], score: f64) -> Option<Fate> {
-        let mut fate = None;
+    fn apply(&self, zset: &mut Zset, member: &[u8], score: f64) -> Option<ZaddOutcome> {
+        let mut outcome = None;
         zset.update(member, |old| {
-            fate = self.judge(old, score);
-            match fate {
-                Some(Fate::Updated(score) | Fate::Added(score)) => Some(score),
+            outcome = self.decide(old, score);
+            match outcome {
+                Some(ZaddOutcome::Updated(score) | ZaddOutcome::Added(score)) => Some(score),
                 _ => None,
             }
         });
-        fate
+        outcome
     }
 }
 
@@ -141,62 +150,62 @@ pub(super) fn zscore<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a
     Ok(score.map_or(Reply::Nil, Reply::Double))
 }
 
-/// ZADD and ZINCRBY, which is ZADD with INCR and takes the same options.
+/// Implements ZADD and ZINCRBY. ZINCRBY is ZADD with INCR and accepts the same options.
 fn add(tx: &mut Txn<'_>, mut args: Args<'_>, increments: bool) -> Result<Reply<'static>> {
     let key = args.bytes()?;
-    let (mut conditions, words) = Conditions::parse(args.rest());
-    conditions.increments |= increments;
-    let (pairs, rest) = words.as_chunks::<2>();
+    let (mut options, score_args) = ZaddOptions::parse(args.rest());
+    options.increments |= increments;
+    let (pairs, rest) = score_args.as_chunks::<2>();
     let [[_, first], ..] = pairs else { return Err(ReplyError::SYNTAX) };
     if !rest.is_empty() {
         return Err(ReplyError::SYNTAX);
     }
-    conditions.check(pairs.len())?;
+    options.validate(pairs.len())?;
     let scores = pairs.iter().map(|[score, _]| parse_double(score).ok_or(ReplyError::NOT_A_FLOAT));
     let scores: Vec<f64> = scores.collect::<Result<_>>()?;
     let create = || Zset::for_members(pairs.len(), first);
-    let event = if conditions.increments { "zincr" } else { "zadd" };
+    let event = if options.increments { "zincr" } else { "zadd" };
     let (last, added, updated) = tx.edit_or_create(key, event, create, |zset: &mut Zset| {
-        zset.expect(pairs.len());
+        zset.reserve(pairs.len());
         let (mut last, mut added, mut updated) = (None, 0, 0);
         for ([_, member], score) in pairs.iter().zip(&scores) {
-            last = conditions.apply(zset, member, *score);
-            added += i64::from(matches!(last, Some(Fate::Added(_))));
-            updated += i64::from(matches!(last, Some(Fate::Updated(_))));
+            last = options.apply(zset, member, *score);
+            added += i64::from(matches!(last, Some(ZaddOutcome::Added(_))));
+            updated += i64::from(matches!(last, Some(ZaddOutcome::Updated(_))));
         }
         ((last, added, updated), added + updated > 0)
     })?;
-    if !conditions.increments {
-        return Ok(Reply::Int(if conditions.counts_changes { added + updated } else { added }));
+    if !options.increments {
+        return Ok(Reply::Int(if options.counts_changes { added + updated } else { added }));
     }
     match last {
-        // Only an increment can come to that, and there is but one.
-        None => Err(ReplyError::fixed("ERR resulting score is not a number (NaN)")),
-        Some(Fate::Refused) => Ok(Reply::Nil),
-        Some(Fate::Same(score) | Fate::Updated(score) | Fate::Added(score)) => {
-            Ok(Reply::Double(score))
-        }
+        // Only INCR can produce NaN, and it takes a single member, so nothing was changed.
+        None => Err(ReplyError::from_static("ERR resulting score is not a number (NaN)")),
+        Some(ZaddOutcome::Skipped) => Ok(Reply::Nil),
+        Some(
+            ZaddOutcome::Unchanged(score) | ZaddOutcome::Updated(score) | ZaddOutcome::Added(score),
+        ) => Ok(Reply::Double(score)),
     }
 }
 
-/// ZRANK and ZREVRANK; `turn` makes of a rank the one that is asked for.
+/// Implements ZRANK and ZREVRANK. `convert` maps the ascending rank to the rank in the reply.
 fn rank<'a>(
     view: &View<'a>,
     mut args: Args<'_>,
     command: &str,
-    turn: fn(ZsetRef<'_>, usize) -> usize,
+    convert: fn(ZsetRef<'_>, usize) -> usize,
 ) -> Result<Reply<'a>> {
     let (key, member) = (args.bytes()?, args.bytes()?);
     let with_score = match args.rest() {
         [] => false,
-        [word] if word.eq_ignore_ascii_case(b"WITHSCORE") => true,
+        [arg] if arg.eq_ignore_ascii_case(b"WITHSCORE") => true,
         [_] => return Err(ReplyError::SYNTAX),
         _ => return Err(wrong_arity(command)),
     };
     let zset = view.get::<Zset>(key)?;
     let found = zset.and_then(|zset| {
         let (rank, score) = zset.rank(member)?;
-        Some((Reply::Int(turn(zset, rank) as i64), Reply::Double(score)))
+        Some((Reply::Int(convert(zset, rank) as i64), Reply::Double(score)))
     });
     Ok(match (found, with_score) {
         (None, false) => Reply::Nil,

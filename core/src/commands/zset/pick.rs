@@ -1,4 +1,4 @@
-//! Members by chance, and one after the other by cursor.
+//! ZRANDMEMBER and ZSCAN.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -8,32 +8,35 @@ use crate::base::number::{parse_int, print_double};
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::commands::options::random::CHOSEN_BYTES;
-use crate::commands::options::scan::{self, ScanOptions, Scanned};
+use crate::commands::options::scan::{self, ScanOptions, ScanTarget};
 use crate::spec::args::Args;
 use crate::txn::View;
 use crate::types::{Zset, ZsetRef};
 
-/// How many members ZRANDMEMBER answers that may come more than once. Redis answers any number of them, until it is out of memory.
+/// The maximum number of members that ZRANDMEMBER returns for a negative count, which allows
+/// repeats. Redis has no such limit and can run out of memory.
 const REPEATED_MAX: u64 = 1 << 20;
-/// Of how many times fewer members than there are the ranks are drawn, and not those of the rest left out.
-const SPARSE: usize = 3;
+/// If the set is at least this many times larger than the sample, members are picked by random rank
+/// instead of by scanning the set.
+const SPARSE_SAMPLE_RATIO: usize = 3;
 
 pub(super) fn zrandmember<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
     let mut rng = Rng::seeded(view.seed());
-    let Some(word) = args.maybe() else {
-        let drawn = view.get::<Zset>(key)?.and_then(|zset| zset.nth(below(&mut rng, zset.len())));
-        return Ok(drawn.map_or(Reply::Nil, |(member, _)| Reply::bulk(member)));
+    let Some(arg) = args.next_arg() else {
+        let sampled =
+            view.get::<Zset>(key)?.and_then(|zset| zset.nth(random_rank(&mut rng, zset.len())));
+        return Ok(sampled.map_or(Reply::Nil, |(member, _)| Reply::bulk(member)));
     };
-    let count = parse_int(word).ok_or(ReplyError::NOT_AN_INTEGER)?;
+    let count = parse_int(arg).ok_or(ReplyError::NOT_AN_INTEGER)?;
     if count == i64::MIN {
-        return Err(ReplyError::fixed(
+        return Err(ReplyError::from_static(
             "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
         ));
     }
-    let with_scores = args.eat("WITHSCORES");
+    let with_scores = args.consume("WITHSCORES");
     args.end()?;
-    let out_of_range = ReplyError::fixed("ERR value is out of range");
+    let out_of_range = ReplyError::from_static("ERR value is out of range");
     if with_scores && count.unsigned_abs() > (i64::MAX / 2) as u64 {
         return Err(out_of_range);
     }
@@ -41,14 +44,14 @@ pub(super) fn zrandmember<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Rep
     if count < 0 && count.unsigned_abs() > REPEATED_MAX {
         return Err(out_of_range);
     }
-    let most = if count < 0 { REPEATED_MAX } else { zset.len() as u64 };
-    view.budget().reserve_each(count.unsigned_abs().min(most) as usize, CHOSEN_BYTES)?;
-    let drawn = draw(zset, count, &mut rng);
+    let max = if count < 0 { REPEATED_MAX } else { zset.len() as u64 };
+    view.budget().reserve_each(count.unsigned_abs().min(max) as usize, CHOSEN_BYTES)?;
+    let sampled = sample(zset, count, &mut rng);
     Ok(if with_scores {
         let pair = |(member, score)| (Reply::bulk(member), Reply::Double(score));
-        Reply::Pairs(drawn.into_iter().map(pair).collect())
+        Reply::Pairs(sampled.into_iter().map(pair).collect())
     } else {
-        Reply::Array(drawn.into_iter().map(|(member, _)| Reply::bulk(member)).collect())
+        Reply::Array(sampled.into_iter().map(|(member, _)| Reply::bulk(member)).collect())
     })
 }
 
@@ -58,47 +61,48 @@ pub(super) fn zscan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>
     let Some(zset) = view.get::<Zset>(key)? else {
         return Ok(scan::reply(0, Vec::new()));
     };
-    let options = ScanOptions::parse(&mut args, Scanned::Members)?;
+    let options = ScanOptions::parse(&mut args, ScanTarget::Members)?;
     let mut found = Vec::new();
     let next = zset.scan(cursor, options.count, &mut |member, score| {
         view.work().visit(1);
-        if options.fits(view, member) {
-            // A bulk string in both protocols.
+        if options.accepts(view, member) {
+            // The score is a bulk string in both RESP2 and RESP3.
             found.extend([Reply::bulk(member), Reply::bulk_owned(print_double(score))]);
         }
     });
     Ok(scan::reply(next, found))
 }
 
-fn below(rng: &mut Rng, bound: usize) -> usize {
+fn random_rank(rng: &mut Rng, bound: usize) -> usize {
     rng.below(bound as u64) as usize
 }
 
-/// So many different members; if `count` is negative, so many that may be the same.
-fn draw<'a>(zset: ZsetRef<'a>, count: i64, rng: &mut Rng) -> Vec<(&'a [u8], f64)> {
+/// Samples `count` distinct members, or `-count` members with repeats if `count` is negative.
+fn sample<'a>(zset: ZsetRef<'a>, count: i64, rng: &mut Rng) -> Vec<(&'a [u8], f64)> {
     let length = zset.len();
-    let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+    let needed = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     if count < 0 {
-        return (0..wanted).filter_map(|_| zset.nth(below(rng, length))).collect();
+        return (0..needed).filter_map(|_| zset.nth(random_rank(rng, length))).collect();
     }
-    if wanted >= length {
+    if needed >= length {
         return zset.iter_back_from(length).collect();
     }
-    if wanted <= length / SPARSE {
-        let (mut seen, mut drawn) = (BTreeSet::new(), Vec::with_capacity(wanted));
-        while drawn.len() < wanted {
-            let rank = below(rng, length);
+    if needed <= length / SPARSE_SAMPLE_RATIO {
+        let (mut seen, mut sampled) = (BTreeSet::new(), Vec::with_capacity(needed));
+        while sampled.len() < needed {
+            let rank = random_rank(rng, length);
             if seen.insert(rank) {
-                drawn.extend(zset.nth(rank));
+                sampled.extend(zset.nth(rank));
             }
         }
-        return drawn;
+        return sampled;
     }
-    // One after the other, each with the chance that those that are still wanted have among those that are left (Knuth, algorithm S).
-    let mut wanted = wanted;
+    // Selection sampling (Knuth's Algorithm S): choose each member with probability needed /
+    // remaining.
+    let mut still_needed = needed;
     let chosen = zset.iter_from(0).enumerate().filter(|(rank, _)| {
-        let is_chosen = below(rng, length - rank) < wanted;
-        wanted -= usize::from(is_chosen);
+        let is_chosen = random_rank(rng, length - rank) < still_needed;
+        still_needed -= usize::from(is_chosen);
         is_chosen
     });
     chosen.map(|(_, member)| member).collect()

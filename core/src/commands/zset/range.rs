@@ -1,6 +1,6 @@
-//! Ranges: counted, answered, stored and removed.
+//! Commands that count, return, store or remove a range of a sorted set.
 
-use super::bound::{By, Range};
+use super::bound::{RangeBy, ZsetRange};
 use crate::base::budget::REPLY_BYTES;
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
@@ -9,75 +9,75 @@ use crate::spec::args::{Args, keyword};
 use crate::txn::{Txn, View};
 use crate::types::{Zset, ZsetRef};
 
-/// What a command's name leaves open.
+/// The properties of a range command that are implied by its name.
 #[derive(Clone, Copy)]
-struct Form {
-    /// How the range is given; none if options say so.
-    by: Option<By>,
-    /// Whether it is answered from its end; none if an option says so.
+struct RangeSyntax {
+    /// The type of the bounds, or `None` if it is chosen by the BYSCORE and BYLEX options.
+    by: Option<RangeBy>,
+    /// Whether the order is descending, or `None` if it is chosen by the REV option.
     is_reverse: Option<bool>,
-    /// Whether scores may be asked for.
-    may_have_scores: bool,
+    /// Whether WITHSCORES is accepted.
+    allows_scores: bool,
 }
 
-impl Form {
-    const fn of(by: By, is_reverse: bool) -> Self {
-        Self { by: Some(by), is_reverse: Some(is_reverse), may_have_scores: true }
+impl RangeSyntax {
+    const fn fixed(by: RangeBy, is_reverse: bool) -> Self {
+        Self { by: Some(by), is_reverse: Some(is_reverse), allows_scores: true }
     }
 }
 
-/// A range with everything that is said about it.
-struct Query<'a> {
-    range: Range<'a>,
+/// A parsed range with its options.
+struct RangeQuery<'a> {
+    range: ZsetRange<'a>,
     is_reverse: bool,
     with_scores: bool,
     offset: i64,
-    /// Negative if there is none.
+    /// Negative for no limit.
     limit: i64,
 }
 
-impl<'a> Query<'a> {
-    fn parse(args: &mut Args<'a>, form: Form) -> Result<Self> {
+impl<'a> RangeQuery<'a> {
+    fn parse(args: &mut Args<'a>, syntax: RangeSyntax) -> Result<Self> {
         let (one, other) = (args.bytes()?, args.bytes()?);
-        let Form { mut by, mut is_reverse, may_have_scores } = form;
+        let RangeSyntax { mut by, mut is_reverse, allows_scores } = syntax;
         let (mut with_scores, mut offset, mut limit) = (false, 0, -1);
-        let mut words = args.rest();
-        while let [word, rest @ ..] = words {
-            words = rest;
-            match (keyword(word).as_slice(), rest) {
-                (b"WITHSCORES", _) if may_have_scores => with_scores = true,
+        let mut options = args.rest();
+        while let [arg, rest @ ..] = options {
+            options = rest;
+            match (keyword(arg).as_slice(), rest) {
+                (b"WITHSCORES", _) if allows_scores => with_scores = true,
                 (b"LIMIT", [first, count, rest @ ..]) => {
                     offset = parse_int(first).ok_or(ReplyError::NOT_AN_INTEGER)?;
                     limit = parse_int(count).ok_or(ReplyError::NOT_AN_INTEGER)?;
-                    words = rest;
+                    options = rest;
                 }
                 (b"REV", _) if is_reverse.is_none() => is_reverse = Some(true),
-                (b"BYLEX", _) if by.is_none() => by = Some(By::Member),
-                (b"BYSCORE", _) if by.is_none() => by = Some(By::Score),
+                (b"BYLEX", _) if by.is_none() => by = Some(RangeBy::Member),
+                (b"BYSCORE", _) if by.is_none() => by = Some(RangeBy::Score),
                 _ => return Err(ReplyError::SYNTAX),
             }
         }
-        let (by, is_reverse) = (by.unwrap_or(By::Index), is_reverse.unwrap_or(false));
-        if limit != -1 && by == By::Index {
-            return Err(ReplyError::fixed(
+        let (by, is_reverse) = (by.unwrap_or(RangeBy::Index), is_reverse.unwrap_or(false));
+        if limit != -1 && by == RangeBy::Index {
+            return Err(ReplyError::from_static(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
             ));
         }
-        if with_scores && by == By::Member {
-            return Err(ReplyError::fixed(
+        if with_scores && by == RangeBy::Member {
+            return Err(ReplyError::from_static(
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
             ));
         }
-        let is_turned = is_reverse && by != By::Index;
-        let (min, max) = if is_turned { (other, one) } else { (one, other) };
-        let range = Range::parse(by, min, max)?;
-        if by == By::Index {
+        let is_swapped = is_reverse && by != RangeBy::Index;
+        let (min, max) = if is_swapped { (other, one) } else { (one, other) };
+        let range = ZsetRange::parse(by, min, max)?;
+        if by == RangeBy::Index {
             (offset, limit) = (0, -1);
         }
         Ok(Self { range, is_reverse, with_scores, offset, limit })
     }
 
-    /// The members that it asks for, in the order in which it does.
+    /// Iterates over the selected members in reply order.
     fn select<'z>(&self, zset: ZsetRef<'z>) -> impl Iterator<Item = (&'z [u8], f64)> + use<'z> {
         let ranks = self.range.ranks(zset, self.is_reverse);
         let offset = usize::try_from(self.offset).unwrap_or(usize::MAX);
@@ -93,34 +93,34 @@ impl<'a> Query<'a> {
 }
 
 pub(super) fn zcount<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    count(view, args, By::Score)
+    count(view, args, RangeBy::Score)
 }
 
 pub(super) fn zlexcount<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    count(view, args, By::Member)
+    count(view, args, RangeBy::Member)
 }
 
 pub(super) fn zrange<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    answer(view, args, Form { by: None, is_reverse: None, may_have_scores: true })
+    reply_with_range(view, args, RangeSyntax { by: None, is_reverse: None, allows_scores: true })
 }
 
 pub(super) fn zrangebylex<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    answer(view, args, Form::of(By::Member, false))
+    reply_with_range(view, args, RangeSyntax::fixed(RangeBy::Member, false))
 }
 
 pub(super) fn zrangebyscore<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    answer(view, args, Form::of(By::Score, false))
+    reply_with_range(view, args, RangeSyntax::fixed(RangeBy::Score, false))
 }
 
 pub(super) fn zrangestore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (target, source) = (args.bytes()?, args.bytes()?);
-    let form = Form { by: None, is_reverse: None, may_have_scores: false };
-    let query = Query::parse(&mut args, form)?;
+    let syntax = RangeSyntax { by: None, is_reverse: None, allows_scores: false };
+    let query = RangeQuery::parse(&mut args, syntax)?;
     let mut stored = Zset::default();
     if let Some(zset) = tx.get::<Zset>(source)? {
         let budget = tx.view().budget();
         for (member, score) in
-            query.select(zset).take_while(|(member, _)| budget.admits_element(member.len(), 2))
+            query.select(zset).take_while(|(member, _)| budget.try_reserve_element(member.len(), 2))
         {
             stored.set(member, score);
         }
@@ -129,42 +129,46 @@ pub(super) fn zrangestore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<
 }
 
 pub(super) fn zremrangebylex(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    remove(tx, args, By::Member, "zremrangebylex")
+    remove(tx, args, RangeBy::Member, "zremrangebylex")
 }
 
 pub(super) fn zremrangebyrank(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    remove(tx, args, By::Index, "zremrangebyrank")
+    remove(tx, args, RangeBy::Index, "zremrangebyrank")
 }
 
 pub(super) fn zremrangebyscore(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    remove(tx, args, By::Score, "zremrangebyscore")
+    remove(tx, args, RangeBy::Score, "zremrangebyscore")
 }
 
 pub(super) fn zrevrange<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    answer(view, args, Form::of(By::Index, true))
+    reply_with_range(view, args, RangeSyntax::fixed(RangeBy::Index, true))
 }
 
 pub(super) fn zrevrangebylex<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    answer(view, args, Form::of(By::Member, true))
+    reply_with_range(view, args, RangeSyntax::fixed(RangeBy::Member, true))
 }
 
 pub(super) fn zrevrangebyscore<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    answer(view, args, Form::of(By::Score, true))
+    reply_with_range(view, args, RangeSyntax::fixed(RangeBy::Score, true))
 }
 
-fn count<'a>(view: &View<'a>, mut args: Args<'_>, by: By) -> Result<Reply<'a>> {
+fn count<'a>(view: &View<'a>, mut args: Args<'_>, by: RangeBy) -> Result<Reply<'a>> {
     let (key, min, max) = (args.bytes()?, args.bytes()?, args.bytes()?);
-    let range = Range::parse(by, min, max)?;
+    let range = ZsetRange::parse(by, min, max)?;
     let zset = view.get::<Zset>(key)?;
     Ok(Reply::Int(zset.map_or(0, |zset| range.ranks(zset, false).len()) as i64))
 }
 
-fn answer<'a>(view: &View<'a>, mut args: Args<'_>, form: Form) -> Result<Reply<'a>> {
+fn reply_with_range<'a>(
+    view: &View<'a>,
+    mut args: Args<'_>,
+    syntax: RangeSyntax,
+) -> Result<Reply<'a>> {
     let key = args.bytes()?;
-    let query = Query::parse(&mut args, form)?;
+    let query = RangeQuery::parse(&mut args, syntax)?;
     let Some(zset) = view.get::<Zset>(key)? else { return Ok(Reply::Array([].into())) };
     let bytes = if query.with_scores { 2 * REPLY_BYTES } else { REPLY_BYTES };
-    let selected = query.select(zset).take_while(|_| view.budget().admits(bytes));
+    let selected = query.select(zset).take_while(|_| view.budget().try_reserve(bytes));
     Ok(if query.with_scores {
         let pair = |(member, score)| (Reply::bulk(member), Reply::Double(score));
         Reply::Pairs(selected.map(pair).collect())
@@ -173,16 +177,22 @@ fn answer<'a>(view: &View<'a>, mut args: Args<'_>, form: Form) -> Result<Reply<'
     })
 }
 
-fn remove(tx: &mut Txn<'_>, mut args: Args<'_>, by: By, event: &str) -> Result<Reply<'static>> {
+fn remove(
+    tx: &mut Txn<'_>,
+    mut args: Args<'_>,
+    by: RangeBy,
+    event: &str,
+) -> Result<Reply<'static>> {
     let (key, min, max) = (args.bytes()?, args.bytes()?, args.bytes()?);
-    let range = Range::parse(by, min, max)?;
+    let range = ZsetRange::parse(by, min, max)?;
     let Some(zset) = tx.get::<Zset>(key)? else { return Ok(Reply::Int(0)) };
     let ranks = range.ranks(zset, false);
     if ranks.is_empty() {
         return Ok(Reply::Int(0));
     }
     if ranks.len() < zset.len() {
-        // Each member is copied to look it up in the other tree, and is removed there by itself.
+        // Members are removed from the second tree one at a time, and each removal copies the
+        // member as a lookup key.
         let lengths = zset.iter_from(ranks.start).take(ranks.len()).map(|(member, _)| member.len());
         tx.view().budget().reserve(lengths.max().unwrap_or(0))?;
         tx.expect_edits(ranks.len());

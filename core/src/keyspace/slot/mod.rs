@@ -1,11 +1,14 @@
-//! One of a database's 16,384 tables: its keys in insertion order, with removal by swapping with the last. The order is part of the state;
-//! the hash table beside it only finds positions, and where in memory an item stands is nobody's business.
+//! One of a database's 16,384 slots. It stores keys in insertion order, and removes a key by
+//! swapping it with the last. The order is replicated state. The hash index and the memory
+//! addresses of the items are not.
 //!
-//! There may be a hundred million keys, so an item has no allocation of its own: it stands in a heap that neighbouring slots share
-//! (`keyspace/arena.rs`), and so does its value if that is a short string, or a small hash or sorted set. Other values are held beside it.
+//! There may be a hundred million keys, so items are not allocated individually. They are stored in
+//! an arena that adjacent slots share (`keyspace/arena.rs`). Short strings and small hashes, sets
+//! and sorted sets are stored inline with the key. Other values are *external*: the slot holds them
+//! outside the arena.
 
+mod encoding;
 mod index;
-mod parts;
 mod removed;
 
 use alloc::boxed::Box;
@@ -13,88 +16,90 @@ use alloc::vec::Vec;
 use core::cell::Cell;
 use core::ops::{Deref, DerefMut};
 
-pub(crate) use parts::size_and_key;
+pub(crate) use encoding::size_and_key;
 pub(crate) use removed::{Removal, Removals};
 
-use index::{Index, allocation_size};
-use parts::Parts;
+use encoding::EncodedItem;
+use index::{SlotIndex, allocation_size};
 
-use super::arena::Heap;
+use super::arena::Arena;
 use crate::base::budget::grow;
 use crate::base::key_hash::hash_of;
-use crate::base::prefetch::{prefetch, prefetch_front};
-use crate::types::Grave;
-use crate::types::value::{Inline, Item, ItemRef, Record, RecordRef, Value, ValueRef};
+use crate::base::prefetch::{prefetch, prefetch_prefix};
+use crate::types::FreeQueue;
+use crate::types::value::{InlineValue, Item, ItemRef, Record, RecordRef, Value, ValueRef};
 
-/// Slots of a group: enough that memory which is begun and not full yet is little. A byte tells them apart.
+/// Slots per group. Large enough that partly filled segments waste little memory, and small enough
+/// for a one-byte index.
 pub(crate) const GROUP_SLOTS: usize = 256;
 
-/// The message of the panic for an item that cannot be decoded.
-pub(crate) const UNREADABLE: &str = "an item in memory is corrupt, because the memory of this machine has failed or because of a bug";
+/// The panic message for an item that cannot be decoded.
+pub(crate) const UNREADABLE: &str =
+    "an item in memory is corrupt, because of a hardware fault or a bug";
 
-/// How long an item is taken to be before it is read.
+/// The item size that prefetching assumes.
 const ITEM_BYTES_PREFETCHED: usize = 112;
-/// As many as the processor can wait for.
+/// Roughly the number of cache misses that a CPU can have outstanding.
 const FIRST_ITEMS_PREFETCHED: usize = 16;
 
-/// What a slot has beside its index.
+/// The data of a slot other than its index.
 #[derive(Debug, Default)]
 #[repr(align(64))] // one cache line
 pub(crate) struct Slot {
-    held: Option<Box<Held>>,
-    /// How items were used, one word each; the last ones may be missing.
-    words: Vec<Cell<u32>>,
-    /// Revision of the last deletion: a watched missing key holds only if there was none since.
+    external: Option<Box<ExternalValues>>,
+    /// The LRU word of each item, by position. Trailing entries may be missing.
+    lru_words: Vec<Cell<u32>>,
+    /// The revision of the last deletion. WATCH on a missing key compares against it.
     pub(crate) deleted_at: u64,
     /// Sum of the digest terms of this slot.
     pub(crate) digest: u128,
 }
 
-/// Neighbouring slots, and the heap in which their items stand.
+/// Adjacent slots and the arena that stores their items.
 #[derive(Debug)]
-pub(crate) struct Group {
-    /// Of each slot, beside each other: these are what each lookup reads.
-    indexes: [Index; GROUP_SLOTS],
+pub(crate) struct SlotGroup {
+    /// Stored contiguously and separately from `slots`, because every lookup reads them.
+    indexes: [SlotIndex; GROUP_SLOTS],
     slots: [Slot; GROUP_SLOTS],
-    pub(crate) heap: Heap,
-    /// Slots that are not freed yet, where nobody needs them any more: these come first.
-    left: usize,
+    pub(crate) arena: Arena,
+    /// While the group is being discarded, the number of leading slots that are not freed yet.
+    unfreed_slots: usize,
 }
 
-/// A slot of a group.
+/// A shared reference to a slot in its group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SlotRef<'a> {
-    group: &'a Group,
+    group: &'a SlotGroup,
     number: u8,
 }
 
-/// The same, to be changed.
+/// A mutable reference to a slot in its group.
 #[derive(Debug)]
 pub(crate) struct SlotMut<'a> {
-    group: &'a mut Group,
+    group: &'a mut SlotGroup,
     number: u8,
 }
 
-impl Default for Group {
+impl Default for SlotGroup {
     fn default() -> Self {
         Self::EMPTY
     }
 }
 
-impl Group {
+impl SlotGroup {
     pub(crate) const EMPTY: Self = Self {
-        indexes: [const { Index::EMPTY }; GROUP_SLOTS],
+        indexes: [const { SlotIndex::EMPTY }; GROUP_SLOTS],
         slots: [const { Slot::EMPTY }; GROUP_SLOTS],
-        heap: Heap::EMPTY,
-        left: GROUP_SLOTS,
+        arena: Arena::EMPTY,
+        unfreed_slots: GROUP_SLOTS,
     };
 
-    /// The slot with this number, whose last eight bits say which of the group it is.
+    /// Returns the slot selected by the low eight bits of `number`.
     pub(crate) const fn at(&self, number: u16) -> SlotRef<'_> {
         SlotRef { group: self, number: number as u8 }
     }
 
-    /// The same, to be changed.
+    /// Like [`Self::at`], but mutable.
     pub(crate) const fn at_mut(&mut self, number: u16) -> SlotMut<'_> {
         SlotMut { group: self, number: number as u8 }
     }
@@ -104,35 +109,38 @@ impl Group {
         self.slots.iter().map(|slot| slot.digest).fold(0, u128::wrapping_add)
     }
 
-    /// Whether no slot has a key or remembers a deletion.
+    /// Returns whether no slot has a key or a recorded deletion.
     pub(crate) fn is_unused(&self) -> bool {
         self.indexes.iter().all(|index| index.len() == 0)
             && self.slots.iter().all(|slot| slot.deleted_at == 0)
     }
 
-    /// Buries what takes long to free of a slot that nobody needs any more, nor those before it.
-    pub(crate) fn bury(&mut self, number: u16, grave: &mut Grave) {
+    /// Discards a slot, and moves its external values to the free queue. All earlier slots must
+    /// already be discarded.
+    pub(crate) fn defer_free(&mut self, number: u16, free_queue: &mut FreeQueue) {
         let SlotMut { group, number } = self.at_mut(number);
-        let place = usize::from(number);
-        group.indexes[place] = Index::EMPTY;
-        let mut slot = core::mem::take(&mut group.slots[place]);
-        core::iter::from_fn(|| slot.pop_held()).for_each(|value| value.bury(grave));
-        if place == GROUP_SLOTS - 1 {
-            group.heap = Heap::EMPTY; // it was the last of them
+        let slot_index = usize::from(number);
+        group.indexes[slot_index] = SlotIndex::EMPTY;
+        let mut slot = core::mem::take(&mut group.slots[slot_index]);
+        core::iter::from_fn(|| slot.pop_external()).for_each(|value| value.defer_free(free_queue));
+        if slot_index == GROUP_SLOTS - 1 {
+            group.arena = Arena::EMPTY; // no slot uses the arena any more
         }
     }
 
-    /// Frees a piece of a group that nobody needs any more; answers how many items that was. None if nothing is left but the group itself.
-    pub(crate) fn free_piece(&mut self, grave: &mut Grave) -> Option<usize> {
-        let Some(last) = self.left.checked_sub(1) else {
-            return self.heap.free_piece().then_some(1);
+    /// Frees part of a discarded group, and returns the number of items freed. Returns `None` if
+    /// only the group itself is left.
+    pub(crate) fn free_step(&mut self, free_queue: &mut FreeQueue) -> Option<usize> {
+        let Some(last) = self.unfreed_slots.checked_sub(1) else {
+            return self.arena.free_step().then_some(1);
         };
-        if let Some(value) = self.slots[last].pop_held() {
-            value.bury(grave);
+        if let Some(value) = self.slots[last].pop_external() {
+            value.defer_free(free_queue);
             return Some(1);
         }
         let items = self.indexes[last].len();
-        (self.indexes[last], self.slots[last], self.left) = (Index::EMPTY, Slot::EMPTY, last);
+        (self.indexes[last], self.slots[last], self.unfreed_slots) =
+            (SlotIndex::EMPTY, Slot::EMPTY, last);
         Some(items)
     }
 }
@@ -159,14 +167,14 @@ impl DerefMut for SlotMut<'_> {
     }
 }
 
-/// Values that are not in the heap.
+/// The values of a slot that are stored outside the arena.
 #[derive(Debug, Default)]
-struct Held {
+struct ExternalValues {
     values: Vec<Value>,
     free: Vec<u32>,
 }
 
-impl Held {
+impl ExternalValues {
     fn put(&mut self, value: Value) -> u32 {
         if let Some(number) = self.free.pop() {
             self.values[number as usize] = value;
@@ -186,33 +194,34 @@ impl Held {
 }
 
 impl Slot {
-    pub(crate) const EMPTY: Self = Self { held: None, words: Vec::new(), deleted_at: 0, digest: 0 };
+    pub(crate) const EMPTY: Self =
+        Self { external: None, lru_words: Vec::new(), deleted_at: 0, digest: 0 };
 
-    fn held(&self, number: u32) -> Option<&Value> {
-        self.held.as_ref()?.values.get(number as usize)
+    fn external(&self, number: u32) -> Option<&Value> {
+        self.external.as_ref()?.values.get(number as usize)
     }
 
-    /// Takes out one of the values that take long to free, of a slot that nobody needs any more; the rest goes with the slot.
-    pub(crate) fn pop_held(&mut self) -> Option<Value> {
-        self.held.as_mut()?.values.pop()
+    /// Removes one external value from a discarded slot, so that it can be freed incrementally.
+    pub(crate) fn pop_external(&mut self) -> Option<Value> {
+        self.external.as_mut()?.values.pop()
     }
 
-    /// Notes how an item is used.
-    pub(crate) fn set_word(&mut self, position: usize, word: u32) {
-        if self.words.len() <= position {
-            let room = allocation_size(4 * (position + position / 16 + 1)) / 4;
-            self.words.reserve_exact(room - self.words.len());
-            self.words.resize(position + 1, Cell::new(0));
+    /// Sets the LRU word of the item at `position`.
+    pub(crate) fn set_lru_word(&mut self, position: usize, word: u32) {
+        if self.lru_words.len() <= position {
+            let capacity = allocation_size(4 * (position + position / 16 + 1)) / 4;
+            self.lru_words.reserve_exact(capacity - self.lru_words.len());
+            self.lru_words.resize(position + 1, Cell::new(0));
         }
-        self.words[position].set(word);
+        self.lru_words[position].set(word);
     }
 }
 
 impl<'a> SlotRef<'a> {
-    /// One that was never written to.
-    pub(crate) const EMPTY: SlotRef<'static> = SlotRef { group: &Group::EMPTY, number: 0 };
+    /// A slot that was never written to.
+    pub(crate) const EMPTY: SlotRef<'static> = SlotRef { group: &SlotGroup::EMPTY, number: 0 };
 
-    fn index(self) -> &'a Index {
+    fn index(self) -> &'a SlotIndex {
         &self.group.indexes[usize::from(self.number)]
     }
 
@@ -221,77 +230,87 @@ impl<'a> SlotRef<'a> {
     }
 
     #[inline(always)]
-    #[allow(clippy::inline_always)] // as `Parts::read`
-    fn parts_at(self, place: u64) -> Parts<'a> {
-        Parts::read(self.group.heap.at(place)).expect(UNREADABLE)
+    #[allow(clippy::inline_always)] // see `EncodedItem::read`
+    fn encoded_at(self, address: u64) -> EncodedItem<'a> {
+        EncodedItem::read(self.group.arena.at(address)).expect(UNREADABLE)
     }
 
     #[inline]
-    fn parts(self, position: usize) -> Parts<'a> {
-        self.parts_at(self.index().place(position))
+    fn encoded(self, position: usize) -> EncodedItem<'a> {
+        self.encoded_at(self.index().address(position))
     }
 
     /// The LRU word of an item.
-    pub(super) fn word(self, position: usize) -> Option<&'a Cell<u32>> {
-        self.group.slots[usize::from(self.number)].words.get(position)
+    pub(super) fn lru_word(self, position: usize) -> Option<&'a Cell<u32>> {
+        self.group.slots[usize::from(self.number)].lru_words.get(position)
     }
 
-    /// The first step of prefetching; each needs what the one before has asked for.
+    /// Prefetch stage 1: the index. Each stage reads the memory that the previous one prefetched.
     pub(crate) fn prefetch_index(self) {
         prefetch(self.index());
     }
 
-    /// The second one.
-    pub(crate) fn prefetch_places(self) {
+    /// Prefetch stage 2: the tags and addresses, or the hash table.
+    pub(crate) fn prefetch_addresses(self) {
         self.index().prefetch();
     }
 
-    /// The third one, which only a slot with many keys needs.
-    pub(crate) fn prefetch_listed(self, hash: u64) {
-        self.index().prefetch_listed(hash);
+    /// Prefetch stage 3, only for slots with a hash table: the item's address.
+    pub(crate) fn prefetch_table_entry(self, hash: u64) {
+        self.index().prefetch_table_entry(hash);
     }
 
-    /// The last one: the item with this hash, or another one with a part of it.
+    /// Prefetch stage 4: the first item whose tag matches `hash`.
     pub(crate) fn prefetch_item(self, hash: u64) {
-        self.index().find(hash, |place| {
-            prefetch_front(self.group.heap.at(place), ITEM_BYTES_PREFETCHED);
+        self.index().find(hash, |address| {
+            prefetch_prefix(self.group.arena.at(address), ITEM_BYTES_PREFETCHED);
             true
         });
     }
 
-    /// Or, for who reads all of them, the first items.
+    /// Prefetches the first items, for a caller that scans the whole slot.
     pub(crate) fn prefetch_first_items(self) {
         for position in 0..self.len().min(FIRST_ITEMS_PREFETCHED) {
-            prefetch_front(self.group.heap.at(self.index().place(position)), ITEM_BYTES_PREFETCHED);
+            prefetch_prefix(
+                self.group.arena.at(self.index().address(position)),
+                ITEM_BYTES_PREFETCHED,
+            );
         }
     }
 
-    /// What a change needs beside that.
+    /// Prefetches the slot's digest and metadata, which writes also need.
     pub(crate) fn prefetch_digest(self) {
         prefetch::<Slot>(&self);
     }
 
-    /// Whether an item with this hash stands at this place of the heap.
-    pub(crate) fn has_at(self, hash: u64, place: u64) -> bool {
-        self.index().find(hash, |own| own == place).is_some()
+    /// Returns whether the index has an item with this hash at this arena address.
+    pub(crate) fn has_item_at(self, hash: u64, address: u64) -> bool {
+        self.index().find(hash, |candidate| candidate == address).is_some()
     }
 
     /// The item at a position, or `None` if it is corrupt.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // as `Parts::read`
+    #[allow(clippy::inline_always)] // see `EncodedItem::read`
     pub(crate) fn try_item(self, position: usize) -> Option<ItemRef<'a>> {
-        let parts = Parts::read(self.group.heap.at(self.index().place(position)))?;
-        let value = match parts.value {
+        let encoded = EncodedItem::read(self.group.arena.at(self.index().address(position)))?;
+        let value = match encoded.value {
             Ok(inline) => ValueRef::Inline(inline),
-            Err(number) => ValueRef::Held(self.group.slots[usize::from(self.number)].held(number)?),
+            Err(number) => {
+                ValueRef::External(self.group.slots[usize::from(self.number)].external(number)?)
+            }
         };
-        let Parts { key, expires_at, changed, granted, lock_ttl, .. } = parts;
-        Some(ItemRef { key, record: RecordRef { value, expires_at, changed, granted, lock_ttl } })
+        let EncodedItem { key, expires_at, modified_revision, fencing_token, lock_ttl, .. } =
+            encoded;
+        Some(ItemRef {
+            key,
+            record: RecordRef { value, expires_at, modified_revision, fencing_token, lock_ttl },
+        })
     }
 
-    /// Only for changes, in which a panic stops the node. Lookups go through `Keyspace::item`, which records a corrupt item.
+    /// Panics if the item is corrupt. Use only in mutations, where a panic stops the node. Lookups
+    /// go through `Keyspace::item`, which records the corruption.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // as `Parts::read`
+    #[allow(clippy::inline_always)] // see `EncodedItem::read`
     pub(super) fn item(self, position: usize) -> ItemRef<'a> {
         self.try_item(position).expect(UNREADABLE)
     }
@@ -300,14 +319,16 @@ impl<'a> SlotRef<'a> {
         (0..self.len()).map(move |position| self.item(position))
     }
 
-    /// The position of a key. A corrupt item that may be the key counts as found, so that the key never seems to be missing.
+    /// Returns the position of a key. A corrupt candidate item counts as a match, so that
+    /// corruption is never mistaken for a missing key.
     pub(crate) fn find(self, hash: u64, key: &[u8]) -> Option<usize> {
-        let may_be_key =
-            |place| Parts::read(self.group.heap.at(place)).is_none_or(|it| it.key == key);
+        let may_be_key = |address| {
+            EncodedItem::read(self.group.arena.at(address)).is_none_or(|it| it.key == key)
+        };
         self.index().find(hash, may_be_key)
     }
 
-    /// The position of the first item that has a part of this hash.
+    /// Returns the position of the first item whose tag matches `hash`.
     #[inline]
     pub(super) fn first_candidate(self, hash: u64) -> Option<usize> {
         self.index().find(hash, |_| true)
@@ -320,29 +341,35 @@ impl<'a> SlotRef<'a> {
         hash: u64,
         expires_at: u64,
     ) -> Option<usize> {
-        self.index().find(hash, |place| {
-            let parts = self.parts_at(place);
-            parts.expires_at == expires_at && hash_of(hash_key, parts.key) == hash
+        self.index().find(hash, |address| {
+            let encoded = self.encoded_at(address);
+            encoded.expires_at == expires_at && hash_of(hash_key, encoded.key) == hash
         })
     }
 
-    /// Whether another key has the hash and the deadline of the item at `position`, whose hash this is.
-    pub(crate) fn has_deadline_twin(self, hash_key: [u64; 2], hash: u64, position: usize) -> bool {
-        let own_place = self.index().place(position);
-        let twin = self.index().find(hash, |place| {
-            place != own_place && {
-                let other = self.parts_at(place);
-                other.expires_at == self.parts_at(own_place).expires_at
+    /// Returns whether another key has the same hash and deadline as the item at `position`. `hash`
+    /// is that item's hash.
+    pub(crate) fn shares_expiry_entry(
+        self,
+        hash_key: [u64; 2],
+        hash: u64,
+        position: usize,
+    ) -> bool {
+        let own_address = self.index().address(position);
+        let duplicate = self.index().find(hash, |address| {
+            address != own_address && {
+                let other = self.encoded_at(address);
+                other.expires_at == self.encoded_at(own_address).expires_at
                     && hash_of(hash_key, other.key) == hash
             }
         });
-        twin.is_some()
+        duplicate.is_some()
     }
 }
 
-/// The hash of what stands at a place.
-fn hash_at(heap: &Heap, hash_key: [u64; 2]) -> impl Fn(u64) -> u64 {
-    move |place| hash_of(hash_key, size_and_key(heap.at(place)).expect(UNREADABLE).1)
+/// Returns a function that hashes the key of the item at an arena address.
+fn hash_at(arena: &Arena, hash_key: [u64; 2]) -> impl Fn(u64) -> u64 {
+    move |address| hash_of(hash_key, size_and_key(arena.at(address)).expect(UNREADABLE).1)
 }
 
 impl<'a> SlotMut<'a> {
@@ -350,10 +377,10 @@ impl<'a> SlotMut<'a> {
         SlotRef { group: self.group, number: self.number }
     }
 
-    /// What is changed together.
-    fn split(&mut self) -> (&mut Index, &mut Slot, &mut Heap) {
+    /// Borrows the index, the slot and the arena at the same time.
+    fn split(&mut self) -> (&mut SlotIndex, &mut Slot, &mut Arena) {
         let (group, number) = (&mut *self.group, usize::from(self.number));
-        (&mut group.indexes[number], &mut group.slots[number], &mut group.heap)
+        (&mut group.indexes[number], &mut group.slots[number], &mut group.arena)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -361,31 +388,32 @@ impl<'a> SlotMut<'a> {
     }
 
     #[inline]
-    fn parts(&self, position: usize) -> Parts<'_> {
-        self.as_ref().parts(position)
+    fn encoded(&self, position: usize) -> EncodedItem<'_> {
+        self.as_ref().encoded(position)
     }
 
-    /// Appends an item whose key is not there.
+    /// Appends an item. The key must not exist.
     pub(crate) fn push(&mut self, hash_key: [u64; 2], key: &[u8], mut record: Record) {
-        let (index, slot, heap) = self.split();
-        let mut bytes = heap.lend();
-        Parts { key, ..Parts::of(&mut record, &mut slot.held) }.write(&mut bytes);
-        let place = heap.put(&bytes);
-        heap.take_back(bytes);
-        index.push(hash_of(hash_key, key), place, hash_at(heap, hash_key));
+        let (index, slot, arena) = self.split();
+        let mut bytes = arena.take_buffer();
+        EncodedItem { key, ..EncodedItem::of(&mut record, &mut slot.external) }.write(&mut bytes);
+        let address = arena.put(&bytes);
+        arena.return_buffer(bytes);
+        index.push(hash_of(hash_key, key), address, hash_at(arena, hash_key));
     }
 
-    /// Takes an item out; the last one takes its place.
+    /// Removes an item and moves the last item to its position.
     pub(crate) fn swap_remove(&mut self, hash_key: [u64; 2], position: usize) -> Item {
-        self.forget_word(position);
-        let (index, slot, heap) = self.split();
-        let place = index.place(position);
-        index.swap_remove(position, hash_at(heap, hash_key));
-        let parts = Parts::read(heap.at(place)).expect(UNREADABLE);
-        let (key, size, record) = (parts.key.into(), parts.size, parts.take(&mut slot.held));
-        heap.forget(place, size);
+        self.remove_lru_word(position);
+        let (index, slot, arena) = self.split();
+        let address = index.address(position);
+        index.swap_remove(position, hash_at(arena, hash_key));
+        let encoded = EncodedItem::read(arena.at(address)).expect(UNREADABLE);
+        let (key, size, record) =
+            (encoded.key.into(), encoded.size, encoded.take_record(&mut slot.external));
+        arena.release(address, size);
         if index.len() == 0 {
-            (slot.held, slot.words) = Default::default();
+            (slot.external, slot.lru_words) = Default::default();
         }
         Item { key, record }
     }
@@ -397,90 +425,92 @@ impl<'a> SlotMut<'a> {
         if position == last {
             return;
         }
-        let (index, _, heap) = self.split();
-        index.swap(position, last, hash_at(heap, hash_key));
-        if self.words.len() == last {
-            let moved = self.words.get(position).cloned().unwrap_or_default();
-            self.words.push(moved);
+        let (index, _, arena) = self.split();
+        index.swap(position, last, hash_at(arena, hash_key));
+        if self.lru_words.len() == last {
+            let moved = self.lru_words.get(position).cloned().unwrap_or_default();
+            self.lru_words.push(moved);
         }
     }
 
-    /// An item goes, and the last one takes its place.
-    fn forget_word(&mut self, position: usize) {
+    /// Applies a swap-remove to the LRU words.
+    fn remove_lru_word(&mut self, position: usize) {
         let last = self.len() - 1;
-        let moved = self.words.get(last).map_or(0, Cell::get);
-        if let Some(word) = self.words.get(position) {
+        let moved = self.lru_words.get(last).map_or(0, Cell::get);
+        if let Some(word) = self.lru_words.get(position) {
             word.set(moved);
         }
-        self.words.truncate(last);
+        self.lru_words.truncate(last);
     }
 
-    /// Gives all items the same word.
-    pub(crate) fn reset_words(&mut self, word: u32) {
-        self.words.iter().for_each(|own| own.set(word));
+    /// Sets the LRU word of every item to `word`.
+    pub(crate) fn reset_lru_words(&mut self, word: u32) {
+        self.lru_words.iter().for_each(|lru_word| lru_word.set(word));
     }
 
-    /// Gives an item other contents; answers those that it had.
+    /// Replaces the record of an item, and returns the old one.
     pub(crate) fn replace(&mut self, position: usize, mut record: Record) -> Record {
         let record = &mut record;
-        self.replace_by(position, move |held| Parts::of(record, held))
+        self.replace_with(position, move |external| EncodedItem::of(record, external))
     }
 
-    /// The same with a string that is short enough to stand in the heap.
-    pub(crate) fn replace_by_string(&mut self, position: usize, record: RecordRef<'_>) -> Record {
-        let RecordRef { value, expires_at, changed, granted, lock_ttl } = record;
-        let value = Ok(Inline::String(value.flat()));
-        self.replace_by(position, |_| Parts {
+    /// Like [`Self::replace`], for a string that is short enough to be stored inline.
+    pub(crate) fn replace_with_string(&mut self, position: usize, record: RecordRef<'_>) -> Record {
+        let RecordRef { value, expires_at, modified_revision, fencing_token, lock_ttl } = record;
+        let value = Ok(InlineValue::String(value.flat_bytes()));
+        self.replace_with(position, |_| EncodedItem {
             key: &[],
             expires_at,
-            changed,
-            granted,
+            modified_revision,
+            fencing_token,
             lock_ttl,
             value,
             size: 0,
         })
     }
 
-    /// The new contents are made when the old ones are out of what is held: so they get the same number there.
-    fn replace_by<'v>(
+    /// Calls `make` after the old external value is removed, so that the new value can reuse its
+    /// index.
+    fn replace_with<'v>(
         &mut self,
         position: usize,
-        make: impl FnOnce(&mut Option<Box<Held>>) -> Parts<'v>,
+        make: impl FnOnce(&mut Option<Box<ExternalValues>>) -> EncodedItem<'v>,
     ) -> Record {
-        let (index, slot, heap) = self.split();
-        let place = index.place(position);
-        let before = Parts::read(heap.at(place)).expect(UNREADABLE);
-        let (old, layout) = (before.take(&mut slot.held), before.layout());
-        let new = make(&mut slot.held);
+        let (index, slot, arena) = self.split();
+        let address = index.address(position);
+        let before = EncodedItem::read(arena.at(address)).expect(UNREADABLE);
+        let (old, layout) = (before.take_record(&mut slot.external), before.layout());
+        let new = make(&mut slot.external);
         if new.fits(layout) {
-            new.write_over(layout, heap.at_mut(place));
+            new.overwrite(layout, arena.at_mut(address));
         } else {
-            let mut bytes = heap.lend();
-            let (size, key) = size_and_key(heap.at(place)).expect(UNREADABLE);
-            Parts { key, ..new }.write(&mut bytes);
-            self.settle(position, size, bytes);
+            let mut bytes = arena.take_buffer();
+            let (size, key) = size_and_key(arena.at(address)).expect(UNREADABLE);
+            EncodedItem { key, ..new }.write(&mut bytes);
+            self.store_encoded(position, size, bytes);
         }
         old
     }
 
-    /// The same for all but the value.
-    pub(crate) fn set_facts(&mut self, position: usize, facts: (u64, u64, u64)) {
-        let (expires_at, changed, granted) = facts;
-        let place = self.as_ref().index().place(position);
-        let before = self.as_ref().parts_at(place);
+    /// Sets the deadline, the revision and the fencing token of an item.
+    pub(crate) fn set_metadata(&mut self, position: usize, metadata: (u64, u64, u64)) {
+        let (expires_at, modified_revision, fencing_token) = metadata;
+        let address = self.as_ref().index().address(position);
+        let before = self.as_ref().encoded_at(address);
         let layout = before.layout();
-        if (Parts { expires_at, changed, granted, ..before }).fits(layout) {
-            layout.write_facts(facts, self.group.heap.at_mut(place));
+        if (EncodedItem { expires_at, modified_revision, fencing_token, ..before }).fits(layout) {
+            layout.write_metadata(metadata, self.group.arena.at_mut(address));
             return;
         }
-        let mut bytes = self.group.heap.lend();
-        let before = self.parts(position);
+        let mut bytes = self.group.arena.take_buffer();
+        let before = self.encoded(position);
         let size = before.size;
-        Parts { expires_at, changed, granted, ..before }.write(&mut bytes);
-        self.settle(position, size, bytes);
+        EncodedItem { expires_at, modified_revision, fencing_token, ..before }.write(&mut bytes);
+        self.store_encoded(position, size, bytes);
     }
 
-    /// Makes a string `length` bytes long, zeroes at the end, and puts `bytes` into it from `offset` on. Other facts stay.
+    /// Truncates or zero-pads a string to `length`, and writes `bytes` at `offset`. The metadata is
+    /// unchanged.
     pub(crate) fn edit_string(
         &mut self,
         position: usize,
@@ -488,15 +518,17 @@ impl<'a> SlotMut<'a> {
         offset: usize,
         bytes: &[u8],
     ) {
-        let Parts { expires_at, changed, granted, lock_ttl, value, .. } = self.parts(position);
+        let EncodedItem { expires_at, modified_revision, fencing_token, lock_ttl, value, .. } =
+            self.encoded(position);
         let mut string = match value.map(|inline| inline.bytes().to_vec()) {
             Ok(string) => string,
             Err(number) => {
-                let held = self.held.as_mut().and_then(|it| it.values.get_mut(number as usize));
-                let string = held.expect(UNREADABLE).growing();
+                let external =
+                    self.external.as_mut().and_then(|it| it.values.get_mut(number as usize));
+                let string = external.expect(UNREADABLE).make_growable();
                 grow(string, length.saturating_sub(string.len()));
                 if length < string.len() {
-                    string.truncate(length); // an edit is undone
+                    string.truncate(length); // only when undoing an edit
                     string.shrink_to(length + length / 8);
                 }
                 string.resize(length, 0);
@@ -507,50 +539,60 @@ impl<'a> SlotMut<'a> {
         string.resize(length, 0);
         string[offset..offset + bytes.len()].copy_from_slice(bytes);
         let value = Value::Growing(Box::new(string));
-        self.replace(position, Record { value, expires_at, changed, granted, lock_ttl });
+        self.replace(
+            position,
+            Record { value, expires_at, modified_revision, fencing_token, lock_ttl },
+        );
     }
 
-    /// Gives every key a new hash.
+    /// Rebuilds the index with a new hash key.
     pub(crate) fn rehash(&mut self, hash_key: [u64; 2]) {
-        let (index, _, heap) = self.split();
-        index.rehash(hash_at(heap, hash_key));
+        let (index, _, arena) = self.split();
+        index.rehash(hash_at(arena, hash_key));
     }
 
-    /// Puts the bytes of the item that stood `from` there elsewhere. If there is none, it has died.
+    /// Moves the item at address `from`, whose encoding is `bytes`, to a new address. Does nothing
+    /// if the item is dead.
     pub(crate) fn relocate(&mut self, hash: u64, from: u64, bytes: &[u8]) {
-        let (index, _, heap) = self.split();
-        if let Some(position) = index.find(hash, |place| place == from) {
-            index.set_place(position, heap.put(bytes));
+        let (index, _, arena) = self.split();
+        if let Some(position) = index.find(hash, |address| address == from) {
+            index.set_address(position, arena.put(bytes));
         }
     }
 
-    /// Puts an item's new bytes where the old ones are, or elsewhere if they are not as many.
-    fn settle(&mut self, position: usize, size: usize, bytes: Vec<u8>) {
-        let (index, _, heap) = self.split();
-        let place = index.place(position);
+    /// Stores an item's new encoding. It is written in place if its length still equals `size`, and
+    /// at a new address otherwise.
+    fn store_encoded(&mut self, position: usize, size: usize, bytes: Vec<u8>) {
+        let (index, _, arena) = self.split();
+        let address = index.address(position);
         if bytes.len() == size {
-            heap.overwrite(place, &bytes);
+            arena.overwrite(address, &bytes);
         } else {
-            index.set_place(position, heap.put(&bytes));
-            heap.forget(place, size);
+            index.set_address(position, arena.put(&bytes));
+            arena.release(address, size);
         }
-        heap.take_back(bytes);
+        arena.return_buffer(bytes);
     }
 
-    /// Of tests: a bit of an item's bytes, or of its held value, changes by itself.
+    /// Flips one bit of an item's encoding.
     #[cfg(test)]
-    pub(crate) fn damage(&mut self, position: usize, byte: usize, bit: u8) {
-        let (place, size) = (self.as_ref().index().place(position), self.parts(position).size);
-        let heap = &mut self.group.heap;
-        let mut bytes = heap.at(place)[..size].to_vec();
+    pub(crate) fn corrupt(&mut self, position: usize, byte: usize, bit: u8) {
+        let (address, size) =
+            (self.as_ref().index().address(position), self.encoded(position).size);
+        let arena = &mut self.group.arena;
+        let mut bytes = arena.at(address)[..size].to_vec();
         bytes[byte % size] ^= 1 << (bit % 8);
-        heap.overwrite(place, &bytes);
+        arena.overwrite(address, &bytes);
     }
 
-    /// An item's value, if it is held beside the heap.
-    pub(super) fn into_held(self, position: usize) -> Option<&'a mut Value> {
-        let number = self.parts(position).value.err()?;
-        self.group.slots[usize::from(self.number)].held.as_mut()?.values.get_mut(number as usize)
+    /// Returns an item's value if it is stored outside the arena.
+    pub(super) fn into_external(self, position: usize) -> Option<&'a mut Value> {
+        let number = self.encoded(position).value.err()?;
+        self.group.slots[usize::from(self.number)]
+            .external
+            .as_mut()?
+            .values
+            .get_mut(number as usize)
     }
 }
 
@@ -587,36 +629,37 @@ mod tests {
             _ => Value::string(&vec![round as u8; length]),
         };
         let expires_at = if rng.below(2) == 0 { NEVER } else { round };
-        let granted = if rng.below(2) == 0 { round } else { rng.next() };
+        let fencing_token = if rng.below(2) == 0 { round } else { rng.next() };
         let lock_ttl = TtlClass::of(round).filter(|_| rng.below(4) == 0);
-        Record { value, expires_at, changed: round, granted, lock_ttl }
+        Record { value, expires_at, modified_revision: round, fencing_token, lock_ttl }
     }
 
-    /// Key, tag, bytes and facts.
-    type Words = (Vec<u8>, u8, Vec<u8>, [u64; 3]);
+    /// Key, type tag, value bytes and metadata.
+    type ItemSummary = (Vec<u8>, u8, Vec<u8>, [u64; 3]);
 
-    fn words(item: &ItemRef<'_>) -> Words {
+    fn summarize(item: &ItemRef<'_>) -> ItemSummary {
         let ItemRef { key, record } = *item;
-        let facts = [record.expires_at, record.changed, record.granted];
-        (key.to_vec(), record.tag(), record.value.flat().to_vec(), facts)
+        let metadata = [record.expires_at, record.modified_revision, record.fencing_token];
+        (key.to_vec(), record.tag(), record.value.flat_bytes().to_vec(), metadata)
     }
 
-    /// Every change leaves what it leaves in a vector; every removal is undone exactly.
+    /// Also checks that every removal can be undone exactly.
     #[test]
-    fn changes_are_those_of_a_vector() {
-        let (mut group, mut rng) = (Group::EMPTY, Rng::seeded(7));
+    fn slot_matches_vec_model() {
+        let (mut group, mut rng) = (SlotGroup::EMPTY, Rng::seeded(7));
         let mut slot = group.at_mut(3);
-        let mut forms = [0, 0];
-        let mut model: Vec<Words> = Vec::new();
+        let mut rounds_by_layout = [0, 0];
+        let mut model: Vec<ItemSummary> = Vec::new();
         for round in 0..6000_u64 {
             let position = rng.below(model.len() as u64 + 1) as usize;
             match rng.below(8) {
                 0..2 if position < model.len() => {
-                    let before: Vec<_> = slot.as_ref().items().map(|item| words(&item)).collect();
+                    let before: Vec<_> =
+                        slot.as_ref().items().map(|item| summarize(&item)).collect();
                     let taken = slot.swap_remove(HASH_KEY, position);
                     assert_eq!(slot.as_ref().find(hash_of(HASH_KEY, &taken.key), &taken.key), None);
                     slot.swap_insert(HASH_KEY, position, taken);
-                    assert!(slot.as_ref().items().map(|item| words(&item)).eq(before));
+                    assert!(slot.as_ref().items().map(|item| summarize(&item)).eq(before));
                     slot.swap_remove(HASH_KEY, position);
                     model.swap_remove(position);
                 }
@@ -624,15 +667,16 @@ mod tests {
                     let old = slot.replace(position, record(&mut rng, round));
                     let (_, tag, bytes, _) = &model[position];
                     assert_eq!(
-                        (old.value.tag(), ValueRef::Held(&old.value).flat()),
+                        (old.value.tag(), ValueRef::External(&old.value).flat_bytes()),
                         (*tag & !tag::LOCK, &**bytes)
                     );
-                    model[position] = words(&slot.as_ref().item(position));
+                    model[position] = summarize(&slot.as_ref().item(position));
                 }
                 3 if position < model.len() => {
-                    slot.set_facts(position, (round, round + 1, rng.below(3)));
+                    slot.set_metadata(position, (round, round + 1, rng.below(3)));
                     let expected = &mut model[position];
-                    expected.3 = [round, round + 1, slot.as_ref().item(position).record.granted];
+                    expected.3 =
+                        [round, round + 1, slot.as_ref().item(position).record.fencing_token];
                 }
                 4 if position < model.len() && model[position].1 & !tag::LOCK == tag::STRING => {
                     let string = &mut model[position].2;
@@ -645,17 +689,19 @@ mod tests {
                 }
                 _ => {
                     slot.push(HASH_KEY, &round.to_le_bytes(), record(&mut rng, round));
-                    model.push(words(&slot.as_ref().item(model.len())));
+                    model.push(summarize(&slot.as_ref().item(model.len())));
                 }
             }
-            forms[usize::from(slot.as_ref().index().is_listed())] += 1;
+            rounds_by_layout[usize::from(slot.as_ref().index().has_table())] += 1;
             if round % 64 == 0 {
-                assert!(slot.as_ref().items().map(|item| words(&item)).eq(model.iter().cloned()));
+                assert!(
+                    slot.as_ref().items().map(|item| summarize(&item)).eq(model.iter().cloned())
+                );
                 for (position, (key, ..)) in model.iter().enumerate() {
                     assert_eq!(slot.as_ref().find(hash_of(HASH_KEY, key), key), Some(position));
                 }
-                let live: usize = (0..slot.len()).map(|at| slot.parts(at).size).sum();
-                let (used, dead) = slot.group.heap.figures();
+                let live: usize = (0..slot.len()).map(|at| slot.encoded(at).size).sum();
+                let (used, dead) = slot.group.arena.byte_counts();
                 assert_eq!(live + dead, used);
             }
             if round % 1500 == 1499 {
@@ -665,13 +711,15 @@ mod tests {
                 }
             }
         }
-        assert!(forms.iter().all(|rounds| *rounds > 500), "with and without a table: {forms:?}");
+        assert!(
+            rounds_by_layout.iter().all(|rounds| *rounds > 500),
+            "with and without a table: {rounds_by_layout:?}"
+        );
     }
 
-    /// Two keys of one slot with equal hash and deadline are told apart from others.
     #[test]
-    fn deadlines_are_found() {
-        let mut group = Group::EMPTY;
+    fn keys_are_found_by_hash_and_deadline() {
+        let mut group = SlotGroup::EMPTY;
         let mut slot = group.at_mut(3);
         for (key, expires_at) in [(b"a", 50), (b"b", 60), (b"c", 50), (b"d", NEVER)] {
             let value = Value::string(b"x");
@@ -681,7 +729,7 @@ mod tests {
         assert_eq!(slot.as_ref().find_deadline(HASH_KEY, hash, 50), Some(2));
         assert_eq!(slot.as_ref().find_deadline(HASH_KEY, hash, 60), None);
         for (position, item) in slot.as_ref().items().enumerate() {
-            assert!(!slot.as_ref().has_deadline_twin(
+            assert!(!slot.as_ref().shares_expiry_entry(
                 HASH_KEY,
                 hash_of(HASH_KEY, item.key),
                 position
@@ -691,24 +739,23 @@ mod tests {
         assert_eq!(slot.as_ref().find(hash_of([9, 9], b"b"), b"b"), Some(1));
     }
 
-    /// A bit that flips in an item's bytes makes no reader leave the heap.
     #[test]
-    fn failed_memory_is_read_without_a_panic() {
-        let mut group = Group::EMPTY;
+    fn reading_corrupt_item_does_not_panic() {
+        let mut group = SlotGroup::EMPTY;
         let mut slot = group.at_mut(3);
         let value = Value::string(&[7; 40]);
-        let record = Record { granted: 2, ..Record::new(value, 5, 300) };
+        let record = Record { fencing_token: 2, ..Record::new(value, 5, 300) };
         slot.push(HASH_KEY, b"key", record);
-        let size = slot.parts(0).size;
+        let size = slot.encoded(0).size;
         for byte in 0..size {
             for bit in 0..8_u8 {
-                let before = words(&slot.as_ref().item(0));
-                let whole = slot.group.heap.at(slot.as_ref().index().place(0))[..size].to_vec();
-                slot.damage(0, byte, bit);
-                let found = slot.as_ref().try_item(0).map(|item| words(&item));
+                let before = summarize(&slot.as_ref().item(0));
+                let whole = slot.group.arena.at(slot.as_ref().index().address(0))[..size].to_vec();
+                slot.corrupt(0, byte, bit);
+                let found = slot.as_ref().try_item(0).map(|item| summarize(&item));
                 assert_ne!(found, Some(before), "{byte} {bit}");
-                let place = slot.as_ref().index().place(0);
-                slot.group.heap.overwrite(place, &whole);
+                let address = slot.as_ref().index().address(0);
+                slot.group.arena.overwrite(address, &whole);
             }
         }
     }

@@ -1,20 +1,21 @@
 //! The keys that the running request has deleted, kept so that the deletions can be undone.
 //!
-//! A request must be able to delete every key of a full node. Deleted keys are therefore packed in the format of the heap, which releases
-//! the same amount of memory. Values that are stored outside the heap are moved here, not copied.
+//! A request must be able to delete every key even when the node's memory is full. Deleted keys are
+//! therefore packed in the arena's encoding, so keeping them takes about as much memory as deleting
+//! them frees. Values that are stored outside the arena are moved here, not copied.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::Held;
-use super::parts::Parts;
+use super::ExternalValues;
+use super::encoding::EncodedItem;
 use crate::types::value::Item;
-use crate::types::{length_and_rest, put_length};
+use crate::types::{put_length, split_length};
 
 /// Deletions per packed block.
 const BLOCK_KEYS: usize = 64;
 
-/// A deleted key and the place that it had.
+/// A deleted key and its former location.
 #[derive(Debug)]
 pub(crate) struct Removal {
     pub(crate) db: usize,
@@ -28,16 +29,17 @@ pub(crate) struct Removal {
 /// A stack of deletions.
 #[derive(Debug, Default)]
 pub(crate) struct Removals {
-    blocks: Vec<Block>,
-    /// The newest deletions, fewer than a block.
+    blocks: Vec<RemovalBlock>,
+    /// The most recent deletions, which are not packed yet.
     newest: Vec<Removal>,
 }
 
 #[derive(Debug)]
-struct Block {
+struct RemovalBlock {
     bytes: Box<[u8]>,
-    held: Option<Box<Held>>,
-    /// Values of `deleted_at` are stored as their XOR with this one, which is short for nearby revisions.
+    external: Option<Box<ExternalValues>>,
+    /// Each `deleted_at` is stored XORed with this value, which gives short encodings for nearby
+    /// revisions.
     base: u64,
 }
 
@@ -45,7 +47,7 @@ impl Removals {
     pub(crate) fn push(&mut self, removal: Removal) {
         self.newest.push(removal);
         if self.newest.len() > BLOCK_KEYS {
-            self.blocks.push(Block::pack(&mut self.newest));
+            self.blocks.push(RemovalBlock::pack(&mut self.newest));
         }
     }
 
@@ -64,43 +66,47 @@ impl Removals {
     }
 }
 
-impl Block {
+impl RemovalBlock {
     fn pack(removals: &mut Vec<Removal>) -> Self {
         let base = removals.iter().map(|removal| removal.deleted_at).max().unwrap_or(0);
-        let (mut bytes, mut held, mut encoded) = (Vec::new(), None, Vec::new());
+        let (mut bytes, mut external, mut encoded) = (Vec::new(), None, Vec::new());
         for Removal { db, slot, position, deleted_at, mut item } in removals.drain(..) {
             let distance = deleted_at ^ base;
             bytes.extend_from_slice(&slot.to_le_bytes());
-            // Lengths are read back with at most 32 bits.
+            // Split the distance in two, because lengths are decoded as at most 32 bits.
             for number in [db, position, distance as u32 as usize, (distance >> 32) as usize] {
                 put_length(&mut bytes, number);
             }
-            Parts { key: &item.key, ..Parts::of(&mut item.record, &mut held) }.write(&mut encoded);
+            EncodedItem { key: &item.key, ..EncodedItem::of(&mut item.record, &mut external) }
+                .write(&mut encoded);
             bytes.extend_from_slice(&encoded);
         }
-        if let Some(held) = &mut held {
-            held.values.shrink_to_fit();
+        if let Some(external_values) = &mut external {
+            external_values.values.shrink_to_fit();
         }
-        Self { bytes: bytes.into(), held, base }
+        Self { bytes: bytes.into(), external, base }
     }
 
     fn unpack(mut self, visit: &mut dyn FnMut(Removal)) {
         let mut rest = &*self.bytes;
-        while let [low, high, behind @ ..] = rest {
-            rest = behind;
+        while let [low, high, remaining @ ..] = rest {
+            rest = remaining;
             let [db, position, distance_low, distance_high] = [(); 4].map(|()| {
-                let (number, behind) = length_and_rest(rest).expect("`pack` wrote it");
-                rest = behind;
+                let (number, remaining) = split_length(rest).expect("`pack` wrote a valid length");
+                rest = remaining;
                 number
             });
-            let parts = Parts::read(rest).expect("`pack` wrote it");
-            rest = &rest[parts.size..];
+            let encoded = EncodedItem::read(rest).expect("`pack` wrote a valid item");
+            rest = &rest[encoded.size..];
             visit(Removal {
                 db,
                 slot: u16::from_le_bytes([*low, *high]),
                 position,
                 deleted_at: self.base ^ ((distance_high as u64) << 32 | distance_low as u64),
-                item: Item { key: parts.key.into(), record: parts.take(&mut self.held) },
+                item: Item {
+                    key: encoded.key.into(),
+                    record: encoded.take_record(&mut self.external),
+                },
             });
         }
     }

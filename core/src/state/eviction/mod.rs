@@ -1,6 +1,9 @@
-//! Eviction: which keys go when memory is full. The node that leads chooses them, by what it knows of their use (`state/local/lru.rs`), and
-//! says so in the log; every replica takes out the same ones, unless a key was written meanwhile, or may not go any more. Queues without a
-//! TTL, a limited amount of lock-like keys (`keyspace/locks.rs`) and the keys of `evict-protect-keys` are protected.
+//! Decides which keys are evicted when memory is full.
+//!
+//! The leader chooses victims from its local usage data (`state/local/lru.rs`) and writes them to
+//! the log. Every replica then removes the same keys, skipping any that were modified or became
+//! protected in the meantime. Queues without a TTL, a limited share of lock-like keys
+//! (`keyspace/locks.rs`) and keys that match `evict-protect-keys` are protected.
 
 mod patterns;
 mod victims;
@@ -12,86 +15,90 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 pub(crate) use patterns::KeyPatterns;
-pub(crate) use victims::Search;
+pub(crate) use victims::VictimSearch;
 
-use super::settings::InvalidValue;
+use super::settings::InvalidSettingValue;
 use super::{Replicated, State};
-use crate::base::canary::{Canary, is_planted};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::rng::Rng;
 use crate::base::stamp::NEVER;
-use crate::keyspace::Place;
+use crate::keyspace::Location;
 use crate::keyspace::locks::{self, LockLike};
 use crate::types::value::KEY_OVERHEAD_BYTES;
 
-/// Under a policy that evicts, commands are let in while it makes room: so much above the limit, as a part of it, and within these bytes.
-const SLACK_PART: u64 = 16;
+/// Under an evicting policy, writes are still accepted while eviction catches up. The data may
+/// exceed the limit by `limit / SLACK_DIVISOR`, clamped to `SLACK_BYTES`.
+const SLACK_DIVISOR: u64 = 16;
 const SLACK_BYTES: RangeInclusive<u64> = 8 << 20..=64 << 20;
 
-/// Exhaustion is forgotten once data are below their limit by this fraction of it.
+/// The exhausted flag is cleared once the data is at least `limit / RECOVERY_DIVISOR` below the
+/// limit.
 const RECOVERY_DIVISOR: u64 = 64;
 
-/// Keys that are compared for each key that is evicted for a large request.
-const COMPARED_FOR_REQUEST: usize = 5;
-/// Values above this size are evicted last for a large request.
+/// The number of keys sampled per victim when evicting to make room for a large request.
+const SAMPLES_FOR_REQUEST: usize = 5;
+/// When evicting to make room for a large request, values above this size are evicted last.
 const LARGE_VALUE_BYTES: u64 = 1 << 20;
 
 /// `maxmemory-policy`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Policy {
+pub(crate) struct EvictionPolicy {
     candidates: Candidates,
-    pub(crate) order: Order,
+    pub(crate) order: EvictionOrder,
 }
 
-/// Which keys may go.
+/// The keys that a policy may evict.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Candidates {
-    Nobody,
+    NoKeys,
     All,
-    /// Those that have a deadline.
+    /// Keys with a TTL.
     Volatile,
 }
 
-/// Which of them goes first.
+/// The order in which keys are evicted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Order {
+pub(crate) enum EvictionOrder {
     LeastRecentlyUsed,
     LeastFrequentlyUsed,
     Random,
     SoonestDeadline,
 }
 
-const fn policy(candidates: Candidates, order: Order) -> Policy {
-    Policy { candidates, order }
+const fn policy(candidates: Candidates, order: EvictionOrder) -> EvictionPolicy {
+    EvictionPolicy { candidates, order }
 }
 
-/// In the order in which Redis lists them; settings are numbers into it.
-const POLICIES: [(&str, Policy); 8] = [
-    ("volatile-lru", policy(Candidates::Volatile, Order::LeastRecentlyUsed)),
-    ("volatile-lfu", policy(Candidates::Volatile, Order::LeastFrequentlyUsed)),
-    ("volatile-random", policy(Candidates::Volatile, Order::Random)),
-    ("volatile-ttl", policy(Candidates::Volatile, Order::SoonestDeadline)),
-    ("allkeys-lru", policy(Candidates::All, Order::LeastRecentlyUsed)),
-    ("allkeys-lfu", policy(Candidates::All, Order::LeastFrequentlyUsed)),
-    ("allkeys-random", policy(Candidates::All, Order::Random)),
-    ("noeviction", policy(Candidates::Nobody, Order::Random)),
+/// All policies, in Redis's order. The setting stores an index into this table.
+const POLICIES: [(&str, EvictionPolicy); 8] = [
+    ("volatile-lru", policy(Candidates::Volatile, EvictionOrder::LeastRecentlyUsed)),
+    ("volatile-lfu", policy(Candidates::Volatile, EvictionOrder::LeastFrequentlyUsed)),
+    ("volatile-random", policy(Candidates::Volatile, EvictionOrder::Random)),
+    ("volatile-ttl", policy(Candidates::Volatile, EvictionOrder::SoonestDeadline)),
+    ("allkeys-lru", policy(Candidates::All, EvictionOrder::LeastRecentlyUsed)),
+    ("allkeys-lfu", policy(Candidates::All, EvictionOrder::LeastFrequentlyUsed)),
+    ("allkeys-random", policy(Candidates::All, EvictionOrder::Random)),
+    ("noeviction", policy(Candidates::NoKeys, EvictionOrder::Random)),
 ];
 
-impl Policy {
-    /// The number of `noeviction`.
+impl EvictionPolicy {
+    /// The index of `noeviction`.
     pub(crate) const DEFAULT: u64 = 7;
 
-    pub(crate) fn numbered(number: u64) -> Self {
+    pub(crate) fn from_index(number: u64) -> Self {
         let found = usize::try_from(number).ok().and_then(|number| POLICIES.get(number));
-        found.map_or(policy(Candidates::Nobody, Order::Random), |(_, policy)| *policy)
+        found.map_or(policy(Candidates::NoKeys, EvictionOrder::Random), |(_, policy)| *policy)
     }
 
-    /// The number of a policy, by its name in any case.
-    pub(crate) fn parse(name: &[u8]) -> Result<u64, InvalidValue> {
-        let found = POLICIES.iter().position(|(own, _)| own.as_bytes().eq_ignore_ascii_case(name));
+    /// Returns the index of the policy with this case-insensitive name.
+    pub(crate) fn parse(name: &[u8]) -> Result<u64, InvalidSettingValue> {
+        let found = POLICIES
+            .iter()
+            .position(|(candidate, _)| candidate.as_bytes().eq_ignore_ascii_case(name));
         let names = || POLICIES.iter().map(|(name, _)| *name).collect();
-        found.map(|number| number as u64).ok_or_else(|| InvalidValue::NotOneOf(names()))
+        found.map(|number| number as u64).ok_or_else(|| InvalidSettingValue::NotOneOf(names()))
     }
 
     pub(crate) fn name(number: u64) -> String {
@@ -99,14 +106,14 @@ impl Policy {
         found.map_or_else(String::new, |(name, _)| String::from(*name))
     }
 
-    /// Whether it evicts only keys with a TTL.
+    /// Returns whether the policy evicts only keys with a TTL.
     pub(crate) fn is_volatile(self) -> bool {
         self.candidates == Candidates::Volatile
     }
 
-    /// Whether it evicts anything.
+    /// Returns whether the policy evicts any keys.
     pub(crate) fn evicts(self) -> bool {
-        self.candidates != Candidates::Nobody
+        self.candidates != Candidates::NoKeys
     }
 }
 
@@ -120,47 +127,54 @@ pub(crate) enum Protection {
     Protected,
 }
 
-/// A key that is to go.
+/// A key that the leader has chosen for eviction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Victim {
-    /// Its database.
+    /// The database number.
     pub db: u16,
     /// The key.
     pub key: Vec<u8>,
-    /// Revision of its last change: if it is written meanwhile, it stays.
+    /// The revision of the key's last change. The key is not evicted if it has changed since.
     pub revision: u64,
-    /// What that makes free, by the memory estimate.
+    /// The estimated bytes that the eviction frees.
     pub bytes: u64,
 }
 
-/// The words of the call that takes out `victims`, which are all of one database; or, without any, says that none was found.
-pub fn words(victims: &[Victim]) -> Vec<Vec<u8>> {
-    let pairs =
-        victims.iter().flat_map(|own| [own.key.clone(), own.revision.to_le_bytes().to_vec()]);
+/// Returns the arguments of the `EVICT` call for `victims`, which must all be in one database. An
+/// empty list reports that no key can be evicted.
+pub fn evict_argv(victims: &[Victim]) -> Vec<Vec<u8>> {
+    let pairs = victims
+        .iter()
+        .flat_map(|victim| [victim.key.clone(), victim.revision.to_le_bytes().to_vec()]);
     core::iter::once(EVICT.to_vec()).chain(pairs).collect()
 }
 
-/// No client can say it: its gateway knows no such command.
+/// The internal command that evicts keys. Gateways do not accept it from clients.
 pub(crate) const EVICT: &[u8] = b"EVICT";
-/// Nor this, by which nodes tell each other what was read.
+/// The internal command that followers use to report the keys that their clients have read.
 pub(crate) const USED: &[u8] = b"USED";
-/// The call by which the leader reports that a node, given by its id in digits, has left the cluster. Its room no longer limits the
-/// others. A node that is merely down keeps its limit, because it must be able to hold the state when it returns.
+/// The internal command that the leader uses to report that a node has left the cluster. Its
+/// argument is the node id in decimal. That node's capacity then no longer limits the cluster. A
+/// node that is merely down still counts, because it must be able to hold the state when it
+/// returns.
 pub const REMOVED: &[u8] = b"REMOVED";
-/// The call by which a node evicts a number of bytes, given in digits, because it has no memory for a large request or reply of a client.
+/// The internal command that a node uses to request eviction when it lacks memory for a large
+/// request or reply. Its argument is the number of bytes in decimal.
 pub const MAKE_ROOM: &[u8] = b"MAKEROOM";
 
 impl State {
-    /// Forgets that nothing could be evicted once there is free memory again, because the keys that fill it next may be evictable.
+    /// Clears the exhausted flag once memory is available again, because newly written keys may be
+    /// evictable.
     #[inline]
-    pub(super) fn forget_exhaustion(&mut self) {
+    pub(super) fn clear_exhaustion_if_recovered(&mut self) {
         let is_free = |limit: u64| self.keyspace.used_bytes() <= limit - limit / RECOVERY_DIVISOR;
         if self.exhausted_at != u64::MAX && self.memory_limit().is_none_or(is_free) {
             self.replicated.exhausted_at = u64::MAX;
         }
     }
 
-    /// Records the result of an EVICT. If the leader has `proposed` no key, writes are refused until the data shrink.
+    /// Records the result of an EVICT. If the leader proposed no key, writes are rejected until the
+    /// data shrinks.
     pub(crate) const fn finish_eviction(&mut self, proposed: usize, evicted: usize) {
         if proposed == 0 {
             self.replicated.exhausted_at = self.replicated.keyspace.used_bytes();
@@ -171,106 +185,117 @@ impl State {
 }
 
 impl Replicated {
-    /// Bytes that all data may take; none if there is no limit.
+    /// Returns the limit on the bytes of all keys and values, or `None` if there is no limit.
     pub(crate) fn memory_limit(&self) -> Option<u64> {
-        let own = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
-        own.into_iter().chain(self.room_for_keys()).min()
+        let maxmemory = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
+        maxmemory.into_iter().chain(self.capacity_for_keys()).min()
     }
 
-    fn room_for_keys(&self) -> Option<u64> {
-        self.gateways
-            .room_min()
-            .map(|room| room.saturating_sub(self.metadata_bytes() + self.keyspace.table_bytes()))
+    fn capacity_for_keys(&self) -> Option<u64> {
+        self.gateways.min_capacity().map(|capacity| {
+            capacity.saturating_sub(self.metadata_bytes() + self.keyspace.table_bytes())
+        })
     }
 
-    /// About how many bytes of the excess over [`Self::memory_limit`] the eviction of a key removes. Freed slot tables raise the room for
-    /// keys, but not `maxmemory`.
-    fn eviction_gain(&self, place: Place) -> u64 {
-        let tables = self.keyspace.db(place.db).table_bytes_per_key();
-        let tables_count = tables > 0 && self.memory_limit() == self.room_for_keys();
-        self.keyspace.item(place).used_bytes() + if tables_count { tables } else { 0 }
+    /// Estimates how many bytes closer to [`Self::memory_limit`] evicting a key would bring the
+    /// data. Freed slot tables increase the capacity for keys, but do not count towards
+    /// `maxmemory`.
+    fn eviction_gain(&self, location: Location) -> u64 {
+        let tables = self.keyspace.db(location.db).table_bytes_per_key();
+        let tables_count = tables > 0 && self.memory_limit() == self.capacity_for_keys();
+        self.keyspace.item(location).used_bytes() + if tables_count { tables } else { 0 }
     }
 
-    /// Whether commands that may need more memory are refused. Under an evicting policy that is so only if nothing is left to evict, or
-    /// if eviction has fallen so far behind that a node would run out of memory.
+    /// Returns whether commands that may need more memory are rejected. Under an evicting policy,
+    /// this happens only if nothing is left to evict, or if eviction has fallen so far behind that
+    /// a node would run out of memory.
     pub(crate) fn is_full(&self) -> bool {
         let Some(limit) = self.memory_limit() else { return false };
-        // A limit that no key fits under is reached without any: `maxmemory 1` is how applications try what they do then.
+        // A limit that is too small for a single key counts as exceeded even when there are no
+        // keys. Applications use `maxmemory 1` to test their OOM handling.
         let used = self.keyspace.used_bytes().max(KEY_OVERHEAD_BYTES);
         used > limit
             && (!self.settings().policy().evicts()
                 || used >= self.exhausted_at
-                || self.room_for_keys().is_some_and(|room| used > room + self.slack(room)))
+                || self
+                    .capacity_for_keys()
+                    .is_some_and(|capacity| used > capacity + self.slack(capacity)))
     }
 
-    /// Whether it is not `maxmemory` that bounds data, but the memory of the node that has least.
-    pub(crate) fn is_short_of_room(&self) -> bool {
-        let own = self.settings().maxmemory();
-        self.gateways
-            .room_min()
-            .is_some_and(|room| own == 0 || room.saturating_sub(self.keyspace.table_bytes()) < own)
+    /// Returns whether data is limited by the capacity of the smallest node rather than by
+    /// `maxmemory`.
+    pub(crate) fn is_limited_by_capacity(&self) -> bool {
+        let maxmemory = self.settings().maxmemory();
+        self.gateways.min_capacity().is_some_and(|capacity| {
+            maxmemory == 0 || capacity.saturating_sub(self.keyspace.table_bytes()) < maxmemory
+        })
     }
 
-    /// What is told of full memory: clients look for Redis's words, and people need to know what to raise.
+    /// Returns the OOM error. It starts with Redis's text, which clients match, and adds a hint if
+    /// the limit is not `maxmemory`.
     pub(crate) fn out_of_memory(&self) -> ReplyError {
-        let of_redis = ReplyError::OUT_OF_MEMORY;
-        if !self.is_short_of_room() {
-            return of_redis;
+        let redis_error = ReplyError::OUT_OF_MEMORY;
+        if !self.is_limited_by_capacity() {
+            return redis_error;
         }
-        let more = format!(
-            " Here it is not that setting which bounds data, but the memory of the node that has least: it can hold {} bytes. Give its \
-             container more (or `memory-limit`), delete keys, or have keys evicted (`maxmemory-policy`)",
-            self.gateways.room_min().unwrap_or(0)
+        let hint = format!(
+            " The limit in effect is the memory of the smallest node, which can hold {} bytes. \
+             Raise its container's memory (or `memory-limit`), delete keys, or enable eviction \
+             (`maxmemory-policy`)",
+            self.gateways.min_capacity().unwrap_or(0)
         );
-        ReplyError::made([of_redis.text(), more.as_bytes()].concat())
+        ReplyError::new([redis_error.text(), hint.as_bytes()].concat())
     }
 
     pub(crate) fn slack(&self, limit: u64) -> u64 {
-        let slack = (limit / SLACK_PART).clamp(*SLACK_BYTES.start(), *SLACK_BYTES.end());
+        let slack = (limit / SLACK_DIVISOR).clamp(*SLACK_BYTES.start(), *SLACK_BYTES.end());
         if self.settings().policy().evicts() { slack } else { 0 }
     }
 
-    /// Follows from replicated state alone, so that every replica can check the leader's choice.
-    fn protection(&self, place: Place) -> Protection {
-        let (item, settings) = (self.keyspace.item(place), self.settings());
+    /// Depends only on replicated state, so that every replica can verify the leader's choice.
+    fn protection(&self, location: Location) -> Protection {
+        let (item, settings) = (self.keyspace.item(location), self.settings());
         let has_ttl = item.record.expires_at != NEVER;
         let is_candidate = match settings.policy().candidates {
-            Candidates::Nobody => false,
+            Candidates::NoKeys => false,
             Candidates::All => true,
             Candidates::Volatile => has_ttl,
         };
-        let is_named = || settings.protected_keys().matches(item.key);
-        if !is_candidate || is_named() && !is_planted(Canary::ProtectedKeysEvicted) {
+        let matches_pattern = || settings.protected_keys().matches(item.key);
+        if !is_candidate || matches_pattern() && !is_injected(Canary::ProtectedKeysEvicted) {
             return Protection::Protected;
         }
-        if !settings.protects() {
+        if !settings.protects_locks_and_queues() {
             return Protection::Evictable;
         }
         if let Some(lock) = LockLike::of(&item)
             && self.keyspace.locks().protects(lock, self.lock_share())
-            && !is_planted(Canary::LocksEvicted)
+            && !is_injected(Canary::LocksEvicted)
         {
             return if lock.is_token() { Protection::Protected } else { Protection::LastResort };
         }
         let may_be_queue = item.record.value.type_name().is_queue();
-        if may_be_queue && (!has_ttl || is_planted(Canary::ExpiringListsKept)) {
+        if may_be_queue && (!has_ttl || is_injected(Canary::ExpiringListsKept)) {
             Protection::Protected
-        } else if may_be_queue && self.waiters.await_key(place.db, item.key) {
-            Protection::LastResort // it is in use, although its blocked readers do not touch it
+        } else if may_be_queue && self.waiters.is_blocked_on(location.db, item.key) {
+            // the queue is in use, but blocked readers do not update its LRU word
+            Protection::LastResort
         } else {
             Protection::Evictable
         }
     }
 
-    /// Slot tables do not lower the share: they can take nearly all of the room, and no lock would then be protected.
+    /// Returns the bytes allowed for each group of protected locks. Slot tables are not subtracted
+    /// from the capacity. They can use nearly all of it, and no lock would then be protected.
     pub(crate) fn lock_share(&self) -> u64 {
-        let own = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
-        let room = self.gateways.room_min().map(|room| room.saturating_sub(self.metadata_bytes()));
-        own.into_iter().chain(room).min().map_or(u64::MAX, locks::share_of)
+        let maxmemory = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
+        let capacity =
+            self.gateways.min_capacity().map(|bytes| bytes.saturating_sub(self.metadata_bytes()));
+        maxmemory.into_iter().chain(capacity).min().map_or(u64::MAX, locks::share_of)
     }
 
-    /// The `rank`-th key of all databases.
-    fn place(&self, mut rank: u64) -> Option<Place> {
+    /// Returns the location of the key at `rank` across all databases.
+    fn location(&self, mut rank: u64) -> Option<Location> {
         for (db, database) in self.keyspace.databases().numbered() {
             let keys = database.key_count() as u64;
             if rank < keys {
@@ -281,50 +306,60 @@ impl Replicated {
         None
     }
 
-    /// Samples keys and returns the one to evict for a large request: the one that was written longest ago, or that expires first. Every
-    /// replica makes the same choice, so it cannot depend on reads. Among lock-like keys it is the heaviest.
+    /// Samples keys and returns one to evict for a large request: the least recently written key,
+    /// or the first to expire. If that key is lock-like, a clearly heavier lock-like key is
+    /// preferred. Every replica must make the same choice, so the choice cannot depend on reads.
     pub(crate) fn sample_for_request(
         &self,
         rng: &mut Rng,
         spared: &BTreeSet<&[u8]>,
         protection_max: Protection,
-    ) -> Option<Place> {
+    ) -> Option<Location> {
         let keys = self.keyspace.key_count() as u64;
-        let samples = (0..COMPARED_FOR_REQUEST).filter_map(|_| self.place(rng.below(keys.max(1))));
-        let samples: Vec<Place> = samples
-            .filter(|place| self.protection(*place) <= protection_max)
-            .filter(|place| !spared.contains(self.keyspace.item(*place).key))
+        let samples =
+            (0..SAMPLES_FOR_REQUEST).filter_map(|_| self.location(rng.below(keys.max(1))));
+        let samples: Vec<Location> = samples
+            .filter(|location| self.protection(*location) <= protection_max)
+            .filter(|sample| !spared.contains(self.keyspace.item(*sample).key))
             .collect();
-        let by_deadline = self.settings().policy().order == Order::SoonestDeadline;
-        let oldest = samples.iter().copied().min_by_key(|place| {
-            let item = self.keyspace.item(*place);
-            // A large value may be the one that the waiting client reads.
+        let by_deadline = self.settings().policy().order == EvictionOrder::SoonestDeadline;
+        let oldest = samples.iter().copied().min_by_key(|location| {
+            let item = self.keyspace.item(*location);
+            // A large value may be the one that the waiting client is reading.
             let is_large = item.used_bytes() > LARGE_VALUE_BYTES;
-            (is_large, if by_deadline { item.record.expires_at } else { item.record.changed })
+            (
+                is_large,
+                if by_deadline { item.record.expires_at } else { item.record.modified_revision },
+            )
         })?;
-        let lock = |place: Place| LockLike::of(&self.keyspace.item(place));
-        let Some(own) = lock(oldest).filter(|_| self.settings().protects()) else {
+        let lock = |location: Location| LockLike::of(&self.keyspace.item(location));
+        let Some(oldest_lock) =
+            lock(oldest).filter(|_| self.settings().protects_locks_and_queues())
+        else {
             return Some(oldest);
         };
-        let weights = samples.into_iter().filter_map(|place| Some((lock(place)?.weight(), place)));
-        let heaviest = weights.filter(|(weight, _)| *weight >= own.heavier_weight()).max();
-        Some(heaviest.map_or(oldest, |(_, place)| place))
+        let weights =
+            samples.into_iter().filter_map(|location| Some((lock(location)?.weight(), location)));
+        let heaviest = weights.filter(|(weight, _)| *weight >= oldest_lock.heavier_weight()).max();
+        Some(heaviest.map_or(oldest, |(_, location)| location))
     }
 
-    /// Where a key that the leader has chosen is, unless it has changed or become protected since.
+    /// Returns the location of a key that the leader has chosen, unless it has since changed or
+    /// become protected.
     pub(crate) fn confirm_victim(
         &self,
         db: usize,
         key: &[u8],
         revision: u64,
         now: u64,
-    ) -> Option<Place> {
-        let (place, item) = self.keyspace.live(db, key, now)?;
-        let has_changed = item.record.changed != revision && !is_planted(Canary::ChangedEvicted);
-        if has_changed || self.protection(place) == Protection::Protected {
+    ) -> Option<Location> {
+        let (location, item) = self.keyspace.live(db, key, now)?;
+        let has_changed =
+            item.record.modified_revision != revision && !is_injected(Canary::ModifiedKeyEvicted);
+        if has_changed || self.protection(location) == Protection::Protected {
             coverage::reached(Mark::VictimSpared);
             return None;
         }
-        Some(place)
+        Some(location)
     }
 }

@@ -4,9 +4,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::base::glob;
-use crate::state::settings::InvalidValue;
+use crate::state::settings::InvalidSettingValue;
 
-/// The limit on the bytes of all patterns. Every candidate for eviction is matched against them.
+/// The maximum total size of the patterns, in bytes. Every eviction candidate is matched against
+/// them.
 const PATTERNS_BYTES_MAX: usize = 4096;
 
 /// Patterns, separated by single spaces.
@@ -14,19 +15,20 @@ const PATTERNS_BYTES_MAX: usize = 4096;
 pub(crate) struct KeyPatterns(String);
 
 impl KeyPatterns {
-    /// Parses patterns that are separated by white space.
+    /// Parses patterns that are separated by whitespace.
     ///
     /// # Errors
-    /// The reason why the text is refused.
-    pub(crate) fn parse(text: &[u8]) -> Result<Self, InvalidValue> {
+    /// Fails if the text is too long, is not UTF-8, contains NUL, or has a pattern that is too
+    /// complex.
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, InvalidSettingValue> {
         if text.len() > PATTERNS_BYTES_MAX {
-            return Err(InvalidValue::PatternsTooLong { bytes_max: PATTERNS_BYTES_MAX });
+            return Err(InvalidSettingValue::PatternsTooLong { bytes_max: PATTERNS_BYTES_MAX });
         }
         let text = core::str::from_utf8(text).ok().filter(|text| !text.contains('\0'));
-        let text = text.ok_or(InvalidValue::PatternsNotText)?;
+        let text = text.ok_or(InvalidSettingValue::PatternsNotText)?;
         let patterns: Vec<&str> = text.split_ascii_whitespace().collect();
         match patterns.iter().find(|pattern| glob::check(pattern.as_bytes()).is_err()) {
-            Some(pattern) => Err(InvalidValue::PatternTooComplex(String::from(*pattern))),
+            Some(pattern) => Err(InvalidSettingValue::PatternTooComplex(String::from(*pattern))),
             None => Ok(Self(patterns.join(" "))),
         }
     }

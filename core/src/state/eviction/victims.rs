@@ -1,43 +1,44 @@
-//! The leader's search for keys to evict. It may use what only this replica knows (`state/local/lru.rs`), because its result goes into the
-//! log.
-//! It changes nothing.
+//! The leader's read-only search for keys to evict. It may use node-local data
+//! (`state/local/lru.rs`), because the result is replicated through the log.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::{LockLike, Order, Protection, Victim};
+use super::{EvictionOrder, LockLike, Protection, Victim};
 use crate::base::rng::Rng;
-use crate::keyspace::Place;
+use crate::keyspace::Location;
 use crate::state::State;
 
-/// Adjacent keys in one sample.
+/// The number of adjacent keys in one sample.
 const SAMPLE_KEYS: u64 = 24;
-/// Evictable keys that are compared for each victim at least, as in Redis. Further samples are taken if protected keys leave fewer.
+/// The minimum number of evictable keys compared per victim, as in Redis. More samples are taken if
+/// too many keys are protected.
 const COMPARED_MIN: usize = 5;
-/// Samples for one victim at most.
+/// The maximum number of samples per victim.
 const SAMPLES_MAX: usize = 16;
-/// Samples in which a heavier lock-like key is looked for.
+/// The maximum number of samples searched for a heavier lock-like key.
 const HEAVIER_SAMPLES_MAX: usize = 4;
-/// Keys that each scan examines when sampling has found no victim.
+/// The number of keys that each fallback scan examines when sampling finds no victim.
 const SCANNED_MAX: usize = 16_384;
 
-/// One search.
-pub(crate) struct Search<'a> {
+/// The state of one search for eviction victims.
+pub(crate) struct VictimSearch<'a> {
     state: &'a State,
     rng: Rng,
     /// Keys in all databases.
     keys: u64,
     victims: Vec<Victim>,
-    chosen: BTreeSet<Place>,
+    chosen: BTreeSet<Location>,
     missing_bytes: u64,
     victims_max: usize,
-    /// No unread lock-like key of this weight or more was found, so none is looked for again.
+    /// The lowest weight for which a search found no unread lock-like key. Searches for this weight
+    /// or more are skipped.
     absent_weight: usize,
 }
 
-impl<'a> Search<'a> {
-    /// A search for at most `victims_max` keys that take about `bytes` together.
+impl<'a> VictimSearch<'a> {
+    /// Creates a search for up to `victims_max` keys with a total size of about `bytes`.
     pub(crate) fn new(state: &'a State, bytes: u64, victims_max: usize, seed: u64) -> Self {
         Self {
             state,
@@ -51,19 +52,19 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns the victims; none if no key was found that may be evicted.
+    /// Returns the victims, or an empty list if no evictable key was found.
     pub(crate) fn run(mut self) -> Vec<Victim> {
         if self.keys == 0 {
             return Vec::new();
         }
-        if self.order() == Order::SoonestDeadline {
+        if self.order() == EvictionOrder::SoonestDeadline {
             let soonest = self.soonest();
             self.choose_from(soonest);
         } else {
             while !self.is_done()
-                && let Some(place) = self.best_of_samples()
+                && let Some(location) = self.best_of_samples()
             {
-                self.choose(place);
+                self.choose(location);
             }
         }
         if self.victims.is_empty() {
@@ -73,7 +74,7 @@ impl<'a> Search<'a> {
         self.victims
     }
 
-    fn order(&self) -> Order {
+    fn order(&self) -> EvictionOrder {
         self.state.settings().policy().order
     }
 
@@ -81,101 +82,110 @@ impl<'a> Search<'a> {
         self.missing_bytes == 0 || self.victims.len() >= self.victims_max
     }
 
-    fn is_candidate(&self, place: Place) -> bool {
-        !self.chosen.contains(&place) && self.state.protection(place) == Protection::Evictable
+    fn is_candidate(&self, location: Location) -> bool {
+        !self.chosen.contains(&location) && self.state.protection(location) == Protection::Evictable
     }
 
-    /// The key with the highest number is evicted first.
-    fn disuse(&self, place: Place) -> u64 {
+    /// The key with the highest score is evicted first.
+    fn eviction_score(&self, location: Location) -> u64 {
         match self.order() {
-            Order::Random | Order::SoonestDeadline => 0,
-            _ => self.state.local.lru.disuse(self.state.lru_word(place)),
+            EvictionOrder::Random | EvictionOrder::SoonestDeadline => 0,
+            _ => self.state.local.lru.eviction_score(self.state.lru_word(location)),
         }
     }
 
     /// Chooses the key that the policy has picked, or a heavier lock-like key in its place.
-    fn choose(&mut self, picked: Place) {
-        let place = self.heavier_than(picked).unwrap_or(picked);
-        let item = self.state.keyspace.item(place);
-        let (key, revision) = (item.key.to_vec(), item.record.changed);
-        let bytes = self.state.eviction_gain(place);
-        self.chosen.insert(place);
+    fn choose(&mut self, picked: Location) {
+        let location = self.heavier_than(picked).unwrap_or(picked);
+        let item = self.state.keyspace.item(location);
+        let (key, revision) = (item.key.to_vec(), item.record.modified_revision);
+        let bytes = self.state.eviction_gain(location);
+        self.chosen.insert(location);
         self.missing_bytes = self.missing_bytes.saturating_sub(bytes);
-        self.victims.push(Victim { db: place.db as u16, key, revision, bytes });
+        self.victims.push(Victim { db: location.db as u16, key, revision, bytes });
     }
 
-    fn choose_from(&mut self, places: Vec<Place>) {
-        for place in places {
-            while !self.is_done() && !self.chosen.contains(&place) {
-                self.choose(place);
+    fn choose_from(&mut self, locations: Vec<Location>) {
+        for location in locations {
+            while !self.is_done() && !self.chosen.contains(&location) {
+                self.choose(location);
             }
         }
     }
 
-    /// Up to `count` adjacent keys, from a random one on.
-    fn adjacent(&mut self, count: u64) -> impl Iterator<Item = Place> + use<'a> {
+    /// Returns up to `count` adjacent keys, starting at a random one.
+    fn adjacent(&mut self, count: u64) -> impl Iterator<Item = Location> + use<'a> {
         let (state, keys, first) = (self.state, self.keys, self.rng.below(self.keys));
-        (0..count.min(keys)).filter_map(move |step| state.place((first + step) % keys))
+        (0..count.min(keys)).filter_map(move |step| state.location((first + step) % keys))
     }
 
-    fn best_of_samples(&mut self) -> Option<Place> {
+    fn best_of_samples(&mut self) -> Option<Location> {
         let mut compared = Vec::new();
         for _ in 0..SAMPLES_MAX {
             let sample = self.adjacent(SAMPLE_KEYS);
-            let mut sample: Vec<_> = sample.map(|it| (Reverse(self.disuse(it)), it)).collect();
-            sample.sort_by_key(|(disuse, _)| *disuse);
-            let candidates = sample.into_iter().filter(|(_, place)| self.is_candidate(*place));
+            let mut sample: Vec<_> =
+                sample.map(|it| (Reverse(self.eviction_score(it)), it)).collect();
+            sample.sort_by_key(|(eviction_score, _)| *eviction_score);
+            let candidates =
+                sample.into_iter().filter(|(_, location)| self.is_candidate(*location));
             compared.extend(candidates.take(COMPARED_MIN));
             if compared.len() >= COMPARED_MIN {
                 break;
             }
         }
-        compared.into_iter().min_by_key(|(disuse, _)| *disuse).map(|(_, place)| place)
+        compared
+            .into_iter()
+            .min_by_key(|(eviction_score, _)| *eviction_score)
+            .map(|(_, location)| location)
     }
 
-    /// If `picked` is lock-like, looks for a clearly larger or longer-lived lock-like key to evict instead. A held lock is not read, so
-    /// the policy alone would take it first. Keys that were used since their creation are left to the policy: otherwise even the busiest
-    /// large entry could never stay in the cache.
-    fn heavier_than(&mut self, picked: Place) -> Option<Place> {
+    /// If `picked` is lock-like, looks for a clearly larger or longer-lived lock-like key to evict
+    /// instead. A held lock is never read, so the policy alone would evict it first. Keys that have
+    /// been used since their creation are not considered here. Otherwise, even the hottest large
+    /// entry could never stay in the cache.
+    fn heavier_than(&mut self, picked: Location) -> Option<Location> {
         let state = self.state;
         let weight_min = LockLike::of(&state.keyspace.item(picked))?.heavier_weight();
         let may_exist =
             weight_min < self.absent_weight && state.keyspace.locks().has_weight(weight_min);
-        if !(may_exist && state.settings().protects()) {
+        if !(may_exist && state.settings().protects_locks_and_queues()) {
             return None;
         }
         for _ in 0..HEAVIER_SAMPLES_MAX {
             let sample = self.adjacent(SAMPLE_KEYS);
             let heaviest = sample
-                .filter(|place| !state.local.lru.was_reused(state.lru_word(*place)))
-                .filter_map(|place| {
-                    Some((LockLike::of(&state.keyspace.item(place))?.weight(), place))
+                .filter(|location| !state.local.lru.was_reused(state.lru_word(*location)))
+                .filter_map(|candidate| {
+                    Some((LockLike::of(&state.keyspace.item(candidate))?.weight(), candidate))
                 })
-                .filter(|(weight, place)| *weight >= weight_min && self.is_candidate(*place))
-                .max_by_key(|(weight, place)| (*weight, self.disuse(*place)));
-            if let Some((_, place)) = heaviest {
-                return Some(place);
+                .filter(|(weight, location)| *weight >= weight_min && self.is_candidate(*location))
+                .max_by_key(|(weight, candidate)| (*weight, self.eviction_score(*candidate)));
+            if let Some((_, location)) = heaviest {
+                return Some(location);
             }
         }
         self.absent_weight = weight_min;
         None
     }
 
-    /// The evictable keys with the soonest deadlines.
-    fn soonest(&self) -> Vec<Place> {
+    /// Returns the evictable keys that expire soonest.
+    fn soonest(&self) -> Vec<Location> {
         let mut found = Vec::new();
         for (db, database) in self.state.keyspace.databases().numbered() {
             let due =
                 database.deadlines().iter().map(|due| self.state.keyspace.find_deadline(db, due));
-            found.extend(due.filter(|place| self.is_candidate(*place)).take(self.victims_max));
+            found
+                .extend(due.filter(|location| self.is_candidate(*location)).take(self.victims_max));
         }
-        found.sort_by_key(|place| self.state.keyspace.item(*place).record.expires_at);
+        found.sort_by_key(|location| self.state.keyspace.item(*location).record.expires_at);
         found
     }
 
-    /// Finds the few evictable keys among many protected ones, best first. It examines both ends of the index of deadlines, so that keys
-    /// without a TTL cannot hide those with one, and then a run of adjacent keys. Returns keys of last resort only if it finds no others.
-    fn scan(&mut self) -> Vec<Place> {
+    /// Finds evictable keys when almost all keys are protected, and returns them best first. It
+    /// examines both ends of the expiry index first, so that keys without a TTL cannot crowd out
+    /// keys with one. It then examines a range of adjacent keys. Last-resort keys are returned only
+    /// if there are no others.
+    fn scan(&mut self) -> Vec<Location> {
         let adjacent = self.adjacent(SCANNED_MAX as u64);
         let expiring = self.state.keyspace.databases().numbered().flat_map(|(db, database)| {
             let deadlines = database.deadlines();
@@ -185,25 +195,27 @@ impl<'a> Search<'a> {
         });
         let expiring = expiring.map(|(db, due)| self.state.keyspace.find_deadline(db, due));
         let mut last_resort = Vec::new();
-        let mut is_evictable = |place: &Place| {
-            let protection = self.state.protection(*place);
+        let mut is_evictable = |location: &Location| {
+            let protection = self.state.protection(*location);
             if protection == Protection::LastResort {
-                last_resort.push(*place);
+                last_resort.push(*location);
             }
             protection == Protection::Evictable
         };
-        let wanted = self.victims_max.max(SAMPLE_KEYS as usize);
-        let mut found: Vec<Place> = expiring.filter(&mut is_evictable).take(wanted).collect();
+        let limit = self.victims_max.max(SAMPLE_KEYS as usize);
+        let mut found: Vec<Location> = expiring.filter(&mut is_evictable).take(limit).collect();
         if found.is_empty() {
-            found.extend(adjacent.filter(&mut is_evictable).take(wanted));
+            found.extend(adjacent.filter(&mut is_evictable).take(limit));
         }
         if found.is_empty() {
             let weight =
-                |place| LockLike::of(&self.state.keyspace.item(place)).map(LockLike::weight);
-            last_resort.sort_by_cached_key(|place| Reverse((weight(*place), self.disuse(*place))));
+                |location| LockLike::of(&self.state.keyspace.item(location)).map(LockLike::weight);
+            last_resort.sort_by_cached_key(|location| {
+                Reverse((weight(*location), self.eviction_score(*location)))
+            });
             return last_resort;
         }
-        found.sort_by_key(|place| Reverse(self.disuse(*place)));
+        found.sort_by_key(|location| Reverse(self.eviction_score(*location)));
         found
     }
 }

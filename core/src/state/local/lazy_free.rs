@@ -1,47 +1,51 @@
-//! Frees deleted trees and flushed databases in steps. Freeing a million keys at once would stall the event loop.
-//! A snapshot in progress delays that for the values that it still has to write.
+//! Frees deleted trees and flushed databases incrementally, because freeing a million keys at once
+//! would stall the event loop. Values that a snapshot in progress still needs are freed after it
+//! has written them.
 
 use alloc::vec::Vec;
 
 use crate::keyspace::Database;
-use crate::keyspace::cow::Written;
+use crate::keyspace::cow::WriteProgress;
 use crate::state::State;
 use crate::types::value::Value;
-use crate::types::{Grave, Tree};
+use crate::types::{FreeQueue, Tree};
 
-/// To free a node of a tree, a kilobyte that no cache holds any more, costs as much as so many keys.
-const KEYS_PER_NODE: usize = 8;
-/// Nodes that a change of a tree copies, at the most of many: a leaf, and often two nodes above it.
+/// The cost of freeing a tree node (about a kilobyte of cold memory), as an equivalent number of
+/// keys.
+const NODE_FREE_COST: usize = 8;
+/// The typical maximum number of nodes that one tree edit copies: a leaf and two ancestors.
 const NODES_PER_EDIT: usize = 3;
-/// A key may have a value that is freed by itself, and a deadline.
-const COST_OF_KEY: usize = 3;
-/// What is freed right behind a command.
-const KEYS_AT_ONCE: usize = 64 * KEYS_PER_NODE;
+/// The cost of freeing a key, which may also have a separately allocated value and an expiry index
+/// entry.
+const KEY_FREE_COST: usize = 3;
+/// The base amount that is freed immediately after a command, in keys.
+const INLINE_FREE_BUDGET: usize = 64 * NODE_FREE_COST;
 
 /// The deleted data that is not freed yet.
 #[derive(Debug, Default)]
 pub(crate) struct LazyFree {
-    grave: Grave,
+    free_queue: FreeQueue,
     databases: Vec<Database>,
-    /// What the command being applied has made, in keys: it may free as much, so that who writes without end leaves no more behind.
-    made: usize,
-    /// An upper bound of the bytes that are not freed yet.
+    /// The amount that the running command has allocated, as an equivalent number of keys. The
+    /// command also frees this much, so that the queue does not grow under continuous writes.
+    allocated: usize,
+    /// An upper bound on the bytes that have not been freed yet.
     unfreed_bytes: u64,
 }
 
-/// The trees of a value.
+/// Counters of a value's trees.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Size {
-    /// How often they were changed.
+pub(crate) struct TreeStats {
+    /// The number of edits.
     edits: u64,
-    /// Their nodes, at the most.
+    /// An upper bound on the number of nodes.
     pub(crate) nodes: usize,
 }
 
 #[inline]
-pub(crate) fn size(value: &Value) -> Size {
+pub(crate) fn tree_stats(value: &Value) -> TreeStats {
     let trees = value.trees();
-    Size {
+    TreeStats {
         edits: trees.map(|tree| tree.map_or(0, Tree::edits)).iter().sum(),
         nodes: trees.map(|tree| tree.map_or(0, Tree::nodes_max)).iter().sum(),
     }
@@ -49,8 +53,8 @@ pub(crate) fn size(value: &Value) -> Size {
 
 impl LazyFree {
     /// The queue for the trees of deleted values.
-    pub(crate) const fn queue(&mut self) -> &mut Grave {
-        &mut self.grave
+    pub(crate) const fn queue(&mut self) -> &mut FreeQueue {
+        &mut self.free_queue
     }
 
     /// Queues deleted databases.
@@ -61,43 +65,45 @@ impl LazyFree {
         }
     }
 
-    /// Records that values of at most `bytes` are about to be buried.
-    pub(crate) const fn note_unfreed(&mut self, bytes: u64) {
+    /// Records that values totaling at most `bytes` are about to be queued.
+    pub(crate) const fn add_unfreed_bytes(&mut self, bytes: u64) {
         self.unfreed_bytes += bytes;
     }
 
-    /// So many keys, and nodes of trees, will have to be freed some day that were not there before.
-    pub(crate) fn note(&mut self, keys: usize, nodes: usize) {
-        self.made += COST_OF_KEY * keys + nodes * KEYS_PER_NODE;
+    /// Records newly allocated keys and tree nodes, which will have to be freed eventually.
+    pub(crate) fn record_allocation(&mut self, keys: usize, nodes: usize) {
+        self.allocated += KEY_FREE_COST * keys + nodes * NODE_FREE_COST;
     }
 
-    /// A value was changed: what was copied for that belongs to nobody any more, or will not one day.
-    pub(crate) fn note_change(&mut self, before: Size, after: Size) {
+    /// Records the nodes that an edit has copied. The originals will have to be freed eventually.
+    pub(crate) fn record_edit(&mut self, before: TreeStats, after: TreeStats) {
         let edits = after.edits.saturating_sub(before.edits) as usize;
-        self.note(0, (edits * NODES_PER_EDIT).min(before.nodes.max(after.nodes)));
+        self.record_allocation(0, (edits * NODES_PER_EDIT).min(before.nodes.max(after.nodes)));
     }
 
-    /// Frees what is small at once, so that nothing waits where nothing large is deleted, and as much as was made.
-    pub(crate) fn settle(&mut self) {
-        let keys = KEYS_AT_ONCE + core::mem::take(&mut self.made);
-        if self.grave.is_empty() && self.databases.is_empty() {
+    /// Frees a small fixed amount plus as much as the command allocated, so that only large
+    /// deletions stay queued.
+    pub(crate) fn free_inline(&mut self) {
+        let keys = INLINE_FREE_BUDGET + core::mem::take(&mut self.allocated);
+        if self.free_queue.is_empty() && self.databases.is_empty() {
             self.unfreed_bytes = 0;
         } else {
             self.step(keys);
         }
     }
 
-    /// Frees what costs about as much as so many `keys`, and something at least; whether nothing is left.
+    /// Frees the equivalent of about `keys` keys, and always makes progress. Returns true if
+    /// nothing is left.
     fn step(&mut self, keys: usize) -> bool {
         let mut left = keys.max(1);
         while left > 0
             && let Some(database) = self.databases.last_mut()
-            && database.free_piece(&mut left, &mut self.grave)
+            && database.free_step(&mut left, &mut self.free_queue)
         {
             self.databases.pop();
         }
         let is_done =
-            self.grave.step(keys.max(1).div_ceil(KEYS_PER_NODE)) && self.databases.is_empty();
+            self.free_queue.step(keys.max(1).div_ceil(NODE_FREE_COST)) && self.databases.is_empty();
         if is_done {
             self.unfreed_bytes = 0;
         }
@@ -106,65 +112,69 @@ impl LazyFree {
 }
 
 impl State {
-    /// Frees deleted data, at about the cost of `keys` keys. Returns whether nothing is left.
+    /// Frees the equivalent of about `keys` keys of deleted data. Returns true if nothing is left.
     pub(crate) fn reclaim(&mut self, keys: usize) -> bool {
         self.local.lazy_free.step(keys)
     }
 
     /// The number of tree nodes and databases that are queued.
     pub(crate) fn unfreed(&self) -> usize {
-        self.local.lazy_free.grave.len() + self.local.lazy_free.databases.len()
+        self.local.lazy_free.free_queue.len() + self.local.lazy_free.databases.len()
     }
 
-    /// An upper bound of the bytes of deleted values that are not freed yet.
+    /// Returns an upper bound on the bytes of deleted values that have not been freed yet.
     pub(crate) const fn unfreed_bytes(&self) -> u64 {
         self.local.lazy_free.unfreed_bytes
     }
 
-    /// Whether this replica holds memory that the others may not: for a snapshot in progress, or of deleted values.
+    /// Returns whether this replica holds memory that other replicas may not: copies for a snapshot
+    /// in progress, or unfreed values.
     #[inline]
     pub(crate) const fn holds_local_memory(&self) -> bool {
         self.replicated.keyspace.is_frozen() || self.unfreed_bytes() > 0
     }
 
-    /// Queues all keys. The state is then useless until another one replaces it.
+    /// Queues all keys for freeing. The state must not be used afterwards, and must be replaced.
     pub(crate) fn discard_keys(&mut self) {
         self.local.lazy_free.add_databases(self.replicated.keyspace.take_databases());
     }
 
-    /// Queues all data of the state that this one has replaced.
+    /// Queues all data of `old`, the state that this state replaces, for freeing.
     pub(crate) fn free_later(&mut self, mut old: Self) {
         old.thaw();
         old.discard_keys();
-        let (own, mut other) = (&mut self.local.lazy_free, old.local.lazy_free);
-        own.databases.append(&mut other.databases);
-        own.grave.take_over(other.grave);
-        own.unfreed_bytes += other.unfreed_bytes;
+        let (current, mut other) = (&mut self.local.lazy_free, old.local.lazy_free);
+        current.databases.append(&mut other.databases);
+        current.free_queue.append(other.free_queue);
+        current.unfreed_bytes += other.unfreed_bytes;
     }
 
-    /// Starts to keep old values for a snapshot. Those of an earlier snapshot are queued.
+    /// Starts preserving old values for a snapshot. Values left over from an earlier snapshot are
+    /// queued for freeing.
     pub(crate) fn freeze(&mut self) {
         self.thaw();
         self.replicated.keyspace.freeze();
     }
 
-    /// Lets the snapshot in progress copy `bytes` of old values from now on.
-    pub(crate) fn allow_snapshot_copies(&mut self, bytes: u64) {
-        self.replicated.keyspace.allow_snapshot_copies(bytes);
+    /// Sets the copy budget of the snapshot in progress to `bytes`.
+    pub(crate) fn set_snapshot_copy_budget(&mut self, bytes: u64) {
+        self.replicated.keyspace.set_snapshot_copy_budget(bytes);
     }
 
-    /// Queues the old values before position `written` of database `db`, which the snapshot has written.
-    pub(crate) fn release_written(&mut self, db: usize, written: Written) {
+    /// Queues the old values that the snapshot no longer needs for freeing. These are the values
+    /// before position `written` in database `db`.
+    pub(crate) fn release_written(&mut self, db: usize, written: WriteProgress) {
         let lazy_free = &mut self.local.lazy_free;
-        let flushed = self.replicated.keyspace.release_written(db, written, &mut lazy_free.grave);
+        let flushed =
+            self.replicated.keyspace.release_written(db, written, &mut lazy_free.free_queue);
         lazy_free.add_databases(flushed);
     }
 
-    /// Ends the snapshot in progress, and queues all old values that it has kept.
+    /// Ends the snapshot in progress, and queues all its preserved values for freeing.
     pub(crate) fn thaw(&mut self) {
         let (keyspace, lazy_free) = (&mut self.replicated.keyspace, &mut self.local.lazy_free);
-        lazy_free.note_unfreed(keyspace.frozen_bytes());
-        let flushed = keyspace.thaw(&mut lazy_free.grave);
+        lazy_free.add_unfreed_bytes(keyspace.frozen_bytes());
+        let flushed = keyspace.thaw(&mut lazy_free.free_queue);
         lazy_free.add_databases(flushed);
     }
 }

@@ -1,5 +1,6 @@
-//! Data that belongs to one node: LRU and LFU data, client-side caching, statistics, caches and lazy freeing. Replicas differ in all of
-//! it, so it must never influence the replicated state, or the result of a script that all replicas run.
+//! Node-local data: LRU and LFU data, client-side caching, statistics, caches and lazy freeing.
+//! This data differs between replicas, so it must never affect the replicated state or the result
+//! of a script that all replicas run.
 
 pub(super) mod lazy_free;
 pub(crate) mod lru;
@@ -10,35 +11,36 @@ use core::cell::Cell;
 
 use lazy_free::LazyFree;
 use lru::Lru;
-use stats::Stats;
-use tracking::Touches;
+use stats::KeyspaceStats;
+use tracking::AccessRecorder;
 
 use crate::base::stamp::UnixMillis;
-use crate::script::cache::LocalScripts;
+use crate::script::cache::LocalScriptCache;
 use crate::script::report::ScriptReport;
-use crate::types::hyperloglog::Estimates;
+use crate::types::hyperloglog::EstimateCache;
 
 /// The part of the state that is local to this node.
 #[derive(Debug, Default)]
-pub(crate) struct Local {
+pub(crate) struct LocalState {
     pub(crate) lru: Lru,
-    pub(crate) stats: Stats,
+    pub(crate) stats: KeyspaceStats,
     /// The keys that the running request has read and changed.
-    pub(crate) tracking: Touches,
+    pub(crate) tracking: AccessRecorder,
     /// Read-only scripts that only this node has run.
-    pub(crate) scripts: LocalScripts,
+    pub(crate) scripts: LocalScriptCache,
     /// The calls and log lines of the running script.
     pub(crate) script_report: ScriptReport,
     /// Recent results of PFCOUNT.
-    pub(crate) estimates: Estimates,
+    pub(crate) estimates: EstimateCache,
     pub(super) lazy_free: LazyFree,
     /// Whether the report lists the arguments of a script's calls, for MONITOR.
     records_script_calls: bool,
-    /// The latest deadline that the running read has met and that has passed by the clock, but not yet by the log; 0 if none.
+    /// The latest deadline that the running read saw and that has passed by the node's clock but
+    /// not yet in log time. 0 if there is none.
     overdue: Cell<u64>,
 }
 
-impl Local {
+impl LocalState {
     pub(super) fn new(lru: Lru) -> Self {
         Self { lru, ..Self::default() }
     }
@@ -55,15 +57,16 @@ impl Local {
         }
     }
 
-    /// Starts a read outside the log. `clock` is log time by the node's estimate.
+    /// Starts a read outside the log. `clock` is the node's estimate of log time.
     #[inline]
     pub(crate) fn begin_read(&self, clock: UnixMillis) {
         self.overdue.set(0);
-        self.lru.tell_time(clock.0);
+        self.lru.set_time(clock.0);
     }
 
-    /// Records that the running read has met a deadline that has passed by the clock, but not yet by the log.
-    pub(crate) fn note_overdue(&self, deadline: u64) {
+    /// Records that the running read saw a deadline that has passed by the node's clock but not yet
+    /// in log time.
+    pub(crate) fn record_overdue(&self, deadline: u64) {
         self.overdue.set(self.overdue.get().max(deadline));
     }
 

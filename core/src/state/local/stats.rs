@@ -4,34 +4,35 @@ use core::cell::Cell;
 
 /// `keyspace_hits` and `keyspace_misses`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Lookups {
-    /// Lookups of reads that found their key.
+pub struct LookupCounts {
+    /// Read lookups that found the key.
     pub hits: u64,
-    /// Lookups of reads that did not.
+    /// Read lookups that did not find the key.
     pub misses: u64,
 }
 
-/// Counts lookups and changes. A rollback does not reduce the changes.
+/// Counts lookups and changes. A rollback does not decrease the change count.
 #[derive(Debug, Default)]
-pub(crate) struct Stats {
-    lookups: Cell<Lookups>,
+pub(crate) struct KeyspaceStats {
+    lookups: Cell<LookupCounts>,
     changes: u64,
     flushes: u64,
 }
 
-impl Stats {
+impl KeyspaceStats {
     pub(crate) fn count_lookup(&self, is_hit: bool) {
-        let Lookups { hits, misses } = self.lookups.get();
+        let LookupCounts { hits, misses } = self.lookups.get();
         let (hit, miss) = (u64::from(is_hit), u64::from(!is_hit));
-        self.lookups.set(Lookups { hits: hits + hit, misses: misses + miss });
+        self.lookups.set(LookupCounts { hits: hits + hit, misses: misses + miss });
     }
 
-    pub(crate) const fn lookups(&self) -> Lookups {
+    pub(crate) const fn lookups(&self) -> LookupCounts {
         self.lookups.get()
     }
 
-    /// Resets the lookups to `before`, because the later ones were made by a write, or will be repeated.
-    pub(crate) fn forget_lookups(&self, before: Lookups) {
+    /// Resets the lookup counts to `before`. Used when the lookups since then were made by a write,
+    /// or will be repeated.
+    pub(crate) fn reset_lookups(&self, before: LookupCounts) {
         self.lookups.set(before);
     }
 
@@ -39,12 +40,12 @@ impl Stats {
         self.changes += count;
     }
 
-    /// Counts the last two changes as one, where Redis makes both in one step.
+    /// Counts the last two changes as one, for cases where Redis makes both in a single step.
     pub(crate) const fn merge_last_changes(&mut self) {
         self.changes = self.changes.saturating_sub(1);
     }
 
-    /// The number of changes of keys and function libraries.
+    /// Returns the number of changes to keys and function libraries.
     pub(crate) const fn changes(&self) -> u64 {
         self.changes
     }
@@ -53,7 +54,7 @@ impl Stats {
         self.flushes += 1;
     }
 
-    /// How often FLUSHALL has run.
+    /// Returns how many times FLUSHALL has run.
     pub(crate) const fn flushes(&self) -> u64 {
         self.flushes
     }

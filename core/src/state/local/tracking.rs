@@ -1,164 +1,169 @@
-//! Which keys a request has read, and which it has changed: for gateways whose clients keep copies of what they have read.
-//! None of it is part of the state, nothing that makes the state looks here, and while nobody hears it nothing is kept.
+//! Records which keys a request reads and changes, for client-side caching. The data is node-local
+//! and never affects the replicated state. Nothing is recorded while tracking is disabled.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::keyspace::Place;
+use crate::keyspace::Location;
 use crate::state::State;
 
-/// Bytes of keys that are kept for one request, with what they take beside. Who touches more may have touched anything.
-const TOUCHED_BYTES_MAX: usize = 4 << 20;
-/// What a key takes besides its bytes.
+/// The maximum bytes of keys recorded per request, including overhead. If a request exceeds this
+/// limit, all keys are reported as changed.
+const RECORDED_BYTES_MAX: usize = 4 << 20;
+/// The estimated overhead of a recorded key.
 const KEY_OVERHEAD_BYTES: usize = 96;
-/// Stands for the mark of what has not happened.
-const NOT: usize = usize::MAX;
+/// The mark that means "not changed".
+const UNCHANGED: usize = usize::MAX;
 
-/// What a request did to a key, in whichever database.
+/// A request's accesses to one key name, in any database.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Touch {
+pub struct TrackedKey {
     /// The key.
     pub key: Arc<[u8]>,
-    /// Whether it was read, and changed after that: what was read is old.
+    /// Whether the key was changed after a read, so that the value read is stale.
     pub is_outdated: bool,
-    /// Whether it was read, and not changed after that.
+    /// Whether the key was read and not changed afterwards.
     pub is_read: bool,
-    /// Where it was changed first; see [`Touches::mark`].
+    /// The mark of the first change; see [`AccessRecorder::mark`].
     changed: usize,
 }
 
-impl Touch {
-    /// Whether the request has changed it.
+impl TrackedKey {
+    /// Returns whether the request changed the key.
     pub const fn is_changed(&self) -> bool {
-        self.changed != NOT
+        self.changed != UNCHANGED
     }
 }
 
-/// What a request did to keys, each once, in the order in which it came by them.
+/// The keys that a request has read or changed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Touched {
-    /// The keys.
-    pub keys: Vec<Touch>,
-    /// Whether any key may have changed, also one that is not named: databases were flushed or swapped, or there were too many.
-    pub is_everything: bool,
+pub struct TrackedKeys {
+    /// One entry per key, in order of first access.
+    pub keys: Vec<TrackedKey>,
+    /// Whether unlisted keys may also have changed, because a database was flushed or swapped, or
+    /// because there were too many keys to record.
+    pub all_changed: bool,
 }
 
-/// The same while it comes together. What is taken back with its command is not told.
+/// Collects the key accesses of the running request. Changes that are rolled back are not reported.
 #[derive(Clone, Debug)]
-pub(crate) struct Touches {
-    is_heard: bool,
-    keys: Vec<Touch>,
-    places: BTreeMap<Arc<[u8]>, usize>,
+pub(crate) struct AccessRecorder {
+    is_enabled: bool,
+    keys: Vec<TrackedKey>,
+    positions: BTreeMap<Arc<[u8]>, usize>,
     bytes: usize,
-    /// Where everything was changed.
-    everything: usize,
-    /// What stands for the beginning of the undo list of the command that runs: all that earlier ones of its transaction did is before it.
+    /// The mark of the first change that affected all keys.
+    all_changed_at: usize,
+    /// The mark of the start of the current undo list. Changes by earlier commands of the same
+    /// transaction are at or before it.
     base: usize,
-    /// The last mark that was given.
+    /// The highest mark assigned so far.
     newest: usize,
 }
 
-impl Default for Touches {
+impl Default for AccessRecorder {
     fn default() -> Self {
         Self {
-            is_heard: false,
+            is_enabled: false,
             keys: Vec::new(),
-            places: BTreeMap::new(),
+            positions: BTreeMap::new(),
             bytes: 0,
-            everything: NOT,
+            all_changed_at: UNCHANGED,
             base: 0,
             newest: 0,
         }
     }
 }
 
-impl Touches {
-    pub(crate) const fn hear(&mut self, is_heard: bool) {
-        self.is_heard = is_heard;
+impl AccessRecorder {
+    pub(crate) const fn set_enabled(&mut self, is_enabled: bool) {
+        self.is_enabled = is_enabled;
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.everything == NOT
+        self.keys.is_empty() && self.all_changed_at == UNCHANGED
     }
 
-    /// A key was read.
+    /// Records a read of `key`.
     fn read(&mut self, key: &[u8]) {
-        if let Some(touch) = self.touch(key) {
-            touch.is_read = true;
+        if let Some(access) = self.access(key) {
+            access.is_read = true;
         }
     }
 
-    /// A key was changed, and what takes that back is in the first `undos` of the undo list.
-    fn change(&mut self, key: &[u8], undos: usize) {
-        let mark = self.mark(undos);
-        if let Some(touch) = self.touch(key) {
-            touch.changed = touch.changed.min(mark);
-            touch.is_outdated |= core::mem::take(&mut touch.is_read);
+    /// Records a change of `key`, whose inverse is among the first `undo_len` entries of the undo
+    /// list.
+    fn change(&mut self, key: &[u8], undo_len: usize) {
+        let mark = self.mark(undo_len);
+        if let Some(access) = self.access(key) {
+            access.changed = access.changed.min(mark);
+            access.is_outdated |= core::mem::take(&mut access.is_read);
         }
     }
 
-    /// The same of all keys.
-    fn change_everything(&mut self, undos: usize) {
-        self.everything = self.everything.min(self.mark(undos));
+    /// Like [`Self::change`], but for all keys.
+    fn change_all(&mut self, undo_len: usize) {
+        self.all_changed_at = self.all_changed_at.min(self.mark(undo_len));
     }
 
-    fn mark(&mut self, undos: usize) -> usize {
-        self.newest = self.newest.max(self.base + undos);
-        self.base + undos
+    fn mark(&mut self, undo_len: usize) -> usize {
+        self.newest = self.newest.max(self.base + undo_len);
+        self.base + undo_len
     }
 
-    /// None if there are too many.
-    fn touch(&mut self, key: &[u8]) -> Option<&mut Touch> {
-        if let Some(place) = self.places.get(key) {
-            return self.keys.get_mut(*place);
+    /// Returns the entry for `key`, creating it if necessary. Returns `None` if the size limit is
+    /// exceeded.
+    fn access(&mut self, key: &[u8]) -> Option<&mut TrackedKey> {
+        if let Some(position) = self.positions.get(key) {
+            return self.keys.get_mut(*position);
         }
-        if self.bytes > TOUCHED_BYTES_MAX {
-            self.everything = 0;
+        if self.bytes > RECORDED_BYTES_MAX {
+            self.all_changed_at = 0;
             return None;
         }
         self.bytes += key.len() + KEY_OVERHEAD_BYTES;
         let key: Arc<[u8]> = key.into();
-        self.places.insert(Arc::clone(&key), self.keys.len());
-        self.keys.push(Touch { key, is_outdated: false, is_read: false, changed: NOT });
+        self.positions.insert(Arc::clone(&key), self.keys.len());
+        self.keys.push(TrackedKey { key, is_outdated: false, is_read: false, changed: UNCHANGED });
         self.keys.last_mut()
     }
 
-    /// A command stands: nothing takes back what it did.
-    pub(crate) const fn settle(&mut self) {
+    /// Makes the recorded changes final.
+    pub(crate) const fn commit(&mut self) {
         self.base = self.newest;
     }
 
-    /// What came behind the first `undos` of the undo list was taken back.
-    pub(crate) fn roll_back(&mut self, undos: usize) {
-        let mark = self.base + undos;
+    /// Discards the changes after the first `undo_len` entries of the undo list.
+    pub(crate) fn roll_back(&mut self, undo_len: usize) {
+        let mark = self.base + undo_len;
         if self.newest <= mark {
             return;
         }
         self.newest = mark;
-        let is_taken_back = |changed: usize| changed > mark && changed != NOT;
-        if is_taken_back(self.everything) {
-            self.everything = NOT;
+        let is_rolled_back = |changed: usize| changed > mark && changed != UNCHANGED;
+        if is_rolled_back(self.all_changed_at) {
+            self.all_changed_at = UNCHANGED;
         }
-        for touch in self.keys.iter_mut().filter(|touch| is_taken_back(touch.changed)) {
-            touch.changed = NOT;
-            touch.is_read |= core::mem::take(&mut touch.is_outdated);
+        for access in self.keys.iter_mut().filter(|tracked| is_rolled_back(tracked.changed)) {
+            access.changed = UNCHANGED;
+            access.is_read |= core::mem::take(&mut access.is_outdated);
         }
     }
 
-    /// All of it; the next request begins anew.
-    pub(crate) fn take(&mut self) -> Touched {
-        let Self { mut keys, everything, .. } =
-            core::mem::replace(self, Self { is_heard: self.is_heard, ..Self::default() });
-        keys.retain(|touch| touch.is_changed() || touch.is_read);
-        Touched { keys, is_everything: everything != NOT }
+    /// Returns the recorded accesses, and resets the recorder for the next request.
+    pub(crate) fn take(&mut self) -> TrackedKeys {
+        let Self { mut keys, all_changed_at, .. } =
+            core::mem::replace(self, Self { is_enabled: self.is_enabled, ..Self::default() });
+        keys.retain(|access| access.is_changed() || access.is_read);
+        TrackedKeys { keys, all_changed: all_changed_at != UNCHANGED }
     }
 }
 
 impl State {
     /// Whether the keys that requests read and change are recorded.
     pub(crate) const fn tracks_keys(&self) -> bool {
-        self.local.tracking.is_heard
+        self.local.tracking.is_enabled
     }
 
     /// Records keys that a command is about to read.
@@ -167,7 +172,7 @@ impl State {
         keys.for_each(|key| self.local.tracking.read(key));
     }
 
-    /// Records that a key has another value or deadline, or was deleted.
+    /// Records that a key's value or deadline changed, or that the key was deleted.
     #[inline]
     pub(in crate::state) fn track_change(&mut self, key: &[u8]) {
         if self.tracks_keys() {
@@ -175,11 +180,11 @@ impl State {
         }
     }
 
-    /// Like [`Self::track_change`], for the key at `place`.
+    /// Like [`Self::track_change`], but for the key at `location`.
     #[inline]
-    pub(in crate::state) fn track_change_at(&mut self, place: Place) {
+    pub(in crate::state) fn track_change_at(&mut self, location: Location) {
         if self.tracks_keys() {
-            let key = self.replicated.keyspace.item(place).key;
+            let key = self.replicated.keyspace.item(location).key;
             self.local.tracking.change(key, self.pending.undo.len());
         }
     }
@@ -187,7 +192,7 @@ impl State {
     /// Records that any key may have changed.
     pub(in crate::state) fn track_all_changed(&mut self) {
         if self.tracks_keys() {
-            self.local.tracking.change_everything(self.pending.undo.len());
+            self.local.tracking.change_all(self.pending.undo.len());
         }
     }
 }
@@ -197,57 +202,55 @@ mod tests {
     use super::*;
     use alloc::vec;
 
-    fn told(touches: &mut Touches) -> Vec<(Vec<u8>, [bool; 3])> {
-        let facts = |touch: &Touch| [touch.is_changed(), touch.is_outdated, touch.is_read];
-        touches.take().keys.iter().map(|touch| (touch.key.to_vec(), facts(touch))).collect()
+    fn take_flags(recorder: &mut AccessRecorder) -> Vec<(Vec<u8>, [bool; 3])> {
+        let flags = |access: &TrackedKey| [access.is_changed(), access.is_outdated, access.is_read];
+        recorder.take().keys.iter().map(|access| (access.key.to_vec(), flags(access))).collect()
     }
 
-    /// Of each key it is told once what a reader must know: whether what it has read is old.
     #[test]
-    fn each_key_is_told_once() {
-        let mut touches = Touches::default();
-        touches.read(b"old");
-        touches.change(b"old", 1);
-        touches.change(b"new", 2);
-        touches.read(b"new");
-        touches.read(b"kept");
-        touches.change(b"old", 3);
+    fn each_key_is_reported_once() {
+        let mut recorder = AccessRecorder::default();
+        recorder.read(b"old");
+        recorder.change(b"old", 1);
+        recorder.change(b"new", 2);
+        recorder.read(b"new");
+        recorder.read(b"kept");
+        recorder.change(b"old", 3);
         let expected = [
             (b"old".to_vec(), [true, true, false]),
             (b"new".to_vec(), [true, false, true]),
             (b"kept".to_vec(), [false, false, true]),
         ];
-        assert_eq!(told(&mut touches), expected);
-        assert!(touches.is_empty());
+        assert_eq!(take_flags(&mut recorder), expected);
+        assert!(recorder.is_empty());
     }
 
-    /// What is taken back was not changed; what earlier commands of the same request did stays.
+    /// Changes by earlier commands of the same request are still reported.
     #[test]
-    fn what_is_taken_back_is_not_told() {
-        let mut touches = Touches::default();
-        touches.change(b"first", 2);
-        touches.settle();
-        touches.read(b"second");
-        touches.change(b"first", 1);
-        touches.change(b"second", 2);
-        touches.change_everything(3);
-        touches.roll_back(0);
-        let Touched { keys, is_everything } = touches.clone().take();
-        assert!(!is_everything && keys.len() == 2);
+    fn rolled_back_changes_are_not_reported() {
+        let mut recorder = AccessRecorder::default();
+        recorder.change(b"first", 2);
+        recorder.commit();
+        recorder.read(b"second");
+        recorder.change(b"first", 1);
+        recorder.change(b"second", 2);
+        recorder.change_all(3);
+        recorder.roll_back(0);
+        let TrackedKeys { keys, all_changed } = recorder.clone().take();
+        assert!(!all_changed && keys.len() == 2);
         let expected =
             [(b"first".to_vec(), [true, false, false]), (b"second".to_vec(), [false, false, true])];
-        assert_eq!(told(&mut touches), expected);
+        assert_eq!(take_flags(&mut recorder), expected);
     }
 
-    /// Whoever touches too many keys may have changed any.
     #[test]
-    fn too_many_are_everything() {
-        let mut touches = Touches::default();
-        let long = vec![b'k'; TOUCHED_BYTES_MAX];
-        touches.change(&long, 1);
-        assert!(!touches.clone().take().is_everything);
-        touches.change(b"one more", 2);
-        touches.roll_back(0);
-        assert!(touches.take().is_everything, "nobody knows any more what it was");
+    fn overflow_reports_all_keys_as_changed() {
+        let mut recorder = AccessRecorder::default();
+        let long = vec![b'k'; RECORDED_BYTES_MAX];
+        recorder.change(&long, 1);
+        assert!(!recorder.clone().take().all_changed);
+        recorder.change(b"one more", 2);
+        recorder.roll_back(0);
+        assert!(recorder.take().all_changed, "an overflow survives a rollback");
     }
 }

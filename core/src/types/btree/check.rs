@@ -1,11 +1,13 @@
-//! The invariants of a tree's structure. With debug assertions, every change checks the nodes on its path from the root to a leaf.
+//! Checks the structural invariants of a tree. With debug assertions, every change checks the nodes
+//! on its path from the root to a leaf.
 
 use core::mem::discriminant;
 
-use super::{CHILDREN_MAX, Node, SEALED_BYTES_MAX, Tree, child_holding};
+use super::{CHILDREN_MAX, Node, SEALED_BYTES_MAX, Tree, child_containing};
 
 impl Tree {
-    /// Checks the nodes that lead to the entry at `rank`, or to the last entry if there are fewer.
+    /// Checks the nodes on the path to the entry at `rank`, or to the last entry if `rank` is out
+    /// of range.
     pub(super) fn debug_check_path(&self, mut rank: usize) {
         if !cfg!(debug_assertions) {
             return;
@@ -25,8 +27,8 @@ impl Tree {
                 "only the root can be empty"
             );
             let sum: usize = children.iter().map(|child| child.count).sum();
-            debug_assert_eq!(sum, count, "a node's count is the sum of its children's");
-            let (at, before) = child_holding(children, rank);
+            debug_assert_eq!(sum, count, "a node's count is the sum of its children's counts");
+            let (at, before) = child_containing(children, rank);
             let child = &children[at];
             let kind = discriminant(&child.node);
             debug_assert!(
@@ -34,9 +36,9 @@ impl Tree {
                 "all leaves are at the same depth"
             );
             debug_assert_eq!(
-                child.head,
-                child.node.head(),
-                "the cached head is that of the first entry"
+                child.prefix,
+                child.node.prefix(),
+                "the cached prefix matches the first entry"
             );
             (node, count, rank, children_min) = (&child.node, child.count, rank - before, 1);
         };
@@ -49,7 +51,7 @@ impl Tree {
         );
         debug_assert!(
             leaf.size() <= SEALED_BYTES_MAX || count == 1,
-            "only a single entry exceeds the size of a leaf"
+            "only a leaf with a single entry may exceed the size limit"
         );
     }
 }
@@ -60,11 +62,12 @@ mod tests {
 
     use super::*;
 
-    /// The counts add up, so only the leaf can show that one of them is wrong.
+    /// The corrupted counts still add up to the right total, so only the leaf check can detect the
+    /// error.
     #[test]
     #[cfg_attr(not(debug_assertions), ignore = "needs debug assertions")]
     #[should_panic(expected = "a leaf holds exactly the entries that its parent counts")]
-    fn a_change_finds_a_wrong_count_on_its_path() {
+    fn edit_detects_wrong_count_on_its_path() {
         let mut tree = Tree::default();
         (0..500).for_each(|rank| tree.insert(rank, b"entry"));
         if let Node::Inner(children) = &mut tree.root {

@@ -1,22 +1,24 @@
-//! A tree that is kept only to be read once, from front to back, lets go of what was read. Otherwise a snapshot would keep every leaf as it
-//! was until it has written the last one, and a collection that changes all over would be there twice.
+//! Frees the already consumed part of a tree during a single front-to-back pass. Without this, a
+//! snapshot would keep every old leaf alive until it had written the last one. That would double
+//! the memory used by a collection that is heavily modified in the meantime.
 
 use alloc::rc::Rc;
 
-use super::free_queue::Grave;
-use super::{Node, Tree, child_holding};
+use super::free_queue::FreeQueue;
+use super::{Node, Tree, child_containing};
 
 impl Tree {
-    /// Gives up leaves in front of `rank`. Ranks, length and bytes stay; nothing may follow but reading from that rank on, and burying.
-    pub(crate) fn forget_front(&mut self, mut rank: usize, grave: &mut Grave) {
-        let (hollow, mut node) = (Node::default(), &mut self.root);
+    /// Releases the leaves before `rank`. Ranks, length and byte count are unchanged. After this
+    /// call, the caller may only read the tree from `rank` onward or free it.
+    pub(crate) fn release_front(&mut self, mut rank: usize, free_queue: &mut FreeQueue) {
+        let (empty, mut node) = (Node::default(), &mut self.root);
         while rank > 0
             && let Node::Inner(children) = node
         {
             let children = Rc::make_mut(children);
-            let (at, before) = child_holding(children, rank);
+            let (at, before) = child_containing(children, rank);
             for child in &mut children[..at] {
-                grave.bury_node(core::mem::replace(&mut child.node, hollow.clone()));
+                free_queue.defer_free_node(core::mem::replace(&mut child.node, empty.clone()));
             }
             (node, rank) = (&mut children[at].node, rank - before);
         }
@@ -27,18 +29,22 @@ impl Tree {
 mod tests {
     use super::*;
 
-    /// What is still to be read stays, so does the tree that it was cloned from, and no more than a leaf of the rest.
+    /// The unread entries and the original tree stay intact, and at most one leaf of consumed
+    /// entries remains.
     #[test]
-    fn only_what_was_read_goes() {
-        let (mut tree, mut grave) = (Tree::default(), Grave::default());
+    fn release_front_frees_only_consumed_leaves() {
+        let (mut tree, mut free_queue) = (Tree::default(), FreeQueue::default());
         (0..5000).for_each(|rank| tree.insert(rank, &rank.to_le_bytes().repeat(8)));
-        let mut kept = tree.clone();
+        let mut snapshot = tree.clone();
         for rank in (0..5200).step_by(35) {
-            kept.forget_front(rank, &mut grave);
-            grave.step(usize::MAX);
-            assert!(kept.iter_from(rank).eq(tree.iter_from(rank)), "{rank}");
-            assert!(kept.iter().count() <= tree.len().saturating_sub(rank) + 16, "{rank}");
+            snapshot.release_front(rank, &mut free_queue);
+            free_queue.step(usize::MAX);
+            assert!(snapshot.iter_from(rank).eq(tree.iter_from(rank)), "{rank}");
+            assert!(snapshot.iter().count() <= tree.len().saturating_sub(rank) + 16, "{rank}");
         }
-        assert_eq!((tree.iter().count(), kept.len(), kept.bytes()), (5000, 5000, tree.bytes()));
+        assert_eq!(
+            (tree.iter().count(), snapshot.len(), snapshot.bytes()),
+            (5000, 5000, tree.bytes())
+        );
     }
 }

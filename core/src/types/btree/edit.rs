@@ -1,62 +1,70 @@
-//! Changes of one entry that stay within its leaf. They are made in place, and whole or not at all: whatever can panic (the way down, the
-//! caller's visit) comes before the first byte changes, and nothing follows but bytes that are moved and counted.
+//! The fast path for single-entry edits that stay within one leaf and are made in place. These
+//! edits are atomic. Everything that can panic (the descent and the caller's visitor) runs before
+//! the first modification, and the remaining steps only move bytes and update counts.
 
 use alloc::rc::Rc;
 
 use super::super::packed::size_of_entry;
-use super::leaf::Room;
-use super::{Leaf, Node, Path, SEALED_BYTES_MAX, Tree, Visit, head_of, rebalance};
+use super::leaf::SpareCapacity;
+use super::{EntryVisitor, Leaf, Node, SEALED_BYTES_MAX, Tree, TreePath, prefix_of, rebalance};
 
 impl Tree {
-    /// At `rank`, removes an entry if somebody visits it, and puts in a `new` one. False, and nothing has happened, if the tree would need
-    /// another shape: no leaf of several entries grows beyond `size_max`.
+    /// Removes the entry at `rank` if `removal` is given, then inserts `new` at `rank` if it is
+    /// given. Returns false without changing anything if the tree would need rebalancing, for
+    /// example because a leaf with several entries would grow beyond `size_max`.
     pub(super) fn edit(
         &mut self,
         rank: usize,
-        removal: Option<Visit<'_>>,
+        removal: Option<EntryVisitor<'_>>,
         new: Option<&[u8]>,
         size_max: usize,
     ) -> bool {
-        if self.loan.as_ref().is_some_and(|loan| !loan.takes_inverses()) {
+        if self.attachment.as_ref().is_some_and(|attachment| !attachment.can_record()) {
             self.checkpoint();
         }
         let (path, start) = self.locate(rank, removal.is_some());
         let (leaf, parent) = self.leaf_at(path);
-        let old =
-            removal.as_ref().map(|_| leaf.entry_at(start).expect("the counts lead to an entry"));
+        let old = removal
+            .as_ref()
+            .map(|_| leaf.entry_at(start).expect("the subtree counts lead to an existing entry"));
         let size_of = |entry: Option<&[u8]>| entry.map_or(0, |entry| size_of_entry(entry.len()));
-        let (end, others) = (start + size_of(old), leaf.size() - size_of(old));
-        let size = others + size_of(new);
+        let (end, other_bytes) = (start + size_of(old), leaf.size() - size_of(old));
+        let size = other_bytes + size_of(new);
         let parent = parent.filter(|_| new.is_none());
         let size_min = parent.map_or(0, |(children, at)| rebalance::size_min(children, at));
-        let fits = size >= size_min && (others == 0 || size <= size_max.max(leaf.size()));
-        // A long entry is not copied into the journal.
+        let fits = size >= size_min && (other_bytes == 0 || size <= size_max.max(leaf.size()));
+        // Long entries take the slow path, so that they are not copied into the journal.
         if !fits || leaf.size() > SEALED_BYTES_MAX {
             return false;
         }
         if let (Some(visit), Some(old)) = (removal, old) {
             visit(old);
         }
-        if let Some(loan) = &self.loan {
-            loan.record(rank, old, new.is_some());
+        if let Some(attachment) = &self.attachment {
+            attachment.record(rank, old, new.is_some());
         }
-        let head = (start == 0).then(|| new.or_else(|| leaf.entry_at(end)).map_or(0, head_of));
-        let more = isize::from(new.is_some()) - isize::from(old.is_some());
+        let head = (start == 0).then(|| new.or_else(|| leaf.entry_at(end)).map_or(0, prefix_of));
+        let count_delta = isize::from(new.is_some()) - isize::from(old.is_some());
         let is_end = rank == 0 || rank + 1 >= self.count;
-        // There are two ends: together they have an eighth of the tree as room, at the most.
-        let room = Room { bytes: if is_end { self.bytes / 16 } else { 0 }, size_max };
+        // Each end gets spare capacity of up to 1/16 of the tree's size, or 1/8 in total.
+        let spare = SpareCapacity { bytes: if is_end { self.bytes / 16 } else { 0 }, size_max };
         self.bytes = self.bytes + new.map_or(0, <[u8]>::len) - old.map_or(0, <[u8]>::len);
-        self.note_change();
-        self.count_down(path, more, head).splice(start..end, new, room);
+        self.record_change();
+        self.update_path(path, count_delta, head).splice(start..end, new, spare);
         self.debug_check_path(rank);
         true
     }
 
-    /// Goes down to a leaf that is about to have so many entries `more`, and to begin with this `head` if there is one. Nodes on the way
-    /// that somebody else has as well are copied.
+    /// Descends along `path` and returns the leaf. On the way, adds `count_delta` to the counts,
+    /// updates the cached prefixes if the leaf gets a new first entry, and copies shared nodes.
     #[inline]
-    fn count_down(&mut self, mut path: Path, more: isize, head: Option<u64>) -> &mut Leaf {
-        self.count = self.count.wrapping_add_signed(more);
+    fn update_path(
+        &mut self,
+        mut path: TreePath,
+        count_delta: isize,
+        head: Option<u64>,
+    ) -> &mut Leaf {
+        self.count = self.count.wrapping_add_signed(count_delta);
         let mut node = &mut self.root;
         loop {
             let children = match node {
@@ -64,12 +72,14 @@ impl Tree {
                 Node::Inner(children) => children,
             };
             if Rc::strong_count(children) > 1 {
-                Rc::make_mut(children); // a call, which `get_mut` is not
+                // called only when shared, because `make_mut` (unlike `get_mut`) is not inlined
+                Rc::make_mut(children);
             }
-            let child = &mut Rc::get_mut(children).expect("it was just copied")[path.take_step()];
-            child.count = child.count.wrapping_add_signed(more);
-            if let Some(head) = head.filter(|_| path.keeps_left()) {
-                child.head = head;
+            let child =
+                &mut Rc::get_mut(children).expect("the node is not shared")[path.pop_step()];
+            child.count = child.count.wrapping_add_signed(count_delta);
+            if let Some(head) = head.filter(|_| path.is_leftmost()) {
+                child.prefix = head;
             }
             node = &mut child.node;
         }

@@ -1,43 +1,49 @@
-//! Leaves of trees where everything comes and goes at the ends: nothing changes behind them, and each leaf costs a hundred bytes. So full
-//! ones are made into a long one, several at once: what is freed has the size of what comes next, and leaves no holes.
+//! Sealed leaves, for trees that are modified only at their ends, such as lists and streams.
+//!
+//! The interior of such a tree does not change, and each leaf has about 100 bytes of overhead. Full
+//! leaves are therefore merged into larger, *sealed* leaves. Several leaves are merged in one step.
+//! The allocations that this frees are the right size for the next leaves to reuse, which avoids
+//! heap fragmentation.
 
 use alloc::rc::Rc;
 use core::ops::Range;
 
 use super::rebalance::{Edge, splice};
 use super::{
-    CHILDREN_MAX, Child, LEAF_BYTES_JOINED_MAX, LEAF_BYTES_MAX, Leaf, Node, SEALED_BYTES_MAX,
+    CHILDREN_MAX, Child, LEAF_BYTES_MAX, Leaf, MERGED_LEAF_BYTES_MAX, Node, SEALED_BYTES_MAX,
 };
 
-/// So few entries are soon walked over, however long they are.
-const FEW_ENTRIES: usize = 64;
+/// Scanning this many entries is cheap regardless of their length.
+const CHEAP_SCAN_ENTRIES: usize = 64;
 
-/// Bytes up to which a leaf at an end grows, by the mean length of entries. With long ones it is a sealed one at once: each new leaf
-/// copies nodes.
+/// Returns the size limit for the first or last leaf, given the mean entry length. If entries are
+/// long, the leaf grows directly to the sealed size, because adding a leaf requires copying inner
+/// nodes.
 pub(super) const fn size_max(length: usize) -> usize {
-    if length >= SEALED_BYTES_MAX / FEW_ENTRIES { SEALED_BYTES_MAX } else { LEAF_BYTES_MAX }
+    if length >= SEALED_BYTES_MAX / CHEAP_SCAN_ENTRIES { SEALED_BYTES_MAX } else { LEAF_BYTES_MAX }
 }
 
-/// The entries of a leaf that is full, and has no more bytes than these.
-fn full(child: &Child, bytes_max: usize) -> Option<&Leaf> {
+/// Returns the child's leaf if it is full and no larger than `bytes_max`.
+fn full_leaf(child: &Child, bytes_max: usize) -> Option<&Leaf> {
     let Node::Leaf(leaf) = &child.node else { return None };
-    (LEAF_BYTES_JOINED_MAX + 1..=bytes_max).contains(&leaf.size()).then_some(leaf)
+    (MERGED_LEAF_BYTES_MAX + 1..=bytes_max).contains(&leaf.size()).then_some(leaf)
 }
 
-/// The child `at` was split at an end: makes one leaf of the full ones behind that end, if there are enough, or no room for more.
+/// Called after child `at` was split at either end of the tree. Merges the adjacent full leaves,
+/// but only if they would nearly fill a sealed leaf or the parent has too many children.
 pub(super) fn seal(children: &mut Rc<[Child]>, at: usize, edge: Edge) {
-    let has_room = children.len() <= CHILDREN_MAX;
-    let bytes_max = if has_room { LEAF_BYTES_MAX } else { SEALED_BYTES_MAX };
+    let has_capacity = children.len() <= CHILDREN_MAX;
+    let bytes_max = if has_capacity { LEAF_BYTES_MAX } else { SEALED_BYTES_MAX };
     let (mut bytes, mut count) = (0, 0);
     let mut fits = |child: &&Child| {
-        let size = full(child, bytes_max).map_or(usize::MAX, Leaf::size);
+        let size = full_leaf(child, bytes_max).map_or(usize::MAX, Leaf::size);
         let fits = size <= SEALED_BYTES_MAX - bytes;
         if fits {
             (bytes, count) = (bytes + size, count + 1);
         }
         fits
     };
-    let run = if edge.last {
+    let range = if edge.last {
         children[..=at].iter().rev().take_while(&mut fits).for_each(drop);
         at + 1 - count..at + 1
     } else if edge.first {
@@ -46,31 +52,33 @@ pub(super) fn seal(children: &mut Rc<[Child]>, at: usize, edge: Edge) {
     } else {
         return;
     };
-    let is_long = bytes > SEALED_BYTES_MAX - LEAF_BYTES_JOINED_MAX;
-    if count > 1 && (is_long || !has_room) {
-        join(children, run);
+    let is_long = bytes > SEALED_BYTES_MAX - MERGED_LEAF_BYTES_MAX;
+    if count > 1 && (is_long || !has_capacity) {
+        merge_leaves(children, range);
     }
 }
 
-fn join(children: &mut Rc<[Child]>, run: Range<usize>) {
-    let own = &children[run.clone()];
-    let leaves = own.iter().filter_map(|child| full(child, SEALED_BYTES_MAX));
+fn merge_leaves(children: &mut Rc<[Child]>, range: Range<usize>) {
+    let merged = &children[range.clone()];
+    let leaves = merged.iter().filter_map(|child| full_leaf(child, SEALED_BYTES_MAX));
     let joined =
-        Child::of(Node::Leaf(Leaf::joined(leaves)), own.iter().map(|child| child.count).sum());
-    splice(children, run, &[joined]);
+        Child::new(Node::Leaf(Leaf::concat(leaves)), merged.iter().map(|child| child.count).sum());
+    splice(children, range, &[joined]);
 }
 
-/// The child `at`, if it is a sealed leaf of many entries and there is room for its halves.
-pub(super) fn to_unseal(children: &[Child], at: usize) -> Option<&Leaf> {
-    let Child { node: Node::Leaf(leaf), count: FEW_ENTRIES.., .. } = &children[at] else {
+/// Returns child `at` if it is a sealed leaf with many entries and the parent has room for one more
+/// child.
+pub(super) fn leaf_to_unseal(children: &[Child], at: usize) -> Option<&Leaf> {
+    let Child { node: Node::Leaf(leaf), count: CHEAP_SCAN_ENTRIES.., .. } = &children[at] else {
         return None;
     };
     (children.len() < CHILDREN_MAX && leaf.size() > LEAF_BYTES_MAX).then_some(leaf)
 }
 
-/// An end has come to a sealed leaf, or a removal to one between: it is halved, so that what follows walks and moves less.
+/// Splits a sealed leaf in half after an entry was removed from it, so that later edits scan and
+/// move fewer bytes.
 pub(super) fn unseal(children: &mut Rc<[Child]>, at: usize) {
-    if let Some(halves) = to_unseal(children, at).map(Leaf::halves) {
+    if let Some(halves) = leaf_to_unseal(children, at).map(Leaf::split_in_half) {
         splice(children, at..at + 1, &halves.map(Child::leaf));
     }
 }

@@ -1,106 +1,124 @@
-//! Where in its nodes a tree has a rank. A search leaves a finger at its end, so that the change which follows need not count its way down
-//! again (Guibas and others, "A new representation for linear lists", 1977). Nothing but time depends on whether there is one.
+//! Locates a rank within a tree's nodes.
+//!
+//! A search caches its final position as a *finger*, so that a subsequent edit can skip the descent
+//! (Guibas et al., "A new representation for linear lists", 1977). The finger affects only
+//! performance.
 
-use super::{CHILDREN_MAX, Child, Leaf, Node, Tree, child_of};
+use super::{CHILDREN_MAX, Child, Leaf, Node, Tree, child_for_insert};
 
 const LEVEL_BITS: u32 = CHILDREN_MAX.ilog2();
 
-/// The children that lead from the root to a node.
+/// The child indexes on the path from the root to a node.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Path {
-    /// The number of each, the root's lowest.
+pub(super) struct TreePath {
+    /// The child indexes packed into one integer. The lowest bits select the root's child.
     steps: u64,
     bits: u32,
 }
 
-impl Path {
+impl TreePath {
     pub(super) const ROOT: Self = Self { steps: 0, bits: 0 };
 
-    /// One level further down.
+    /// Returns the path extended by child `at`.
     #[inline]
     pub(super) fn to_child(self, at: usize) -> Self {
         let step = (at as u64).checked_shl(self.bits);
-        let step = step.expect("a level takes several times the splits of the one below");
+        let step = step.expect("the tree is never deep enough to overflow a path");
         Self { steps: self.steps | step, bits: self.bits + LEVEL_BITS }
     }
 
-    /// Takes the first step off.
+    /// Removes and returns the first step.
     #[inline]
-    pub(super) const fn take_step(&mut self) -> usize {
+    pub(super) const fn pop_step(&mut self) -> usize {
         let at = self.steps as usize % CHILDREN_MAX;
         self.steps >>= LEVEL_BITS;
         at
     }
 
-    /// Whether all further steps lead to first children.
-    pub(super) const fn keeps_left(self) -> bool {
+    /// Returns whether every remaining step selects the first child.
+    pub(super) const fn is_leftmost(self) -> bool {
         self.steps == 0
     }
 }
 
-/// See the file's head. It is short, for each change copies its tree's head: what does not fit into it is counted again.
+/// The position where the last search ended. The fields are only 32 bits wide because every change
+/// copies the `Tree` struct. A position that does not fit in them is not cached.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Finger {
     rank: u32,
     steps: u32,
-    /// The byte of the leaf.
+    /// The byte offset in the leaf.
     start: u32,
-    /// Whether the entry of that rank begins there, and not in the next leaf.
+    /// Set if the entry at `rank` begins at `start`. Otherwise, it begins in the next leaf.
     is_at_entry: bool,
 }
 
 impl Tree {
-    /// An entry that is to stand at `rank` goes in at this byte of this leaf.
+    /// Caches the leaf and byte offset at which an entry with `rank` would be inserted.
     #[inline]
-    pub(super) fn put_finger(&self, rank: usize, (path, start): (Path, usize), is_at_entry: bool) {
+    pub(super) fn set_finger(
+        &self,
+        rank: usize,
+        (path, start): (TreePath, usize),
+        is_at_entry: bool,
+    ) {
         let fits = u32::try_from(rank as u64 | path.steps | start as u64).is_ok();
         let (rank, steps, start) = (rank as u32, path.steps as u32, start as u32);
         self.finger.set(fits.then_some(Finger { rank, steps, start, is_at_entry }));
     }
 
-    /// Every change comes by here: the finger holds until then.
+    /// Increments the edit counter and invalidates the finger. Every mutation must call this.
     #[inline]
-    pub(super) fn note_change(&mut self) {
+    pub(super) fn record_change(&mut self) {
         self.edits += 1;
         self.finger.set(None);
     }
 
-    /// The leaf and its byte where the entry at `rank` begins, if that `is_there`; or else where one goes in that is to stand there.
+    /// Returns the path to a leaf and a byte offset within that leaf. If `entry_exists` is set, the
+    /// offset is the start of the entry at `rank`. Otherwise, it is the insertion point for `rank`.
     #[inline]
-    pub(super) fn locate(&self, rank: usize, is_there: bool) -> (Path, usize) {
+    pub(super) fn locate(&self, rank: usize, entry_exists: bool) -> (TreePath, usize) {
         if let Some(finger) = self.finger.get()
             && finger.rank as usize == rank
-            && (finger.is_at_entry || !is_there)
+            && (finger.is_at_entry || !entry_exists)
         {
-            return (Path { steps: finger.steps.into(), ..Path::ROOT }, finger.start as usize);
+            return (
+                TreePath { steps: finger.steps.into(), ..TreePath::ROOT },
+                finger.start as usize,
+            );
         }
-        let (mut node, mut count, mut rank, mut path) = (&self.root, self.count, rank, Path::ROOT);
+        let (mut node, mut count, mut rank, mut path) =
+            (&self.root, self.count, rank, TreePath::ROOT);
         loop {
             let children = match node {
                 Node::Leaf(leaf) if rank == count => return (path, leaf.size()),
-                Node::Leaf(leaf) => return (path, leaf.start_of(rank)),
+                Node::Leaf(leaf) => return (path, leaf.offset_of(rank)),
                 Node::Inner(children) => children,
             };
-            let (last, reach) = (children.len() - 1, rank + usize::from(is_there));
+            let (last, reach) = (children.len() - 1, rank + usize::from(entry_exists));
             let before_last = count - children[last].count;
-            // Queues and streams come to the last one, which a search would find last.
-            let (at, before) =
-                if reach > before_last { (last, before_last) } else { child_of(children, reach) };
+            // Check the last child first, because queues and streams append there.
+            let (at, before) = if reach > before_last {
+                (last, before_last)
+            } else {
+                child_for_insert(children, reach)
+            };
             let child = &children[at];
             (node, count, rank, path) =
                 (&child.node, child.count, rank - before, path.to_child(at));
         }
     }
 
-    /// The leaf that a path leads to; its parent's children and its place among them, unless it is the root.
+    /// Returns the leaf at `path`. Unless the leaf is the root, also returns its parent's children
+    /// and its index among them.
     #[inline]
-    pub(super) fn leaf_at(&self, mut path: Path) -> (&Leaf, Option<(&[Child], usize)>) {
+    pub(super) fn leaf_at(&self, mut path: TreePath) -> (&Leaf, Option<(&[Child], usize)>) {
         let (mut node, mut parent) = (&self.root, None);
         loop {
             match node {
                 Node::Leaf(leaf) => return (leaf, parent),
                 Node::Inner(children) => {
-                    let at = path.take_step();
+                    let at = path.pop_step();
                     (node, parent) = (&children[at].node, Some((&**children, at)));
                 }
             }

@@ -1,32 +1,34 @@
-//! What has been deleted and is not freed yet. A tree of a million entries takes long to free: it is taken apart here, piece by piece,
-//! between turns. Nothing in here is part of the state.
+//! Frees deleted trees incrementally. Freeing a tree with a million entries takes a long time, so
+//! it is done a few nodes at a time between event loop iterations. The queue is not part of the
+//! replicated state.
 
 use alloc::vec::Vec;
 
 use super::{Node, Tree};
 
-/// Room for so many stays: every change of a tree brings a few.
-const NODES_KEPT: usize = 64;
+/// The capacity that an empty queue retains. This avoids reallocating for the few nodes that a
+/// typical tree edit frees.
+const RETAINED_CAPACITY: usize = 64;
 
-/// See the file's head.
+/// Tree nodes that are waiting to be freed.
 #[derive(Debug, Default)]
-pub(crate) struct Grave(Vec<Node>);
+pub(crate) struct FreeQueue(Vec<Node>);
 
-impl Grave {
-    /// Takes a tree that nobody needs any more.
-    pub(crate) fn bury(&mut self, tree: Tree) {
-        self.bury_node(tree.into_root());
+impl FreeQueue {
+    /// Queues a tree to be freed.
+    pub(crate) fn defer_free(&mut self, tree: Tree) {
+        self.defer_free_node(tree.into_root());
     }
 
-    /// The same for a part of one.
-    pub(super) fn bury_node(&mut self, node: Node) {
+    /// Queues a subtree to be freed, unless it is shared.
+    pub(super) fn defer_free_node(&mut self, node: Node) {
         if !node.is_shared() {
             self.0.push(node);
         }
     }
 
-    /// Takes what another one has left to free.
-    pub(crate) fn take_over(&mut self, mut other: Self) {
+    /// Moves all nodes of `other` into this queue.
+    pub(crate) fn append(&mut self, mut other: Self) {
         self.0.append(&mut other.0);
     }
 
@@ -34,12 +36,12 @@ impl Grave {
         self.0.is_empty()
     }
 
-    /// Nodes that are not freed yet, as far as they have been come to.
+    /// Returns the number of queued nodes, not counting their descendants.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Frees some `nodes`; whether nothing is left.
+    /// Frees up to `nodes` nodes. Returns true if the queue is now empty.
     pub(crate) fn step(&mut self, nodes: usize) -> bool {
         for _ in 0..nodes {
             let Some(node) = self.0.pop() else { break };
@@ -54,7 +56,7 @@ impl Grave {
             }
         }
         if self.0.is_empty() {
-            self.0.shrink_to(NODES_KEPT);
+            self.0.shrink_to(RETAINED_CAPACITY);
         }
         self.0.is_empty()
     }

@@ -1,17 +1,17 @@
-//! Walks over the entries of a tree, in either direction.
+//! Forward and backward iterators over the entries of a tree.
 
 use alloc::vec::Vec;
 use core::slice;
 
-use super::super::packed::Entries;
-use super::{Child, Node, Tree, child_holding, child_of};
+use super::super::packed::PackedIter;
+use super::{Child, Node, Tree, child_containing, child_for_insert};
 
 impl Tree {
-    /// From the entry at `rank` on.
+    /// Returns an iterator that starts at `rank`.
     pub(crate) fn iter_from(&self, rank: usize) -> Iter<'_> {
-        let mut iter = Iter { above: Vec::new(), leaf: Entries::NONE };
+        let mut iter = Iter { ancestors: Vec::new(), leaf: PackedIter::EMPTY };
         if rank < self.count {
-            iter.enter(&self.root, rank);
+            iter.descend(&self.root, rank);
         }
         iter
     }
@@ -20,26 +20,26 @@ impl Tree {
         self.iter_from(0)
     }
 
-    /// The entries in front of `rank`, from the last to the first.
+    /// Returns an iterator over the entries before `rank`, in reverse order.
     pub(crate) fn iter_back_from(&self, rank: usize) -> IterBack<'_> {
-        let mut iter = IterBack { above: Vec::new(), leaf: Vec::new() };
+        let mut iter = IterBack { ancestors: Vec::new(), leaf: Vec::new() };
         let rank = rank.min(self.count);
         if rank > 0 {
-            iter.enter(&self.root, rank);
+            iter.descend(&self.root, rank);
         }
         iter
     }
 }
 
-/// Entries, forwards.
+/// A forward iterator over a tree's entries.
 #[derive(Clone, Debug)]
 pub(crate) struct Iter<'a> {
-    above: Vec<slice::Iter<'a, Child>>,
-    leaf: Entries<'a>,
+    ancestors: Vec<slice::Iter<'a, Child>>,
+    leaf: PackedIter<'a>,
 }
 
 impl<'a> Iter<'a> {
-    fn enter(&mut self, node: &'a Node, rank: usize) {
+    fn descend(&mut self, node: &'a Node, rank: usize) {
         let (mut node, mut rank) = (node, rank);
         loop {
             match node {
@@ -48,8 +48,8 @@ impl<'a> Iter<'a> {
                     return;
                 }
                 Node::Inner(children) => {
-                    let (at, before) = child_holding(children, rank);
-                    self.above.push(children[at + 1..].iter());
+                    let (at, before) = child_containing(children, rank);
+                    self.ancestors.push(children[at + 1..].iter());
                     (node, rank) = (&children[at].node, rank - before);
                 }
             }
@@ -65,27 +65,27 @@ impl<'a> Iterator for Iter<'a> {
             if let Some(entry) = self.leaf.next() {
                 return Some(entry);
             }
-            match self.above.last_mut()?.next() {
-                Some(child) => self.enter(&child.node, 0),
+            match self.ancestors.last_mut()?.next() {
+                Some(child) => self.descend(&child.node, 0),
                 None => {
-                    self.above.pop();
+                    self.ancestors.pop();
                 }
             }
         }
     }
 }
 
-/// Entries, backwards.
+/// A backward iterator over a tree's entries.
 #[derive(Clone, Debug)]
 pub(crate) struct IterBack<'a> {
-    above: Vec<slice::Iter<'a, Child>>,
-    /// Those of the leaf that are still to come.
+    ancestors: Vec<slice::Iter<'a, Child>>,
+    /// The remaining entries of the current leaf.
     leaf: Vec<&'a [u8]>,
 }
 
 impl<'a> IterBack<'a> {
-    /// The entries below `node` in front of `rank`, which is not 0.
-    fn enter(&mut self, node: &'a Node, rank: usize) {
+    /// Positions the iterator before `rank` within `node`. `rank` must not be 0.
+    fn descend(&mut self, node: &'a Node, rank: usize) {
         let (mut node, mut rank) = (node, rank);
         loop {
             match node {
@@ -95,8 +95,8 @@ impl<'a> IterBack<'a> {
                     return;
                 }
                 Node::Inner(children) => {
-                    let (at, before) = child_of(children, rank);
-                    self.above.push(children[..at].iter());
+                    let (at, before) = child_for_insert(children, rank);
+                    self.ancestors.push(children[..at].iter());
                     (node, rank) = (&children[at].node, rank - before);
                 }
             }
@@ -112,10 +112,10 @@ impl<'a> Iterator for IterBack<'a> {
             if let Some(entry) = self.leaf.pop() {
                 return Some(entry);
             }
-            match self.above.last_mut()?.next_back() {
-                Some(child) => self.enter(&child.node, usize::MAX),
+            match self.ancestors.last_mut()?.next_back() {
+                Some(child) => self.descend(&child.node, usize::MAX),
                 None => {
-                    self.above.pop();
+                    self.ancestors.pop();
                 }
             }
         }

@@ -1,94 +1,103 @@
-//! How trees are changed in place and still taken back (`docs/decisions/2026-12-25-trees-change-in-place.md`).
+//! The undo journal, which allows trees to be changed in place and still be rolled back.
 //!
-//! A tree is *lent* to a change: the clone that is kept for the undo list gives up its nodes and is a *husk*, with nothing but numbers. The
-//! tree then records the inverse of each edit here. Before anything else happens to it (another shape, too many edits, another loan, its
-//! end) it leaves a clone of itself here, the *checkpoint*, and owes nothing more. So whatever a command does with it: the checkpoint, with
-//! the inverses applied from the last to the first, is the tree as it was lent. Loans are restored in reverse order, as the undo list is.
+//! Before a change, the tree is *attached* to the journal. The tree's clone in the undo list drops
+//! its nodes and becomes a *placeholder* that holds only the entry and byte counts. The nodes are
+//! then no longer shared, so edits avoid copy-on-write. The tree records the inverse of each
+//! in-place edit in the journal.
+//!
+//! The tree detaches when it is rebalanced, edited too many times, attached again or dropped.
+//! Before detaching, it stores a clone of itself in the journal, called the *checkpoint*. Applying
+//! the inverses to the checkpoint in reverse order always yields the tree as it was when it was
+//! attached. Attachments are restored in reverse order, like the entries of the undo list.
 
 use alloc::rc::Rc;
 use alloc::vec::Vec;
 use core::cell::RefCell;
 
-use super::free_queue::Grave;
+use super::free_queue::FreeQueue;
 use super::{Node, Tree};
 
-/// Loans, inverses and bytes of entries of one command, about. Who changes more copies nodes, which a script's budget counts.
-const LOANS_MAX: usize = 256;
+/// Approximate per-command limits on attachments, inverses and bytes of saved entries. Beyond these
+/// limits, edits fall back to copy-on-write, which counts against a script's budget.
+const ATTACHMENTS_MAX: usize = 256;
 const INVERSES_MAX: usize = 1024;
 const BYTES_MAX: usize = 32 << 10;
 
-/// The loans of the command being applied.
+/// The undo information for the trees that the current command changes.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
-    records: Rc<RefCell<Records>>,
-    /// What husks have for a root.
-    hollow: Node,
+    state: Rc<RefCell<JournalState>>,
+    /// The empty root that all placeholders share.
+    placeholder_root: Node,
 }
 
 #[derive(Debug, Default)]
-struct Records {
-    /// Loans of earlier commands, which come first in the numbering: a tree finds out by itself that its own has ended.
+struct JournalState {
+    /// The total number of attachments made by earlier commands. Attachments are numbered
+    /// consecutively, so a tree can compare its number with this one to detect a stale attachment.
     committed: u64,
-    /// For each loan, its checkpoint once there is one.
-    lent: Vec<Option<Tree>>,
-    inverses: Vec<Inverse>,
-    /// Entries that have gone, in the order of the inverses.
+    /// The checkpoint of each attachment, once it exists.
+    checkpoints: Vec<Option<Tree>>,
+    inverses: Vec<InverseEdit>,
+    /// The bytes of removed entries, in the order of `inverses`.
     entries: Vec<u8>,
 }
 
 #[derive(Debug)]
-struct Inverse {
-    /// Of which loan, by its place in `lent`.
-    lent: usize,
+struct InverseEdit {
+    /// The index of the attachment in `checkpoints`.
+    attachment: usize,
     rank: usize,
-    /// The length of the entry that stood there.
+    /// The length of the removed entry, if any.
     old: Option<usize>,
-    /// Whether one was put there.
+    /// Whether an entry was inserted.
     has_new: bool,
 }
 
-/// What a tree knows of its loan.
+/// A tree's link to the journal.
 #[derive(Debug)]
-pub(super) struct Loan {
-    records: Rc<RefCell<Records>>,
+pub(super) struct Attachment {
+    state: Rc<RefCell<JournalState>>,
     number: u64,
 }
 
-impl Loan {
-    /// Its place in `lent`, unless its command has ended.
-    fn place(&self) -> Option<usize> {
-        self.number.checked_sub(self.records.borrow().committed).map(|place| place as usize)
+impl Attachment {
+    /// Returns the index in `checkpoints`, or `None` if the command has ended.
+    fn index(&self) -> Option<usize> {
+        self.number.checked_sub(self.state.borrow().committed).map(|index| index as usize)
     }
 
-    pub(super) fn takes_inverses(&self) -> bool {
-        let Records { inverses, entries, .. } = &*self.records.borrow();
-        self.place().is_some() && inverses.len() < INVERSES_MAX && entries.len() < BYTES_MAX
+    pub(super) fn can_record(&self) -> bool {
+        let JournalState { inverses, entries, .. } = &*self.state.borrow();
+        self.index().is_some() && inverses.len() < INVERSES_MAX && entries.len() < BYTES_MAX
     }
 
-    /// At `rank` an entry is about to go, to come, or both.
+    /// Records that the entry at `rank` is about to be removed, inserted or replaced.
     pub(super) fn record(&self, rank: usize, old: Option<&[u8]>, has_new: bool) {
-        let lent = self.place().expect("a loan that has ended takes no inverses");
-        let mut records = self.records.borrow_mut();
+        let attachment =
+            self.index().expect("inverses are recorded only while the attachment is active");
+        let mut state = self.state.borrow_mut();
         if let Some(old) = old {
-            records.entries.extend_from_slice(old);
+            state.entries.extend_from_slice(old);
         }
-        records.inverses.push(Inverse { lent, rank, old: old.map(<[u8]>::len), has_new });
+        state.inverses.push(InverseEdit { attachment, rank, old: old.map(<[u8]>::len), has_new });
     }
 }
 
 impl Tree {
-    /// The entries and their bytes, which a husk still knows.
+    /// Returns the entry count and byte count, which a placeholder retains.
     const fn totals(&self) -> (usize, usize) {
         (self.count, self.bytes)
     }
 
-    /// If it is lent, leaves itself in the journal as it is now: further changes copy what they touch.
+    /// If the tree is attached, stores a clone of it in the journal and detaches it. Later edits
+    /// use copy-on-write.
     #[inline]
     pub(crate) fn checkpoint(&mut self) {
-        if let Some(loan) = self.loan.take()
-            && let Some(lent) = loan.place()
+        if let Some(attachment) = self.attachment.take()
+            && let Some(index) = attachment.index()
         {
-            loan.records.borrow_mut().lent[lent] = Some(self.clone());
+            attachment.state.borrow_mut().checkpoints[index] = Some(self.clone());
         }
     }
 }
@@ -101,33 +110,38 @@ impl Drop for Tree {
 }
 
 impl Journal {
-    /// Whether further trees are to be lent.
-    pub(crate) fn has_room(&self) -> bool {
-        self.records.borrow().lent.len() < LOANS_MAX
+    /// Returns whether more trees can be attached.
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.state.borrow().checkpoints.len() < ATTACHMENTS_MAX
     }
 
-    /// Lends a tree, and makes a husk of its clone.
-    pub(crate) fn lend(&self, tree: &mut Tree, clone: &mut Tree) {
-        assert_eq!(tree.totals(), clone.totals(), "a tree is lent together with its own clone");
+    /// Attaches `tree` to the journal, and turns its `clone` into a placeholder.
+    pub(crate) fn attach(&self, tree: &mut Tree, clone: &mut Tree) {
+        assert_eq!(tree.totals(), clone.totals(), "a tree is attached together with its own clone");
         tree.checkpoint();
-        clone.root = self.hollow.clone();
-        let mut records = self.records.borrow_mut();
-        let number = records.committed + records.lent.len() as u64;
-        records.lent.push(None);
-        tree.loan = Some(Loan { records: Rc::clone(&self.records), number });
+        clone.root = self.placeholder_root.clone();
+        let mut state = self.state.borrow_mut();
+        let number = state.committed + state.checkpoints.len() as u64;
+        state.checkpoints.push(None);
+        tree.attachment = Some(Attachment { state: Rc::clone(&self.state), number });
     }
 
-    /// Makes the husks of the last loans, which were made in this order for one change, the trees that they were. What was lent must be
-    /// dropped by now, or have left its [`Tree::checkpoint`].
-    pub(crate) fn restore(&self, mut husks: [Option<&mut Tree>; 3]) {
-        let Records { lent, inverses, entries, .. } = &mut *self.records.borrow_mut();
-        let expected = husks.each_ref().map(|husk| husk.as_deref().map(Tree::totals));
-        for husk in husks.iter_mut().flatten().rev() {
-            **husk = lent.pop().flatten().expect("what was lent has left its checkpoint");
+    /// Replaces the placeholders of the most recent attachments with the original trees. The
+    /// placeholders must belong to one change and be in attachment order. Each attached tree must
+    /// have been dropped or have called [`Tree::checkpoint`].
+    pub(crate) fn restore(&self, mut placeholders: [Option<&mut Tree>; 3]) {
+        let JournalState { checkpoints, inverses, entries, .. } = &mut *self.state.borrow_mut();
+        let expected =
+            placeholders.each_ref().map(|placeholder| placeholder.as_deref().map(Tree::totals));
+        for placeholder in placeholders.iter_mut().flatten().rev() {
+            **placeholder =
+                checkpoints.pop().flatten().expect("the attached tree has stored its checkpoint");
         }
-        while let Some(inverse) = inverses.pop_if(|inverse| inverse.lent >= lent.len()) {
-            let tree = husks.iter_mut().flatten().nth(inverse.lent - lent.len());
-            let tree = tree.expect("the inverses of later loans went with them");
+        while let Some(inverse) = inverses.pop_if(|inverse| inverse.attachment >= checkpoints.len())
+        {
+            let tree =
+                placeholders.iter_mut().flatten().nth(inverse.attachment - checkpoints.len());
+            let tree = tree.expect("the inverses of later attachments were already removed");
             if inverse.has_new {
                 tree.remove_range(inverse.rank, inverse.rank + 1, &mut |_| {});
             }
@@ -135,22 +149,25 @@ impl Journal {
                 tree.insert(inverse.rank, entries.drain(entries.len() - length..).as_slice());
             }
         }
-        let restored = husks.map(|tree| tree.as_deref().map(Tree::totals));
-        assert_eq!(restored, expected, "undo restores the size that a tree had");
+        let restored = placeholders.map(|tree| tree.as_deref().map(Tree::totals));
+        assert_eq!(restored, expected, "undo restores the tree's original size");
         assert!(
             !inverses.is_empty() || entries.is_empty(),
             "every saved entry belongs to an inverse"
         );
     }
 
-    /// Ends the last `loans`, which nobody wants back. Of what was lent the same must hold as for [`Self::restore`].
-    pub(crate) fn forgive(&self, loans: usize, grave: &mut Grave) {
-        let Records { lent, inverses, entries, .. } = &mut *self.records.borrow_mut();
-        for checkpoint in lent.drain(lent.len() - loans..) {
-            // Otherwise a tree would keep a loan number that is about to be reused.
-            grave.bury(checkpoint.expect("what was lent has left its checkpoint"));
+    /// Discards the last `attachments` attachments without restoring them. Each attached tree must
+    /// have been dropped or have called [`Tree::checkpoint`].
+    pub(crate) fn discard(&self, attachments: usize, free_queue: &mut FreeQueue) {
+        let JournalState { checkpoints, inverses, entries, .. } = &mut *self.state.borrow_mut();
+        for checkpoint in checkpoints.drain(checkpoints.len() - attachments..) {
+            // Without a checkpoint, the tree would keep an attachment number that is about to be
+            // reused.
+            free_queue.defer_free(checkpoint.expect("the attached tree has stored its checkpoint"));
         }
-        while let Some(inverse) = inverses.pop_if(|inverse| inverse.lent >= lent.len()) {
+        while let Some(inverse) = inverses.pop_if(|inverse| inverse.attachment >= checkpoints.len())
+        {
             entries.truncate(entries.len() - inverse.old.unwrap_or(0));
         }
         assert!(
@@ -159,13 +176,14 @@ impl Journal {
         );
     }
 
-    /// The command has ended: nothing that it was lent is wanted back.
+    /// Ends the current command and discards all of its undo information.
     #[inline]
-    pub(crate) fn commit(&self, grave: &mut Grave) {
-        let Records { committed, lent, inverses, entries } = &mut *self.records.borrow_mut();
-        *committed += lent.len() as u64;
-        while let Some(checkpoint) = lent.pop() {
-            checkpoint.into_iter().for_each(|tree| grave.bury(tree));
+    pub(crate) fn commit(&self, free_queue: &mut FreeQueue) {
+        let JournalState { committed, checkpoints, inverses, entries } =
+            &mut *self.state.borrow_mut();
+        *committed += checkpoints.len() as u64;
+        while let Some(checkpoint) = checkpoints.pop() {
+            checkpoint.into_iter().for_each(|tree| free_queue.defer_free(tree));
         }
         inverses.clear();
         entries.clear();
@@ -176,21 +194,22 @@ impl Journal {
 mod tests {
     use super::*;
 
-    /// No budget counts what is in here: so it is little, however often an entry is replaced, and enough all the same.
+    /// The journal is not charged to any budget. It must therefore stay small no matter how many
+    /// times an entry is replaced, and still be able to restore the tree.
     #[test]
-    fn the_journal_stays_small() {
+    fn journal_size_is_bounded() {
         for length in [1, 4000, 100_000] {
             let (mut tree, journal, first) =
                 (Tree::default(), Journal::default(), [1].repeat(length));
             tree.insert(0, &first);
-            let mut husk = tree.clone();
-            journal.lend(&mut tree, &mut husk);
+            let mut placeholder = tree.clone();
+            journal.attach(&mut tree, &mut placeholder);
             (0..2000).for_each(|_| tree.replace(0, &[2].repeat(length), &mut |_| {}));
-            assert!(journal.records.borrow().inverses.len() <= INVERSES_MAX);
-            assert!(journal.records.borrow().entries.len() < 2 * BYTES_MAX);
+            assert!(journal.state.borrow().inverses.len() <= INVERSES_MAX);
+            assert!(journal.state.borrow().entries.len() < 2 * BYTES_MAX);
             drop(tree);
-            journal.restore([Some(&mut husk), None, None]);
-            assert!(husk.iter().eq([&*first]));
+            journal.restore([Some(&mut placeholder), None, None]);
+            assert!(placeholder.iter().eq([&*first]));
         }
     }
 }

@@ -1,12 +1,16 @@
-//! A sequence of entries in a counted B+ tree: what a large collection is made of. Its leaves are packed, its nodes shared: a clone costs
-//! nothing, and a change of a shared tree copies the nodes on its way, and no others. So a snapshot keeps a tree as it was for the price
-//! of what changes (Bayer 1972; Comer, "The ubiquitous B-tree", 1979; path copying: Driscoll and others, 1989).
+//! A counted B+ tree that stores a sequence of byte-string entries. All large collections are built
+//! on it (Bayer 1972; Comer, "The ubiquitous B-tree", 1979).
 //!
-//! Most changes stay within a leaf (`edit.rs`), and are taken back by their inverses (`journal.rs`); the rest are in `rebalance.rs`.
-//! `check.rs` states the invariants.
+//! Leaves are packed and nodes are reference-counted. Cloning takes constant time, and changing a
+//! shared tree copies only the nodes on the path to the change (Driscoll et al., 1989). A snapshot
+//! therefore costs memory in proportion to the changes made while it exists.
 //!
-//! Entries are found by rank, and, in a tree whose owner keeps them in the order of their bytes, by bound. Which entries share a leaf is
-//! not part of the state: only their order is.
+//! Most changes stay within a leaf (`edit.rs`) and are rolled back by applying the inverse edit
+//! (`journal.rs`). Changes that split or merge nodes are in `rebalance.rs`. `check.rs` checks the
+//! invariants.
+//!
+//! Entries are looked up by rank, or by key if the caller keeps them in byte order. The order of
+//! the entries is part of the replicated state, but the way they are divided among leaves is not.
 
 mod check;
 mod consume;
@@ -29,44 +33,44 @@ use core::cell::Cell;
 pub(crate) use iter::{Iter, IterBack};
 pub(crate) use journal::Journal;
 
-use finger::{Finger, Path};
-use journal::Loan;
+use finger::{Finger, TreePath};
+use journal::Attachment;
 use leaf::Leaf;
 
-use crate::base::prefetch::{prefetch, prefetch_front};
+use crate::base::prefetch::{prefetch, prefetch_prefix};
 
-/// Bytes of a leaf of several entries.
+/// The maximum size of an ordinary leaf with more than one entry.
 const LEAF_BYTES_MAX: usize = 1024;
-/// A smaller leaf joins its neighbour.
+/// A leaf below this size is merged with its neighbor.
 const LEAF_BYTES_MIN: usize = LEAF_BYTES_MAX / 4;
-/// What two nodes may hold that are made one.
-const LEAF_BYTES_JOINED_MAX: usize = LEAF_BYTES_MAX * 3 / 4;
+/// Two leaves are merged only if the result is within this limit.
+const MERGED_LEAF_BYTES_MAX: usize = LEAF_BYTES_MAX * 3 / 4;
 const CHILDREN_MAX: usize = 16;
 const CHILDREN_MIN: usize = CHILDREN_MAX / 4;
-const CHILDREN_JOINED_MAX: usize = CHILDREN_MAX * 3 / 4;
-/// Bytes of a leaf that full ones are made into (`ends.rs`). A longer one is a single entry.
+const MERGED_CHILDREN_MAX: usize = CHILDREN_MAX * 3 / 4;
+/// The maximum size of a sealed leaf (`ends.rs`). Any larger leaf holds a single entry.
 const SEALED_BYTES_MAX: usize = LEAF_BYTES_MAX * 4;
-/// Up to so many entries are removed one by one.
+/// Ranges of up to this many entries are removed one entry at a time.
 const SINGLE_REMOVALS_MAX: usize = 4;
 
-/// Gets to see an entry before it goes.
-pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8]);
+/// A callback that receives each entry before it is removed.
+pub(crate) type EntryVisitor<'a> = &'a mut dyn FnMut(&[u8]);
 
-/// See the file's head.
+/// A sequence of byte strings with access by rank and constant-time cloning.
 #[derive(Debug, Default)]
 pub(crate) struct Tree {
     root: Node,
     count: usize,
     bytes: usize,
-    /// How often it was changed, from an empty one on.
+    /// The number of changes since the tree was created.
     edits: u64,
-    /// Who may want it back as it was.
-    loan: Option<Loan>,
-    /// Where the last search has ended: a change mostly follows there.
+    /// The link to the undo journal, if the tree is attached.
+    attachment: Option<Attachment>,
+    /// Where the last search ended. The next change is usually at that position.
     finger: Cell<Option<Finger>>,
 }
 
-/// One allocation each: a search waits for memory once on each level.
+/// Each node is a single allocation, so a search incurs one cache miss per level.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
     Leaf(Leaf),
@@ -76,62 +80,66 @@ pub(super) enum Node {
 #[derive(Clone, Debug)]
 pub(super) struct Child {
     pub(super) node: Node,
-    /// Entries below.
+    /// The number of entries in the subtree.
     count: usize,
-    /// The first bytes of its first entry.
-    head: u64,
+    /// The first eight bytes of the subtree's first entry.
+    prefix: u64,
 }
 
-/// A clone owes nothing.
+/// A clone is not attached to the journal.
 impl Clone for Tree {
     fn clone(&self) -> Self {
-        Self { root: self.root.clone(), loan: None, finger: Cell::new(None), ..*self }
+        Self { root: self.root.clone(), attachment: None, finger: Cell::new(None), ..*self }
     }
 }
 
 impl Default for Node {
     fn default() -> Self {
-        Self::Leaf(Leaf::of(&[]))
+        Self::Leaf(Leaf::from_bytes(&[]))
     }
 }
 
-/// The first bytes of an entry, in the order of bytes.
+/// Returns the first eight bytes of an entry, zero-padded, as an integer that preserves byte order.
 #[inline]
-pub(super) fn head_of(entry: &[u8]) -> u64 {
-    if let Some(head) = entry.first_chunk() {
-        return u64::from_be_bytes(*head);
+pub(super) fn prefix_of(entry: &[u8]) -> u64 {
+    if let Some(prefix) = entry.first_chunk() {
+        return u64::from_be_bytes(*prefix);
     }
-    entry.iter().enumerate().fold(0, |head, (at, byte)| head | u64::from(*byte) << (56 - 8 * at))
+    entry
+        .iter()
+        .enumerate()
+        .fold(0, |prefix, (at, byte)| prefix | u64::from(*byte) << (56 - 8 * at))
 }
 
-/// Whether an entry is below `key`, whose first bytes these are: they alone tell most entries apart.
-fn is_below(entry: &[u8], key: &[u8], head: u64) -> bool {
-    let own = head_of(entry);
-    own < head || (own == head && entry < key)
+/// Returns whether `entry` sorts before `key`. `prefix` is the prefix of `key`. Most comparisons
+/// only need to look at the prefixes.
+fn is_below(entry: &[u8], key: &[u8], prefix: u64) -> bool {
+    let entry_prefix = prefix_of(entry);
+    entry_prefix < prefix || (entry_prefix == prefix && entry < key)
 }
 
 impl Child {
-    fn of(node: Node, count: usize) -> Self {
-        let head = node.head();
-        Self { node, count, head }
+    fn new(node: Node, count: usize) -> Self {
+        let prefix = node.prefix();
+        Self { node, count, prefix }
     }
 
     fn leaf(leaf: Leaf) -> Self {
         let count = leaf.iter().count();
-        Self::of(Node::Leaf(leaf), count)
+        Self::new(Node::Leaf(leaf), count)
     }
 
     fn inner(children: &[Self]) -> Self {
-        Self::of(Node::Inner(children.into()), children.iter().map(|child| child.count).sum())
+        Self::new(Node::Inner(children.into()), children.iter().map(|child| child.count).sum())
     }
 }
 
 impl Node {
-    /// The first bytes of the first entry of a node that is not empty.
-    fn head(&self) -> u64 {
+    /// Returns the prefix of the first entry. The node must not be empty.
+    fn prefix(&self) -> u64 {
         match self {
-            Self::Leaf(leaf) => head_of(leaf.iter().next().expect("only the root can be empty")),
-            Self::Inner(children) => children[0].head,
+            Self::Leaf(leaf) => prefix_of(leaf.iter().next().expect("only the root can be empty")),
+            Self::Inner(children) => children[0].prefix,
         }
     }
 
@@ -142,7 +150,7 @@ impl Node {
         }
     }
 
-    /// Whether somebody else has it as well.
+    /// Returns whether there is another reference to this node.
     pub(super) fn is_shared(&self) -> bool {
         match self {
             Self::Leaf(leaf) => leaf.is_shared(),
@@ -150,7 +158,7 @@ impl Node {
         }
     }
 
-    fn walk(&self, visit: Visit<'_>) {
+    fn walk(&self, visit: EntryVisitor<'_>) {
         match self {
             Self::Leaf(leaf) => leaf.iter().for_each(visit),
             Self::Inner(children) => children.iter().for_each(|child| child.node.walk(visit)),
@@ -158,8 +166,9 @@ impl Node {
     }
 }
 
-/// The child that an entry goes into which is to stand at `rank`, and how many entries are in front of it.
-fn child_of(children: &[Child], rank: usize) -> (usize, usize) {
+/// Returns the index of the child that receives an insertion at `rank`, and the number of entries
+/// before that child.
+fn child_for_insert(children: &[Child], rank: usize) -> (usize, usize) {
     let mut before = 0;
     for (at, child) in children.iter().enumerate() {
         if rank <= before + child.count || at + 1 == children.len() {
@@ -170,58 +179,64 @@ fn child_of(children: &[Child], rank: usize) -> (usize, usize) {
     unreachable!("an inner node has children")
 }
 
-/// The child with the entry at `rank`, which there is.
-fn child_holding(children: &[Child], rank: usize) -> (usize, usize) {
-    child_of(children, rank + 1)
+/// Returns the index of the child that contains the entry at `rank`, and the number of entries
+/// before that child.
+fn child_containing(children: &[Child], rank: usize) -> (usize, usize) {
+    child_for_insert(children, rank + 1)
 }
 
-/// The last child that begins below `key`, or else the first one, and how many entries are in front of it.
-fn child_bounding(children: &[Child], key: &[u8], head: u64) -> (usize, usize) {
+/// Returns the index of the last child whose first entry sorts before `key`, and the number of
+/// entries before that child. Falls back to the first child if there is no such child.
+fn child_for_key(children: &[Child], key: &[u8], prefix: u64) -> (usize, usize) {
     let (mut at, mut before) = (0, 0);
-    while children.get(at + 1).is_some_and(|next| next.head < head) {
+    while children.get(at + 1).is_some_and(|next| next.prefix < prefix) {
         before += children[at].count;
         at += 1;
     }
-    // Where the first bytes do not tell, each look goes down to a leaf: as few as can be.
-    let alike = children[at + 1..].iter().take_while(|next| next.head == head).count();
+    // Comparing children with equal prefixes requires descending to a leaf each time, so use a
+    // binary search.
+    let same_prefix = children[at + 1..].iter().take_while(|next| next.prefix == prefix).count();
     let begins_below = |next: &Child| next.node.first_entry().is_some_and(|first| first < key);
-    let passed = &children[at..][..children[at + 1..][..alike].partition_point(begins_below)];
-    (at + passed.len(), before + passed.iter().map(|child| child.count).sum::<usize>())
+    let skipped =
+        &children[at..][..children[at + 1..][..same_prefix].partition_point(begins_below)];
+    (at + skipped.len(), before + skipped.iter().map(|child| child.count).sum::<usize>())
 }
 
 impl Tree {
-    /// Entries.
+    /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
         self.count
     }
 
-    /// Bytes of all entries, without what their lengths take.
+    /// Returns the total size of the entries, excluding their length prefixes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How often it was changed, from an empty one on. Not part of the state.
+    /// Returns the number of changes since the tree was created. This is not part of the replicated
+    /// state.
     pub(crate) const fn edits(&self) -> u64 {
         self.edits
     }
 
-    /// Its nodes, at the most.
+    /// Returns an estimated upper bound on the number of nodes.
     pub(crate) const fn nodes_max(&self) -> usize {
         self.bytes / LEAF_BYTES_MIN + 1
     }
 
-    /// Puts an entry in front of the one at `rank`.
+    /// Inserts an entry at `rank`.
     pub(crate) fn insert(&mut self, rank: usize, entry: &[u8]) {
         self.insert_at(rank, entry, false);
     }
 
-    /// The same in a tree to whose ends most entries come.
+    /// Inserts an entry at `rank` and seals full leaves. Use this for trees that mostly grow at
+    /// their ends.
     pub(crate) fn insert_and_seal(&mut self, rank: usize, entry: &[u8]) {
         self.insert_at(rank, entry, true);
     }
 
     fn insert_at(&mut self, rank: usize, entry: &[u8], seals: bool) {
-        assert!(rank <= self.count, "an entry is inserted inside the tree or at its end");
+        assert!(rank <= self.count, "the insertion rank is in bounds");
         let is_end = seals && (rank == 0 || rank == self.count);
         let mean_length = || (self.bytes + entry.len()) / (self.count + 1);
         let size_max = if is_end { ends::size_max(mean_length()) } else { LEAF_BYTES_MAX };
@@ -230,7 +245,7 @@ impl Tree {
         }
     }
 
-    /// Takes out the entry at `rank`, which there is.
+    /// Removes and returns the entry at `rank`, which must exist.
     pub(crate) fn remove(&mut self, rank: usize) -> Vec<u8> {
         assert!(rank < self.count, "the entry to remove exists");
         let mut removed = Vec::new();
@@ -238,8 +253,8 @@ impl Tree {
         removed
     }
 
-    /// Replaces the entry at `rank`, which there is.
-    pub(crate) fn replace(&mut self, rank: usize, entry: &[u8], visit: Visit<'_>) {
+    /// Replaces the entry at `rank`, which must exist, and passes the old entry to `visit`.
+    pub(crate) fn replace(&mut self, rank: usize, entry: &[u8], visit: EntryVisitor<'_>) {
         assert!(rank < self.count, "the entry to replace exists");
         if !self.edit(rank, Some(visit), Some(entry), LEAF_BYTES_MAX) {
             self.remove_range(rank, rank + 1, visit);
@@ -247,8 +262,8 @@ impl Tree {
         }
     }
 
-    /// Removes the entries `from..to`.
-    pub(crate) fn remove_range(&mut self, from: usize, to: usize, visit: Visit<'_>) {
+    /// Removes the entries `from..to`, and passes each one to `visit`.
+    pub(crate) fn remove_range(&mut self, from: usize, to: usize, visit: EntryVisitor<'_>) {
         let mut left = to.min(self.count).saturating_sub(from);
         while (1..=SINGLE_REMOVALS_MAX).contains(&left)
             && self.edit(from, Some(visit), None, LEAF_BYTES_MAX)
@@ -256,7 +271,7 @@ impl Tree {
             left -= 1;
         }
         if left > 0 {
-            self.remove_and_join(from, from + left, visit);
+            self.remove_and_merge(from, from + left, visit);
         }
     }
 
@@ -269,40 +284,43 @@ impl Tree {
             match node {
                 Node::Leaf(leaf) => return leaf.iter().nth(rank),
                 Node::Inner(children) => {
-                    let (at, before) = child_holding(children, rank);
+                    let (at, before) = child_containing(children, rank);
                     (node, rank) = (&children[at].node, rank - before);
                 }
             }
         }
     }
 
-    /// In a tree in the order of its entries' bytes: how many entries are below `key`, and the first one that is not.
+    /// Finds the lower bound of `key`. Returns the rank of the first entry that is greater than or
+    /// equal to `key`, along with that entry if there is one. The entries must be in byte order.
     pub(crate) fn seek(&self, key: &[u8]) -> (usize, Option<&[u8]>) {
-        let (mut node, mut rank, mut path, head) = (&self.root, 0, Path::ROOT, head_of(key));
+        let (mut node, mut rank, mut path, prefix) =
+            (&self.root, 0, TreePath::ROOT, prefix_of(key));
         let leaf = loop {
             match node {
                 Node::Leaf(leaf) => break leaf,
                 Node::Inner(children) => {
                     prefetch(&**children);
-                    let (at, before) = child_bounding(children, key, head);
+                    let (at, before) = child_for_key(children, key, prefix);
                     (node, rank, path) = (&children[at].node, rank + before, path.to_child(at));
                 }
             }
         };
-        prefetch_front(leaf.bytes(), LEAF_BYTES_MAX); // each length would wait for the one before
+        // otherwise the scan stalls on each cache line in turn
+        prefetch_prefix(leaf.bytes(), LEAF_BYTES_MAX);
         let mut entries = leaf.iter();
         let (left, found) = loop {
             let left = entries.bytes_left();
             match entries.next() {
-                Some(entry) if is_below(entry, key, head) => rank += 1,
+                Some(entry) if is_below(entry, key, prefix) => rank += 1,
                 found => break (left, found),
             }
         };
-        self.put_finger(rank, (path, leaf.size() - left), found.is_some());
+        self.set_finger(rank, (path, leaf.size() - left), found.is_some());
         (rank, found.or_else(|| self.get(rank)))
     }
 
-    /// Hands itself over to be freed piece by piece.
+    /// Consumes the tree and returns its root, so that it can be freed incrementally.
     pub(super) fn into_root(self) -> Node {
         self.root.clone()
     }

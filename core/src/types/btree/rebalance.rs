@@ -1,5 +1,6 @@
-//! Changes that split nodes, join them or drop them. Whoever may want the tree back gets it first, so these work on copies of its nodes,
-//! and may be left half done.
+//! The slow path for changes that split, merge or drop nodes. Each change stores a checkpoint
+//! first, so any node that undo needs is copied instead of modified. A panic partway through is
+//! therefore safe.
 
 use alloc::rc::Rc;
 use alloc::vec;
@@ -7,23 +8,25 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::super::packed::size_of_entry;
-use super::leaf::Room;
+use super::leaf::SpareCapacity;
 use super::{
-    CHILDREN_JOINED_MAX, CHILDREN_MAX, CHILDREN_MIN, Child, LEAF_BYTES_JOINED_MAX, LEAF_BYTES_MAX,
-    LEAF_BYTES_MIN, Leaf, Node, Tree, Visit, child_holding, child_of, ends,
+    CHILDREN_MAX, CHILDREN_MIN, Child, EntryVisitor, LEAF_BYTES_MAX, LEAF_BYTES_MIN, Leaf,
+    MERGED_CHILDREN_MAX, MERGED_LEAF_BYTES_MAX, Node, Tree, child_containing, child_for_insert,
+    ends,
 };
 
-/// Which ends of the tree a node is at: there, a full node is left full, since what comes next comes there too.
+/// Which ends of the tree a node touches. When a full node at an end overflows, it stays full and a
+/// new node is added next to it, because the next insertion is likely to be at the same end.
 #[derive(Clone, Copy)]
 pub(super) struct Edge {
     pub(super) first: bool,
     pub(super) last: bool,
-    /// Whether full leaves behind the ends are sealed.
+    /// Whether to seal the full leaves next to the ends.
     seals: bool,
 }
 
 impl Tree {
-    /// Puts in an entry for which its leaf has no room.
+    /// Inserts an entry that does not fit in its leaf.
     pub(super) fn insert_and_split(&mut self, rank: usize, entry: &[u8], seals: bool) {
         self.checkpoint();
         let edge = Edge { first: true, last: true, seals };
@@ -31,15 +34,15 @@ impl Tree {
             self.root = Node::Inner(parts.into());
         }
         self.count += 1;
-        self.note_change();
+        self.record_change();
         self.bytes += entry.len();
         self.debug_check_path(rank.saturating_sub(1));
         self.debug_check_path(rank);
         self.debug_check_path(rank + 1);
     }
 
-    /// Removes the entries `from..to`, which there are, one at least.
-    pub(super) fn remove_and_join(&mut self, from: usize, to: usize, visit: Visit<'_>) {
+    /// Removes the entries `from..to`. The range must be non-empty and in bounds.
+    pub(super) fn remove_and_merge(&mut self, from: usize, to: usize, visit: EntryVisitor<'_>) {
         assert!(from < to && to <= self.count, "the entries to remove exist");
         self.checkpoint();
         let mut removed = 0;
@@ -51,7 +54,7 @@ impl Tree {
         assert_eq!(removed, to - from, "the leaves hold as many entries as their parents count");
         self.count -= removed;
         assert!(self.count > 0 || self.bytes == 0, "an empty tree has no bytes");
-        self.note_change();
+        self.record_change();
         while let Node::Inner(children) = &self.root
             && children.len() < 2
         {
@@ -62,13 +65,13 @@ impl Tree {
     }
 }
 
-/// Puts other children in the place of some.
+/// Replaces the children in `old` with `new`.
 pub(super) fn splice(children: &mut Rc<[Child]>, old: Range<usize>, new: &[Child]) {
     *children =
         children[..old.start].iter().chain(new).chain(&children[old.end..]).cloned().collect();
 }
 
-/// Answers the nodes that are to stand in the place of this one, if it is split.
+/// Inserts an entry below `node`. If the node is split, returns the nodes that replace it.
 fn insert(node: &mut Node, rank: usize, entry: &[u8], edge: Edge) -> Option<Vec<Child>> {
     let children = match node {
         Node::Leaf(leaf) => {
@@ -78,12 +81,12 @@ fn insert(node: &mut Node, rank: usize, entry: &[u8], edge: Edge) -> Option<Vec<
         }
         Node::Inner(children) => children,
     };
-    let (at, before) = child_of(children, rank);
+    let (at, before) = child_for_insert(children, rank);
     let edge =
         Edge { first: edge.first && at == 0, last: edge.last && at + 1 == children.len(), ..edge };
     let child = &mut Rc::make_mut(children)[at];
     let Some(parts) = insert(&mut child.node, rank - before, entry, edge) else {
-        (child.count, child.head) = (child.count + 1, child.node.head());
+        (child.count, child.prefix) = (child.count + 1, child.node.prefix());
         return None;
     };
     splice(children, at..at + 1, &parts);
@@ -95,43 +98,48 @@ fn insert(node: &mut Node, rank: usize, entry: &[u8], edge: Edge) -> Option<Vec<
         .then(|| vec![Child::inner(&children[..middle]), Child::inner(&children[middle..])])
 }
 
-/// The leaves that one becomes which has no room for an entry.
+/// Splits a leaf to insert an entry, and returns the resulting leaves.
 fn split_leaf(leaf: &Leaf, rank: usize, entry: &[u8], edge: Edge) -> Vec<Leaf> {
-    // A large entry is never copied for the sake of its neighbours.
-    let stands_alone =
-        size_of_entry(entry.len()) > LEAF_BYTES_MAX / 2 || leaf.start_of(1) == leaf.size();
-    let start = leaf.start_of(rank);
-    if start == leaf.size() && (edge.last || stands_alone) {
-        return vec![leaf.trimmed(), Leaf::of_entry(entry)];
+    // A large entry gets its own leaf, so that changes to its neighbors do not copy it.
+    let needs_own_leaf =
+        size_of_entry(entry.len()) > LEAF_BYTES_MAX / 2 || leaf.offset_of(1) == leaf.size();
+    let start = leaf.offset_of(rank);
+    if start == leaf.size() && (edge.last || needs_own_leaf) {
+        return vec![leaf.trimmed(), Leaf::from_entry(entry)];
     }
-    if start == 0 && (edge.first || stands_alone) {
-        return vec![Leaf::of_entry(entry), leaf.trimmed()];
+    if start == 0 && (edge.first || needs_own_leaf) {
+        return vec![Leaf::from_entry(entry), leaf.trimmed()];
     }
-    // One entry may be nearly all of a sealed leaf: its half would have no room either.
-    if stands_alone || leaf.iter().any(|own| own.len() > LEAF_BYTES_MAX) {
+    // One entry may fill most of a sealed leaf, in which case halving the leaf would not free
+    // enough space.
+    if needs_own_leaf || leaf.iter().any(|existing| existing.len() > LEAF_BYTES_MAX) {
         let [front, back] = leaf.split_at(start);
-        return [front, Leaf::of_entry(entry), back]
+        return [front, Leaf::from_entry(entry), back]
             .into_iter()
             .filter(|leaf| leaf.size() > 0)
             .collect();
     }
-    let [mut front, mut back] = leaf.halves();
+    let [mut front, mut back] = leaf.split_in_half();
     let middle = front.size();
     let (half, start) =
         if start <= middle { (&mut front, start) } else { (&mut back, start - middle) };
-    half.splice(start..start, Some(entry), Room::USUAL);
+    half.splice(start..start, Some(entry), SpareCapacity::DEFAULT);
     vec![front, back]
 }
 
-fn remove(node: &mut Node, from: usize, to: usize, visit: Visit<'_>) {
+fn remove(node: &mut Node, from: usize, to: usize, visit: EntryVisitor<'_>) {
     let children = match node {
         Node::Leaf(leaf) => {
             leaf.iter_from(from).take(to - from).for_each(visit);
-            return leaf.splice(leaf.start_of(from)..leaf.start_of(to), None, Room::USUAL);
+            return leaf.splice(
+                leaf.offset_of(from)..leaf.offset_of(to),
+                None,
+                SpareCapacity::DEFAULT,
+            );
         }
         Node::Inner(children) => children,
     };
-    let (first, mut before) = child_holding(children, from);
+    let (first, mut before) = child_containing(children, from);
     for child in &mut Rc::make_mut(children)[first..] {
         if before >= to {
             break;
@@ -143,7 +151,7 @@ fn remove(node: &mut Node, from: usize, to: usize, visit: Visit<'_>) {
             child.node.walk(visit);
         } else {
             remove(&mut child.node, start, end, visit);
-            child.head = child.node.head();
+            child.prefix = child.node.prefix();
         }
     }
     let is_empty = |child: &Child| child.count == 0;
@@ -154,43 +162,44 @@ fn remove(node: &mut Node, from: usize, to: usize, visit: Visit<'_>) {
     } else if to - from == 1 {
         ends::unseal(children, first);
     }
-    join_if_small(children, first);
+    merge_if_small(children, first);
 }
 
-/// The left one of the two children that are made one if the child `at` is small; none if there are not two.
+/// Picks the neighbor that child `at` would be merged with, and returns the index of the left child
+/// of that pair. Returns `None` if there are fewer than two children.
 fn left_of_pair(children: &[Child], at: usize) -> Option<usize> {
     Some(at.min(children.len().checked_sub(2)?))
 }
 
-/// Bytes that the child `at` has to keep after a removal, if it is a leaf, for nothing here to be needed.
+/// Returns the minimum size in bytes that leaf `at` can shrink to without triggering a rebalance.
 #[inline]
 pub(super) fn size_min(children: &[Child], at: usize) -> usize {
-    if ends::to_unseal(children, at).is_some() {
+    if ends::leaf_to_unseal(children, at).is_some() {
         return usize::MAX;
     }
-    let neighbour =
+    let neighbor =
         left_of_pair(children, at).map(|left| &children[left + usize::from(left == at)].node);
-    let Some(Node::Leaf(neighbour)) = neighbour else { return 1 };
-    (LEAF_BYTES_JOINED_MAX.saturating_sub(neighbour.size()) + 1).min(LEAF_BYTES_MIN)
+    let Some(Node::Leaf(sibling)) = neighbor else { return 1 };
+    (MERGED_LEAF_BYTES_MAX.saturating_sub(sibling.size()) + 1).min(LEAF_BYTES_MIN)
 }
 
-/// A child has lost entries: it joins a neighbour if it is small.
-fn join_if_small(children: &mut Rc<[Child]>, at: usize) {
+/// Merges child `at` with a neighbor if a removal has left either node too small.
+fn merge_if_small(children: &mut Rc<[Child]>, at: usize) {
     let Some(left) = left_of_pair(children, at) else { return };
-    let joined = match (&children[left].node, &children[left + 1].node) {
-        (Node::Leaf(one), Node::Leaf(other))
-            if one.size().min(other.size()) < LEAF_BYTES_MIN
-                && one.size() + other.size() <= LEAF_BYTES_JOINED_MAX =>
+    let merged = match (&children[left].node, &children[left + 1].node) {
+        (Node::Leaf(first), Node::Leaf(second))
+            if first.size().min(second.size()) < LEAF_BYTES_MIN
+                && first.size() + second.size() <= MERGED_LEAF_BYTES_MAX =>
         {
-            Child::leaf(Leaf::joined([one, other].into_iter()))
+            Child::leaf(Leaf::concat([first, second].into_iter()))
         }
-        (Node::Inner(one), Node::Inner(other))
-            if one.len().min(other.len()) < CHILDREN_MIN
-                && one.len() + other.len() <= CHILDREN_JOINED_MAX =>
+        (Node::Inner(first), Node::Inner(second))
+            if first.len().min(second.len()) < CHILDREN_MIN
+                && first.len() + second.len() <= MERGED_CHILDREN_MAX =>
         {
-            Child::inner(&[&**one, other].concat())
+            Child::inner(&[&**first, second].concat())
         }
         _ => return,
     };
-    splice(children, left..left + 2, &[joined]);
+    splice(children, left..left + 2, &[merged]);
 }

@@ -1,14 +1,14 @@
-//! Trees against vectors.
+//! Tests that compare trees with a `Vec` model.
 
 use alloc::vec;
 
 use super::*;
 use crate::base::rng::Rng;
-use crate::types::Grave;
+use crate::types::FreeQueue;
 
 type Model = Vec<Vec<u8>>;
 
-fn entry(rng: &mut Rng) -> Vec<u8> {
+fn random_entry(rng: &mut Rng) -> Vec<u8> {
     let length = match rng.below(40) {
         0 => 2000 + rng.below(3000),
         1 => 600,
@@ -18,7 +18,7 @@ fn entry(rng: &mut Rng) -> Vec<u8> {
     (0..length).map(|_| rng.next() as u8).collect()
 }
 
-/// Counts, heads and sizes are right, and all leaves are at one depth. Answers the depth.
+/// Checks counts, prefixes and sizes, and that all leaves are at the same depth. Returns the depth.
 fn check(node: &Node, is_root: bool) -> usize {
     match node {
         Node::Leaf(leaf) => {
@@ -34,7 +34,7 @@ fn check(node: &Node, is_root: bool) -> usize {
                     let mut count = 0;
                     child.node.walk(&mut |_| count += 1);
                     assert!(count == child.count && count > 0);
-                    assert_eq!(child.head, child.node.first_entry().map_or(0, head_of));
+                    assert_eq!(child.prefix, child.node.first_entry().map_or(0, prefix_of));
                     check(&child.node, false)
                 })
                 .collect();
@@ -44,7 +44,7 @@ fn check(node: &Node, is_root: bool) -> usize {
     }
 }
 
-fn compare(tree: &Tree, model: &Model) {
+fn assert_matches_model(tree: &Tree, model: &Model) {
     check(&tree.root, true);
     assert_eq!(tree.len(), model.len());
     assert_eq!(tree.bytes(), model.iter().map(Vec::len).sum::<usize>());
@@ -52,13 +52,13 @@ fn compare(tree: &Tree, model: &Model) {
     assert!(tree.iter_back_from(usize::MAX).eq(model.iter().rev().map(Vec::as_slice)));
 }
 
-/// Every change leaves what it leaves in a vector; clones stay as they were.
+/// Also checks that clones are unaffected by later changes.
 #[test]
-fn changes_are_those_of_a_vector() {
+fn changes_match_vec_model() {
     let mut rng = Rng::seeded(11);
     for bias in [3, 5, 7] {
         let (mut tree, mut model) = (Tree::default(), Model::new());
-        let mut kept: Vec<(Tree, Model)> = Vec::new();
+        let mut clones: Vec<(Tree, Model)> = Vec::new();
         for round in 0..6000 {
             let length = model.len() as u64;
             let end = if rng.below(3) == 0 { rng.below(2) * length } else { rng.below(length + 1) }
@@ -71,7 +71,7 @@ fn changes_are_those_of_a_vector() {
                     assert_eq!(seen, model.drain(end..to).collect::<Model>());
                 }
                 0..3 if end < model.len() => {
-                    let new = entry(&mut rng);
+                    let new = random_entry(&mut rng);
                     let mut seen = Model::new();
                     tree.replace(end, &new, &mut |old| seen.push(old.to_vec()));
                     assert_eq!(seen, model[end..=end]);
@@ -81,7 +81,7 @@ fn changes_are_those_of_a_vector() {
                     assert_eq!(tree.remove(end), model.remove(end));
                 }
                 _ => {
-                    let new = entry(&mut rng);
+                    let new = random_entry(&mut rng);
                     if bias == 7 {
                         tree.insert_and_seal(end, &new);
                     } else {
@@ -91,8 +91,8 @@ fn changes_are_those_of_a_vector() {
                 }
             }
             if round % 500 == 0 {
-                compare(&tree, &model);
-                kept.push((tree.clone(), model.clone()));
+                assert_matches_model(&tree, &model);
+                clones.push((tree.clone(), model.clone()));
             }
             let rank = rng.below(model.len() as u64 + 1) as usize;
             assert_eq!(tree.get(rank), model.get(rank).map(Vec::as_slice));
@@ -100,16 +100,17 @@ fn changes_are_those_of_a_vector() {
             let last = rank.checked_sub(1).map(|last| &*model[last]);
             assert_eq!(tree.iter_back_from(rank).next(), last);
         }
-        kept.iter().for_each(|(tree, model)| compare(tree, model));
+        clones.iter().for_each(|(tree, model)| assert_matches_model(tree, model));
         while !model.is_empty() {
             let at = rng.below(model.len() as u64) as usize;
             assert_eq!(tree.remove(at), model.remove(at));
         }
-        compare(&tree, &model);
+        assert_matches_model(&tree, &model);
     }
 }
 
-/// A large entry in the middle of the last leaf makes two more, however full the nodes above are.
+/// Inserting a large entry in the middle of the last leaf adds two leaves, even if the parent nodes
+/// are full.
 #[test]
 fn no_node_has_too_many_children() {
     let mut tree = Tree::default();
@@ -121,9 +122,9 @@ fn no_node_has_too_many_children() {
     }
 }
 
-/// In a tree in order, every bound is found, also where the first bytes of all entries are equal.
+/// Also covers the case where all entries have the same prefix.
 #[test]
-fn bounds_are_found() {
+fn seek_finds_lower_bound() {
     let mut rng = Rng::seeded(5);
     for shared in [0, 8, 20] {
         let mut tree = Tree::default();
@@ -142,63 +143,63 @@ fn bounds_are_found() {
                 model.insert(rank, key);
             }
         }
-        compare(&tree, &model);
+        assert_matches_model(&tree, &model);
     }
 }
 
-/// A change at the rank that was sought comes to the same place as one that counts, and so does one behind other changes, which have moved
-/// what the search had found.
+/// An edit that uses the finger must reach the same position as a full descent, and a stale finger
+/// must not be used.
 #[test]
-fn no_finger_misleads() {
+fn edits_after_seek_match_model() {
     let (mut tree, mut model, mut rng) = (Tree::default(), Model::new(), Rng::seeded(8));
     for round in 0..30_000 {
-        let sought = tree.seek(&entry(&mut rng)).0; // the entries are in no order: it ends anywhere
+        // the entries are unordered, so this rank is arbitrary
+        let seek_rank = tree.seek(&random_entry(&mut rng)).0;
         for _ in 0..=rng.below(3) {
-            let rank = sought.saturating_sub(rng.below(4) as usize / 3).min(model.len());
-            let (new, mut seen) = (entry(&mut rng), Model::new());
-            let mut see = |old: &[u8]| seen.push(old.to_vec());
-            let (gone, comes) = match rng.below(40) {
+            let rank = seek_rank.saturating_sub(rng.below(4) as usize / 3).min(model.len());
+            let (new, mut seen) = (random_entry(&mut rng), Model::new());
+            let mut record = |old: &[u8]| seen.push(old.to_vec());
+            let (removals, inserts) = match rng.below(40) {
                 choice @ 0..12 => (if choice == 0 { 6 } else { 1 }.min(model.len() - rank), false),
                 12..18 if rank < model.len() => (1, true),
                 _ => (0, true),
             };
-            match (gone, comes) {
-                (_, false) => tree.remove_range(rank, rank + gone, &mut see),
+            match (removals, inserts) {
+                (_, false) => tree.remove_range(rank, rank + removals, &mut record),
                 (0, _) => tree.insert(rank, &new),
-                _ => tree.replace(rank, &new, &mut see),
+                _ => tree.replace(rank, &new, &mut record),
             }
-            assert!(model.splice(rank..rank + gone, comes.then_some(new)).eq(seen));
+            assert!(model.splice(rank..rank + removals, inserts.then_some(new)).eq(seen));
         }
         if round % 3000 == 0 {
-            compare(&tree, &model);
+            assert_matches_model(&tree, &model);
         }
     }
     assert!(check(&tree.root, true) >= 3);
-    compare(&tree, &model);
+    assert_matches_model(&tree, &model);
 }
 
-fn leaves(node: &Node) -> usize {
+fn count_leaves(node: &Node) -> usize {
     match node {
         Node::Leaf(_) => 1,
-        Node::Inner(children) => children.iter().map(|child| leaves(&child.node)).sum(),
+        Node::Inner(children) => children.iter().map(|child| count_leaves(&child.node)).sum(),
     }
 }
 
-/// What is appended in order leaves full leaves behind, at either end.
 #[test]
-fn leaves_are_full_where_entries_come_in_order() {
+fn sequential_inserts_fill_leaves() {
     for at_end in [true, false] {
         let mut tree = Tree::default();
         for _ in 0..100_000 {
             tree.insert(if at_end { tree.len() } else { 0 }, &[7; 16]);
         }
-        assert!(leaves(&tree.root) <= 100_000 / (LEAF_BYTES_MAX / 17) + 1);
+        assert!(count_leaves(&tree.root) <= 100_000 / (LEAF_BYTES_MAX / 17) + 1);
         let mut sealed = Tree::default();
         for number in 0..100_000_u32 {
             let rank = if at_end { sealed.len() } else { 0 };
             sealed.insert_and_seal(rank, &[&[7; 12][..], &number.to_be_bytes()].concat());
         }
-        assert!(leaves(&sealed.root) <= 100_000 / (SEALED_BYTES_MAX / 17) * 11 / 10);
+        assert!(count_leaves(&sealed.root) <= 100_000 / (SEALED_BYTES_MAX / 17) * 11 / 10);
         check(&sealed.root, true);
         for number in 0..100_000_u32 {
             let rank = if at_end { 0 } else { sealed.len() - 1 };
@@ -207,38 +208,42 @@ fn leaves_are_full_where_entries_come_in_order() {
     }
 }
 
-/// Jobs of a queue share leaves, though each would fill one elsewhere; and they leave in order.
+/// Long entries pushed at the end of a queue share leaves. In the middle of a tree, each would get
+/// its own leaf.
 #[test]
 fn long_entries_share_leaves_at_the_ends() {
     let mut tree = Tree::default();
     (0..=u8::MAX).for_each(|number| tree.insert_and_seal(0, &[number; 1000]));
-    assert_eq!(leaves(&tree.root), 64);
+    assert_eq!(count_leaves(&tree.root), 64);
     for number in 0..=u8::MAX {
         assert_eq!(tree.remove(tree.len() - 1), [number; 1000]);
         check(&tree.root, true);
     }
 }
 
-/// Every stream is a tree, and `maxmemory` does not count room.
+/// Spare capacity must stay small, because `maxmemory` does not count it and even the smallest
+/// stream is a tree.
 #[test]
-fn a_small_tree_has_little_room() {
+fn small_tree_has_little_spare_capacity() {
     let mut tree = Tree::default();
     (0..2).for_each(|rank| tree.insert_and_seal(rank, &[7; 1000]));
     assert!(matches!(&tree.root, Node::Leaf(leaf) if leaf.capacity() <= leaf.size() * 9 / 8));
 }
 
-/// Few changes and many, in leaves and of the shape: all are taken back, also of a tree that is dropped or lent again meanwhile.
+/// Covers small and large batches of changes, in-place edits and rebalancing, and trees that are
+/// dropped or attached again.
 #[test]
-fn what_was_lent_comes_back_as_it_was() {
-    let (mut rng, journal, mut grave) = (Rng::seeded(2), Journal::default(), Grave::default());
+fn journal_restores_attached_trees() {
+    let (mut rng, journal, mut free_queue) =
+        (Rng::seeded(2), Journal::default(), FreeQueue::default());
     let mut tree = Tree::default();
     for _ in 0..1500 {
         let mut versions = Vec::new();
         for _ in 0..=rng.below(3) {
-            let (mut husk, model) =
+            let (mut placeholder, model) =
                 (tree.clone(), tree.iter().map(<[u8]>::to_vec).collect::<Model>());
-            journal.lend(&mut tree, &mut husk);
-            versions.push((husk, model));
+            journal.attach(&mut tree, &mut placeholder);
+            versions.push((placeholder, model));
             for _ in 0..[0, 1, 1, 3, 100][rng.below(5) as usize] {
                 let rank = rng.below(tree.len() as u64 + 1) as usize;
                 match rng.below(1000) {
@@ -246,32 +251,33 @@ fn what_was_lent_comes_back_as_it_was() {
                     1..30 => tree.remove_range(rank, rank + rng.below(9) as usize, &mut |_| {}),
                     30..200 if rank < tree.len() => drop(tree.remove(rank)),
                     200..400 if rank < tree.len() => {
-                        tree.replace(rank, &entry(&mut rng), &mut |_| {});
+                        tree.replace(rank, &random_entry(&mut rng), &mut |_| {});
                     }
-                    _ => tree.insert_and_seal(rank, &entry(&mut rng)),
+                    _ => tree.insert_and_seal(rank, &random_entry(&mut rng)),
                 }
             }
         }
         if rng.below(2) == 0 {
-            for (husk, model) in versions.into_iter().rev() {
-                tree = husk;
+            for (placeholder, model) in versions.into_iter().rev() {
+                tree = placeholder;
                 journal.restore([Some(&mut tree), None, None]);
-                compare(&tree, &model);
+                assert_matches_model(&tree, &model);
             }
         }
-        journal.commit(&mut grave);
-        grave.step(usize::MAX);
+        journal.commit(&mut free_queue);
+        free_queue.step(usize::MAX);
     }
 }
 
-/// What lending is for: a change within a leaf copies nothing, and leaves nothing to be freed.
+/// A change within a leaf must copy nothing and leave nothing to free.
 #[test]
-fn a_lent_tree_is_changed_in_place() {
-    let (mut tree, journal, mut grave) = (Tree::default(), Journal::default(), Grave::default());
+fn attached_tree_is_changed_in_place() {
+    let (mut tree, journal, mut free_queue) =
+        (Tree::default(), Journal::default(), FreeQueue::default());
     (0..5000).for_each(|rank| tree.insert(rank, b"before"));
-    let (mut husk, address) = (tree.clone(), tree.get(777).map(<[u8]>::as_ptr));
-    journal.lend(&mut tree, &mut husk);
+    let (mut placeholder, address) = (tree.clone(), tree.get(777).map(<[u8]>::as_ptr));
+    journal.attach(&mut tree, &mut placeholder);
     tree.replace(777, b"behind", &mut |_| {});
-    journal.commit(&mut grave);
-    assert!(tree.get(777).map(<[u8]>::as_ptr) == address && grave.is_empty());
+    journal.commit(&mut free_queue);
+    assert!(tree.get(777).map(<[u8]>::as_ptr) == address && free_queue.is_empty());
 }

@@ -1,76 +1,85 @@
-//! An entry of a stream as its bytes: its id, in the order of ids; the number of its fields' names plus one, or 0 where these stand with
-//! their values; the values. Whole numbers take as many bytes as they need.
+//! The encoding of a stream entry.
+//!
+//! An entry starts with its ID, in an order-preserving encoding. Next comes a reference to its
+//! field names: `n + 1` for shared name list `n`, or 0 if the names are stored inline with the
+//! values. The values come last. Integers use only as many bytes as they need.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use super::id::{Id, ordered, put_ordered};
-use crate::base::number::{int_bytes, parse_int, signed};
-use crate::types::packed::{Entries, length_and_rest, put_length, size_of_entry};
+use super::id::{StreamId, put_ordered, read_ordered};
+use crate::base::number::{decode_signed_le, int_bytes, parse_int};
+use crate::types::packed::{PackedIter, put_length, size_of_entry, split_length};
 
-/// An entry to be read.
+/// A read-only view of a stream entry.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry<'a> {
-    pub(crate) id: Id,
-    /// The names of its fields, if it refers to them.
+pub(crate) struct StreamEntry<'a> {
+    pub(crate) id: StreamId,
+    /// The shared field names, unless the names are inline.
     names: Option<&'a [u8]>,
-    words: &'a [u8],
+    data: &'a [u8],
 }
 
-impl<'a> Entry<'a> {
-    /// Reads one whose names `find` knows.
+impl<'a> StreamEntry<'a> {
+    /// Decodes an entry. `find` returns the shared name list with a given number.
     pub(super) fn read(
         mut bytes: &'a [u8],
         find: impl FnOnce(u64) -> Option<&'a [u8]>,
     ) -> Option<Self> {
-        let (id, names) = (Id::take(&mut bytes)?, ordered(&mut bytes)?);
+        let (id, names) = (StreamId::decode(&mut bytes)?, read_ordered(&mut bytes)?);
         let names =
             if let Some(number) = names.checked_sub(1) { Some(find(number)?) } else { None };
-        Some(Self { id, names, words: bytes })
+        Some(Self { id, names, data: bytes })
     }
 
-    /// Its fields with their values, in the order in which they came.
-    pub(crate) fn fields(self) -> Fields<'a> {
-        Fields { names: self.names.map(|names| Entries::from_rank(names, 0)), words: self.words }
+    /// Returns the fields and their values in their original order.
+    pub(crate) fn fields(self) -> EntryFields<'a> {
+        EntryFields {
+            names: self.names.map(|names| PackedIter::from_rank(names, 0)),
+            data: self.data,
+        }
     }
 }
 
-/// See [`Entry::fields`].
+/// See [`StreamEntry::fields`].
 #[derive(Clone, Debug)]
-pub(crate) struct Fields<'a> {
-    names: Option<Entries<'a>>,
-    words: &'a [u8],
+pub(crate) struct EntryFields<'a> {
+    names: Option<PackedIter<'a>>,
+    data: &'a [u8],
 }
 
-impl<'a> Iterator for Fields<'a> {
+impl<'a> Iterator for EntryFields<'a> {
     type Item = (Cow<'a, [u8]>, Cow<'a, [u8]>);
 
     fn next(&mut self) -> Option<Self::Item> {
         let name = match &mut self.names {
             Some(names) => Cow::Borrowed(names.next()?),
-            None => take_word(&mut self.words)?,
+            None => read_element(&mut self.data)?,
         };
-        Some((name, take_word(&mut self.words)?))
+        Some((name, read_element(&mut self.data)?))
     }
 }
 
-/// The bytes of an entry: names and values in turns, or, if there is a number for its names, its values alone.
-pub(super) fn entry_bytes(id: Id, names: Option<u64>, words: &[&[u8]]) -> Vec<u8> {
+/// Encodes an entry from alternating field names and values. If `names` identifies a shared list of
+/// names, only the values are stored.
+pub(super) fn encode_entry(id: StreamId, names: Option<u64>, fields: &[&[u8]]) -> Vec<u8> {
     let mut entry = Vec::with_capacity(
-        Id::BYTES_USUAL + words.iter().map(|word| size_of_entry(word.len())).sum::<usize>(),
+        StreamId::TYPICAL_BYTES
+            + fields.iter().map(|element| size_of_entry(element.len())).sum::<usize>(),
     );
-    id.put(&mut entry);
+    id.encode(&mut entry);
     put_ordered(&mut entry, names.map_or(0, |number| number + 1));
     let (first, step) = if names.is_some() { (1, 2) } else { (0, 1) };
-    words.iter().skip(first).step_by(step).for_each(|word| put_word(&mut entry, word));
+    fields.iter().skip(first).step_by(step).for_each(|element| put_element(&mut entry, element));
     entry
 }
 
-/// Appends a word behind its length, doubled; behind that of a whole number, which has one more, its bytes, the lowest first.
-fn put_word(out: &mut Vec<u8>, word: &[u8]) {
-    let Some(number) = parse_int(word) else {
-        put_length(out, word.len() * 2);
-        out.extend_from_slice(word);
+/// Appends a name or value. A string is prefixed with `2 * length`. An integer is stored in
+/// little-endian order and prefixed with `2 * length + 1`.
+fn put_element(out: &mut Vec<u8>, element: &[u8]) {
+    let Some(number) = parse_int(element) else {
+        put_length(out, element.len() * 2);
+        out.extend_from_slice(element);
         return;
     };
     let bits = u64::BITS + 1 - (number ^ (number >> 63)).leading_zeros();
@@ -79,21 +88,26 @@ fn put_word(out: &mut Vec<u8>, word: &[u8]) {
     out.extend_from_slice(&number.to_le_bytes()[..bytes]);
 }
 
-fn take_word<'a>(bytes: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
-    let (length, rest) = length_and_rest(bytes)?;
-    let (word, rest) = rest.split_at_checked(length / 2)?;
+fn read_element<'a>(bytes: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
+    let (length, rest) = split_length(bytes)?;
+    let (element, rest) = rest.split_at_checked(length / 2)?;
     *bytes = rest;
     let is_number = length % 2 == 1;
-    Some(if is_number { Cow::Owned(int_bytes(signed(word))) } else { Cow::Borrowed(word) })
+    Some(if is_number {
+        Cow::Owned(int_bytes(decode_signed_le(element)))
+    } else {
+        Cow::Borrowed(element)
+    })
 }
 
-/// Whether these bytes are an entry.
+/// Returns whether `bytes` is a valid entry. `names` reports whether the shared name list with a
+/// given number exists.
 pub(super) fn is_entry(bytes: &[u8], names: impl Fn(u64) -> bool) -> bool {
-    let nothing: &[u8] = &[];
-    let entry = Entry::read(bytes, |number| names(number).then_some(nothing));
-    let Some(Entry { mut words, .. }) = entry else { return false };
-    while !words.is_empty() {
-        if take_word(&mut words).is_none() {
+    let empty: &[u8] = &[];
+    let entry = StreamEntry::read(bytes, |number| names(number).then_some(empty));
+    let Some(StreamEntry { mut data, .. }) = entry else { return false };
+    while !data.is_empty() {
+        if read_element(&mut data).is_none() {
             return false;
         }
     }
@@ -104,10 +118,9 @@ pub(super) fn is_entry(bytes: &[u8], names: impl Fn(u64) -> bool) -> bool {
 mod tests {
     use super::*;
 
-    /// Words come out as they went in, and whole numbers take little.
     #[test]
-    fn words_are_read_as_they_were_written() {
-        for (word, bytes) in [
+    fn elements_round_trip_and_integers_are_compact() {
+        for (element, bytes) in [
             (&b""[..], 1),
             (b"text", 5),
             (b"0", 1),
@@ -124,10 +137,10 @@ mod tests {
             (&[b'x'; 64], 66),
         ] {
             let mut out = Vec::new();
-            put_word(&mut out, word);
-            assert_eq!(out.len(), bytes, "{}", word.escape_ascii());
+            put_element(&mut out, element);
+            assert_eq!(out.len(), bytes, "{}", element.escape_ascii());
             let mut rest = &out[..];
-            assert_eq!((take_word(&mut rest).as_deref(), rest.len()), (Some(word), 0));
+            assert_eq!((read_element(&mut rest).as_deref(), rest.len()), (Some(element), 0));
         }
     }
 }

@@ -1,135 +1,143 @@
-//! What a stream keeps beside its entries, as short records in one tree, told apart by their first byte:
+//! A stream's metadata, stored as short records in one tree. The first byte of a record is its
+//! type:
 //!
 //! ```text
-//! 0 · last id · last id that was deleted · entries ever added · next number · bytes of all names · last node, if any
-//! 1 · number · names of fields, which entries refer to
-//! 7 · hash of such names · their number
-//! 2 · name of a group · its number · last id delivered · entries read, plus one, or 0 if nobody knows
-//! 3 · group · name of a consumer · its number
-//! 4 · group · consumer · when it was seen · when it was served, plus one, or 0 if it never was · its name
-//! 5 · group · id of an entry that is pending · its consumer, or 0 · when it was delivered · how often · turn
-//! 6 · group · consumer · id of an entry that is pending with it
-//! 8 · group · when an entry was delivered, plus one, or 0 if nobody has it · turn · its id
-//! 9 · a node before the last one (`nodes.rs`)
+//! 0 · last ID · max deleted ID · entries added · next number · bytes of all names · last node, if any
+//! 1 · number · shared field names
+//! 2 · group name · group number · last delivered ID · entries read + 1, or 0 if unknown
+//! 3 · group · consumer name · consumer number
+//! 4 · group · consumer · seen time · active time + 1, or 0 if never active · consumer name
+//! 5 · group · pending ID · consumer, or 0 · delivery time · delivery count · round
+//! 6 · group · consumer · pending ID that the consumer owns
+//! 7 · hash of shared field names · their number
+//! 8 · group · delivery time + 1, or 0 if released · round · pending ID
+//! 9 · a node other than the last (`nodes.rs`)
 //! ```
-//! What was delivered in one millisecond is in the order in which that was done, and so is what consumers have given back: a turn ends
-//! where an id is not above the one before it.
-//! Numbers and ids are in the order of their bytes (`id.rs`), and so are names, which end with two zeroes. Numbers are never used twice.
-//! Decides nothing: commands do.
+//!
+//! The *round* is a tie-breaker that preserves the order of deliveries within one millisecond, and
+//! the order of releases. It is incremented whenever an entry has a lower ID than the entry
+//! delivered or released just before it.
+//!
+//! Numbers, IDs (`id.rs`) and names use order-preserving encodings. Group and consumer numbers are
+//! never reused. This module only stores the data. The commands implement the semantics.
 
 use alloc::vec::Vec;
 
-use super::id::{Id, ordered, put_ordered};
-use super::nodes::Node;
+use super::id::{StreamId, put_ordered, read_ordered};
+use super::nodes::StreamNode;
 use crate::types::btree::Tree;
 use crate::types::packed::Packed;
-use crate::types::sorted::Sorted;
+use crate::types::sorted::SortedTree;
 
-const HEAD: u8 = 0;
+const HEADER: u8 = 0;
 const NAMES: u8 = 1;
 const GROUP: u8 = 2;
 const CONSUMER_NAME: u8 = 3;
 const CONSUMER: u8 = 4;
 const PENDING: u8 = 5;
 const OWNED: u8 = 6;
-/// By the hash of their names.
-const NAMES_NUMBER: u8 = 7;
+/// Maps the hash of a shared name list to the list's number.
+const NAMES_BY_HASH: u8 = 7;
 const DELIVERED: u8 = 8;
 const FULL_NODE: u8 = 9;
-/// Names of fields may take so many bytes, and the eighth part of what the entries take. Entries with other names have these with them.
-const NAMES_BYTES: usize = 4096;
-const ENTRIES_PER_NAMES: usize = 8;
-/// Room that few records outgrow while they are put together.
-const RECORD_BYTES_USUAL: usize = 56;
-/// An entry that was delivered so often was delivered as often as can be said.
+/// Shared name lists may use this many bytes in total, plus an eighth of the size of the entries.
+/// Once that limit is reached, an entry with new field names stores them inline.
+const NAMES_BASE_BYTES: usize = 4096;
+const ENTRY_BYTES_PER_NAME_BYTE: usize = 8;
+/// The initial capacity of a record buffer. Most records fit without reallocating.
+const TYPICAL_RECORD_BYTES: usize = 56;
+/// The delivery count saturates at this value.
 pub(crate) const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
-/// See the file's head.
+/// A stream's header, shared field names, node boundaries, consumer groups and pending entries.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ledger(Sorted);
+pub(crate) struct StreamMetadata(SortedTree);
 
-/// What there is once in a stream.
+/// The stream-wide IDs and counters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Head {
-    /// The highest id that was ever added, or that XSETID has set.
-    pub(crate) last: Id,
-    /// The highest one that was deleted by itself, not trimmed.
-    pub(crate) deleted: Id,
-    /// Entries ever added.
-    pub(crate) added: u64,
-    next: u64,
+pub(crate) struct StreamHeader {
+    /// The highest ID ever added, or the ID set by XSETID.
+    pub(crate) last_id: StreamId,
+    /// The highest ID that was deleted individually rather than trimmed.
+    pub(crate) max_deleted_id: StreamId,
+    /// The number of entries ever added.
+    pub(crate) entries_added: u64,
+    next_number: u64,
     names_bytes: u64,
-    /// The node of the last entry.
-    pub(super) node: Option<Node>,
+    /// The node that contains the last entry.
+    pub(super) last_node: Option<StreamNode>,
 }
 
-/// Consumers who share a stream's entries.
+/// A consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Group {
+pub(crate) struct ConsumerGroup {
     number: u64,
-    /// The last entry that was delivered.
-    pub(crate) last: Id,
-    /// How many were ever added up to that one, if that is known.
-    pub(crate) read: Option<u64>,
+    /// The ID of the last entry delivered to the group.
+    pub(crate) last_delivered: StreamId,
+    /// The number of entries ever added to the stream, up to and including the last delivered ID.
+    /// `None` if unknown.
+    pub(crate) entries_read: Option<u64>,
 }
 
-/// Who takes entries on behalf of a group.
+/// A consumer in a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Consumer {
     group: u64,
     number: u64,
-    /// When it asked last, in milliseconds of log time.
-    pub(crate) seen: u64,
-    /// When it was given something last.
-    pub(crate) active: Option<u64>,
+    /// The time of the consumer's last attempted read or claim, in milliseconds of log time.
+    pub(crate) seen_at: u64,
+    /// The time at which the consumer last received an entry.
+    pub(crate) active_at: Option<u64>,
 }
 
-/// The number that no consumer has: the first one is that of a group.
-const NOBODY: u64 = 0;
+/// The owner of a released entry. No consumer can have this number, because groups and consumers
+/// share one counter and a group is always created first.
+const NO_CONSUMER: u64 = 0;
 
-/// An entry that was delivered, and that nobody has acknowledged.
+/// An entry that has been delivered but not acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Pending {
-    pub(crate) id: Id,
+pub(crate) struct PendingEntry {
+    pub(crate) id: StreamId,
     consumer: u64,
-    /// When it was delivered last; 0 if nobody has it.
-    pub(crate) at: u64,
-    /// How often it was delivered.
+    /// The time of the last delivery, or 0 if the entry was released.
+    pub(crate) delivered_at: u64,
+    /// The number of deliveries.
     pub(crate) deliveries: u64,
-    turn: u64,
+    round: u64,
 }
 
-impl Pending {
-    /// Whether its consumer has given it back.
-    pub(crate) const fn is_given_back(&self) -> bool {
-        self.consumer == NOBODY
+impl PendingEntry {
+    /// Returns whether the entry was released with XNACK and has no owner.
+    pub(crate) const fn is_released(&self) -> bool {
+        self.consumer == NO_CONSUMER
     }
 
-    /// The record by which it is found by its time.
-    fn delivered(&self, group: u64) -> Vec<u8> {
-        key_of_id(DELIVERED, &[group, self.since(), self.turn], self.id)
+    /// Returns this entry's record in the delivery time index.
+    fn delivery_key(&self, group: u64) -> Vec<u8> {
+        key_with_id(DELIVERED, &[group, self.time_key(), self.round], self.id)
     }
 
-    const fn since(&self) -> u64 {
-        perhaps(if self.is_given_back() { None } else { Some(self.at) })
+    const fn time_key(&self) -> u64 {
+        encode_optional(if self.is_released() { None } else { Some(self.delivered_at) })
     }
 }
 
 fn key(kind: u8, numbers: &[u64]) -> Vec<u8> {
-    let mut key = Vec::with_capacity(RECORD_BYTES_USUAL);
+    let mut key = Vec::with_capacity(TYPICAL_RECORD_BYTES);
     key.push(kind);
     numbers.iter().for_each(|number| put_ordered(&mut key, *number));
     key
 }
 
-fn key_of_id(kind: u8, numbers: &[u64], id: Id) -> Vec<u8> {
+fn key_with_id(kind: u8, numbers: &[u64], id: StreamId) -> Vec<u8> {
     let mut key = key(kind, numbers);
-    id.put(&mut key);
+    id.encode(&mut key);
     key
 }
 
-/// A name, in whose order the bytes are: a zero has another byte behind it, and two of them are the end.
-fn key_of_name(kind: u8, numbers: &[u64], name: &[u8]) -> Vec<u8> {
+/// Builds a key that ends in a name, such that keys sort in name order. A zero byte is escaped as
+/// `00 FF`, and `00 00` terminates the name.
+fn key_with_name(kind: u8, numbers: &[u64], name: &[u8]) -> Vec<u8> {
     let mut key = key(kind, numbers);
     for byte in name {
         key.push(*byte);
@@ -141,7 +149,7 @@ fn key_of_name(kind: u8, numbers: &[u64], name: &[u8]) -> Vec<u8> {
     key
 }
 
-fn take_name(bytes: &mut &[u8]) -> Option<Vec<u8>> {
+fn read_name(bytes: &mut &[u8]) -> Option<Vec<u8>> {
     let mut name = Vec::new();
     loop {
         let end = bytes.iter().position(|byte| *byte == 0)?;
@@ -155,84 +163,100 @@ fn take_name(bytes: &mut &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// None, or a number: as a number.
-const fn perhaps(number: Option<u64>) -> u64 {
+/// Encodes `None` as 0 and `Some(n)` as `n + 1`.
+const fn encode_optional(number: Option<u64>) -> u64 {
     match number {
         Some(number) => number.saturating_add(1),
         None => 0,
     }
 }
 
-fn take_head(mut bytes: &[u8]) -> Option<Head> {
+fn read_header(mut bytes: &[u8]) -> Option<StreamHeader> {
     let rest = &mut bytes;
-    let (last, deleted) = (Id::take(rest)?, Id::take(rest)?);
-    let (added, next, names_bytes) = (ordered(rest)?, ordered(rest)?, ordered(rest)?);
-    let node = if rest.is_empty() { None } else { Some(Node::take(rest)?) };
-    Some(Head { last, deleted, added, next, names_bytes, node })
+    let (last_id, max_deleted_id) = (StreamId::decode(rest)?, StreamId::decode(rest)?);
+    let (entries_added, next_number, names_bytes) =
+        (read_ordered(rest)?, read_ordered(rest)?, read_ordered(rest)?);
+    let last_node = if rest.is_empty() { None } else { Some(StreamNode::decode(rest)?) };
+    Some(StreamHeader {
+        last_id,
+        max_deleted_id,
+        entries_added,
+        next_number,
+        names_bytes,
+        last_node,
+    })
 }
 
-fn take_group(rest: &mut &[u8]) -> Option<Group> {
-    let (number, last) = (ordered(rest)?, Id::take(rest)?);
-    Some(Group { number, last, read: ordered(rest)?.checked_sub(1) })
+fn read_group(rest: &mut &[u8]) -> Option<ConsumerGroup> {
+    let (number, last_delivered) = (read_ordered(rest)?, StreamId::decode(rest)?);
+    Some(ConsumerGroup { number, last_delivered, entries_read: read_ordered(rest)?.checked_sub(1) })
 }
 
-/// Without its name, which follows.
-fn take_consumer(group: u64, number: u64, rest: &mut &[u8]) -> Option<Consumer> {
-    let (seen, active) = (ordered(rest)?, ordered(rest)?.checked_sub(1));
-    Some(Consumer { group, number, seen, active })
+/// Reads a consumer's times, and leaves its name in `rest`.
+fn read_consumer(group: u64, number: u64, rest: &mut &[u8]) -> Option<Consumer> {
+    let (seen_at, active_at) = (read_ordered(rest)?, read_ordered(rest)?.checked_sub(1));
+    Some(Consumer { group, number, seen_at, active_at })
 }
 
-fn take_pending(rest: &mut &[u8]) -> Option<Pending> {
-    let id = Id::take(rest)?;
-    take_delivery(id, rest)
+fn read_pending(rest: &mut &[u8]) -> Option<PendingEntry> {
+    let id = StreamId::decode(rest)?;
+    read_delivery(id, rest)
 }
 
-/// The same behind its id.
-fn take_delivery(id: Id, rest: &mut &[u8]) -> Option<Pending> {
-    let (consumer, at) = (ordered(rest)?, ordered(rest)?);
-    Some(Pending { id, consumer, at, deliveries: ordered(rest)?, turn: ordered(rest)? })
+/// Reads the part of a pending record that follows the ID.
+fn read_delivery(id: StreamId, rest: &mut &[u8]) -> Option<PendingEntry> {
+    let (consumer, delivered_at) = (read_ordered(rest)?, read_ordered(rest)?);
+    Some(PendingEntry {
+        id,
+        consumer,
+        delivered_at,
+        deliveries: read_ordered(rest)?,
+        round: read_ordered(rest)?,
+    })
 }
 
-/// When an entry was delivered, in which turn, and its id.
-fn take_delivered(rest: &mut &[u8]) -> Option<(u64, u64, Id)> {
-    Some((ordered(rest)?, ordered(rest)?, Id::take(rest)?))
+/// Reads the time, round and ID from a record of the delivery time index.
+fn read_delivery_key(rest: &mut &[u8]) -> Option<(u64, u64, StreamId)> {
+    Some((read_ordered(rest)?, read_ordered(rest)?, StreamId::decode(rest)?))
 }
 
-/// Whether these bytes are a record.
+/// Returns whether `record` is well-formed.
 fn is_record(record: &[u8]) -> bool {
     let Some((kind, mut rest)) = record.split_first() else { return false };
     let bytes = &mut rest;
     let read = match *kind {
-        HEAD => return take_head(bytes).is_some(),
+        HEADER => return read_header(bytes).is_some(),
         NAMES => {
-            let number = ordered(bytes);
-            number.and_then(|_| Packed::checked(core::mem::take(bytes))).map(drop)
+            let number = read_ordered(bytes);
+            number.and_then(|_| Packed::parse(core::mem::take(bytes))).map(drop)
         }
-        GROUP => take_name(bytes).and_then(|_| take_group(bytes)).map(drop),
-        CONSUMER_NAME => {
-            ordered(bytes).and_then(|_| take_name(bytes)).and_then(|_| ordered(bytes)).map(drop)
-        }
+        GROUP => read_name(bytes).and_then(|_| read_group(bytes)).map(drop),
+        CONSUMER_NAME => read_ordered(bytes)
+            .and_then(|_| read_name(bytes))
+            .and_then(|_| read_ordered(bytes))
+            .map(drop),
         CONSUMER => {
-            let consumer = ordered(bytes).and_then(|group| {
-                let number = ordered(bytes)?;
-                take_consumer(group, number, bytes)
+            let consumer = read_ordered(bytes).and_then(|group| {
+                let number = read_ordered(bytes)?;
+                read_consumer(group, number, bytes)
             });
             *bytes = &[];
             consumer.map(drop)
         }
-        PENDING => ordered(bytes).and_then(|_| take_pending(bytes)).map(drop),
-        OWNED => {
-            ordered(bytes).and_then(|_| ordered(bytes)).and_then(|_| Id::take(bytes)).map(drop)
-        }
-        NAMES_NUMBER => ordered(bytes).and_then(|_| ordered(bytes)).map(drop),
-        DELIVERED => ordered(bytes).and_then(|_| take_delivered(bytes)).map(drop),
-        FULL_NODE => Node::take(bytes).map(drop),
+        PENDING => read_ordered(bytes).and_then(|_| read_pending(bytes)).map(drop),
+        OWNED => read_ordered(bytes)
+            .and_then(|_| read_ordered(bytes))
+            .and_then(|_| StreamId::decode(bytes))
+            .map(drop),
+        NAMES_BY_HASH => read_ordered(bytes).and_then(|_| read_ordered(bytes)).map(drop),
+        DELIVERED => read_ordered(bytes).and_then(|_| read_delivery_key(bytes)).map(drop),
+        FULL_NODE => StreamNode::decode(bytes).map(drop),
         _ => None,
     };
     read.is_some() && rest.is_empty()
 }
 
-impl Ledger {
+impl StreamMetadata {
     pub(crate) const fn records(&self) -> &Tree {
         self.0.entries()
     }
@@ -249,26 +273,26 @@ impl Ledger {
         self.0.sum()
     }
 
-    /// Puts a record behind all others, as a snapshot has it; whether it belongs there.
+    /// Appends a record from a snapshot. Returns false if it is invalid or out of order.
     pub(super) fn push(&mut self, record: &[u8]) -> bool {
         is_record(record) && self.0.push(record)
     }
 
-    // ---- records of any kind ---------------------------------------------------------------------------------
+    // ---- Generic record access ----
 
-    /// What stands behind a key.
+    /// Returns the part of a record that follows `key`.
     fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        self.0.place(key).1
+        self.0.search(key).1
     }
 
-    /// Puts numbers and bytes behind a key, in the place of what stands there.
+    /// Inserts or replaces the record for `key`, with `numbers` and `bytes` as its value.
     fn put(&mut self, key: Vec<u8>, numbers: &[u64], bytes: &[u8]) {
-        let (rank, there) = self.0.place(&key);
-        let is_new = there.is_none();
+        let (rank, existing) = self.0.search(&key);
+        let is_new = existing.is_none();
         self.put_at(rank, is_new, key, numbers, bytes);
     }
 
-    /// The same where the record is known to be, or to belong.
+    /// Inserts or replaces a record at a known rank.
     fn put_at(
         &mut self,
         rank: usize,
@@ -282,359 +306,406 @@ impl Ledger {
         if is_new { self.0.insert_at(rank, &key) } else { self.0.replace(rank, &key) }
     }
 
-    /// Removes a record that another record refers to.
+    /// Removes a record that must exist because another record refers to it.
     fn remove(&mut self, key: &[u8]) {
-        let (rank, _) = self.0.find(key).expect("the records of a stream agree with each other");
+        let (rank, _) = self.0.find(key).expect("the stream's records are consistent");
         self.0.remove(rank);
     }
 
-    /// What stands behind `beginning` in each record that begins so, from the one on that is not below `from`.
-    fn all<'s>(
+    /// Iterates over the records that start with `prefix`, beginning at the key `from`. Yields each
+    /// record without the prefix.
+    fn scan_prefix<'s>(
         &'s self,
-        beginning: Vec<u8>,
+        prefix: Vec<u8>,
         from: &[u8],
     ) -> impl Iterator<Item = &'s [u8]> + use<'s> {
         let (rank, _) = self.0.entries().seek(from);
-        self.0.entries().iter_from(rank).map_while(move |record| record.strip_prefix(&*beginning))
+        self.0.entries().iter_from(rank).map_while(move |record| record.strip_prefix(&*prefix))
     }
 
-    /// Where the first record stands behind those that begin so.
-    fn behind(&self, beginning: &[u8]) -> usize {
-        let mut behind = beginning.to_vec();
-        while behind.pop_if(|last| *last == u8::MAX).is_some() {}
-        if let Some(last) = behind.last_mut() {
-            *last += 1; // the kind in front is never the highest
+    /// Returns the rank just past the records that start with `prefix`.
+    fn end(&self, prefix: &[u8]) -> usize {
+        let mut end = prefix.to_vec();
+        while end.pop_if(|byte| *byte == u8::MAX).is_some() {}
+        if let Some(byte) = end.last_mut() {
+            *byte += 1; // always reached, because no record type is 0xFF
         }
-        self.0.place(&behind).0
+        self.0.search(&end).0
     }
 
-    /// The same, and what stands behind `beginning` in the one in front of it.
-    fn last(&self, beginning: &[u8]) -> (usize, Option<&[u8]>) {
-        let behind = self.behind(beginning);
-        let last = behind.checked_sub(1).and_then(|last| self.0.entries().get(last));
-        (behind, last.and_then(|last| last.strip_prefix(beginning)))
+    /// Returns the rank just past the records that start with `prefix`, and the last such record
+    /// without the prefix.
+    fn last(&self, prefix: &[u8]) -> (usize, Option<&[u8]>) {
+        let end = self.end(prefix);
+        let record = end.checked_sub(1).and_then(|last| self.0.entries().get(last));
+        (end, record.and_then(|last| last.strip_prefix(prefix)))
     }
 
-    fn count(&self, beginning: &[u8]) -> usize {
-        self.behind(beginning) - self.0.place(beginning).0
+    fn count_prefix(&self, prefix: &[u8]) -> usize {
+        self.end(prefix) - self.0.search(prefix).0
     }
 
-    fn take_all(&mut self, beginning: &[u8]) {
-        let (from, to) = (self.0.place(beginning).0, self.behind(beginning));
+    fn remove_prefix(&mut self, prefix: &[u8]) {
+        let (from, to) = (self.0.search(prefix).0, self.end(prefix));
         self.0.remove_range(from, to, &mut |_| {});
     }
 
-    // ---- the stream --------------------------------------------------------------------------------------------
+    // ---- Header and shared field names ----
 
-    /// It stands in front of all others.
-    fn head_record(&self) -> Option<&[u8]> {
-        self.records().get(0)?.strip_prefix(&[HEAD])
+    /// The header is always the first record.
+    fn header_record(&self) -> Option<&[u8]> {
+        self.records().get(0)?.strip_prefix(&[HEADER])
     }
 
-    pub(super) fn head(&self) -> Head {
-        let Some(record) = self.head_record() else { return Head::default() };
-        take_head(record).expect("records are validated when they are loaded")
+    pub(super) fn header(&self) -> StreamHeader {
+        let Some(record) = self.header_record() else { return StreamHeader::default() };
+        read_header(record).expect("records are validated when they are loaded")
     }
 
-    pub(super) fn set_head(&mut self, head: Head) {
-        let mut record = key_of_id(HEAD, &[], head.last);
-        head.deleted.put(&mut record);
-        for number in [head.added, head.next, head.names_bytes] {
+    pub(super) fn set_header(&mut self, header: StreamHeader) {
+        let mut record = key_with_id(HEADER, &[], header.last_id);
+        header.max_deleted_id.encode(&mut record);
+        for number in [header.entries_added, header.next_number, header.names_bytes] {
             put_ordered(&mut record, number);
         }
-        head.node.inspect(|node| node.put(&mut record));
-        let is_new = self.head_record().is_none();
+        header.last_node.inspect(|node| node.encode(&mut record));
+        let is_new = self.header_record().is_none();
         self.put_at(0, is_new, record, &[], &[]);
     }
 
     fn next_number(&mut self) -> u64 {
-        let head = self.head();
-        self.set_head(Head { next: head.next + 1, ..head });
-        head.next
+        let header = self.header();
+        self.set_header(StreamHeader { next_number: header.next_number + 1, ..header });
+        header.next_number
     }
 
-    /// Names of fields that entries refer to.
+    /// Returns the shared name list with the given number.
     pub(super) fn names(&self, number: u64) -> Option<&[u8]> {
         self.get(&key(NAMES, &[number]))
     }
 
-    /// The number by which an entry can refer to these names, if there is room for them beside entries of so many bytes.
-    pub(super) fn number_of_names(
+    /// Interns a list of field names and returns its number. Returns `None` on a hash collision, or
+    /// if adding the list would exceed the size limit for a stream with `entry_bytes` bytes of
+    /// entries.
+    pub(super) fn intern_names(
         &mut self,
         names: &Packed,
         hash: u64,
         entry_bytes: usize,
     ) -> Option<u64> {
-        let by_hash = key(NAMES_NUMBER, &[hash]);
+        let by_hash = key(NAMES_BY_HASH, &[hash]);
         if let Some(mut record) = self.get(&by_hash) {
-            let number = ordered(&mut record)?;
+            let number = read_ordered(&mut record)?;
             return (self.names(number)? == names.bytes()).then_some(number);
         }
-        let mut head = self.head();
-        let bytes = head.names_bytes + names.size() as u64;
-        if bytes > (NAMES_BYTES + entry_bytes / ENTRIES_PER_NAMES) as u64 {
+        let mut header = self.header();
+        let bytes = header.names_bytes + names.size() as u64;
+        if bytes > (NAMES_BASE_BYTES + entry_bytes / ENTRY_BYTES_PER_NAME_BYTE) as u64 {
             return None;
         }
-        let number = self.count(&[NAMES]) as u64;
+        let number = self.count_prefix(&[NAMES]) as u64;
         self.put(key(NAMES, &[number]), &[], names.bytes());
         self.put(by_hash, &[number], &[]);
-        head.names_bytes = bytes;
-        self.set_head(head);
+        header.names_bytes = bytes;
+        self.set_header(header);
         Some(number)
     }
 
-    /// No entry refers to any names any more.
-    pub(super) fn forget_names(&mut self) {
-        self.take_all(&[NAMES]);
-        self.take_all(&[NAMES_NUMBER]);
-        let head = self.head();
-        if head.names_bytes > 0 {
-            self.set_head(Head { names_bytes: 0, ..head });
+    /// Removes all shared name lists. The caller must ensure that no entry still refers to them.
+    pub(super) fn clear_names(&mut self) {
+        self.remove_prefix(&[NAMES]);
+        self.remove_prefix(&[NAMES_BY_HASH]);
+        let header = self.header();
+        if header.names_bytes > 0 {
+            self.set_header(StreamHeader { names_bytes: 0, ..header });
         }
     }
 
-    // ---- nodes before the last one -----------------------------------------------------------------------------
+    // ---- Full nodes ----
 
-    pub(super) fn add_full_node(&mut self, node: &Node) {
+    pub(super) fn add_full_node(&mut self, node: &StreamNode) {
         let mut record = key(FULL_NODE, &[]);
-        node.put(&mut record);
+        node.encode(&mut record);
         self.put(record, &[], &[]);
     }
 
     pub(super) fn full_node_count(&self) -> usize {
-        self.count(&[FULL_NODE])
+        self.count_prefix(&[FULL_NODE])
     }
 
-    pub(super) fn full_nodes(&self) -> impl Iterator<Item = Node> {
-        self.all(key(FULL_NODE, &[]), &[FULL_NODE]).map_while(|mut record| Node::take(&mut record))
+    pub(super) fn full_nodes(&self) -> impl Iterator<Item = StreamNode> {
+        self.scan_prefix(key(FULL_NODE, &[]), &[FULL_NODE])
+            .map_while(|mut record| StreamNode::decode(&mut record))
     }
 
-    /// The last node that starts at `id` or before it.
-    pub(super) fn full_node_of(&self, id: Id) -> Option<Node> {
-        let rank = self.behind(&key_of_id(FULL_NODE, &[], id)).checked_sub(1)?;
-        Node::take(&mut self.records().get(rank)?.strip_prefix(&[FULL_NODE])?)
+    /// Returns the last full node that starts at or before `id`.
+    pub(super) fn full_node_containing(&self, id: StreamId) -> Option<StreamNode> {
+        let rank = self.end(&key_with_id(FULL_NODE, &[], id)).checked_sub(1)?;
+        StreamNode::decode(&mut self.records().get(rank)?.strip_prefix(&[FULL_NODE])?)
     }
 
-    /// Removes the nodes that start at ids from `first` to `last`, inclusive.
-    pub(super) fn remove_full_nodes(&mut self, first: Id, last: Id) {
-        let from = self.0.place(&key_of_id(FULL_NODE, &[], first)).0;
-        let to = self.behind(&key_of_id(FULL_NODE, &[], last));
+    /// Removes the nodes whose first ID is in `first..=last`.
+    pub(super) fn remove_full_nodes(&mut self, first: StreamId, last: StreamId) {
+        let from = self.0.search(&key_with_id(FULL_NODE, &[], first)).0;
+        let to = self.end(&key_with_id(FULL_NODE, &[], last));
         if from < to {
             self.0.remove_range(from, to, &mut |_| {});
         }
     }
 
-    // ---- groups ------------------------------------------------------------------------------------------------
+    // ---- Groups ----
 
-    pub(crate) fn group(&self, name: &[u8]) -> Option<Group> {
-        self.get(&key_of_name(GROUP, &[], name)).and_then(|mut record| take_group(&mut record))
+    pub(crate) fn group(&self, name: &[u8]) -> Option<ConsumerGroup> {
+        self.get(&key_with_name(GROUP, &[], name)).and_then(|mut record| read_group(&mut record))
     }
 
-    /// All of them with their names, in the order of these.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = (Vec<u8>, Group)> {
-        let all = self.all([GROUP].to_vec(), &[GROUP]);
-        all.filter_map(|mut record| Some((take_name(&mut record)?, take_group(&mut record)?)))
+    /// Returns all groups with their names, in name order.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = (Vec<u8>, ConsumerGroup)> {
+        let records = self.scan_prefix([GROUP].to_vec(), &[GROUP]);
+        records.filter_map(|mut record| Some((read_name(&mut record)?, read_group(&mut record)?)))
     }
 
     pub(crate) fn group_count(&self) -> usize {
-        self.count(&[GROUP])
+        self.count_prefix(&[GROUP])
     }
 
-    /// Makes a group that is not there yet.
-    pub(crate) fn add_group(&mut self, name: &[u8], last: Id, read: Option<u64>) -> Group {
+    /// Creates a group, which must not exist yet.
+    pub(crate) fn add_group(
+        &mut self,
+        name: &[u8],
+        last_delivered: StreamId,
+        entries_read: Option<u64>,
+    ) -> ConsumerGroup {
         debug_assert!(self.group(name).is_none(), "the group is new");
-        let group = Group { number: self.next_number(), last, read };
+        let group = ConsumerGroup { number: self.next_number(), last_delivered, entries_read };
         self.set_group(name, &group);
         group
     }
 
-    pub(crate) fn set_group(&mut self, name: &[u8], group: &Group) {
+    pub(crate) fn set_group(&mut self, name: &[u8], group: &ConsumerGroup) {
         let mut record = Vec::new();
         put_ordered(&mut record, group.number);
-        group.last.put(&mut record);
-        put_ordered(&mut record, perhaps(group.read));
-        self.put(key_of_name(GROUP, &[], name), &[], &record);
+        group.last_delivered.encode(&mut record);
+        put_ordered(&mut record, encode_optional(group.entries_read));
+        self.put(key_with_name(GROUP, &[], name), &[], &record);
     }
 
-    /// Removes a group with all that belongs to it; whether it was there.
+    /// Removes a group with its consumers and pending entries. Returns true if it existed.
     pub(crate) fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some(group) = self.group(name) else { return false };
         for kind in [CONSUMER_NAME, CONSUMER, PENDING, OWNED, DELIVERED] {
-            self.take_all(&key(kind, &[group.number]));
+            self.remove_prefix(&key(kind, &[group.number]));
         }
-        self.remove(&key_of_name(GROUP, &[], name));
+        self.remove(&key_with_name(GROUP, &[], name));
         true
     }
 
-    // ---- consumers ---------------------------------------------------------------------------------------------
+    // ---- Consumers ----
 
-    fn consumer_of(&self, group: u64, number: u64) -> Option<(&[u8], Consumer)> {
+    fn consumer_by_number(&self, group: u64, number: u64) -> Option<(&[u8], Consumer)> {
         let mut record = self.get(&key(CONSUMER, &[group, number]))?;
-        let consumer = take_consumer(group, number, &mut record)?;
+        let consumer = read_consumer(group, number, &mut record)?;
         Some((record, consumer))
     }
 
-    pub(crate) fn consumer(&self, group: &Group, name: &[u8]) -> Option<Consumer> {
-        let mut record = self.get(&key_of_name(CONSUMER_NAME, &[group.number], name))?;
-        self.consumer_of(group.number, ordered(&mut record)?).map(|(_, consumer)| consumer)
+    pub(crate) fn consumer(&self, group: &ConsumerGroup, name: &[u8]) -> Option<Consumer> {
+        let mut record = self.get(&key_with_name(CONSUMER_NAME, &[group.number], name))?;
+        self.consumer_by_number(group.number, read_ordered(&mut record)?)
+            .map(|(_, consumer)| consumer)
     }
 
-    /// All of a group with their names, in the order of these.
-    pub(crate) fn consumers(&self, group: &Group) -> impl Iterator<Item = (&[u8], Consumer)> {
-        let (group, beginning) = (group.number, key(CONSUMER_NAME, &[group.number]));
-        let all = self.all(beginning.clone(), &beginning);
-        all.filter_map(move |mut record| {
-            take_name(&mut record)?;
-            self.consumer_of(group, ordered(&mut record)?)
+    /// Returns a group's consumers with their names, in name order.
+    pub(crate) fn consumers(
+        &self,
+        group: &ConsumerGroup,
+    ) -> impl Iterator<Item = (&[u8], Consumer)> {
+        let (group, prefix) = (group.number, key(CONSUMER_NAME, &[group.number]));
+        let records = self.scan_prefix(prefix.clone(), &prefix);
+        records.filter_map(move |mut record| {
+            read_name(&mut record)?;
+            self.consumer_by_number(group, read_ordered(&mut record)?)
         })
     }
 
-    pub(crate) fn consumer_count(&self, group: &Group) -> usize {
-        self.count(&key(CONSUMER, &[group.number]))
+    pub(crate) fn consumer_count(&self, group: &ConsumerGroup) -> usize {
+        self.count_prefix(&key(CONSUMER, &[group.number]))
     }
 
-    /// Makes a consumer that is not there yet.
-    pub(crate) fn add_consumer(&mut self, group: &Group, name: &[u8], seen: u64) -> Consumer {
+    /// Creates a consumer, which must not exist yet.
+    pub(crate) fn add_consumer(
+        &mut self,
+        group: &ConsumerGroup,
+        name: &[u8],
+        seen_at: u64,
+    ) -> Consumer {
         debug_assert!(self.consumer(group, name).is_none(), "the consumer is new");
         let consumer =
-            Consumer { group: group.number, number: self.next_number(), seen, active: None };
+            Consumer { group: group.number, number: self.next_number(), seen_at, active_at: None };
         assert!(consumer.number > group.number, "numbers are never reused");
-        self.put(key_of_name(CONSUMER_NAME, &[group.number], name), &[consumer.number], &[]);
+        self.put(key_with_name(CONSUMER_NAME, &[group.number], name), &[consumer.number], &[]);
         self.set_consumer(name, &consumer);
         consumer
     }
 
     pub(crate) fn set_consumer(&mut self, name: &[u8], consumer: &Consumer) {
-        let Consumer { group, number, seen, active } = *consumer;
-        self.put(key(CONSUMER, &[group, number]), &[seen, perhaps(active)], name);
+        let Consumer { group, number, seen_at, active_at } = *consumer;
+        self.put(key(CONSUMER, &[group, number]), &[seen_at, encode_optional(active_at)], name);
     }
 
-    /// Removes a consumer with all that is pending with it; answers how much that was.
+    /// Removes a consumer and its pending entries. Returns the number of pending entries removed.
     pub(crate) fn remove_consumer(&mut self, name: &[u8], consumer: &Consumer) -> usize {
-        let ids: Vec<Id> = self.owned(consumer, Id::MIN).collect();
+        let ids: Vec<StreamId> = self.owned(consumer, StreamId::MIN).collect();
         for id in &ids {
-            let was_pending = self.forget(consumer.group, *id);
+            let was_pending = self.remove_pending(consumer.group, *id);
             assert!(was_pending, "a consumer owns only pending entries");
         }
         self.remove(&key(CONSUMER, &[consumer.group, consumer.number]));
-        self.remove(&key_of_name(CONSUMER_NAME, &[consumer.group], name));
+        self.remove(&key_with_name(CONSUMER_NAME, &[consumer.group], name));
         ids.len()
     }
 
-    // ---- what is pending ---------------------------------------------------------------------------------------
+    // ---- Pending entries ----
 
-    pub(crate) fn pending(&self, group: &Group, id: Id) -> Option<Pending> {
-        take_delivery(id, &mut self.get(&key_of_id(PENDING, &[group.number], id))?)
+    pub(crate) fn pending(&self, group: &ConsumerGroup, id: StreamId) -> Option<PendingEntry> {
+        read_delivery(id, &mut self.get(&key_with_id(PENDING, &[group.number], id))?)
     }
 
-    /// What is pending in a group, from an id on.
-    pub(crate) fn pending_from(&self, group: &Group, id: Id) -> impl Iterator<Item = Pending> {
-        let all = self.all(key(PENDING, &[group.number]), &key_of_id(PENDING, &[group.number], id));
-        all.filter_map(|mut record| take_pending(&mut record))
+    /// Returns a group's pending entries from `id` onward.
+    pub(crate) fn pending_from(
+        &self,
+        group: &ConsumerGroup,
+        id: StreamId,
+    ) -> impl Iterator<Item = PendingEntry> {
+        let records = self
+            .scan_prefix(key(PENDING, &[group.number]), &key_with_id(PENDING, &[group.number], id));
+        records.filter_map(|mut record| read_pending(&mut record))
     }
 
-    /// When the entries that are pending in a group were delivered, from a time on, and their ids: in the order in which that was done.
-    /// What nobody has stands at the beginning of time.
-    pub(crate) fn delivered_from(&self, group: &Group, at: u64) -> impl Iterator<Item = (u64, Id)> {
-        let since = perhaps(Some(at).filter(|at| *at > 0));
-        let from = key(DELIVERED, &[group.number, since]);
-        let all = self.all(key(DELIVERED, &[group.number]), &from);
-        let all = all.filter_map(|mut record| take_delivered(&mut record));
-        all.map(|(since, _, id)| (since.saturating_sub(1), id))
+    /// Returns `(delivery time, ID)` for each pending entry of the group that was delivered at or
+    /// after `at`, in delivery order. Released entries have time 0 and come first.
+    pub(crate) fn delivered_from(
+        &self,
+        group: &ConsumerGroup,
+        at: u64,
+    ) -> impl Iterator<Item = (u64, StreamId)> {
+        let time_key = encode_optional(Some(at).filter(|at| *at > 0));
+        let from = key(DELIVERED, &[group.number, time_key]);
+        let records = self.scan_prefix(key(DELIVERED, &[group.number]), &from);
+        let all = records.filter_map(|mut record| read_delivery_key(&mut record));
+        all.map(|(time_key, _, id)| (time_key.saturating_sub(1), id))
     }
 
-    /// Ids of what consumers of a group have given back, in the order in which they did.
-    pub(crate) fn given_back(&self, group: &Group) -> impl Iterator<Item = Id> {
-        let beginning = key(DELIVERED, &[group.number, 0]);
-        let all = self.all(beginning.clone(), &beginning);
-        all.filter_map(|mut record| ordered(&mut record).and_then(|_| Id::take(&mut record)))
+    /// Returns the IDs of a group's released entries, in release order.
+    pub(crate) fn released(&self, group: &ConsumerGroup) -> impl Iterator<Item = StreamId> {
+        let prefix = key(DELIVERED, &[group.number, 0]);
+        let records = self.scan_prefix(prefix.clone(), &prefix);
+        records.filter_map(|mut record| {
+            read_ordered(&mut record).and_then(|_| StreamId::decode(&mut record))
+        })
     }
 
-    pub(crate) fn given_back_count(&self, group: &Group) -> usize {
-        self.count(&key(DELIVERED, &[group.number, 0]))
+    pub(crate) fn released_count(&self, group: &ConsumerGroup) -> usize {
+        self.count_prefix(&key(DELIVERED, &[group.number, 0]))
     }
 
-    /// The last one that is pending in a group.
-    pub(crate) fn last_pending(&self, group: &Group) -> Option<Id> {
-        Id::take(&mut self.last(&key(PENDING, &[group.number])).1?)
+    /// Returns the highest pending ID of a group.
+    pub(crate) fn last_pending(&self, group: &ConsumerGroup) -> Option<StreamId> {
+        StreamId::decode(&mut self.last(&key(PENDING, &[group.number])).1?)
     }
 
-    pub(crate) fn pending_count(&self, group: &Group) -> usize {
-        self.count(&key(PENDING, &[group.number]))
+    pub(crate) fn pending_count(&self, group: &ConsumerGroup) -> usize {
+        self.count_prefix(&key(PENDING, &[group.number]))
     }
 
-    /// Ids of what is pending with a consumer, from an id on.
-    pub(crate) fn owned(&self, consumer: &Consumer, from: Id) -> impl Iterator<Item = Id> {
+    /// Returns the IDs of a consumer's pending entries from `from` onward.
+    pub(crate) fn owned(
+        &self,
+        consumer: &Consumer,
+        from: StreamId,
+    ) -> impl Iterator<Item = StreamId> {
         let numbers = [consumer.group, consumer.number];
-        let all = self.all(key(OWNED, &numbers), &key_of_id(OWNED, &numbers, from));
-        all.filter_map(|mut record| Id::take(&mut record))
+        let records = self.scan_prefix(key(OWNED, &numbers), &key_with_id(OWNED, &numbers, from));
+        records.filter_map(|mut record| StreamId::decode(&mut record))
     }
 
     pub(crate) fn owned_count(&self, consumer: &Consumer) -> usize {
-        self.count(&key(OWNED, &[consumer.group, consumer.number]))
+        self.count_prefix(&key(OWNED, &[consumer.group, consumer.number]))
     }
 
-    /// The name of the consumer that owns a pending entry. It is empty if the entry was given back.
-    pub(crate) fn owner(&self, group: &Group, pending: &Pending) -> &[u8] {
-        if pending.is_given_back() {
+    /// Returns the name of the consumer that owns a pending entry, or an empty name if the entry
+    /// was released.
+    pub(crate) fn owner(&self, group: &ConsumerGroup, pending: &PendingEntry) -> &[u8] {
+        if pending.is_released() {
             return &[];
         }
-        self.consumer_of(group.number, pending.consumer).expect("the owner of an entry exists").0
+        self.consumer_by_number(group.number, pending.consumer)
+            .expect("the owner of an entry exists")
+            .0
     }
 
-    /// An entry is pending with this consumer from now on, and with no other one.
-    pub(crate) fn deliver(&mut self, consumer: &Consumer, id: Id, at: u64, deliveries: u64) {
+    /// Marks an entry as pending for `consumer`, replacing any previous owner.
+    pub(crate) fn deliver(
+        &mut self,
+        consumer: &Consumer,
+        id: StreamId,
+        delivered_at: u64,
+        deliveries: u64,
+    ) {
         let (consumer, group) = (consumer.number, consumer.group);
-        self.set_pending(group, Pending { id, consumer, at, deliveries, turn: 0 });
+        self.set_pending(group, PendingEntry { id, consumer, delivered_at, deliveries, round: 0 });
     }
 
-    /// An entry is pending with nobody from now on, behind all others that are not.
-    pub(crate) fn give_back(&mut self, group: &Group, id: Id, deliveries: u64) {
-        let pending = Pending { id, consumer: NOBODY, at: 0, deliveries, turn: 0 };
+    /// Marks an entry as pending with no owner, and places it at the end of the release order.
+    pub(crate) fn release(&mut self, group: &ConsumerGroup, id: StreamId, deliveries: u64) {
+        let pending =
+            PendingEntry { id, consumer: NO_CONSUMER, delivered_at: 0, deliveries, round: 0 };
         self.set_pending(group.number, pending);
     }
 
-    /// Gives what is pending its turn, and puts it in the place of what was known of the entry.
-    fn set_pending(&mut self, group: u64, mut pending: Pending) {
-        let Pending { id, consumer, at, .. } = pending;
-        let record = key_of_id(PENDING, &[group], id);
-        // All other records that change stand behind this one, which so stays where it is.
-        let (rank, before) = self.0.place(&record);
-        let before = before.and_then(|mut before| take_delivery(id, &mut before));
-        if let Some(before) = &before {
-            self.remove(&before.delivered(group));
+    /// Assigns the entry's round and stores it, replacing any previous state.
+    fn set_pending(&mut self, group: u64, mut pending: PendingEntry) {
+        let PendingEntry { id, consumer, delivered_at, .. } = pending;
+        let record = key_with_id(PENDING, &[group], id);
+        // All other affected records sort after this one, so its rank stays valid.
+        let (rank, previous) = self.0.search(&record);
+        let before = previous.and_then(|mut previous| read_delivery(id, &mut previous));
+        if let Some(previous) = &before {
+            self.remove(&previous.delivery_key(group));
         }
-        let (behind, last) = self.last(&key(DELIVERED, &[group, pending.since()]));
-        let last = last.and_then(|mut last| Some((ordered(&mut last)?, Id::take(&mut last)?)));
-        pending.turn = last.map_or(0, |(turn, last)| turn + u64::from(last > id));
-        self.0.insert_at(behind, &pending.delivered(group));
-        let owner = before.as_ref().map_or(NOBODY, |before| before.consumer);
+        let (prefix_end, latest) = self.last(&key(DELIVERED, &[group, pending.time_key()]));
+        let last = latest.and_then(|mut latest| {
+            Some((read_ordered(&mut latest)?, StreamId::decode(&mut latest)?))
+        });
+        pending.round = last.map_or(0, |(round, latest)| round + u64::from(latest > id));
+        self.0.insert_at(prefix_end, &pending.delivery_key(group));
+        let owner = before.as_ref().map_or(NO_CONSUMER, |previous| previous.consumer);
         if owner != consumer {
-            if owner != NOBODY {
-                self.remove(&key_of_id(OWNED, &[group, owner], id));
+            if owner != NO_CONSUMER {
+                self.remove(&key_with_id(OWNED, &[group, owner], id));
             }
-            if consumer != NOBODY {
-                self.0.insert(&key_of_id(OWNED, &[group, consumer], id));
+            if consumer != NO_CONSUMER {
+                self.0.insert(&key_with_id(OWNED, &[group, consumer], id));
             }
         }
-        let numbers = [consumer, at, pending.deliveries.min(DELIVERIES_MAX), pending.turn];
+        let numbers =
+            [consumer, delivered_at, pending.deliveries.min(DELIVERIES_MAX), pending.round];
         self.put_at(rank, before.is_none(), record, &numbers, &[]);
     }
 
-    /// An entry is pending no more; whether it was.
-    pub(crate) fn acknowledge(&mut self, group: &Group, id: Id) -> bool {
-        self.forget(group.number, id)
+    /// Removes an entry from the pending list. Returns true if it was pending.
+    pub(crate) fn acknowledge(&mut self, group: &ConsumerGroup, id: StreamId) -> bool {
+        self.remove_pending(group.number, id)
     }
 
-    fn forget(&mut self, group: u64, id: Id) -> bool {
-        let (rank, record) = self.0.place(&key_of_id(PENDING, &[group], id));
-        let pending = record.and_then(|mut record| take_delivery(id, &mut record));
+    fn remove_pending(&mut self, group: u64, id: StreamId) -> bool {
+        let (rank, record) = self.0.search(&key_with_id(PENDING, &[group], id));
+        let pending = record.and_then(|mut record| read_delivery(id, &mut record));
         let Some(pending) = pending else { return false };
-        self.remove(&pending.delivered(group));
-        if !pending.is_given_back() {
-            self.remove(&key_of_id(OWNED, &[group, pending.consumer], id));
+        self.remove(&pending.delivery_key(group));
+        if !pending.is_released() {
+            self.remove(&key_with_id(OWNED, &[group, pending.consumer], id));
         }
-        self.0.remove(rank); // it stands in front of the others
+        self.0.remove(rank); // still valid, because the removed records sort after this one
         true
     }
 }

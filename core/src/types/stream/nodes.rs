@@ -1,19 +1,21 @@
-//! The boundaries of the nodes in which Redis would store a stream's entries. Entries are not stored in nodes here, but clients see the
-//! boundaries: approximate trimming (`~`) removes whole nodes, and a node is limited in entries and in bytes.
+//! Tracks the boundaries of the nodes in which Redis would store a stream's entries. Steadfast does
+//! not store entries in nodes. The boundaries are still visible to clients, because approximate
+//! trimming (`~`) removes whole nodes.
 //!
-//! The last node is part of the stream's head, which every XADD writes anyway. Each earlier node is a record of the ledger. Every node has
-//! at least one entry.
+//! The last node is stored in the stream's header, which every XADD writes anyway. Each earlier
+//! node is a metadata record. Every node has at least one entry.
 
 use alloc::vec::Vec;
 
-use super::id::{Id, ordered, put_ordered};
-use super::{Ledger, Stream};
+use super::id::{StreamId, put_ordered, read_ordered};
+use super::{Stream, StreamMetadata};
 use crate::types::listpack_size::{EMPTY_BYTES, entry_bytes, int_entry_bytes};
 
-/// Redis's limit on the bytes of a node, whatever is configured.
-const BYTES_MAX: u64 = 1 << 30;
+/// Redis's hard limit on the size of a node, regardless of configuration.
+const NODE_BYTES_MAX: u64 = 1 << 30;
 
-/// When a node is full: `stream-node-max-entries` and `stream-node-max-bytes`. 0 means no limit.
+/// The limits at which a node is full: `stream-node-max-entries` and `stream-node-max-bytes`. 0
+/// means no limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeLimits {
     pub(crate) entries: u64,
@@ -23,40 +25,42 @@ pub(crate) struct NodeLimits {
 impl NodeLimits {
     /// Redis's defaults.
     pub(crate) const DEFAULT: Self = Self { entries: 100, bytes: 4096 };
-    /// Appends to the last node.
+    /// Limits that always append to the last node.
     pub(crate) const NONE: Self = Self { entries: 0, bytes: 0 };
-    /// Starts a new node.
+    /// Limits that always start a new node.
     pub(crate) const NEW_NODE: Self = Self { entries: 1, bytes: 0 };
 }
 
-/// What decides whether a node takes another entry. As in Redis, deleted entries still count.
+/// The counters that determine whether a node is full. As in Redis, deleted entries still count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Node {
-    /// The id of the first entry that was added to the node.
-    pub(super) first: Id,
+pub(super) struct StreamNode {
+    /// The ID of the first entry that was added to the node.
+    pub(super) first: StreamId,
     entries: u64,
-    /// The size of Redis's listpack.
+    /// The size in bytes that the node's listpack would have in Redis.
     bytes: u64,
-    /// A hash of the first entry's field names. Redis stores only the values of entries with the same names.
+    /// A hash of the first entry's field names. If a later entry has the same names, Redis stores
+    /// only its values.
     names_hash: u32,
 }
 
-impl Node {
-    fn starting_with(id: Id, arguments: &[&[u8]], names_hash: u32) -> Self {
+impl StreamNode {
+    fn starting_with(id: StreamId, arguments: &[&[u8]], names_hash: u32) -> Self {
         let names: usize = arguments.iter().step_by(2).map(|name| entry_bytes(name)).sum();
-        // The numbers of entries, of deleted entries and of fields, and a terminator.
+        // The entry count, the deleted count, the field count and a terminator.
         let numbers = 3 * int_entry_bytes(0) + int_entry_bytes(arguments.len() as i64 / 2);
         Self { first: id, entries: 0, bytes: (EMPTY_BYTES + numbers + names) as u64, names_hash }
     }
 
     fn has_space_for(&self, arguments: &[&[u8]], limits: NodeLimits) -> bool {
         let bytes: usize = arguments.iter().map(|argument| argument.len()).sum();
-        let bytes_max = if limits.bytes == 0 { BYTES_MAX } else { limits.bytes.min(BYTES_MAX) };
+        let bytes_max =
+            if limits.bytes == 0 { NODE_BYTES_MAX } else { limits.bytes.min(NODE_BYTES_MAX) };
         self.bytes + (bytes as u64) < bytes_max
             && (limits.entries == 0 || self.entries < limits.entries)
     }
 
-    fn with(self, id: Id, arguments: &[&[u8]], names_hash: u32) -> Self {
+    fn with_entry(self, id: StreamId, arguments: &[&[u8]], names_hash: u32) -> Self {
         let fields = arguments.len() as i64 / 2;
         let (skipped, counts) = if names_hash == self.names_hash {
             (1, int_entry_bytes(fields + 3))
@@ -70,100 +74,103 @@ impl Node {
         Self { entries: self.entries + 1, bytes: self.bytes + (bytes + counts) as u64, ..self }
     }
 
-    /// Appends the node's encoding, which sorts by its first id.
-    pub(super) fn put(&self, out: &mut Vec<u8>) {
-        self.first.put(out);
+    /// Appends the node's encoding, which sorts by its first ID.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        self.first.encode(out);
         put_ordered(out, self.entries);
         put_ordered(out, self.bytes);
         out.extend_from_slice(&self.names_hash.to_le_bytes());
     }
 
-    /// Reads what [`Self::put`] wrote.
-    pub(super) fn take(input: &mut &[u8]) -> Option<Self> {
-        let (first, entries, bytes) = (Id::take(input)?, ordered(input)?, ordered(input)?);
+    /// Decodes a node written by [`Self::encode`].
+    pub(super) fn decode(input: &mut &[u8]) -> Option<Self> {
+        let (first, entries, bytes) =
+            (StreamId::decode(input)?, read_ordered(input)?, read_ordered(input)?);
         let (hash, rest) = input.split_first_chunk()?;
         *input = rest;
         Some(Self { first, entries, bytes, names_hash: u32::from_le_bytes(*hash) })
     }
 }
 
-impl Ledger {
-    /// Counts a new entry in `last`, the last node, or in a new one. Returns the last node after that.
+impl StreamMetadata {
+    /// Accounts for a new entry in the node `last`, or in a new node if `last` is full. Returns the
+    /// resulting last node.
     pub(super) fn extend_node(
         &mut self,
-        last: Option<Node>,
-        (id, arguments, names_hash): (Id, &[&[u8]], u32),
+        last: Option<StreamNode>,
+        (id, arguments, names_hash): (StreamId, &[&[u8]], u32),
         limits: NodeLimits,
-    ) -> Node {
+    ) -> StreamNode {
         if let Some(last) = last {
             if last.has_space_for(arguments, limits) {
-                return last.with(id, arguments, names_hash);
+                return last.with_entry(id, arguments, names_hash);
             }
             self.add_full_node(&last);
         }
-        Node::starting_with(id, arguments, names_hash).with(id, arguments, names_hash)
+        StreamNode::starting_with(id, arguments, names_hash).with_entry(id, arguments, names_hash)
     }
 }
 
 impl Stream {
-    /// The number of nodes.
+    /// Returns the number of nodes.
     pub(crate) fn node_count(&self) -> usize {
-        self.ledger.full_node_count() + usize::from(self.head().node.is_some())
+        self.metadata.full_node_count() + usize::from(self.header().last_node.is_some())
     }
 
-    /// The id at which each node starts, in order.
-    pub(crate) fn node_starts(&self) -> impl Iterator<Item = Id> {
-        let last = core::iter::once_with(|| self.head().node).flatten();
-        self.ledger.full_nodes().chain(last).map(|node| node.first)
+    /// Returns the first ID of each node, in order.
+    pub(crate) fn node_starts(&self) -> impl Iterator<Item = StreamId> {
+        let last = core::iter::once_with(|| self.header().last_node).flatten();
+        self.metadata.full_nodes().chain(last).map(|node| node.first)
     }
 
-    /// The number of entries in as many whole nodes from the start as have at most `count` entries together.
+    /// Rounds `count` down to a node boundary, counting entries from the start of the stream.
     pub(crate) fn entries_in_whole_nodes(&self, count: usize) -> usize {
         match self.id_at(count) {
             _ if count == 0 => 0,
-            Some(first_kept) => self.rank(self.node_of(first_kept).first),
+            Some(first_kept) => self.rank(self.node_containing(first_kept).first),
             None => self.len(),
         }
     }
 
-    fn id_at(&self, rank: usize) -> Option<Id> {
-        Id::take(&mut self.entries().get(rank)?)
+    fn id_at(&self, rank: usize) -> Option<StreamId> {
+        StreamId::decode(&mut self.entries().get(rank)?)
     }
 
-    /// The node of an entry that exists, or that was just removed.
-    fn node_of(&self, id: Id) -> Node {
-        let last = self.head().node.filter(|last| last.first <= id);
-        last.or_else(|| self.ledger.full_node_of(id)).expect("every entry belongs to a node")
+    /// Returns the node that contains `id`. The entry must exist or have just been removed.
+    fn node_containing(&self, id: StreamId) -> StreamNode {
+        let last = self.header().last_node.filter(|last| last.first <= id);
+        last.or_else(|| self.metadata.full_node_containing(id))
+            .expect("every entry belongs to a node")
     }
 
-    /// Drops the node of an entry that was removed, if that was its only entry.
-    pub(super) fn drop_node_if_empty(&mut self, removed: Id) {
-        let node = self.node_of(removed);
+    /// Drops the node of a removed entry if the node is now empty.
+    pub(super) fn drop_node_if_empty(&mut self, removed: StreamId) {
+        let node = self.node_containing(removed);
         let next_entry = self.id_at(self.rank(node.first));
-        if next_entry.is_some_and(|id| self.node_of(id) == node) {
+        if next_entry.is_some_and(|id| self.node_containing(id) == node) {
             return;
         }
-        let mut head = self.head();
-        if head.node != Some(node) {
-            return self.ledger.remove_full_nodes(node.first, node.first);
+        let mut header = self.header();
+        if header.last_node != Some(node) {
+            return self.metadata.remove_full_nodes(node.first, node.first);
         }
-        head.node = self.ledger.full_node_of(Id::MAX);
-        if let Some(last) = head.node {
-            self.ledger.remove_full_nodes(last.first, last.first);
+        header.last_node = self.metadata.full_node_containing(StreamId::MAX);
+        if let Some(last) = header.last_node {
+            self.metadata.remove_full_nodes(last.first, last.first);
         }
-        self.set_head(head);
+        self.set_header(header);
     }
 
-    /// Drops the nodes before that of the first entry.
+    /// Drops the nodes that precede the first entry's node.
     pub(super) fn drop_trimmed_nodes(&mut self) {
         let Some(first) = self.id_at(0) else {
-            self.ledger.remove_full_nodes(Id::MIN, Id::MAX);
-            let mut head = self.head();
-            head.node = None;
-            return self.set_head(head);
+            self.metadata.remove_full_nodes(StreamId::MIN, StreamId::MAX);
+            let mut header = self.header();
+            header.last_node = None;
+            return self.set_header(header);
         };
-        if let Some(before) = self.node_of(first).first.before() {
-            self.ledger.remove_full_nodes(Id::MIN, before);
+        if let Some(before) = self.node_containing(first).first.predecessor() {
+            self.metadata.remove_full_nodes(StreamId::MIN, before);
         }
     }
 }

@@ -1,51 +1,60 @@
-//! How far a group has come in its stream: how many entries it has been given, and how many are left. The stream counts what was ever
-//! added; where entries in the middle were deleted, nobody knows the count of those between (Redis's `entries-read` and `lag`).
+//! Computes a consumer group's `entries-read` and `lag`, as Redis defines them. Both derive from
+//! the number of entries ever added, and can be unknown if entries were deleted from the middle of
+//! the stream.
 
-use super::{Group, Id, Stream};
+use super::{ConsumerGroup, Stream, StreamId};
 
 impl Stream {
-    /// Whether what a group has counted can be gone on from: what it was given last is not trimmed, and no entry behind it was deleted by
-    /// itself.
-    fn counts(&self, group: &Group) -> bool {
-        let (first, deleted) = (self.first().map(|entry| entry.id), self.head().deleted);
-        first
-            .is_none_or(|first| group.last >= first && (deleted == Id::MIN || group.last > deleted))
+    /// Returns whether a group's read counter can be trusted. This is the case if the group's last
+    /// delivered entry has not been trimmed, and neither that entry nor any later one was deleted
+    /// individually.
+    fn is_read_count_valid(&self, group: &ConsumerGroup) -> bool {
+        let (first, deleted) = (self.first().map(|entry| entry.id), self.header().max_deleted_id);
+        first.is_none_or(|first| {
+            group.last_delivered >= first
+                && (deleted == StreamId::MIN || group.last_delivered > deleted)
+        })
     }
 
-    /// How many entries were ever added up to this id, where that follows from what the stream knows.
-    pub(crate) fn added_up_to(&self, id: Id) -> Option<u64> {
-        let (head, first) = (self.head(), self.first().map(|entry| entry.id));
-        if head.added == 0 || (first.is_none() && id <= head.last) {
-            return Some(head.added);
+    /// Returns the number of entries ever added up to and including `id`, if it can be determined.
+    pub(crate) fn added_up_to(&self, id: StreamId) -> Option<u64> {
+        let (header, first) = (self.header(), self.first().map(|entry| entry.id));
+        if header.entries_added == 0 || (first.is_none() && id <= header.last_id) {
+            return Some(header.entries_added);
         }
-        if id >= head.last {
-            return (id == head.last).then_some(head.added);
+        if id >= header.last_id {
+            return (id == header.last_id).then_some(header.entries_added);
         }
         let first = first.expect("a stream without entries was handled above");
-        let is_whole = head.deleted == Id::MIN || head.deleted < first;
-        let in_front = head.added.saturating_sub(self.len() as u64);
-        (is_whole && id <= first).then(|| in_front + u64::from(id == first))
+        let has_no_gaps = header.max_deleted_id == StreamId::MIN || header.max_deleted_id < first;
+        let trimmed = header.entries_added.saturating_sub(self.len() as u64);
+        (has_no_gaps && id <= first).then(|| trimmed + u64::from(id == first))
     }
 
-    /// How many entries a group has yet to be given, where that is known; below 0 if somebody has set its count too high.
-    pub(crate) fn lag(&self, group: &Group) -> Option<i64> {
+    /// Returns the number of entries not yet delivered to a group, if known. The result is negative
+    /// if a client set the read counter too high.
+    pub(crate) fn lag(&self, group: &ConsumerGroup) -> Option<i64> {
         if self.len() == 0 {
             return Some(0);
         }
-        let known = group.read.filter(|_| self.counts(group));
-        let read = known.or_else(|| self.added_up_to(group.last))?;
-        Some(self.head().added.wrapping_sub(read) as i64)
+        let known = group.entries_read.filter(|_| self.is_read_count_valid(group));
+        let read = known.or_else(|| self.added_up_to(group.last_delivered))?;
+        Some(self.header().entries_added.wrapping_sub(read) as i64)
     }
 
-    /// What a group is once it was given these entries, all of which are new to it.
-    pub(crate) fn after(&self, mut group: Group, ids: impl Iterator<Item = Id>) -> Group {
+    /// Returns the group's state after the new entries `ids` have been delivered to it.
+    pub(crate) fn advance_group(
+        &self,
+        mut group: ConsumerGroup,
+        ids: impl Iterator<Item = StreamId>,
+    ) -> ConsumerGroup {
         for id in ids {
-            let counted = group.read.filter(|_| self.counts(&group));
-            group.read = match counted {
+            let counted = group.entries_read.filter(|_| self.is_read_count_valid(&group));
+            group.entries_read = match counted {
                 Some(read) => Some(read.saturating_add(1)),
                 None => self.added_up_to(id),
             };
-            group.last = id;
+            group.last_delivered = id;
         }
         group
     }

@@ -1,4 +1,5 @@
-//! The log as raft sees it: the newest entries in memory, those before them on the disk (`on_disk`), and what came before all.
+//! The log as Raft sees it: the newest entries in memory, older ones on disk (`on_disk`), and a
+//! snapshot before those.
 
 mod cache;
 mod on_disk;
@@ -8,33 +9,34 @@ use std::collections::VecDeque;
 
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 
-use on_disk::OnDisk;
+use on_disk::EvictedEntries;
 
-use super::Replayed;
+use super::ReplayedEntries;
 use crate::membership::Membership;
 use crate::types::{EntryRange, LogEntry, SnapshotMeta};
 use crate::wire;
 
-/// Entries above `base`, the facts of `base` itself, and what lies on the disk up to there.
+/// Raft's storage: the entries after `base_index` in memory, and metadata for the earlier entries
+/// on disk.
 #[derive(Debug)]
 pub(crate) struct LogView {
     entries: VecDeque<Entry>,
     base_index: u64,
     base_term: u64,
-    on_disk: OnDisk,
-    /// The last entry that the disk holds no more.
-    gone: u64,
+    on_disk: EvictedEntries,
+    /// The index of the last entry that was deleted from disk.
+    deleted_up_to: u64,
     hard_state: HardState,
-    /// Memberships by the index of the entry that made them, oldest first: that of the newest snapshot, or of the beginning, and the later
-    /// ones.
+    /// `(index at which it took effect, membership)`, oldest first. The first element is the
+    /// membership of the newest snapshot, or the initial membership if there is no snapshot.
     memberships: VecDeque<(u64, Membership)>,
     snapshot: Option<SnapshotMeta>,
-    /// A peer needs a snapshot, and the newest one would not do for it.
-    lacks_snapshot: Cell<bool>,
-    /// Payload bytes held.
+    /// Set when a peer needs a snapshot but cannot use the newest one.
+    needs_snapshot: Cell<bool>,
+    /// The total size of the payloads in memory, in bytes.
     bytes: u64,
 }
 
@@ -43,7 +45,7 @@ impl LogView {
         hard_state: crate::types::HardState,
         membership: Membership,
         snapshot: Option<SnapshotMeta>,
-        replayed: Option<Replayed>,
+        replayed: Option<ReplayedEntries>,
         entries: Vec<LogEntry>,
     ) -> Self {
         let raft_state = HardState {
@@ -58,17 +60,17 @@ impl LogView {
         let (base_index, base_term) = replayed.as_ref().map_or(floor, |replayed| replayed.last);
         let (terms, bytes) =
             replayed.map(|replayed| (replayed.terms, replayed.bytes)).unwrap_or_default();
-        let on_disk = OnDisk::new(floor, &terms, bytes);
+        let on_disk = EvictedEntries::new(floor, &terms, bytes);
         let mut view = Self {
             entries: VecDeque::new(),
             base_index,
             base_term,
             on_disk,
-            gone: 0,
+            deleted_up_to: 0,
             hard_state: raft_state,
             memberships: VecDeque::from([(snapshot_index, membership)]),
             snapshot,
-            lacks_snapshot: Cell::new(false),
+            needs_snapshot: Cell::new(false),
             bytes: 0,
         };
         let entries: Vec<Entry> = entries.into_iter().map(wire::raft_entry).collect();
@@ -76,39 +78,39 @@ impl LogView {
         view
     }
 
-    /// As it is now.
+    /// Returns the current membership.
     pub(crate) fn membership(&self) -> &Membership {
-        &self.memberships.back().expect("there is one from the beginning").1
+        &self.memberships.back().expect("there is always at least one membership").1
     }
 
-    /// As it was when the entry at `index` was the last one.
+    /// Returns the membership in effect at `index`.
     pub(crate) fn membership_at(&self, index: u64) -> &Membership {
-        let then = self.memberships.iter().rev().find(|(since, _)| *since <= index);
-        let then = then.or_else(|| self.memberships.front());
-        then.map_or_else(|| self.membership(), |(_, membership)| membership)
+        let found = self.memberships.iter().rev().find(|(since, _)| *since <= index);
+        let in_effect = found.or_else(|| self.memberships.front());
+        in_effect.map_or_else(|| self.membership(), |(_, membership)| membership)
     }
 
-    /// Whether it has changed since the newest snapshot.
-    pub(crate) fn has_changed_members(&self) -> bool {
+    /// Returns whether the membership has changed since the newest snapshot.
+    pub(crate) fn has_membership_changed(&self) -> bool {
         self.memberships.len() > 1
     }
 
-    /// A committed entry changed it.
+    /// Records the membership that results from the committed entry at `index`.
     pub(crate) fn set_membership(&mut self, index: u64, membership: Membership) {
         self.memberships.push_back((index, membership));
     }
 
-    /// Whether a peer was found, since this was last asked, that the newest snapshot is of no use to.
-    pub(crate) fn take_lack(&self) -> bool {
-        self.lacks_snapshot.take()
+    /// Returns whether a peer has needed a newer snapshot since the last call.
+    pub(crate) fn take_snapshot_request(&self) -> bool {
+        self.needs_snapshot.take()
     }
 
-    /// The index before the first entry that memory or the disk still holds.
+    /// Returns the index before the first entry that is still in memory or on disk.
     pub(crate) fn before_first(&self) -> u64 {
         self.on_disk.floor()
     }
 
-    /// The last entry that is not in memory.
+    /// Returns the index before the first entry in memory.
     pub(crate) fn base_index(&self) -> u64 {
         self.base_index
     }
@@ -129,22 +131,24 @@ impl LogView {
         self.base_index + self.entries.len() as u64
     }
 
-    /// Entries from an index on.
-    pub(crate) fn from(&self, index: u64) -> impl Iterator<Item = &Entry> {
+    /// Iterates over the entries in memory, starting at `index`.
+    pub(crate) fn entries_from(&self, index: u64) -> impl Iterator<Item = &Entry> {
         self.entries.iter().skip(index.saturating_sub(self.base_index + 1) as usize)
     }
 
-    /// The entries in memory from `first` to `last`, up to `bytes_max` but at least one.
-    pub(crate) fn held_entries(&self, first: u64, last: u64, bytes_max: u64) -> Vec<Entry> {
-        that_fit(self.from(first).take_while(|entry| entry.index <= last), bytes_max)
+    /// Returns the entries in memory from `first` to `last`, limited to `bytes_max`. The first
+    /// entry is returned even if it exceeds the limit.
+    pub(crate) fn cached_entries(&self, first: u64, last: u64, bytes_max: u64) -> Vec<Entry> {
+        limit_size(self.entries_from(first).take_while(|entry| entry.index <= last), bytes_max)
     }
 
-    /// The entries from `first` on that only the disk holds; none if the disk no longer holds `first`.
+    /// Returns the range of evicted entries starting at `first`, or `None` if `first` is no longer
+    /// on disk.
     pub(crate) fn range_on_disk(&self, first: u64) -> Option<EntryRange> {
         (first > self.on_disk.floor()).then(|| self.on_disk.range(first, self.base_index))
     }
 
-    /// Appends; an entry at an index that is there already replaces it and all behind it.
+    /// Appends entries, replacing any existing entries at or after the first new index.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         assert!(first.index > self.base_index, "compacted entries are never written again");
@@ -152,10 +156,10 @@ impl LogView {
         if self.last() > first.index {
             coverage::reached(Mark::ConflictTruncated);
         }
-        let kept = is_planted(Canary::ConflictKeepsOne) && self.last() >= first.index;
+        let kept = is_injected(Canary::ConflictKeepsOne) && self.last() >= first.index;
         while self.last() >= first.index + u64::from(kept) {
-            let gone = self.entries.pop_back().expect("the first new entry follows the base");
-            self.bytes -= gone.data.len() as u64;
+            let removed = self.entries.pop_back().expect("the first new entry follows the base");
+            self.bytes -= removed.data.len() as u64;
         }
         let entries = &entries[usize::from(kept)..];
         self.bytes += entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
@@ -166,75 +170,80 @@ impl LogView {
         self.hard_state = hard_state.clone();
     }
 
-    /// Forgets entries up to an index.
+    /// Discards the entries up to `index`.
     pub(crate) fn compact(&mut self, index: u64) {
         let index = index.min(self.last());
         while self.base_index < index {
-            self.shed();
+            self.evict_first();
         }
         self.on_disk.forget(index, self.base_index);
     }
 
-    /// Leaves the first entries to the disk alone, up to this one, until those in memory take no more than this, with what each costs
-    /// besides.
-    pub(crate) fn hold_at_most(&mut self, held_bytes: u64, index: u64) {
-        let held = |view: &Self| view.bytes + (view.entries.len() * size_of::<Entry>()) as u64;
-        while self.base_index < index && held(self) > held_bytes {
-            self.shed();
+    /// Evicts entries up to `index`, oldest first, until memory use is at most `held_bytes`,
+    /// including per-entry overhead.
+    pub(crate) fn evict_to_limit(&mut self, held_bytes: u64, index: u64) {
+        let cached = |view: &Self| view.bytes + (view.entries.len() * size_of::<Entry>()) as u64;
+        while self.base_index < index && cached(self) > held_bytes {
+            self.evict_first();
         }
     }
 
-    fn shed(&mut self) {
-        let entry = self.entries.pop_front().expect("only entries in the log leave memory");
+    fn evict_first(&mut self) {
+        let entry = self.entries.pop_front().expect("an entry to evict is in memory");
         assert_eq!(entry.index, self.base_index + 1, "the entries in memory follow the base");
         self.bytes -= entry.data.len() as u64;
         (self.base_index, self.base_term) = (entry.index, entry.term);
         self.on_disk.push(&entry);
-        self.forget_gone();
+        self.forget_deleted();
     }
 
-    /// The disk holds entries up to this one no more. Those that are in memory stay until they leave that.
-    pub(crate) fn leaves_disk(&mut self, index: u64) {
-        self.gone = self.gone.max(index);
-        self.forget_gone();
+    /// Records that the entries up to `index` were deleted from disk. Entries that are still in
+    /// memory stay available until they are evicted.
+    pub(crate) fn mark_deleted(&mut self, index: u64) {
+        self.deleted_up_to = self.deleted_up_to.max(index);
+        self.forget_deleted();
     }
 
-    fn forget_gone(&mut self) {
-        self.on_disk.forget(self.gone.min(self.base_index), self.base_index);
+    fn forget_deleted(&mut self) {
+        self.on_disk.forget(self.deleted_up_to.min(self.base_index), self.base_index);
     }
 
-    /// Entries up to an index, the last ones first: where some begin and end, and their bytes.
+    /// Iterates over the log up to `index`, newest first, as (first index, last index, bytes)
+    /// ranges.
     pub(crate) fn sizes(&self, index: u64) -> impl Iterator<Item = (u64, u64, u64)> {
-        let held = self.entries.iter().rev().skip((self.last() - index) as usize);
-        let held = held.map(|entry| (entry.index, entry.index, entry.data.len() as u64 + 16));
+        let cached = self.entries.iter().rev().skip((self.last() - index) as usize);
+        let in_memory =
+            cached.map(|entry| (entry.index, entry.index, entry.data.len() as u64 + 16));
         let base = self.base_index;
         let on_disk = self
             .on_disk
             .sizes(base)
             .map(move |(first, last, bytes)| (first, last.min(index), bytes));
-        held.chain(on_disk.filter(move |(first, ..)| *first <= index))
+        in_memory.chain(on_disk.filter(move |(first, ..)| *first <= index))
     }
 
-    /// Whether anybody lacks what the disk alone holds, or did lately.
-    pub(crate) fn is_read_for_others(&self) -> bool {
+    /// Returns whether any disk reads are requested or cached.
+    pub(crate) fn has_disk_reads(&self) -> bool {
         self.on_disk.is_in_use()
     }
 
-    /// What raft wants to send and the disk alone holds, since this was last asked. `next` are the entries that members need next.
-    pub(crate) fn take_wanted(&mut self, next: &[u64]) -> Vec<EntryRange> {
-        self.on_disk.keep_for(next);
-        self.on_disk.take_wanted(self.base_index)
+    /// Returns the ranges that Raft has requested from disk since the last call. `next` holds the
+    /// next index for each member.
+    pub(crate) fn take_read_requests(&mut self, next: &[u64]) -> Vec<EntryRange> {
+        self.on_disk.retain_needed(next);
+        self.on_disk.take_read_requests(self.base_index)
     }
 
-    /// The first of what was wanted was read. Nothing, if it can't be: whoever lacks it gets a snapshot.
-    pub(crate) fn has_read(&mut self, first: u64, entries: Vec<LogEntry>) {
+    /// Stores the result of a disk read. If `entries` is empty, the read failed, and peers that
+    /// need those entries get a snapshot.
+    pub(crate) fn complete_read(&mut self, first: u64, entries: Vec<LogEntry>) {
         if entries.is_empty() && first > self.on_disk.floor() {
             self.on_disk.forget(self.base_index, self.base_index);
         }
-        self.on_disk.has_read(first, entries.into_iter().map(wire::raft_entry).collect());
+        self.on_disk.complete_read(first, entries.into_iter().map(wire::raft_entry).collect());
     }
 
-    /// The own newest snapshot, for followers that are too far behind.
+    /// Sets the newest local snapshot, which is sent to followers that are too far behind.
     pub(crate) fn set_snapshot(&mut self, meta: SnapshotMeta) {
         assert!(meta.index >= self.snapshot_index(), "a newer snapshot never has a lower index");
         while self.memberships.get(1).is_some_and(|(since, _)| *since <= meta.index) {
@@ -243,12 +252,12 @@ impl LogView {
         self.snapshot = Some(meta);
     }
 
-    /// A snapshot from the leader replaces everything.
+    /// Replaces the whole log with a snapshot from the leader.
     pub(crate) fn install(&mut self, meta: SnapshotMeta) {
         self.entries.clear();
         self.bytes = 0;
         (self.base_index, self.base_term) = (meta.index, meta.term);
-        self.on_disk = OnDisk::new((meta.index, meta.term), &VecDeque::new(), 0);
+        self.on_disk = EvictedEntries::new((meta.index, meta.term), &VecDeque::new(), 0);
         self.memberships = VecDeque::from([(meta.index, meta.membership.clone())]);
         self.snapshot = Some(meta);
     }
@@ -268,7 +277,7 @@ impl Storage for LogView {
     ) -> raft::Result<Vec<Entry>> {
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
         if low > self.base_index {
-            return Ok(that_fit(self.from(low).take((high - low) as usize), bytes_max));
+            return Ok(limit_size(self.entries_from(low).take((high - low) as usize), bytes_max));
         }
         if low <= self.on_disk.floor() || !context.can_async() {
             return Err(raft::Error::Store(StorageError::Compacted));
@@ -297,24 +306,26 @@ impl Storage for LogView {
         Ok(self.last())
     }
 
-    /// One is of use only to members that it knows (raft drops it elsewhere), and only if the log goes on behind it: a node that was
-    /// alone has kept less.
+    /// A snapshot is usable only if it lists the recipient as a member (Raft drops it otherwise)
+    /// and the log continues directly after it. There may be a gap, because a node without peers
+    /// drops entries as soon as they are applied.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        let serves = |meta: &&SnapshotMeta| {
-            is_planted(Canary::AnySnapshotSent)
+        let is_usable = |meta: &&SnapshotMeta| {
+            is_injected(Canary::AnySnapshotSent)
                 || meta.index >= request_index.max(self.on_disk.floor())
                     && meta.membership.ids().contains(&to)
         };
-        let newest = self.snapshot.as_ref().filter(serves).map(wire::raft_snapshot);
+        let newest = self.snapshot.as_ref().filter(is_usable).map(wire::raft_snapshot);
         newest.ok_or_else(|| {
-            self.lacks_snapshot.set(true);
+            self.needs_snapshot.set(true);
             raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable)
         })
     }
 }
 
-/// The first of these entries, up to so many bytes, and one at the least.
-fn that_fit<'a>(entries: impl Iterator<Item = &'a Entry>, bytes_max: u64) -> Vec<Entry> {
+/// Returns the longest prefix of `entries` that fits in `bytes_max`. The first entry is returned
+/// even if it exceeds the limit.
+fn limit_size<'a>(entries: impl Iterator<Item = &'a Entry>, bytes_max: u64) -> Vec<Entry> {
     let mut bytes = 0_u64;
     let fits = entries.enumerate().take_while(|(at, entry)| {
         bytes = bytes.saturating_add(entry.data.len() as u64 + 16);

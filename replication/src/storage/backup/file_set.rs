@@ -1,80 +1,90 @@
-//! Which files of a directory belong together. A backup may have been unpacked where files were before: its own take the places of those
-//! that have the same names, and the rest of the old ones stands beside them. Nothing in a segment or a snapshot tells whether it is of
-//! that rest, for both may come from one log; so each says when its file was made (`Disk::birth`), which no copy can take over, and the
-//! identity does as well. What is as old as it says was written here, before the copy came.
+//! Determines which files of a data directory belong together.
 //!
-//! `origin` and the identity come with each copy. Where only one of them has come, or files of a copy without both, it was not unpacked to
-//! its end: no node begins with that.
+//! When a backup is unpacked into a non-empty directory, it overwrites files with the same names
+//! and leaves the other old files in place. Old and restored files may come from the same log, so
+//! they cannot be told apart by their contents. Each segment, each snapshot and `meta` therefore
+//! records its own creation time (`Disk::creation_id`), which copying does not preserve. If a
+//! file's actual creation time equals the recorded one, the file was written in this directory
+//! before the backup was unpacked.
 //!
-//! Once a copy is taken for an original, its files are no longer as old as they say, and belong to the directory all the same. Which they
-//! are stands in a file `adopted-<16 hex digits>`, named by its own birth, and headed by that of the `origin` that came with them:
-//! `magic "SFADOP\0\1" · birth of that origin u64 · (birth of a file u64)* · crc32 u32 (of all before)`. It says what holds for ever, of
-//! files that no other is ever taken for, so it may itself be copied. Of the copy that is being opened it says nothing: a crash may have
-//! come before that was through.
+//! Every copy includes `origin` and `meta`. If either one is missing from a copy, the backup was
+//! only partly unpacked and the node refuses to start.
+//!
+//! Once a copy is adopted, its files belong to the directory even though their creation times do
+//! not match. They are listed in an *adoption record*: a file named `adopted-<16 hex digits>` after
+//! its own creation time. Its format is `magic "SFADOP\0\1" · creation time of the copy's origin
+//! u64 · (creation time of a file u64)* · crc32 u32 (of all preceding bytes)`. Creation times
+//! identify files permanently, so the record stays valid even if it is copied. A record for the
+//! copy that is currently being opened is not trusted, because a crash may have interrupted the
+//! adoption.
 
 use std::collections::BTreeSet;
 
 use super::Origin;
-use crate::codec::Reader;
+use crate::codec::ByteCursor;
 use crate::ports::{Disk, File};
 use crate::storage::dir::meta::{self, NodeMeta};
-use crate::storage::dir::{birth_of, read_front, read_whole, remove_if_there};
+use crate::storage::dir::{creation_time, read_file, read_prefix, remove_if_exists};
 use crate::storage::wal::record::{HEADER_BYTES, SegmentHeader};
 use crate::storage::wal::segment::segment_of;
-use crate::storage::{Doing, StoreError, backup, snapshot};
+use crate::storage::{IoContext, StoreError, backup, snapshot};
 
 const MAGIC: &[u8; 8] = b"SFADOP\0\x01";
 const PREFIX: &str = "adopted-";
-const PART: &str = "adopted.part";
-const REPLACED: &str = "replaced-";
+const TEMP_NAME: &str = "adopted.part";
+const REPLACED_PREFIX: &str = "replaced-";
 const BYTES_MAX: u64 = 8 << 20;
 
-/// The names in a directory, sorted.
+/// The file names of a directory, split into current and replaced files.
 #[derive(Debug, Default)]
-pub(in crate::storage) struct Belongings {
-    /// Those that belong together.
-    pub(in crate::storage) own: Vec<String>,
-    /// Segments and snapshots that were here before.
+pub(in crate::storage) struct FileSet {
+    /// Files that belong to the restored copy.
+    pub(in crate::storage) current: Vec<String>,
+    /// Segments and snapshots that were in the directory before the copy was unpacked.
     pub(in crate::storage) replaced: Vec<String>,
 }
 
-/// Whether this is a file that was replaced by a copy.
+/// Returns whether `name` is that of an old file that a restored copy has replaced.
 pub(in crate::storage) fn is_replaced(name: &str) -> bool {
-    name.starts_with(REPLACED)
+    name.starts_with(REPLACED_PREFIX)
 }
 
-/// Whether a file was made where it is.
+/// Whether a file was created in this directory or copied into it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Made {
-    Here,
-    Elsewhere,
-    /// It does not say, or the system does not.
+enum FileOrigin {
+    Local,
+    Copied,
+    /// The file records no creation time, or the file system reports none.
     Unknown,
 }
 
-/// What is written down of copies that were taken for originals.
+/// The combined contents of the adoption records.
 #[derive(Default)]
-struct Adopted {
-    /// Births of files that belonged to this directory before the present copy came.
-    births: BTreeSet<u64>,
-    /// Whether a start that was cut short has begun to use the present copy.
-    is_begun: bool,
-    /// What was written here and can't be read any more.
-    lost: Option<String>,
+struct AdoptedFiles {
+    /// Creation times of the files that belonged to this directory before the current copy was
+    /// unpacked.
+    creation_times: BTreeSet<u64>,
+    /// Whether an interrupted startup had begun to adopt the current copy.
+    is_in_progress: bool,
+    /// The name of an adoption record that was written in this directory and is now unreadable.
+    unreadable_file: Option<String>,
 }
 
-impl Adopted {
+impl AdoptedFiles {
     fn read(disk: &impl Disk, names: &[String]) -> Result<Self, StoreError> {
         let mut adopted = Self::default();
-        let is_marked = names.iter().any(|name| name == backup::NAME);
-        let now = if is_marked { birth_of(disk, backup::NAME)? } else { 0 };
+        let has_origin = names.iter().any(|name| name == backup::NAME);
+        let current_origin_time = if has_origin { creation_time(disk, backup::NAME)? } else { 0 };
         for name in names.iter().filter(|name| name.starts_with(PREFIX)) {
-            match decode(&read_whole(disk, name, BYTES_MAX)?) {
-                Some((with, _)) if with == now => adopted.is_begun = true,
-                Some((_, births)) => adopted.births.extend(births),
-                // Of a copy that was not unpacked to its end it says nothing.
-                None if *name == name_of(birth_of(disk, name)?) => {
-                    adopted.lost = Some(name.clone());
+            match decode(&read_file(disk, name, BYTES_MAX)?) {
+                Some((origin_time, _)) if origin_time == current_origin_time => {
+                    adopted.is_in_progress = true
+                }
+                Some((_, creation_times)) => adopted.creation_times.extend(creation_times),
+                // Only a locally written record counts as lost. A copied record may just be partly
+                // unpacked.
+                None if *name == name_of(creation_time(disk, name)?) => {
+                    adopted.unreadable_file = Some(name.clone());
                 }
                 None => {}
             }
@@ -82,160 +92,172 @@ impl Adopted {
         Ok(adopted)
     }
 
-    /// Of a file that says that it was made at a time.
-    fn made(&self, disk: &impl Disk, name: &str, marked: u64) -> Result<Made, StoreError> {
-        let birth = birth_of(disk, name)?;
-        Ok(if birth == 0 || marked == 0 {
-            Made::Unknown
-        } else if birth == marked || self.births.contains(&birth) {
-            Made::Here
+    /// Classifies a file by comparing its actual creation time with the one recorded in it.
+    fn file_origin(
+        &self,
+        disk: &impl Disk,
+        name: &str,
+        recorded_time: u64,
+    ) -> Result<FileOrigin, StoreError> {
+        let created_at = creation_time(disk, name)?;
+        Ok(if created_at == 0 || recorded_time == 0 {
+            FileOrigin::Unknown
+        } else if created_at == recorded_time || self.creation_times.contains(&created_at) {
+            FileOrigin::Local
         } else {
-            Made::Elsewhere
+            FileOrigin::Copied
         })
     }
 }
 
-/// Refuses a directory in which only a part of a copy has come.
-pub(in crate::storage) fn check_whole(
+/// Returns an error if the directory holds a partly unpacked copy.
+pub(in crate::storage) fn check_complete(
     disk: &impl Disk,
     names: &[String],
     origin: Origin,
 ) -> Result<(), StoreError> {
-    let adopted = Adopted::read(disk, names)?;
+    let adopted = AdoptedFiles::read(disk, names)?;
     for name in names {
-        let written = match written_in(disk, name) {
-            Err(StoreError::Damaged { .. }) => None, // it may not be needed
+        let provenance = match read_provenance(disk, name) {
+            Err(StoreError::Damaged { .. }) => None, // the file may not be needed
             written => written?,
         };
-        let Some((_, marked)) = written else { continue };
-        let (made, is_identity) = (adopted.made(disk, name, marked)?, name == meta::NAME);
-        let is_strange = if origin == Origin::Copy {
-            is_identity && made == Made::Here && !adopted.is_begun
+        let Some((_, recorded_time)) = provenance else { continue };
+        let (file_origin, is_meta) =
+            (adopted.file_origin(disk, name, recorded_time)?, name == meta::NAME);
+        let is_mismatched = if origin == Origin::Copy {
+            is_meta && file_origin == FileOrigin::Local && !adopted.is_in_progress
         } else {
-            made == Made::Elsewhere && (is_identity || adopted.lost.is_none())
+            file_origin == FileOrigin::Copied && (is_meta || adopted.unreadable_file.is_none())
         };
-        if is_strange {
-            return Err(StoreError::Mixed { file: disk.describe(name) });
+        if is_mismatched {
+            return Err(StoreError::PartialRestore { file: disk.describe(name) });
         }
     }
     Ok(())
 }
 
-/// Tells the files of a copy from those that were here before.
-pub(in crate::storage) fn tell_apart(
+/// Separates the files of a copy from the files that were in the directory before it was unpacked.
+pub(in crate::storage) fn classify(
     disk: &impl Disk,
     storage_id: u128,
     names: &[String],
-) -> Result<Belongings, StoreError> {
-    let adopted = Adopted::read(disk, names)?;
-    if let Some(lost) = adopted.lost {
-        let why = "nothing else tells files that were here before from those of the copy. Empty the directory before it is unpacked";
-        return Err(StoreError::damaged(disk.describe(&lost), 0, why));
+) -> Result<FileSet, StoreError> {
+    let adopted = AdoptedFiles::read(disk, names)?;
+    if let Some(unreadable_file) = adopted.unreadable_file {
+        let reason = "without it, the files of the backup cannot be distinguished from older ones. Empty \
+             the directory and unpack the backup again";
+        return Err(StoreError::damaged(disk.describe(&unreadable_file), 0, reason));
     }
-    let mut told = Belongings::default();
+    let mut file_set = FileSet::default();
     for name in names {
-        let was_here = match written_in(disk, name)?.filter(|_| name != meta::NAME) {
+        let was_here = match read_provenance(disk, name)?.filter(|_| name != meta::NAME) {
             None => false,
             Some((id, _)) if id != storage_id => true,
-            Some((_, marked)) => adopted.made(disk, name, marked)? == Made::Here,
+            Some((_, recorded_time)) => {
+                adopted.file_origin(disk, name, recorded_time)? == FileOrigin::Local
+            }
         };
-        if was_here { &mut told.replaced } else { &mut told.own }.push(name.clone());
+        if was_here { &mut file_set.replaced } else { &mut file_set.current }.push(name.clone());
     }
-    Ok(told)
+    Ok(file_set)
 }
 
-/// Whether a file came here from elsewhere, by when it says that it was made.
+/// Returns whether a file was copied into this directory, meaning that its creation time differs
+/// from the recorded one.
 pub(in crate::storage) fn is_adopted(
     disk: &impl Disk,
     name: &str,
-    marked: u64,
+    recorded_time: u64,
 ) -> Result<bool, StoreError> {
-    birth_of(disk, name).map(|birth| birth != marked)
+    creation_time(disk, name).map(|created_at| created_at != recorded_time)
 }
 
-/// Whose a segment, a snapshot or an identity is and when it says that it was made; none of any other file, and of one whose beginning
-/// can't be read, or is that of another: a disk may have written it to the wrong place.
-fn written_in(disk: &impl Disk, name: &str) -> Result<Option<(u128, u64)>, StoreError> {
+/// Returns the storage id and creation time recorded in a segment, a snapshot or `meta`. Returns
+/// `None` for other files, and if the header is unreadable or belongs to another file (a
+/// misdirected write).
+fn read_provenance(disk: &impl Disk, name: &str) -> Result<Option<(u128, u64)>, StoreError> {
     if let Some(segment) = segment_of(name) {
-        let header = SegmentHeader::decode(&read_front(disk, name, HEADER_BYTES)?);
+        let header = SegmentHeader::decode(&read_prefix(disk, name, HEADER_BYTES)?);
         let header = header.filter(|header| header.segment == segment);
-        return Ok(header.map(|header| (header.storage_id, header.birth)));
+        return Ok(header.map(|header| (header.storage_id, header.created_at)));
     }
     match snapshot::index_of(name) {
-        Some(_) => snapshot::written_in(disk, name),
-        None if name == meta::NAME => NodeMeta::written_in(disk),
+        Some(_) => snapshot::read_provenance(disk, name),
+        None if name == meta::NAME => NodeMeta::read_provenance(disk),
         None => Ok(None),
     }
 }
 
-fn name_of(birth: u64) -> String {
-    format!("{PREFIX}{birth:016x}")
+fn name_of(created_at: u64) -> String {
+    format!("{PREFIX}{created_at:016x}")
 }
 
-fn encode(origin: u64, births: &[u64]) -> Vec<u8> {
+fn encode(origin: u64, creation_times: &[u64]) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.extend(origin.to_le_bytes());
-    births.iter().for_each(|birth| bytes.extend(birth.to_le_bytes()));
+    creation_times.iter().for_each(|created_at| bytes.extend(created_at.to_le_bytes()));
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
     bytes
 }
 
-/// The birth of the origin that came with the files, and theirs.
+/// Returns `(creation time of the copy's origin file, creation times of the adopted files)`.
 fn decode(bytes: &[u8]) -> Option<(u64, Vec<u64>)> {
     let (covered, crc) = bytes.split_at_checked(bytes.len().checked_sub(4)?)?;
-    let mut reader = Reader(covered);
-    let is_whole = Reader(crc).u32()? == crc32fast::hash(covered) && reader.take(8)? == MAGIC;
-    let origin = is_whole.then(|| reader.u64())??;
+    let mut reader = ByteCursor(covered);
+    let is_valid = ByteCursor(crc).u32()? == crc32fast::hash(covered) && reader.take(8)? == MAGIC;
+    let origin = is_valid.then(|| reader.u64())??;
     Some((origin, std::iter::from_fn(|| reader.u64()).collect()))
 }
 
-/// Puts aside what was here before, under names that the next start removes.
-pub(in crate::storage) fn put_aside(
+/// Renames the replaced files so that the next startup removes them.
+pub(in crate::storage) fn rename_replaced(
     disk: &impl Disk,
     replaced: &[String],
 ) -> Result<(), StoreError> {
     for name in replaced {
-        let renamed = disk.rename(name, &format!("{REPLACED}{name}"));
-        renamed.doing(|| format!("rename {}", disk.describe(name)))?;
+        let renamed = disk.rename(name, &format!("{REPLACED_PREFIX}{name}"));
+        renamed.context(|| format!("rename {}", disk.describe(name)))?;
     }
     Ok(())
 }
 
-/// Writes down which files belong to the directory from now on; durable when this returns. Answers where it is written.
+/// Durably records that all current segments and snapshots belong to this directory. Returns the
+/// name of the record.
 pub(in crate::storage) async fn adopt(disk: &impl Disk) -> Result<String, StoreError> {
-    let names = disk.list().doing(|| format!("list {}", disk.describe("")))?;
-    let is_ours = |name: &&String| segment_of(name).is_some() || snapshot::index_of(name).is_some();
-    let births: Result<Vec<u64>, _> =
-        names.iter().filter(is_ours).map(|name| birth_of(disk, name)).collect();
-    let with = birth_of(disk, backup::NAME)?;
-    let doing = || format!("write {}", disk.describe(PART));
-    remove_if_there(disk, PART)?;
-    let mut file = disk.create(PART).doing(doing)?;
-    let name = name_of(birth_of(disk, PART)?);
-    file.write_at(&encode(with, &births?), 0).doing(doing)?;
-    file.sync().await.doing(doing).map_err(StoreError::made_final)?;
-    disk.rename(PART, &name).doing(doing)?;
-    disk.sync_directory().await.doing(doing).map_err(StoreError::made_final)?;
+    let names = disk.list().context(|| format!("list {}", disk.describe("")))?;
+    let is_data_file =
+        |name: &&String| segment_of(name).is_some() || snapshot::index_of(name).is_some();
+    let creation_times: Result<Vec<u64>, _> =
+        names.iter().filter(is_data_file).map(|name| creation_time(disk, name)).collect();
+    let origin_time = creation_time(disk, backup::NAME)?;
+    let operation = || format!("write {}", disk.describe(TEMP_NAME));
+    remove_if_exists(disk, TEMP_NAME)?;
+    let mut file = disk.create(TEMP_NAME).context(operation)?;
+    let name = name_of(creation_time(disk, TEMP_NAME)?);
+    file.write_at(&encode(origin_time, &creation_times?), 0).context(operation)?;
+    file.sync().await.context(operation).map_err(StoreError::into_fatal)?;
+    disk.rename(TEMP_NAME, &name).context(operation)?;
+    disk.sync_directory().await.context(operation).map_err(StoreError::into_fatal)?;
     Ok(name)
 }
 
-/// Removes what was written down at earlier times: the newest says all.
-pub(in crate::storage) fn forget_earlier(
+/// Removes all adoption records except `newest`, which supersedes them.
+pub(in crate::storage) fn remove_old_records(
     disk: &impl Disk,
     names: &[String],
     newest: &str,
 ) -> Result<(), StoreError> {
     let mut earlier = names.iter().filter(|name| name.starts_with(PREFIX) && *name != newest);
-    earlier.try_for_each(|name| remove_if_there(disk, name))
+    earlier.try_for_each(|name| remove_if_exists(disk, name))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Round trip, and no changed byte passes.
     #[test]
-    fn what_is_written_down_is_checked() {
+    fn adoption_record_round_trips_and_detects_corruption() {
         let bytes = encode(5, &[7, 8]);
         assert_eq!(decode(&bytes), Some((5, vec![7, 8])));
         for at in 0..bytes.len() {

@@ -1,14 +1,20 @@
-//! The data directory as the log that runs on it sees it: its own files, and no others. People unpack a backup over the volume of a running
-//! node and restart it then. From the first file of that backup on, nothing that is written here may change, replace or remove one of them.
+//! A view of the data directory that contains only the files of the running log. Operators
+//! sometimes unpack a backup over the volume of a running node and then restart it. Once unpacking
+//! has begun, the node must not modify, replace or remove any file of that backup.
 //!
-//! Each file is known by its birth. One whose name another file has taken is gone for this log. A name that another file has is taken from
-//! nobody: the own file is found here by it, and keeps one in the directory that the next start removes.
+//! Files are identified by their creation time. A *foreign* file is one that another process has
+//! created. If a foreign file replaces one of the log's files, the log treats its own file as
+//! deleted. If the log needs a name that a foreign file already has, the foreign file is left
+//! alone. The log's file then has the requested name in this view, but a temporary name on disk,
+//! and the next startup removes it.
 //!
-//! Some file systems give a file another birth when it is first opened to be written (layers of a container's image), or with a name that
-//! was just in use (Windows). So it is asked after each of these.
+//! Some file systems change a file's creation time when it is first opened for writing (container
+//! image layers), or when it is given a recently used name (Windows). The creation time is
+//! therefore read again after these operations.
 //!
-//! The log's loop and the worker beside it both come by here. What is done to the directory and what is known of it change as one: to
-//! somebody who looked in between, a snapshot that is saved again would have lost its name.
+//! The log writer and the snapshot worker share this view. One lock covers both the directory
+//! operation and the update of the file table. Otherwise a snapshot that is being overwritten could
+//! briefly appear to be missing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,126 +27,135 @@ use crate::storage::dir::meta;
 use crate::storage::wal::segment;
 use crate::storage::{backup, snapshot};
 
-/// See the file's head.
-pub(in crate::storage) struct OwnFiles<D> {
+/// A `Disk` wrapper that hides and protects files that other processes put into the data directory.
+pub(in crate::storage) struct IsolatedDisk<D> {
     disk: D,
-    files: Mutex<Files>,
-    /// Whether a name was found taken that counts at a start.
-    is_taken: AtomicBool,
+    files: Mutex<TrackedFiles>,
+    /// Whether a foreign file was found under the name of a segment, a snapshot or `meta`.
+    has_name_conflict: AtomicBool,
 }
 
-/// What is said of a file that has lost its name.
-fn lost() -> io::Error {
-    let why = "another file has taken its name, as while a backup is unpacked: wait until `tar` has ended, and start this node again";
-    io::Error::new(io::ErrorKind::NotFound, why)
+/// Returns the error for a file that a foreign file has replaced.
+fn replaced_error() -> io::Error {
+    let reason = "the file was replaced, probably by a backup that is being unpacked: wait for `tar` to \
+         finish, then restart this node";
+    io::Error::new(io::ErrorKind::NotFound, reason)
 }
 
-/// The files of this log by the names it knows them by.
-type Files = BTreeMap<String, Held>;
+/// The log's files, keyed by the names that the log uses.
+type TrackedFiles = BTreeMap<String, TrackedFile>;
 
-/// A file of this log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Held {
-    /// Its name in the directory.
-    at: String,
-    /// None if the system can't tell: then it is known by its name alone.
-    birth: Option<u128>,
-    /// Whether it was opened here before.
+struct TrackedFile {
+    /// The name on disk.
+    disk_name: String,
+    /// `None` if the file system reports no creation times. The file is then identified by its name
+    /// only.
+    created_at: Option<u128>,
+    /// Whether the file has been opened through this view.
     is_opened: bool,
 }
 
-impl<D: Disk> OwnFiles<D> {
-    /// All files that are there now.
-    pub(in crate::storage) fn of(disk: D) -> io::Result<Self> {
+impl<D: Disk> IsolatedDisk<D> {
+    /// Creates a view of all files that currently exist.
+    pub(in crate::storage) fn new(disk: D) -> io::Result<Self> {
         let mut files = BTreeMap::new();
         for name in disk.list()? {
-            match disk.birth(&name) {
-                Ok(birth) => {
-                    files.insert(name.clone(), Held { at: name, birth, is_opened: false });
+            match disk.creation_id(&name) {
+                Ok(created_at) => {
+                    files.insert(
+                        name.clone(),
+                        TrackedFile { disk_name: name, created_at, is_opened: false },
+                    );
                 }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {} // it went meanwhile
+                // removed since the listing
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(Self { disk, files: Mutex::new(files), is_taken: AtomicBool::new(false) })
+        Ok(Self { disk, files: Mutex::new(files), has_name_conflict: AtomicBool::new(false) })
     }
 
-    /// Whether others have put files into the directory since, in the place of its own: then a start finds those.
-    pub(in crate::storage) fn are_replaced(&self) -> bool {
-        let is_other = || {
-            let mark = self.files().get(backup::NAME).cloned();
-            mark.is_some_and(|mark| !self.is_there(&mark).unwrap_or(true))
+    /// Returns whether another process has replaced any of the log's files. If so, a restart would
+    /// load the foreign files.
+    pub(in crate::storage) fn has_replaced_files(&self) -> bool {
+        let is_origin_replaced = || {
+            let origin_file = self.files().get(backup::NAME).cloned();
+            origin_file.is_some_and(|origin_file| !self.is_present(&origin_file).unwrap_or(true))
         };
-        self.is_taken.load(Ordering::Relaxed) || is_other()
+        self.has_name_conflict.load(Ordering::Relaxed) || is_origin_replaced()
     }
 
-    fn files(&self) -> MutexGuard<'_, Files> {
+    fn files(&self) -> MutexGuard<'_, TrackedFiles> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the file still has its name in the directory.
-    fn is_there(&self, held: &Held) -> io::Result<bool> {
-        match self.disk.birth(&held.at) {
+    /// Returns whether the file still exists under its name on disk.
+    fn is_present(&self, tracked: &TrackedFile) -> io::Result<bool> {
+        match self.disk.creation_id(&tracked.disk_name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            birth => Ok(birth? == held.birth),
+            created_at => Ok(created_at? == tracked.created_at),
         }
     }
 
-    /// The file of that name, if it is still in the directory.
-    fn find(&self, files: &Files, name: &str) -> io::Result<Held> {
-        let held = files.get(name).cloned().ok_or(io::ErrorKind::NotFound)?;
-        if self.is_there(&held)? { Ok(held) } else { Err(lost()) }
+    /// Looks up a file. Returns `NotFound` if it is unknown, removed or replaced.
+    fn find(&self, files: &TrackedFiles, name: &str) -> io::Result<TrackedFile> {
+        let tracked = files.get(name).cloned().ok_or(io::ErrorKind::NotFound)?;
+        if self.is_present(&tracked)? { Ok(tracked) } else { Err(replaced_error()) }
     }
 
-    fn has(&self, files: &Files, name: &str) -> io::Result<bool> {
+    fn owns_name(&self, files: &TrackedFiles, name: &str) -> io::Result<bool> {
         match self.find(files, name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            found => Ok(found?.at == name),
+            found => Ok(found?.disk_name == name),
         }
     }
 
-    /// Somebody else's file has this name.
-    fn is_taken(&self, name: &str) {
-        let counts = segment::segment_of(name).is_some() || snapshot::index_of(name).is_some();
-        if counts || name == meta::NAME {
-            self.is_taken.store(true, Ordering::Relaxed);
+    /// Records that a foreign file has this name.
+    fn record_name_conflict(&self, name: &str) {
+        let is_data_file =
+            segment::segment_of(name).is_some() || snapshot::index_of(name).is_some();
+        if is_data_file || name == meta::NAME {
+            self.has_name_conflict.store(true, Ordering::Relaxed);
         }
     }
 }
 
-impl<D: Disk> Disk for OwnFiles<D> {
+impl<D: Disk> Disk for IsolatedDisk<D> {
     type File = D::File;
 
     fn open(&self, name: &str) -> io::Result<D::File> {
         let mut files = self.files();
-        let mut held = files.get(name).cloned().ok_or(io::ErrorKind::NotFound)?;
-        let file = self.disk.open(&held.at)?;
-        // Asked afterwards: another may have taken the name a moment ago.
-        if !held.is_opened {
-            (held.birth, held.is_opened) = (self.disk.birth(&held.at)?, true);
-            files.insert(name.to_owned(), held);
-        } else if !self.is_there(&held)? {
-            return Err(lost());
+        let mut tracked = files.get(name).cloned().ok_or(io::ErrorKind::NotFound)?;
+        let file = self.disk.open(&tracked.disk_name)?;
+        // Check after opening, because the file could be replaced between an earlier check and the
+        // open.
+        if !tracked.is_opened {
+            (tracked.created_at, tracked.is_opened) =
+                (self.disk.creation_id(&tracked.disk_name)?, true);
+            files.insert(name.to_owned(), tracked);
+        } else if !self.is_present(&tracked)? {
+            return Err(replaced_error());
         }
         Ok(file)
     }
 
     fn create(&self, name: &str) -> io::Result<D::File> {
-        let is_exists = |error: &io::Error| error.kind() == io::ErrorKind::AlreadyExists;
+        let already_exists = |error: &io::Error| error.kind() == io::ErrorKind::AlreadyExists;
         let mut files = self.files();
-        let (mut at, mut number) = (name.to_owned(), 0);
+        let (mut disk_name, mut number) = (name.to_owned(), 0);
         let file = loop {
-            match self.disk.create(&at) {
-                Err(error) if is_exists(&error) && !self.has(&files, name)? => {
-                    self.is_taken(&at);
+            match self.disk.create(&disk_name) {
+                Err(error) if already_exists(&error) && !self.owns_name(&files, name)? => {
+                    self.record_name_conflict(&disk_name);
                     number += 1;
-                    at = format!("{name}.{number}.part");
+                    disk_name = format!("{name}.{number}.part");
                 }
                 created => break created?,
             }
         };
-        let birth = self.disk.birth(&at)?;
-        files.insert(name.to_owned(), Held { at, birth, is_opened: true });
+        let created_at = self.disk.creation_id(&disk_name)?;
+        files.insert(name.to_owned(), TrackedFile { disk_name, created_at, is_opened: true });
         Ok(file)
     }
 
@@ -148,25 +163,29 @@ impl<D: Disk> Disk for OwnFiles<D> {
         Ok(self.files().keys().cloned().collect())
     }
 
-    /// `NotFound` if the file has lost its name.
+    /// Returns `NotFound` if `from` was replaced by a foreign file.
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut files = self.files();
-        let held = self.find(&files, from)?;
-        let at = match self.find(&files, to) {
+        let tracked = self.find(&files, from)?;
+        let disk_name = match self.find(&files, to) {
             Ok(old) => {
-                self.disk.rename(&held.at, &old.at)?;
-                old.at
+                self.disk.rename(&tracked.disk_name, &old.disk_name)?;
+                old.disk_name
             }
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Err(_) => match self.disk.rename_new(&held.at, to) {
+            Err(_) => match self.disk.rename_new(&tracked.disk_name, to) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                    self.is_taken(to);
-                    held.at.clone()
+                    self.record_name_conflict(to);
+                    tracked.disk_name.clone()
                 }
                 renamed => renamed.map(|()| to.to_owned())?,
             },
         };
-        let moved = Held { birth: self.disk.birth(&at)?, at, is_opened: held.is_opened };
+        let moved = TrackedFile {
+            created_at: self.disk.creation_id(&disk_name)?,
+            disk_name,
+            is_opened: tracked.is_opened,
+        };
         files.remove(from);
         files.insert(to.to_owned(), moved);
         Ok(())
@@ -176,7 +195,7 @@ impl<D: Disk> Disk for OwnFiles<D> {
         let mut files = self.files();
         let found = self.find(&files, name);
         files.remove(name);
-        self.disk.remove(&found?.at)
+        self.disk.remove(&found?.disk_name)
     }
 
     async fn sync_directory(&self) -> io::Result<()> {
@@ -187,18 +206,18 @@ impl<D: Disk> Disk for OwnFiles<D> {
         self.disk.free_bytes()
     }
 
-    fn birth(&self, name: &str) -> io::Result<Option<u128>> {
+    fn creation_id(&self, name: &str) -> io::Result<Option<u128>> {
         let files = self.files();
-        let held = files.get(name).ok_or(io::ErrorKind::NotFound)?;
-        Ok(held.birth)
+        let tracked = files.get(name).ok_or(io::ErrorKind::NotFound)?;
+        Ok(tracked.created_at)
     }
 
-    fn read_for(&self) -> Option<Duration> {
-        self.disk.read_for()
+    fn external_read_duration(&self) -> Option<Duration> {
+        self.disk.external_read_duration()
     }
 
-    fn draw_id(&self) -> Option<u128> {
-        self.disk.draw_id()
+    fn random_id(&self) -> Option<u128> {
+        self.disk.random_id()
     }
 
     fn describe(&self, name: &str) -> String {
@@ -209,51 +228,55 @@ impl<D: Disk> Disk for OwnFiles<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::bootstrap::Record;
-    use crate::membership::{Listed, Roster};
-    use crate::storage::memory::{MemoryDisk, at_once};
+    use crate::membership::bootstrap::BootstrapRecord;
+    use crate::membership::{MemberEntry, MemberList};
+    use crate::storage::memory::{MemoryDisk, block_on};
     use crate::storage::{LogConfig, NodeMeta, StoreError, open};
 
-    /// A snapshot may be saved again, under the same name, while it is opened to be read.
+    /// A snapshot may be overwritten while it is being opened for reading.
     #[test]
-    fn a_file_whose_name_goes_to_its_successor_is_never_missed() {
+    fn open_succeeds_during_concurrent_rename() {
         const ROUNDS: usize = 10_000;
-        let files = OwnFiles::of(MemoryDisk::default().born(1)).expect("it is empty");
-        files.create("snapshot").expect("it is new");
+        let files =
+            IsolatedDisk::new(MemoryDisk::default().with_creation_times(1)).expect("list files");
+        files.create("snapshot").expect("create file");
         std::thread::scope(|scope| {
             let saves = scope.spawn(|| {
                 for _ in 0..ROUNDS {
-                    files.create("part").expect("it is new");
-                    files.rename("part", "snapshot").expect("both are there");
+                    files.create("part").expect("create file");
+                    files.rename("part", "snapshot").expect("rename file");
                 }
             });
             while !saves.is_finished() {
-                files.open("snapshot").expect("there is always one");
+                files.open("snapshot").expect("snapshot should always exist");
             }
         });
     }
 
-    /// A node alone goes on beside files that others have put in the place of its own; one of several does not confirm what its next start
-    /// can't find.
+    /// A cluster member must not acknowledge writes that it would lose on restart.
     #[test]
-    fn one_of_several_ends_where_its_files_are_replaced() {
+    fn replaced_files_stop_cluster_member_but_not_single_node() {
         for count in [1, 3] {
             let members: Vec<u64> = (1..=count).collect();
-            let listed = |id: &u64| (*id, Listed { storage_id: 5, ..Listed::default() });
-            let founding = Roster::founding(&Record::alone(1, 5), &[], &Roster::default());
-            let news = members.iter().map(listed).collect();
-            let roster = founding.after(9, news, &members).encode();
-            let meta = NodeMeta { node_id: 1, storage_id: 5, roster, ..NodeMeta::default() };
-            let disk = MemoryDisk::default().born(1);
-            at_once(async {
+            let listed = |id: &u64| (*id, MemberEntry { storage_id: 5, ..MemberEntry::default() });
+            let initial = MemberList::initial(
+                &BootstrapRecord::single_node(1, 5),
+                &[],
+                &MemberList::default(),
+            );
+            let added = members.iter().map(listed).collect();
+            let member_list = initial.with_change(9, added, &members).encode();
+            let meta = NodeMeta { node_id: 1, storage_id: 5, member_list, ..NodeMeta::default() };
+            let disk = MemoryDisk::default().with_creation_times(1);
+            block_on(async {
                 let (mut store, _) =
-                    open(disk.clone(), LogConfig::default()).await.expect("it is new");
-                store.save_meta(meta.clone()).await.expect("there is room");
-                store.save_meta(meta.clone()).await.expect("there is room");
-                disk.remove(backup::NAME).expect("it is there");
-                disk.create(backup::NAME).expect("there is none now");
+                    open(disk.clone(), LogConfig::default()).await.expect("open log");
+                store.save_meta(meta.clone()).await.expect("save metadata");
+                store.save_meta(meta.clone()).await.expect("save metadata");
+                disk.remove(backup::NAME).expect("remove file");
+                disk.create(backup::NAME).expect("create file");
                 let saved = store.save_meta(meta).await;
-                assert_eq!(matches!(saved, Err(StoreError::Displaced { .. })), count > 1);
+                assert_eq!(matches!(saved, Err(StoreError::FilesReplaced { .. })), count > 1);
                 assert_eq!(saved.is_ok(), count == 1);
             });
         }

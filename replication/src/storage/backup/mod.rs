@@ -1,55 +1,59 @@
 //! Detects and handles data directories that were copied or restored from a backup.
 //!
-//! Whether a data directory is the one that was written, or a copy of it. A member of a cluster refuses to start from a copy: what it
-//! promised since the copy was made is not in it (docs/decisions/2026-11-26-copies-do-not-vote.md).
+//! A cluster member refuses to start from a copy, because the copy lacks any votes and
+//! acknowledgements that the node sent after the copy was made.
 //!
-//! `origin` holds what tells it from its copies (`Disk::birth`): `magic "SFORIG\0\2" · storage id u128 · birth u128 · crc32 u32`.
-//! A copy that was taken file by file while the log was written can hold a later record without an earlier one. In the original
-//! that is damage; in a copy it only says that the earlier one came after the copy had passed its place.
+//! The file `origin` records its own creation time (`Disk::creation_id`), which copying does not
+//! preserve: `magic "SFORIG\0\2" · storage id u128 · creation time u128 · crc32 u32`.
+//!
+//! A copy of a running node is taken file by file, so it can contain a later record without an
+//! earlier one. In the original directory that would be corruption. In a copy it only means that
+//! the earlier record was written after the copying tool had passed its position.
 
 pub(super) mod file_set;
 pub(super) mod isolation;
 pub(super) mod partial_log;
 
-use super::dir::{birth_of, read_whole, remove_if_there};
-use super::{Copies, Doing, StoreError};
-use crate::codec::Reader;
+use super::dir::{creation_time, read_file, remove_if_exists};
+use super::{CopyPolicy, IoContext, StoreError};
+use crate::codec::ByteCursor;
 use crate::ports::{Disk, File};
 
 const MAGIC: &[u8; 8] = b"SFORIG\0\x02";
 pub(super) const NAME: &str = "origin";
-const PART: &str = "origin.part";
+const TEMP_NAME: &str = "origin.part";
 const BYTES_MAX: u64 = 1 << 10;
 
-/// What the file says.
+/// Whether a data directory is the original or a copy, according to its `origin` file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// This is the directory that was written.
+    /// The node wrote this directory itself.
     Original,
-    /// It is a copy.
+    /// The directory was copied or restored from a backup.
     Copy,
-    /// Nobody has said yet: the directory is new, or a crash came while this file was made.
+    /// There is no valid `origin` file: the directory is new, or the node crashed while creating
+    /// the file.
     Unmarked,
 }
 
-fn encode(storage_id: u128, birth: u128) -> Vec<u8> {
+fn encode(storage_id: u128, created_at: u128) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.extend(storage_id.to_le_bytes());
-    bytes.extend(birth.to_le_bytes());
+    bytes.extend(created_at.to_le_bytes());
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
     bytes
 }
 
-/// The storage id and the birth in it.
+/// Returns the storage id and the creation time.
 fn decode(bytes: &[u8]) -> Option<(u128, u128)> {
     let (covered, crc) = bytes.split_at_checked(bytes.len().checked_sub(4)?)?;
-    let mut reader = Reader(covered);
-    let whole = Reader(crc).u32()? == crc32fast::hash(covered) && reader.take(8)? == MAGIC;
-    whole.then(|| Some((reader.u128()?, reader.u128()?)))?
+    let mut reader = ByteCursor(covered);
+    let is_valid = ByteCursor(crc).u32()? == crc32fast::hash(covered) && reader.take(8)? == MAGIC;
+    is_valid.then(|| Some((reader.u128()?, reader.u128()?)))?
 }
 
-/// What the mark says of the directory of this storage id, or of whosever it is.
-pub(super) fn look(
+/// Reads the `origin` file. If `storage_id` is given, a file with another id counts as missing.
+pub(super) fn read_origin(
     disk: &impl Disk,
     storage_id: Option<u128>,
     names: &[String],
@@ -57,61 +61,73 @@ pub(super) fn look(
     if !names.iter().any(|name| name == NAME) {
         return Ok(Origin::Unmarked);
     }
-    let marked = decode(&read_whole(disk, NAME, BYTES_MAX)?);
-    let Some((_, marked)) = marked.filter(|(id, _)| storage_id.is_none_or(|own| own == *id)) else {
+    let recorded = decode(&read_file(disk, NAME, BYTES_MAX)?);
+    let Some((_, recorded_origin)) =
+        recorded.filter(|(id, _)| storage_id.is_none_or(|expected| expected == *id))
+    else {
         return Ok(Origin::Unmarked);
     };
-    let birth = disk.birth(NAME).doing(|| format!("look at {}", disk.describe(NAME)))?;
-    Ok(if birth.is_none_or(|birth| birth == marked) { Origin::Original } else { Origin::Copy })
+    let created_at = disk.creation_id(NAME).context(|| format!("stat {}", disk.describe(NAME)))?;
+    Ok(if created_at.is_none_or(|created_at| created_at == recorded_origin) {
+        Origin::Original
+    } else {
+        Origin::Copy
+    })
 }
 
-/// Whether a directory is a copy, and what tells that copy from any other; 0 if it is none. Changes nothing.
+/// Returns whether a directory is a copy, and an id that is unique to that copy (0 if it is not a
+/// copy). Does not modify the directory.
 ///
 /// # Errors
 /// See `StoreError`.
 pub fn origin(disk: &impl Disk) -> Result<(Origin, u64), StoreError> {
-    let names = disk.list().doing(|| format!("list {}", disk.describe("")))?;
-    let origin = look(disk, None, &names)?;
-    let which = if origin == Origin::Copy { birth_of(disk, NAME)? } else { 0 };
-    Ok((origin, which))
+    let names = disk.list().context(|| format!("list {}", disk.describe("")))?;
+    let origin = read_origin(disk, None, &names)?;
+    let copy_id = if origin == Origin::Copy { creation_time(disk, NAME)? } else { 0 };
+    Ok((origin, copy_id))
 }
 
-/// Refuses a copy, if copies are not to be used.
-pub(super) fn check(disk: &impl Disk, origin: Origin, copies: Copies) -> Result<(), StoreError> {
-    if origin == Origin::Copy && copies == Copies::Refused {
+/// Returns an error if the directory is a copy and the policy rejects copies.
+pub(super) fn check_copy_allowed(
+    disk: &impl Disk,
+    origin: Origin,
+    policy: CopyPolicy,
+) -> Result<(), StoreError> {
+    if origin == Origin::Copy && policy == CopyPolicy::Reject {
         return Err(StoreError::Copied { file: disk.describe(NAME) });
     }
     Ok(())
 }
 
-/// Marks the directory as the one that is written from now on; durable when this returns. There is no moment without a mark: files of a
-/// copy that lack it were not unpacked to the end (`belongings`).
-pub(super) async fn mark(disk: &impl Disk, storage_id: u128) -> Result<(), StoreError> {
-    let doing = || format!("write {}", disk.describe(NAME));
-    remove_if_there(disk, PART)?;
-    let mut file = disk.create(PART).doing(doing)?;
-    let Some(birth) = disk.birth(PART).doing(doing)? else {
-        remove_if_there(disk, PART)?;
-        return remove_if_there(disk, NAME);
+/// Durably marks the directory as the original. The `origin` file is replaced atomically, because a
+/// copy without that file is treated as partly unpacked (see `file_set`).
+pub(super) async fn mark_original(disk: &impl Disk, storage_id: u128) -> Result<(), StoreError> {
+    let operation = || format!("write {}", disk.describe(NAME));
+    remove_if_exists(disk, TEMP_NAME)?;
+    let mut file = disk.create(TEMP_NAME).context(operation)?;
+    let Some(created_at) = disk.creation_id(TEMP_NAME).context(operation)? else {
+        remove_if_exists(disk, TEMP_NAME)?;
+        return remove_if_exists(disk, NAME);
     };
-    file.write_at(&encode(storage_id, birth), 0).doing(doing)?;
-    file.sync().await.doing(doing).map_err(StoreError::made_final)?;
-    disk.rename(PART, NAME).doing(doing)?;
-    if let Some(other) = disk.birth(NAME).doing(doing)?.filter(|other| *other != birth) {
-        // It has got another with the name.
-        file.write_at(&encode(storage_id, other), 0).doing(doing)?;
-        file.sync().await.doing(doing).map_err(StoreError::made_final)?;
+    file.write_at(&encode(storage_id, created_at), 0).context(operation)?;
+    file.sync().await.context(operation).map_err(StoreError::into_fatal)?;
+    disk.rename(TEMP_NAME, NAME).context(operation)?;
+    if let Some(other) =
+        disk.creation_id(NAME).context(operation)?.filter(|other| *other != created_at)
+    {
+        // The rename changed the creation time.
+        file.write_at(&encode(storage_id, other), 0).context(operation)?;
+        file.sync().await.context(operation).map_err(StoreError::into_fatal)?;
     }
-    disk.sync_directory().await.doing(doing).map_err(StoreError::made_final)
+    disk.sync_directory().await.context(operation).map_err(StoreError::into_fatal)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Round trip, and no changed byte passes.
     #[test]
-    fn marks_are_checked() {
+    fn origin_file_round_trips_and_detects_corruption() {
         let bytes = encode(5, 77);
         assert_eq!(decode(&bytes), Some((5, 77)));
         for at in 0..bytes.len() {

@@ -1,6 +1,8 @@
-//! The files of the data directory other than log and snapshots: the node's identity, reserved space, obsolete and damaged files.
+//! The files of the data directory other than the log and snapshots: node metadata, reserved space,
+//! and obsolete and damaged files.
 //!
-//! Files of the data directory, read and removed by name. Memory is taken only for lengths that are credible.
+//! This module also has helpers that read and remove files by name. They validate a file's length
+//! before allocating memory for its contents.
 
 pub(super) mod meta;
 pub(super) mod obsolete;
@@ -12,70 +14,70 @@ use std::io;
 
 use crate::ports::{Disk, File};
 
-use super::{Doing, StoreError};
+use super::{IoContext, StoreError};
 
-/// A whole file in memory. Its length must have been found credible before, or be small: memory is taken for all of it.
-pub(super) fn read_whole(
+/// Reads a whole file into memory. A file longer than `bytes_max` is reported as damaged.
+pub(super) fn read_file(
     disk: &impl Disk,
     name: &str,
     bytes_max: u64,
 ) -> Result<Vec<u8>, StoreError> {
-    let length = length_of(disk, name)?;
+    let length = file_len(disk, name)?;
     if length > bytes_max {
-        let why = format!("it is {length} bytes long, more than the {bytes_max} it can be");
-        return Err(StoreError::damaged(disk.describe(name), bytes_max, why));
+        let reason = format!("file size {length} exceeds the maximum of {bytes_max} bytes");
+        return Err(StoreError::damaged(disk.describe(name), bytes_max, reason));
     }
-    read_front(disk, name, length)
+    read_prefix(disk, name, length)
 }
 
-fn length_of(disk: &impl Disk, name: &str) -> Result<u64, StoreError> {
+fn file_len(disk: &impl Disk, name: &str) -> Result<u64, StoreError> {
     let length = disk.open(name).and_then(|file| file.len());
-    length.doing(|| format!("look at {}", disk.describe(name)))
+    length.context(|| format!("stat {}", disk.describe(name)))
 }
 
-/// A whole file whose head, believed before, says how long it is.
-pub(super) fn read_exactly(
+/// Reads a whole file whose length is known from its verified header.
+pub(super) fn read_file_exact(
     disk: &impl Disk,
     name: &str,
     expected: u64,
 ) -> Result<Vec<u8>, StoreError> {
     check_length(disk, name, expected)?;
-    read_front(disk, name, expected)
+    read_prefix(disk, name, expected)
 }
 
-/// Whether a file is as long as its head, believed before, says.
+/// Returns an error unless the file has the length given in its verified header.
 pub(super) fn check_length(disk: &impl Disk, name: &str, expected: u64) -> Result<(), StoreError> {
-    let length = length_of(disk, name)?;
+    let length = file_len(disk, name)?;
     if length != expected {
-        let why = format!("it ends after {length} of {expected} bytes");
-        return Err(StoreError::damaged(disk.describe(name), length.min(expected), why));
+        let reason = format!("file has {length} bytes, expected {expected}");
+        return Err(StoreError::damaged(disk.describe(name), length.min(expected), reason));
     }
     Ok(())
 }
 
-/// The first bytes of a file, or all that it has.
-pub(super) fn read_front(disk: &impl Disk, name: &str, wanted: u64) -> Result<Vec<u8>, StoreError> {
-    read_part(disk, name, 0, wanted as usize)
+/// Reads up to `len` bytes from the start of a file.
+pub(super) fn read_prefix(disk: &impl Disk, name: &str, len: u64) -> Result<Vec<u8>, StoreError> {
+    read_range(disk, name, 0, len as usize)
 }
 
-/// So many bytes from `offset` on, or all that it has there.
-pub(super) fn read_part(
+/// Reads up to `len` bytes at `offset` of the named file.
+pub(super) fn read_range(
     disk: &impl Disk,
     name: &str,
     offset: u64,
-    wanted: usize,
+    len: usize,
 ) -> Result<Vec<u8>, StoreError> {
-    let file = disk.open(name).doing(|| format!("read {}", disk.describe(name)))?;
-    // What can't be read again is gone, as much as if it were something else.
-    let read = read_from(&file, offset, wanted).or_else(|_| read_from(&file, offset, wanted));
+    let file = disk.open(name).context(|| format!("read {}", disk.describe(name)))?;
+    // Retry once. If the retry also fails, the data is treated as corrupted.
+    let read = read_up_to(&file, offset, len).or_else(|_| read_up_to(&file, offset, len));
     read.map_err(|error| {
-        StoreError::damaged(disk.describe(name), offset, format!("it can't be read: {error}"))
+        StoreError::damaged(disk.describe(name), offset, format!("read failed: {error}"))
     })
 }
 
-/// So many bytes of a file from `offset` on, or all that it has there.
-pub(super) fn read_from(file: &impl File, offset: u64, wanted: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; wanted];
+/// Reads up to `len` bytes at `offset` of an open file.
+pub(super) fn read_up_to(file: &impl File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; len];
     let mut filled = 0;
     while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
         match file.read_at(rest, offset + filled as u64)? {
@@ -87,27 +89,29 @@ pub(super) fn read_from(file: &impl File, offset: u64, wanted: usize) -> io::Res
     Ok(bytes)
 }
 
-/// Exactly so many bytes; none if they are not there or can't be read.
-pub(super) fn read_exactly_at(file: &impl File, offset: u64, wanted: usize) -> Option<Vec<u8>> {
-    read_from(file, offset, wanted).ok().filter(|bytes| bytes.len() == wanted)
+/// Reads exactly `len` bytes at `offset`. Returns `None` on a short read or an error.
+pub(super) fn read_exact_at(file: &impl File, offset: u64, len: usize) -> Option<Vec<u8>> {
+    read_up_to(file, offset, len).ok().filter(|bytes| bytes.len() == len)
 }
 
-/// When a file was made, as it is written down in it; 0 if the system can't say.
-pub(super) fn birth_of(disk: &impl Disk, name: &str) -> Result<u64, StoreError> {
-    let birth = disk.birth(name).doing(|| format!("look at {}", disk.describe(name)))?;
-    Ok(birth.unwrap_or(0) as u64)
+/// Returns a file's creation time in the form that file headers store, or 0 if the file system
+/// reports none.
+pub(super) fn creation_time(disk: &impl Disk, name: &str) -> Result<u64, StoreError> {
+    let created_at = disk.creation_id(name).context(|| format!("stat {}", disk.describe(name)))?;
+    Ok(created_at.unwrap_or(0) as u64)
 }
 
-/// Under this name a file is a leftover, which the next start removes.
-pub(super) fn gone_name(name: &str) -> String {
+/// Returns the temporary name for a file that is being deleted. The next startup removes such
+/// files.
+pub(super) fn deletion_name(name: &str) -> String {
     format!("{name}.gone.part")
 }
 
-/// Removes a leftover of an interrupted write.
-pub(super) fn remove_if_there(disk: &impl Disk, name: &str) -> Result<(), StoreError> {
+/// Removes a file. A missing file is not an error.
+pub(super) fn remove_if_exists(disk: &impl Disk, name: &str) -> Result<(), StoreError> {
     match disk.remove(name) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(error).doing(|| format!("remove {}", disk.describe(name)))
+            Err(error).context(|| format!("remove {}", disk.describe(name)))
         }
         _ => Ok(()),
     }

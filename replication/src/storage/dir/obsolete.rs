@@ -1,31 +1,31 @@
-//! Files that the log does not need any more, and that somebody may still read: whoever began to copy the directory while they were needed
-//! finds them there. Others go at once.
+//! Defers the removal of obsolete files during a backup. If a file becomes obsolete while a backup
+//! is running, it is kept until that backup ends. Other obsolete files are removed immediately.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How often it is looked whether they can go.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// How often to check whether deferred files can be removed.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the file's head.
-pub(in crate::storage) struct Needless {
-    /// Their names, in the order in which they may go, and since when nothing needs them.
+/// Obsolete files that have not been removed yet.
+pub(in crate::storage) struct ObsoleteFiles {
+    /// `(time at which the file became obsolete, name)`, in removal order.
     files: Vec<(Instant, String)>,
-    last_look: Instant,
+    last_check: Instant,
 }
 
-impl Needless {
+impl ObsoleteFiles {
     pub(in crate::storage) fn new() -> Self {
-        Self { files: Vec::new(), last_look: Instant::now() }
+        Self { files: Vec::new(), last_check: Instant::now() }
     }
 
-    /// When to look again.
-    pub(in crate::storage) fn due(&self) -> Option<Instant> {
-        (!self.files.is_empty()).then(|| self.last_look + LOOK_AGAIN)
+    /// Returns the time of the next check, or `None` if no file is waiting.
+    pub(in crate::storage) fn next_check(&self) -> Option<Instant> {
+        (!self.files.is_empty()).then(|| self.last_check + RECHECK_INTERVAL)
     }
 
-    /// Nothing needs these from now on.
+    /// Marks files as obsolete.
     pub(in crate::storage) fn add(&mut self, names: Vec<String>) {
         let now = Instant::now();
         let new = names.into_iter().filter(|name| self.files.iter().all(|(_, old)| old != name));
@@ -33,17 +33,19 @@ impl Needless {
         self.files.extend(new);
     }
 
-    /// Those that can go, while somebody has been reading the directory for so long. A name that was used again since stays.
-    pub(in crate::storage) fn take(
+    /// Dequeues and returns the files that can be removed. `read_for` is how long the current
+    /// backup, if any, has been running. Names that are in use again are dequeued but not returned.
+    pub(in crate::storage) fn take_removable(
         &mut self,
         read_for: Option<Duration>,
         is_needed: impl Fn(&str) -> bool,
     ) -> Vec<String> {
-        self.last_look = Instant::now();
-        let is_read = |since: &Instant| read_for.is_some_and(|read| read >= since.elapsed());
+        self.last_check = Instant::now();
+        let is_in_backup = |since: &Instant| read_for.is_some_and(|read| read >= since.elapsed());
         let all = std::mem::take(&mut self.files);
-        let (kept, gone): (Vec<_>, Vec<_>) = all.into_iter().partition(|(since, _)| is_read(since));
+        let (kept, removable): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|(since, _)| is_in_backup(since));
         self.files = kept;
-        gone.into_iter().map(|(_, name)| name).filter(|name| !is_needed(name)).collect()
+        removable.into_iter().map(|(_, name)| name).filter(|name| !is_needed(name)).collect()
     }
 }

@@ -1,64 +1,68 @@
-//! A damaged directory of a member whose peers hold the data: what is in it is kept under other names, and the log begins anew. The
-//! identity stays, and says that the node must not vote, nor count for anything, until it has all again (`rejoin`).
+//! Quarantines the damaged log of a member whose peers hold the data. Segments and snapshots are
+//! renamed, and the node starts a new log. The metadata is kept. It records that the node must not
+//! vote or count toward a quorum until it has caught up (`rejoin`).
 //!
-//! The identity is changed first and last, so that a crash in between is finished by the next start. What was set aside is removed by the
-//! first start after the node has rejoined: until then it may be all that is left of an entry that the others lose meanwhile.
+//! The metadata is updated before and after the renames, so the next startup can finish an
+//! interrupted quarantine. Quarantined files are removed at the first startup after the node has
+//! rejoined. They are kept until then because, if the peers also lose an entry, these files may
+//! hold its last copy.
 
-use super::meta::{NodeMeta, Rejoin};
+use super::meta::{NodeMeta, RejoinState};
 use super::reserve;
 use crate::ports::Disk;
-use crate::storage::wal::segment::{SPARE, segment_of};
-use crate::storage::{Doing, StoreError, dir, snapshot};
+use crate::storage::wal::segment::{SPARE_NAME, segment_of};
+use crate::storage::{IoContext, StoreError, dir, snapshot};
 
-const ASIDE: &str = "damaged-";
+const QUARANTINE_PREFIX: &str = "damaged-";
 
-/// Whether this is such a file.
-pub(in crate::storage) fn is_aside(name: &str) -> bool {
-    name.starts_with(ASIDE)
+/// Returns whether `name` is that of a quarantined file.
+pub(in crate::storage) fn is_quarantined(name: &str) -> bool {
+    name.starts_with(QUARANTINE_PREFIX)
 }
 
-/// The name that a quarantined file had before; none for any other file.
+/// Returns the original name of a quarantined file, or `None` for any other file.
 pub(in crate::storage) fn original_name(name: &str) -> Option<&str> {
-    name.strip_prefix(ASIDE)
+    name.strip_prefix(QUARANTINE_PREFIX)
 }
 
-fn aside(name: &str) -> String {
-    format!("{ASIDE}{name}")
+fn quarantined_name(name: &str) -> String {
+    format!("{QUARANTINE_PREFIX}{name}")
 }
 
-/// Sets it all aside; answers the identity from now on.
-pub(in crate::storage) async fn set_aside(
+/// Quarantines all segments and snapshots. Returns the updated metadata.
+pub(in crate::storage) async fn quarantine(
     disk: &impl Disk,
     meta: &NodeMeta,
 ) -> Result<NodeMeta, StoreError> {
     let save = async |rejoin| {
         let meta = NodeMeta { rejoin, ..meta.clone() };
-        // The log begins anew, and so do the numbers of its groups.
-        reserve::spend(disk, async || meta.save(disk, 0).await).await.map(|()| meta)
+        // Group numbers start over in the new log.
+        reserve::retry_with_reserve(disk, async || meta.save(disk, 0).await).await.map(|()| meta)
     };
-    let mut names = disk.list().doing(|| format!("list {}", disk.describe("")))?;
+    let mut names = disk.list().context(|| format!("list {}", disk.describe("")))?;
     names.sort();
-    // What is damaged while the node rejoins came from the others a moment ago; what was set aside in the beginning is worth more.
-    let is_first = matches!(meta.rejoin, Rejoin::Needless | Rejoin::Due);
+    // If files are damaged during a rejoin, they contain only data that was just received from
+    // peers. The files from the first quarantine are more valuable, so keep those.
+    let is_first = matches!(meta.rejoin, RejoinState::NotNeeded | RejoinState::Required);
     if is_first {
-        for name in names.iter().filter(|name| is_aside(name)) {
-            dir::remove_if_there(disk, name)?; // of an earlier time, which is over
+        for name in names.iter().filter(|name| is_quarantined(name)) {
+            dir::remove_if_exists(disk, name)?; // left over from a completed rejoin
         }
     }
-    save(Rejoin::SettingAside).await?;
+    save(RejoinState::Quarantining).await?;
     for name in &names {
-        let is_kept = names.contains(&aside(name));
+        let has_quarantined_copy = names.contains(&quarantined_name(name));
         if segment_of(name).is_none() && snapshot::index_of(name).is_none() {
-            if name == SPARE || name.as_bytes().ends_with(b".part") {
-                dir::remove_if_there(disk, name)?;
+            if name == SPARE_NAME || name.as_bytes().ends_with(b".part") {
+                dir::remove_if_exists(disk, name)?;
             }
-        } else if is_kept && !is_first {
-            dir::remove_if_there(disk, name)?;
+        } else if has_quarantined_copy && !is_first {
+            dir::remove_if_exists(disk, name)?;
         } else {
-            let renamed = disk.rename(name, &aside(name));
-            renamed.doing(|| format!("rename {}", disk.describe(name)))?;
+            let renamed = disk.rename(name, &quarantined_name(name));
+            renamed.context(|| format!("rename {}", disk.describe(name)))?;
         }
     }
-    disk.sync_directory().await.doing(|| "sync the data directory".to_owned())?;
-    save(Rejoin::UnderWay).await
+    disk.sync_directory().await.context(|| "sync the data directory".to_owned())?;
+    save(RejoinState::InProgress).await
 }

@@ -1,68 +1,74 @@
-//! A little room that is kept for the next start: a node must be able to save its identity, also on a full disk, to serve reads.
+//! Reserves a little disk space for the next startup. To serve reads on a full disk, a node must
+//! still be able to save its metadata.
 //!
-//! The file `reserve` holds nothing but its place. When the identity finds no room, it is given up piece by piece, and taken again after:
-//! what is given up at once may belong to somebody else when the next start comes, if this one is cut short.
+//! The file `reserve` only occupies space. When there is no space for the metadata, the file is
+//! shrunk one chunk at a time and refilled afterwards. Releasing it all at once would be unsafe: if
+//! startup were then interrupted, another process could take the space before the next attempt.
 
 use steadfast_core::base::coverage::{self, Mark};
 
-use super::remove_if_there;
+use super::remove_if_exists;
 use crate::ports::{Disk, File};
-use crate::storage::{Doing, StoreError};
+use crate::storage::{IoContext, StoreError};
 
 const NAME: &str = "reserve";
-/// Many times what an identity takes on any file system.
+/// The size of the reserve. This is many times the space that `meta` needs on any file system.
 const BYTES: u64 = 64 << 10;
-/// Taken at once: on a disk that is nearly full, what there is of it will do.
-static PIECE: [u8; 4 << 10] = [0; 4 << 10];
+/// The unit in which the reserve grows and shrinks. On a nearly full disk, a partial reserve is
+/// still useful.
+static ZERO_CHUNK: [u8; 4 << 10] = [0; 4 << 10];
 
-/// Takes the room, as far as there is any. It is a help and no promise: without it a start on a full disk is refused.
-pub(in crate::storage) async fn take(disk: &impl Disk) -> Result<(), StoreError> {
-    let doing = || format!("keep room in {}", disk.describe(NAME));
+/// Fills the reserve as far as free space allows. This is best effort: the reserve is needed only
+/// to start on a full disk.
+pub(in crate::storage) async fn refill(disk: &impl Disk) -> Result<(), StoreError> {
+    let operation = || format!("reserve space in {}", disk.describe(NAME));
     let Ok(mut file) = disk.open(NAME).or_else(|_| disk.create(NAME)) else { return Ok(()) };
-    let before = file.len().doing(doing)?;
-    let mut taken = before;
-    while taken < BYTES && file.write_at(&PIECE, taken).is_ok() {
-        taken += PIECE.len() as u64;
+    let before = file.len().context(operation)?;
+    let mut reserved = before;
+    while reserved < BYTES && file.write_at(&ZERO_CHUNK, reserved).is_ok() {
+        reserved += ZERO_CHUNK.len() as u64;
     }
-    if taken == before {
+    if reserved == before {
         return Ok(());
     }
     if let Err(error) = file.sync().await {
-        // A quota, say, that is looked at only now. Nothing relies on what is in it, so it may go.
-        tracing::warn!("no room is kept for a start on a full disk: {error}");
+        // This can happen if a quota is enforced only at sync time. Nothing depends on the
+        // contents, so the file can be removed.
+        tracing::warn!("failed to reserve space for starting on a full disk: {error}");
         return release(disk);
     }
-    disk.sync_directory().await.doing(doing).map_err(StoreError::made_final)
+    disk.sync_directory().await.context(operation).map_err(StoreError::into_fatal)
 }
 
-/// Does what a start needs; as long as there is no room for it, again with more of the room that was kept.
-pub(in crate::storage) async fn spend<T>(
+/// Runs `attempt`. Each time it fails for lack of space, releases a chunk of the reserve and
+/// retries.
+pub(in crate::storage) async fn retry_with_reserve<T>(
     disk: &impl Disk,
     attempt: impl AsyncFn() -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
     loop {
         match attempt().await {
             Err(error) if error.is_no_space() && shrink(disk)? => {
-                coverage::reached(Mark::ReserveSpent);
+                coverage::reached(Mark::ReserveReleased);
             }
             done => return done,
         }
     }
 }
 
-/// Gives a piece up, if one is left.
+/// Releases one chunk. Returns `false` if the reserve is empty.
 fn shrink(disk: &impl Disk) -> Result<bool, StoreError> {
-    let doing = || format!("give up room in {}", disk.describe(NAME));
+    let operation = || format!("release space in {}", disk.describe(NAME));
     let Ok(mut file) = disk.open(NAME) else { return Ok(false) };
-    let before = file.len().doing(doing)?;
-    let after = before.saturating_sub(PIECE.len() as u64);
-    file.set_len(after).doing(doing)?;
+    let before = file.len().context(operation)?;
+    let after = before.saturating_sub(ZERO_CHUNK.len() as u64);
+    file.set_len(after).context(operation)?;
     Ok(after < before)
 }
 
-/// Gives the room up; durable names are synced by whoever uses it.
+/// Removes the reserve file, without syncing the directory.
 fn release(disk: &impl Disk) -> Result<(), StoreError> {
-    remove_if_there(disk, NAME)
+    remove_if_exists(disk, NAME)
 }
 
 #[cfg(test)]
@@ -74,27 +80,29 @@ mod tests {
         disk.files().values().map(|bytes| bytes.len() as u64).sum()
     }
 
-    /// Starts that are cut short after they have found room, and before they have taken it again, leave the most of it; somebody else may
-    /// take what they gave up. Without any left the error is the disk's.
+    /// A startup that is interrupted before it refills the reserve leaves most of it intact, even
+    /// if another process uses the released space. Once the reserve is empty, the disk's error is
+    /// returned.
     #[tokio::test]
-    async fn little_is_given_up_for_little() {
+    async fn reserve_is_released_one_chunk_at_a_time() {
         let disk = MemoryDisk::default();
-        take(&disk).await.expect("there is room");
+        refill(&disk).await.expect("fill reserve");
         let attempt = async || {
-            let doing = || "start".to_owned();
-            let mut file = disk.create("part").doing(doing)?;
-            file.write_at(&[7; 100], 0).doing(doing)
+            let operation = || "start".to_owned();
+            let mut file = disk.create("part").context(operation)?;
+            file.write_at(&[7; 100], 0).context(operation)
         };
-        for starts in 1..=BYTES / PIECE.len() as u64 {
+        for starts in 1..=BYTES / ZERO_CHUNK.len() as u64 {
             disk.set_capacity(Some(used(&disk)));
-            spend(&disk, attempt).await.expect("room was kept");
+            retry_with_reserve(&disk, attempt).await.expect("reserve should provide space");
             assert_eq!(disk.files()["part"].len(), 100);
-            disk.remove("part").expect("it is there");
+            disk.remove("part").expect("remove file");
             let left = disk.files()[NAME].len() as u64;
-            assert_eq!(left, BYTES - starts * PIECE.len() as u64);
+            assert_eq!(left, BYTES - starts * ZERO_CHUNK.len() as u64);
         }
         disk.set_capacity(Some(used(&disk)));
-        let refused = spend(&disk, attempt).await.expect_err("nothing is left");
-        assert!(refused.is_no_space(), "{refused}");
+        let error =
+            retry_with_reserve(&disk, attempt).await.expect_err("reserve should be exhausted");
+        assert!(error.is_no_space(), "{error}");
     }
 }

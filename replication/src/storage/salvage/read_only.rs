@@ -1,4 +1,5 @@
-//! A read-only view of a data directory that can show quarantined files (`damaged-…`) under their original names.
+//! A read-only view of a data directory that can show quarantined files (`damaged-…`) under their
+//! original names.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,20 +7,21 @@ use std::sync::Arc;
 
 use crate::ports::Disk;
 
-/// Selected files of a directory. Every operation that would change the directory fails.
-pub(super) struct ReadOnly<D> {
+/// A `Disk` that exposes selected files of a directory. Every operation that would modify the
+/// directory fails.
+pub(super) struct ReadOnlyDisk<D> {
     disk: Arc<D>,
     /// The name on disk of each visible file.
     names: BTreeMap<String, String>,
 }
 
-impl<D> ReadOnly<D> {
-    /// `names` has a pair for each visible file: its name in the view, and its name on disk.
+impl<D> ReadOnlyDisk<D> {
+    /// `names` yields `(name in the view, name on disk)` for each visible file.
     pub(super) fn new(disk: &Arc<D>, names: impl Iterator<Item = (String, String)>) -> Self {
         Self { disk: Arc::clone(disk), names: names.collect() }
     }
 
-    /// The names of the visible files, sorted.
+    /// Returns the names of the visible files, sorted.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.names.keys().map(String::as_str)
     }
@@ -29,11 +31,11 @@ impl<D> ReadOnly<D> {
     }
 }
 
-fn refused<T>() -> io::Result<T> {
+fn read_only_error<T>() -> io::Result<T> {
     Err(io::ErrorKind::ReadOnlyFilesystem.into())
 }
 
-impl<D: Disk> Disk for ReadOnly<D> {
+impl<D: Disk> Disk for ReadOnlyDisk<D> {
     type File = D::File;
 
     fn open(&self, name: &str) -> io::Result<D::File> {
@@ -41,7 +43,7 @@ impl<D: Disk> Disk for ReadOnly<D> {
     }
 
     fn create(&self, _name: &str) -> io::Result<D::File> {
-        refused()
+        read_only_error()
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -49,23 +51,23 @@ impl<D: Disk> Disk for ReadOnly<D> {
     }
 
     fn rename(&self, _from: &str, _to: &str) -> io::Result<()> {
-        refused()
+        read_only_error()
     }
 
     fn remove(&self, _name: &str) -> io::Result<()> {
-        refused()
+        read_only_error()
     }
 
     async fn sync_directory(&self) -> io::Result<()> {
-        refused()
+        read_only_error()
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
         Ok(0)
     }
 
-    fn birth(&self, name: &str) -> io::Result<Option<u128>> {
-        self.disk.birth(self.on_disk(name))
+    fn creation_id(&self, name: &str) -> io::Result<Option<u128>> {
+        self.disk.creation_id(self.on_disk(name))
     }
 
     fn describe(&self, name: &str) -> String {

@@ -1,91 +1,95 @@
-//! The state of a leader's snapshot goes to the disk as it comes: memory need not hold it beside the state that it replaces.
+//! Streams a snapshot from the leader to disk, so that it does not have to fit in memory alongside
+//! the state that it replaces.
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 
 use super::worker::StateFile;
 use crate::ports::File;
-use crate::storage::{Doing, StoreError};
+use crate::storage::{IoContext, StoreError};
 use crate::types::SnapshotMeta;
 
-/// Bytes after which the file is synced: a log on the same disk is held up by no more at a time.
-const SYNCED_EVERY_BYTES: usize = 512 << 10;
+/// The file is synced after this many bytes, which limits how long a sync can stall a log on the
+/// same disk.
+const SYNC_INTERVAL_BYTES: usize = 512 << 10;
 
-/// A state that comes, in the order in which it does.
+/// A snapshot that is being received from the leader.
 #[derive(Debug)]
-pub struct Arrival {
-    /// What it is.
+pub struct IncomingSnapshot {
+    /// The snapshot's metadata.
     pub meta: SnapshotMeta,
-    /// Its bytes. Who drops the other end before the last of them gives it up.
-    pub parts: mpsc::Receiver<Part>,
-    /// Hears what became of it.
-    pub verdict: oneshot::Sender<Verdict>,
+    /// The chunks of the state, in order. Dropping the sender before the end cancels the transfer.
+    pub chunks: mpsc::Receiver<IncomingChunk>,
+    /// Reports the outcome of the transfer.
+    pub outcome_tx: oneshot::Sender<ReceiveOutcome>,
 }
 
-/// Some bytes of a state.
+/// A message in the stream of an incoming snapshot.
 #[derive(Debug)]
-pub enum Part {
-    /// These, from there on. Some may come twice.
+pub enum IncomingChunk {
+    /// An offset in the state and the bytes at that offset. A range may be sent twice.
     Bytes(u64, Bytes),
-    /// All are there.
+    /// The end of the stream.
     End,
 }
 
-/// What became of a state that has come.
+/// The outcome of receiving a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
-    /// It is on the disk, under this number, as it was sent.
-    Whole(u64),
-    /// It is not what was sent.
+pub enum ReceiveOutcome {
+    /// The snapshot is verified and stored on disk under this number.
+    Stored(u64),
+    /// The snapshot failed checksum verification.
     Damaged,
-    /// There is no room for it.
-    NoRoom,
+    /// There is not enough disk space for the snapshot.
+    NoSpace,
 }
 
-/// The name of a state that has no snapshot's name yet. The next start removes it.
-pub(in crate::storage) fn name(number: u64) -> String {
+/// Returns the temporary name of a received snapshot that is not installed yet. The next startup
+/// removes such files.
+pub(in crate::storage) fn temp_name(number: u64) -> String {
     format!("received-{number}.part")
 }
 
-/// Writes it.
-pub(in crate::storage) struct Receive<F> {
+/// A job that writes an incoming snapshot to disk.
+pub(in crate::storage) struct ReceiveJob<F> {
     pub(in crate::storage) number: u64,
-    pub(in crate::storage) arrival: Arrival,
+    pub(in crate::storage) incoming: IncomingSnapshot,
     pub(in crate::storage) state: StateFile<F>,
 }
 
-/// How that ended.
-pub(in crate::storage) struct Received {
+/// The result of a receive job.
+pub(in crate::storage) struct ReceiveResult {
     pub(in crate::storage) number: u64,
-    pub(in crate::storage) verdict: oneshot::Sender<Verdict>,
-    /// Whether it is what was sent; none if it was given up.
+    pub(in crate::storage) outcome_tx: oneshot::Sender<ReceiveOutcome>,
+    /// Whether the checksum matched, or `None` if the transfer was cancelled.
     pub(in crate::storage) outcome: Result<Option<bool>, StoreError>,
 }
 
-impl<F: File> Receive<F> {
-    pub(in crate::storage) async fn run(mut self) -> Received {
-        let outcome = self.fill().await;
-        Received { number: self.number, verdict: self.arrival.verdict, outcome }
+impl<F: File> ReceiveJob<F> {
+    pub(in crate::storage) async fn run(mut self) -> ReceiveResult {
+        let outcome = self.write_chunks().await;
+        ReceiveResult { number: self.number, outcome_tx: self.incoming.outcome_tx, outcome }
     }
 
-    async fn fill(&mut self) -> Result<Option<bool>, StoreError> {
+    async fn write_chunks(&mut self) -> Result<Option<bool>, StoreError> {
         let mut unsynced = 0;
-        while let Some(part) = self.arrival.parts.recv().await {
-            let Part::Bytes(at, bytes) = part else {
+        while let Some(chunk) = self.incoming.chunks.recv().await {
+            let IncomingChunk::Bytes(at, bytes) = chunk else {
                 self.sync().await?;
-                // From the disk: it may have lain there for long, and there it has to be right.
-                let is_whole = self.state.check().await.is_ok();
-                return Ok(Some(is_whole || is_planted(Canary::AnyBeginningTaken)));
+                // Verify the data by reading it back from disk. The transfer may have taken a long
+                // time, and it is the stored bytes that will be installed.
+                let is_valid = self.state.check().await.is_ok();
+                return Ok(Some(is_valid || is_injected(Canary::WrongPrefixResumed)));
             };
-            let StateFile { file, offset, described, .. } = &mut self.state;
-            file.write_at(&bytes, *offset + at).doing(|| format!("write {described}"))?;
+            let StateFile { file, offset, path, .. } = &mut self.state;
+            file.write_at(&bytes, *offset + at).context(|| format!("write {path}"))?;
             unsynced += bytes.len();
-            if unsynced >= SYNCED_EVERY_BYTES {
+            if unsynced >= SYNC_INTERVAL_BYTES {
                 self.sync().await?;
                 unsynced = 0;
-                yield_now().await; // others have work here, too
+                yield_now().await; // let other jobs run
             }
         }
         Ok(None)
@@ -93,6 +97,6 @@ impl<F: File> Receive<F> {
 
     async fn sync(&mut self) -> Result<(), StoreError> {
         let synced = self.state.file.sync().await;
-        synced.doing(|| format!("sync {}", self.state.described)).map_err(StoreError::made_final)
+        synced.context(|| format!("sync {}", self.state.path)).map_err(StoreError::into_fatal)
     }
 }

@@ -1,210 +1,220 @@
-//! Writes and reads snapshot files, and removes what they make needless, beside the log: neither the event loop nor an append waits for it.
+//! Writes and reads snapshot files and removes obsolete files in the background, so that neither
+//! the event loop nor appends wait for this work.
 //!
-//! In production it has an OS thread, in the simulation it is a task. What is done, and in which order, the log's loop decides.
+//! The worker is an OS thread in production and a task in the simulator. The log writer decides
+//! which jobs run and in what order.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
 
-use super::receive::{Receive, Received};
-use super::{CHUNK_BYTES, Head};
+use super::receive::{ReceiveJob, ReceiveResult};
+use super::{CHUNK_BYTES, SnapshotHeader};
 use crate::ports::{Disk, File};
-use crate::storage::backup::isolation::OwnFiles;
-use crate::storage::dir::{gone_name, read_from, remove_if_there};
-use crate::storage::scrub::{Part, Scrub};
+use crate::storage::backup::isolation::IsolatedDisk;
+use crate::storage::dir::{deletion_name, read_up_to, remove_if_exists};
+use crate::storage::scrub::{Scrub, ScrubTarget};
 use crate::storage::wal::reader::SpanReader;
-use crate::storage::wal::syncer::{Syncer, Task};
-use crate::storage::{Doing, StoreError, snapshot};
+use crate::storage::wal::syncer::{Syncer, SyncerTask};
+use crate::storage::{IoContext, StoreError, snapshot};
 use crate::types::{LogEntry, SnapshotMeta};
 
-/// Pieces of a state that may be on their way.
-pub const PIECES_MAX: usize = 4;
-/// Bytes after which a file is synced: a log on the same disk is held up by no more at a time.
-const SYNCED_EVERY_BYTES: u64 = 512 << 10;
-/// How much of a file is freed at once, and how often.
-const FREED_AT_ONCE_BYTES: u64 = 2 << 20;
-const FREED_EVERY: Duration = Duration::from_millis(10);
+/// The maximum number of state chunks in flight.
+pub const CHUNKS_MAX: usize = 4;
+/// A file is synced after this many bytes, which limits how long a sync can stall a log on the same
+/// disk.
+const SYNC_INTERVAL_BYTES: u64 = 512 << 10;
+/// The step size and interval for truncating a file that is being deleted.
+const TRUNCATE_STEP_BYTES: u64 = 2 << 20;
+const TRUNCATE_INTERVAL: Duration = Duration::from_millis(10);
 const JOBS_MAX: usize = 16;
 
-/// A piece of the encoded state.
+/// A chunk of the encoded state.
 #[derive(Debug)]
-pub struct Piece {
-    /// What comes next.
+pub struct StateChunk {
+    /// The next bytes of the state.
     pub bytes: Bytes,
-    /// Whether it ends here. A state whose pieces end without it was given up.
+    /// Whether this is the final chunk. If the channel closes before the final chunk, the snapshot
+    /// is abandoned.
     pub is_last: bool,
 }
 
-/// A snapshot that is read to be sent.
+/// A snapshot that is being read from disk, to be sent or restored.
 #[derive(Debug)]
-pub struct Reading {
-    /// What it is.
+pub struct SnapshotStream {
+    /// The snapshot's metadata.
     pub meta: SnapshotMeta,
-    /// Is told how much of the state its receiver holds already. Nothing is read before.
-    pub from: oneshot::Sender<u64>,
-    /// The state from there on. The last piece is missing if it can't be read, or is not what was written; of a part of it nobody but the
-    /// receiver can say that. The channel ends once the file is not read any more.
-    pub pieces: mpsc::Receiver<Bytes>,
-    /// Is told if the receiver, who went on with what it held, says that the whole is not what was written: then all of the file is read
-    /// again, for it may be to blame, and `pieces` ends after that. Dropped when it is not needed any more.
-    pub refused: oneshot::Sender<()>,
+    /// The channel for the start offset, which is the number of bytes that the receiver already
+    /// has. Reading starts only after the offset is sent.
+    pub start_offset: oneshot::Sender<u64>,
+    /// The state, beginning at the start offset. The last chunk is withheld after a read error or a
+    /// checksum mismatch. If the transfer was resumed, only the receiver can verify the checksum.
+    /// The channel closes when the file is no longer being read.
+    pub chunks: mpsc::Receiver<Bytes>,
+    /// Signals that the receiver of a resumed transfer found a checksum mismatch. The local file
+    /// may be the cause, so the worker verifies all of it before closing `chunks`. Drop the sender
+    /// if no verification is needed.
+    pub rejected: oneshot::Sender<()>,
 }
 
-/// What the log's loop wants done.
-pub(in crate::storage) enum Job<F> {
-    Save(Save<F>),
-    Load(Load<F>),
-    Receive(Receive<F>),
-    Publish(Publish<F>),
-    /// Reads a piece of the log, from this entry on.
+/// A job that the log writer sends to the worker.
+pub(in crate::storage) enum WorkerJob<F> {
+    Save(SaveJob<F>),
+    Load(LoadJob<F>),
+    Receive(ReceiveJob<F>),
+    Publish(PublishJob<F>),
+    /// Reads a batch of log entries, starting at this index.
     Read(u64, SpanReader<F>),
-    /// Removes files, in this order: the system may take long to free large ones.
+    /// Removes files in the given order. Freeing large files can be slow.
     Remove(Vec<String>),
     Scrub(Scrub),
 }
 
-/// What was done.
-pub(in crate::storage) enum Done<F> {
-    Saved(Saved<F>),
-    Loaded(Loaded),
-    Received(Received),
-    Published(Published),
-    /// From where on, what, and who can go on with it.
+/// A completion that a worker reports to the log writer.
+pub(in crate::storage) enum WorkerEvent<F> {
+    Saved(SaveResult<F>),
+    Loaded(LoadResult),
+    Received(ReceiveResult),
+    Published(PublishResult),
+    /// A read has finished: `(first index, entries, reader)`. The reader can be reused for the next
+    /// batch.
     Read(u64, Result<Vec<LogEntry>, StoreError>, SpanReader<F>),
     Removed(Result<(), StoreError>),
-    /// A round has found this.
-    Scrubbed(Option<(Part, StoreError)>),
-    /// The syncer has told of something.
-    Told,
+    /// A scrub pass has finished, with the first corrupted file if there is one.
+    Scrubbed(Option<(ScrubTarget, StoreError)>),
+    /// The syncer has finished a task and sent the result on that task's channel.
+    SyncerWakeup,
 }
 
-/// A file to be filled.
-pub(in crate::storage) struct Save<F> {
+/// A job that writes the state of a local snapshot to a file.
+pub(in crate::storage) struct SaveJob<F> {
     pub(in crate::storage) file: F,
-    /// Which of all; reported back.
+    /// Identifies the save; echoed in the result.
     pub(in crate::storage) number: u64,
-    /// Where the state begins.
+    /// The offset of the state in the file.
     pub(in crate::storage) offset: u64,
-    /// For error messages.
-    pub(in crate::storage) described: String,
-    pub(in crate::storage) pieces: mpsc::Receiver<Piece>,
+    /// The path, for error messages.
+    pub(in crate::storage) path: String,
+    pub(in crate::storage) chunks: mpsc::Receiver<StateChunk>,
 }
 
-/// How a save ended.
-pub(in crate::storage) struct Saved<F> {
+/// The result of a save job.
+pub(in crate::storage) struct SaveResult<F> {
     pub(in crate::storage) file: F,
     pub(in crate::storage) number: u64,
-    /// Length and CRC-32 of the state, durable; none if it was given up.
+    /// The length and CRC-32 of the durable state, or `None` if the save was abandoned.
     pub(in crate::storage) outcome: Result<Option<(u64, u32)>, StoreError>,
 }
 
-/// A file whose state is durable, to be given its head and its name.
-pub(in crate::storage) struct Publish<F> {
+/// A job that writes the header of a saved snapshot and renames the file to its final name.
+pub(in crate::storage) struct PublishJob<F> {
     pub(in crate::storage) file: F,
-    /// As at the save.
+    /// The number of the save job.
     pub(in crate::storage) number: u64,
     pub(in crate::storage) storage_id: u128,
-    pub(in crate::storage) head: Head,
+    pub(in crate::storage) header: SnapshotHeader,
 }
 
-/// How that ended.
-pub(in crate::storage) struct Published {
+/// The result of a publish job.
+pub(in crate::storage) struct PublishResult {
     pub(in crate::storage) number: u64,
-    pub(in crate::storage) head: Head,
+    pub(in crate::storage) header: SnapshotHeader,
     pub(in crate::storage) outcome: Result<(), StoreError>,
 }
 
-/// A file to be read.
-pub(in crate::storage) struct Load<F> {
-    /// Of the snapshot; reported back.
+/// A job that reads a snapshot file.
+pub(in crate::storage) struct LoadJob<F> {
+    /// The snapshot's index; echoed in the result.
     pub(in crate::storage) index: u64,
     pub(in crate::storage) state: StateFile<F>,
-    /// How much of the state is not needed.
-    pub(in crate::storage) from: oneshot::Receiver<u64>,
-    pub(in crate::storage) pieces: mpsc::Sender<Bytes>,
-    /// See `Reading`.
-    pub(in crate::storage) refused: oneshot::Receiver<()>,
+    /// The number of bytes of the state to skip.
+    pub(in crate::storage) start_offset: oneshot::Receiver<u64>,
+    pub(in crate::storage) chunks: mpsc::Sender<Bytes>,
+    /// See `SnapshotStream`.
+    pub(in crate::storage) rejected: oneshot::Receiver<()>,
 }
 
-/// The state in the file of a snapshot.
+/// The state section of a snapshot file.
 pub(in crate::storage) struct StateFile<F> {
     pub(in crate::storage) file: F,
-    /// Where the state begins.
+    /// The offset of the state in the file.
     pub(in crate::storage) offset: u64,
-    /// Length and CRC-32 that it must have. If it is read from its beginning, one that has not is never handed on to its end.
+    /// The expected length and CRC-32. When reading from the start, the last chunk is withheld on a
+    /// mismatch.
     pub(in crate::storage) bytes: u64,
     pub(in crate::storage) checksum: u32,
-    /// For error messages.
-    pub(in crate::storage) described: String,
+    /// The path, for error messages.
+    pub(in crate::storage) path: String,
 }
 
-/// How a load ended.
-pub(in crate::storage) struct Loaded {
+/// The result of a load job.
+pub(in crate::storage) struct LoadResult {
     pub(in crate::storage) index: u64,
-    /// Whether all of it was read and is what was written; not if nobody wanted the rest.
+    /// `true` if the whole state was read and verified, and `false` if only part of it was read.
     pub(in crate::storage) outcome: Result<bool, StoreError>,
 }
 
-/// See the file's head.
+/// The background worker for snapshot I/O, log reads, scrubbing and file removal.
 pub struct SnapshotWorker<D: Disk> {
-    disk: Arc<OwnFiles<D>>,
-    jobs: mpsc::Receiver<Job<D::File>>,
-    done: mpsc::Sender<Done<D::File>>,
+    disk: Arc<IsolatedDisk<D>>,
+    jobs: mpsc::Receiver<WorkerJob<D::File>>,
+    done: mpsc::Sender<WorkerEvent<D::File>>,
 }
 
-/// Who works beside the log.
-pub struct Workers<D: Disk> {
-    /// Is busy for long.
+/// The background workers of a log.
+pub struct StorageWorkers<D: Disk> {
+    /// Runs long jobs.
     pub snapshots: SnapshotWorker<D>,
-    /// The log may have to wait for it.
+    /// Runs the tasks that appends may have to wait for.
     pub syncer: Syncer<D::File>,
 }
 
-impl<D: Disk> Workers<D> {
-    /// Both of them, in turns.
+impl<D: Disk> StorageWorkers<D> {
+    /// Runs both workers concurrently on the current task.
     pub async fn run(self) {
         tokio::join!(self.snapshots.run(), self.syncer.run());
     }
 }
 
-/// The log's end of them.
-pub struct WorkerLink<F> {
-    pub(in crate::storage) jobs: mpsc::Sender<Job<F>>,
-    pub(in crate::storage) tasks: mpsc::Sender<Task<F>>,
-    pub(in crate::storage) done: mpsc::Receiver<Done<F>>,
+/// The log writer's channels to and from its workers.
+pub struct WorkerHandle<F> {
+    pub(in crate::storage) jobs: mpsc::Sender<WorkerJob<F>>,
+    pub(in crate::storage) tasks: mpsc::Sender<SyncerTask<F>>,
+    pub(in crate::storage) done: mpsc::Receiver<WorkerEvent<F>>,
 }
 
-/// It has panicked, or could not be started.
-pub(in crate::storage) fn gone() -> io::Error {
-    io::Error::other("its thread ended unexpectedly")
+/// Returns the error for a worker that panicked or failed to start.
+pub(in crate::storage) fn worker_exited_error() -> io::Error {
+    io::Error::other("the worker thread exited unexpectedly")
 }
 
-/// They and their link.
-pub(in crate::storage) fn pair<D: Disk>(
-    disk: Arc<OwnFiles<D>>,
-) -> (Workers<D>, WorkerLink<D::File>) {
+/// Creates the workers and the channels to them.
+pub(in crate::storage) fn create_workers<D: Disk>(
+    disk: Arc<IsolatedDisk<D>>,
+) -> (StorageWorkers<D>, WorkerHandle<D::File>) {
     let (jobs, jobs_received) = mpsc::channel(JOBS_MAX);
     let (done, done_received) = mpsc::channel(JOBS_MAX);
     let (tasks, tasks_received) = mpsc::channel(JOBS_MAX);
     let syncer = Syncer { tasks: tasks_received, done: done.clone() };
     let snapshots = SnapshotWorker { disk, jobs: jobs_received, done };
-    (Workers { snapshots, syncer }, WorkerLink { jobs, tasks, done: done_received })
+    (StorageWorkers { snapshots, syncer }, WorkerHandle { jobs, tasks, done: done_received })
 }
 
 impl<D: Disk> SnapshotWorker<D> {
-    /// Runs until the log's loop is gone. Must be called inside a `LocalSet`. Jobs go on side by side: one may wait for a slow peer.
+    /// Runs until the log writer exits. Must be called inside a `LocalSet`. Jobs run concurrently,
+    /// because one of them may wait for a slow peer.
     pub async fn run(mut self) {
         let mut running = JoinSet::new();
-        let reading = watch::Sender::new(Vec::new());
+        let active_loads = watch::Sender::new(Vec::new());
         loop {
             let job = tokio::select! {
-                biased; // one that panicked ends this thread, and the log's loop hears of it
+                biased; // a panic in a job ends this thread, which the log writer detects
                 Some(ended) = running.join_next(), if !running.is_empty() => match ended {
                     Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                     _ => continue,
@@ -213,114 +223,124 @@ impl<D: Disk> SnapshotWorker<D> {
             };
             let Some(job) = job else { return };
             let (disk, done, reading) =
-                (Arc::clone(&self.disk), self.done.clone(), reading.clone());
-            if let Job::Load(load) = &job {
-                reading.send_modify(|reading| reading.push(load.index));
+                (Arc::clone(&self.disk), self.done.clone(), active_loads.clone());
+            if let WorkerJob::Load(load) = &job {
+                reading.send_modify(|active_loads| active_loads.push(load.index));
             }
             running.spawn_local(async move {
                 let outcome = match job {
-                    Job::Save(save) => Done::Saved(save.run().await),
-                    Job::Load(load) => {
+                    WorkerJob::Save(save) => WorkerEvent::Saved(save.run().await),
+                    WorkerJob::Load(load) => {
                         let loaded = load.run().await;
-                        reading.send_modify(|reading| end_one(reading, loaded.index));
-                        Done::Loaded(loaded)
+                        reading
+                            .send_modify(|active_loads| remove_reader(active_loads, loaded.index));
+                        WorkerEvent::Loaded(loaded)
                     }
-                    Job::Receive(receive) => Done::Received(receive.run().await),
-                    Job::Publish(publish) => Done::Published(publish.run(&*disk).await),
-                    Job::Read(first, mut reader) => {
-                        let piece = reader.next().unwrap_or_else(|| Ok(Vec::new()));
-                        Done::Read(first, piece, reader)
+                    WorkerJob::Receive(receive) => WorkerEvent::Received(receive.run().await),
+                    WorkerJob::Publish(publish) => {
+                        WorkerEvent::Published(publish.run(&*disk).await)
                     }
-                    Job::Scrub(scrub) => Done::Scrubbed(scrub.run(&*disk).await),
-                    Job::Remove(names) => Done::Removed(remove(&*disk, &names, &reading).await),
+                    WorkerJob::Read(first, mut reader) => {
+                        let chunk = reader.next().unwrap_or_else(|| Ok(Vec::new()));
+                        WorkerEvent::Read(first, chunk, reader)
+                    }
+                    WorkerJob::Scrub(scrub) => WorkerEvent::Scrubbed(scrub.run(&*disk).await),
+                    WorkerJob::Remove(names) => {
+                        WorkerEvent::Removed(remove(&*disk, &names, &reading).await)
+                    }
                 };
-                let _ = done.send(outcome).await; // the log's loop is gone: nobody waits for it
+                let _ = done.send(outcome).await; // fails only if the log writer has exited
             });
         }
     }
 }
 
-/// One of those who read this snapshot is done.
-fn end_one(reading: &mut Vec<u64>, index: u64) {
-    if let Some(at) = reading.iter().position(|read| *read == index) {
-        reading.swap_remove(at);
+/// Unregisters one reader of the snapshot at `index`.
+fn remove_reader(active_loads: &mut Vec<u64>, index: u64) {
+    if let Some(at) = active_loads.iter().position(|read| *read == index) {
+        active_loads.swap_remove(at);
     }
 }
 
-/// Takes the names first, then frees the files a piece at a time: a system that frees hundreds of megabytes at once lets the log wait. A
-/// snapshot that is on its way to a peer is freed last, when nobody reads it any more.
+/// Renames all files first, then truncates them in steps, because freeing hundreds of megabytes at
+/// once can stall the log. A snapshot that is being sent to a peer is freed last, after its readers
+/// have finished.
 async fn remove(
     disk: &impl Disk,
     names: &[String],
-    reading: &watch::Sender<Vec<u64>>,
+    active_loads: &watch::Sender<Vec<u64>>,
 ) -> Result<(), StoreError> {
-    let mut gone = Vec::new();
+    let mut renamed = Vec::new();
     for name in names {
-        let to = gone_name(name);
+        let to = deletion_name(name);
         match disk.rename(name, &to) {
-            Ok(()) => gone.push((snapshot::index_of(name), to)),
+            Ok(()) => renamed.push((snapshot::index_of(name), to)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error).doing(|| format!("remove {}", disk.describe(name))),
+            Err(error) => return Err(error).context(|| format!("remove {}", disk.describe(name))),
         }
     }
-    disk.sync_directory().await.doing(|| "sync the data directory".to_owned())?;
+    disk.sync_directory().await.context(|| "sync the data directory".to_owned())?;
     let is_read =
         |index: &Option<u64>, reading: &[u64]| index.is_some_and(|at| reading.contains(&at));
-    gone.sort_by_key(|(index, _)| is_read(index, &reading.borrow()));
-    for (index, name) in &gone {
-        let _ = reading.subscribe().wait_for(|reading| !is_read(index, reading)).await; // its sender is here
-        let doing = || format!("remove {}", disk.describe(name));
+    renamed.sort_by_key(|(index, _)| is_read(index, &active_loads.borrow()));
+    for (index, name) in &renamed {
+        // cannot fail: the sender is still alive
+        let _ =
+            active_loads.subscribe().wait_for(|active_loads| !is_read(index, active_loads)).await;
+        let operation = || format!("remove {}", disk.describe(name));
         let mut file = match disk.open(name) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue, // its name was taken meanwhile
-            opened => opened.doing(doing)?,
+            // replaced by a foreign file
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            opened => opened.context(operation)?,
         };
-        let mut bytes = file.len().doing(doing)?;
-        // Who reads it, as a backup may, must not find it cut: then it goes at once.
-        while bytes > FREED_AT_ONCE_BYTES && disk.read_for().is_none() {
-            bytes -= FREED_AT_ONCE_BYTES;
-            file.set_len(bytes).doing(doing)?;
-            sleep(FREED_EVERY).await;
+        let mut bytes = file.len().context(operation)?;
+        // Do not truncate while a backup may be reading the file. Unlink it in one step instead.
+        while bytes > TRUNCATE_STEP_BYTES && disk.external_read_duration().is_none() {
+            bytes -= TRUNCATE_STEP_BYTES;
+            file.set_len(bytes).context(operation)?;
+            sleep(TRUNCATE_INTERVAL).await;
         }
-        remove_if_there(disk, name)?;
+        remove_if_exists(disk, name)?;
     }
     Ok(())
 }
 
-impl<F: File> Publish<F> {
-    async fn run(self, disk: &impl Disk<File = F>) -> Published {
-        let part = snapshot::own_part_name(self.head.meta.index);
-        let outcome = snapshot::finish(disk, self.storage_id, &self.head, self.file, &part).await;
-        Published { number: self.number, head: self.head, outcome }
+impl<F: File> PublishJob<F> {
+    async fn run(self, disk: &impl Disk<File = F>) -> PublishResult {
+        let temp_name = snapshot::local_temp_name(self.header.meta.index);
+        let outcome =
+            snapshot::finish(disk, self.storage_id, &self.header, self.file, &temp_name).await;
+        PublishResult { number: self.number, header: self.header, outcome }
     }
 }
 
-impl<F: File> Save<F> {
-    async fn run(mut self) -> Saved<F> {
-        let outcome = self.fill().await;
-        Saved { file: self.file, number: self.number, outcome }
+impl<F: File> SaveJob<F> {
+    async fn run(mut self) -> SaveResult<F> {
+        let outcome = self.write_chunks().await;
+        SaveResult { file: self.file, number: self.number, outcome }
     }
 
-    async fn fill(&mut self) -> Result<Option<(u64, u32)>, StoreError> {
-        let doing = |what: &'static str| {
-            let described = self.described.clone();
-            move || format!("{what} {described}")
+    async fn write_chunks(&mut self) -> Result<Option<(u64, u32)>, StoreError> {
+        let operation = |action: &'static str| {
+            let path = self.path.clone();
+            move || format!("{action} {path}")
         };
         let mut hasher = crc32fast::Hasher::new();
         let (mut bytes, mut unsynced) = (0, 0);
-        while let Some(piece) = self.pieces.recv().await {
-            hasher.update(&piece.bytes);
-            self.file.write_at(&piece.bytes, self.offset + bytes).doing(doing("write"))?;
-            bytes += piece.bytes.len() as u64;
-            unsynced += piece.bytes.len() as u64;
-            if piece.is_last || unsynced >= SYNCED_EVERY_BYTES {
-                if !is_planted(Canary::SnapshotUnsynced) {
-                    let synced = self.file.sync().await.doing(doing("sync"));
-                    synced.map_err(StoreError::made_final)?;
+        while let Some(chunk) = self.chunks.recv().await {
+            hasher.update(&chunk.bytes);
+            self.file.write_at(&chunk.bytes, self.offset + bytes).context(operation("write"))?;
+            bytes += chunk.bytes.len() as u64;
+            unsynced += chunk.bytes.len() as u64;
+            if chunk.is_last || unsynced >= SYNC_INTERVAL_BYTES {
+                if !is_injected(Canary::SnapshotUnsynced) {
+                    let synced = self.file.sync().await.context(operation("sync"));
+                    synced.map_err(StoreError::into_fatal)?;
                 }
                 unsynced = 0;
-                yield_now().await; // there is always a further piece, and others have work here, too
+                yield_now().await; // the next chunk is always ready, so let other jobs run
             }
-            if piece.is_last {
+            if chunk.is_last {
                 return Ok(Some((bytes, hasher.finalize())));
             }
         }
@@ -328,67 +348,71 @@ impl<F: File> Save<F> {
     }
 }
 
-impl<F: File> Load<F> {
-    async fn run(self) -> Loaded {
-        let Self { index, state, from, pieces, refused } = self;
-        let read = match from.await {
-            Ok(from) => state.read(from, &pieces).await,
-            Err(_) => Ok(false), // its receiver can't be reached
+impl<F: File> LoadJob<F> {
+    async fn run(self) -> LoadResult {
+        let Self { index, state, start_offset, chunks, rejected } = self;
+        let read = match start_offset.await {
+            Ok(start_offset) => state.read(start_offset, &chunks).await,
+            Err(_) => Ok(false), // the receiver is unreachable
         };
-        let is_refused = matches!(read, Ok(false)) && refused.await.is_ok();
-        let outcome = if is_refused { state.check().await.map(|()| true) } else { read };
-        drop(pieces); // not before: nothing is sent anew from a file that is in doubt
-        Loaded { index, outcome }
+        let is_rejected = matches!(read, Ok(false)) && rejected.await.is_ok();
+        let outcome = if is_rejected { state.check().await.map(|()| true) } else { read };
+        // close the channel last, so that a suspect file is not sent again before it is verified
+        drop(chunks);
+        LoadResult { index, outcome }
     }
 }
 
 impl<F: File> StateFile<F> {
-    /// Hands it on from there; answers whether all of it was read, and is what was written.
-    async fn read(&self, from: u64, pieces: &mpsc::Sender<Bytes>) -> Result<bool, StoreError> {
+    /// Sends the state, starting at offset `from`. Returns whether the whole state was read and
+    /// verified.
+    async fn read(&self, from: u64, chunks: &mpsc::Sender<Bytes>) -> Result<bool, StoreError> {
         let mut hasher = crc32fast::Hasher::new();
         let mut at = from;
         while at < self.bytes {
-            let piece = self.piece(at)?;
-            hasher.update(&piece);
-            at += piece.len() as u64;
+            let chunk = self.read_chunk(at)?;
+            hasher.update(&chunk);
+            at += chunk.len() as u64;
             if from == 0 && at == self.bytes {
-                self.compare(hasher.clone())?;
+                self.verify_checksum(hasher.clone())?;
             }
-            if pieces.send(piece.into()).await.is_err() {
+            if chunks.send(chunk.into()).await.is_err() {
                 return Ok(false);
             }
         }
         Ok(from == 0)
     }
 
-    /// Reads all of it for nobody: a receiver that went on with what it held can't tell whether that is damaged or the file.
+    /// Verifies the checksum of the whole state. This is needed after a resumed transfer fails,
+    /// because the receiver cannot tell whether the corruption is in its own partial data or in
+    /// this file.
     pub(in crate::storage) async fn check(&self) -> Result<(), StoreError> {
-        self.file.forget_cached();
+        self.file.drop_cache();
         let (mut hasher, mut at) = (crc32fast::Hasher::new(), 0);
         while at < self.bytes {
-            let piece = self.piece(at)?;
-            hasher.update(&piece);
-            at += piece.len() as u64;
-            yield_now().await; // what else is read or written goes on
+            let chunk = self.read_chunk(at)?;
+            hasher.update(&chunk);
+            at += chunk.len() as u64;
+            yield_now().await; // let other jobs run
         }
-        self.compare(hasher)
+        self.verify_checksum(hasher)
     }
 
-    fn compare(&self, hasher: crc32fast::Hasher) -> Result<(), StoreError> {
-        let why = "the state does not match its checksum";
-        let damaged = || StoreError::damaged(self.described.clone(), self.offset, why);
+    fn verify_checksum(&self, hasher: crc32fast::Hasher) -> Result<(), StoreError> {
+        let reason = "state checksum mismatch";
+        let damaged = || StoreError::damaged(self.path.clone(), self.offset, reason);
         (hasher.finalize() == self.checksum).then_some(()).ok_or_else(damaged)
     }
 
-    /// What stands there in the state.
-    fn piece(&self, at: u64) -> Result<Vec<u8>, StoreError> {
+    /// Reads the chunk at offset `at` of the state.
+    fn read_chunk(&self, at: u64) -> Result<Vec<u8>, StoreError> {
         let (offset, length) = (self.offset + at, CHUNK_BYTES.min((self.bytes - at) as usize));
-        let piece = read_from(&self.file, offset, length);
-        let piece = piece.doing(|| format!("read {}", self.described))?;
-        if piece.len() < length {
-            let (at, why) = (offset + piece.len() as u64, "it ends too early");
-            return Err(StoreError::damaged(self.described.clone(), at, why));
+        let read_chunk = read_up_to(&self.file, offset, length);
+        let chunk = read_chunk.context(|| format!("read {}", self.path))?;
+        if chunk.len() < length {
+            let (at, reason) = (offset + chunk.len() as u64, "unexpected end of file");
+            return Err(StoreError::damaged(self.path.clone(), at, reason));
         }
-        Ok(piece)
+        Ok(chunk)
     }
 }

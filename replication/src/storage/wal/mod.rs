@@ -1,4 +1,5 @@
-//! The write-ahead log: its record format and segments, and the code that writes, syncs and reads them.
+//! The write-ahead log: its record format and segments, and the code that writes, syncs and reads
+//! them.
 
 pub(super) mod log_end;
 mod preallocate;

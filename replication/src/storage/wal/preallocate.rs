@@ -1,83 +1,90 @@
-//! The next segment. It is filled with zeroes before it is used, so that an append is an overwrite: it needs no room and no metadata. That
-//! is done beside the log while the segment before it is in use. Where no answer waits for a sync, or each sync is of much, the file system
-//! is asked for the room alone: to write each byte of the log twice costs more then.
+//! Preallocates the next segment in the background while the current one is in use.
+//!
+//! A segment is filled with zeroes before use, so that an append is an overwrite that needs no free
+//! space and no metadata update. If replies do not wait for syncs, or if each sync covers a lot of
+//! data, the space is allocated but not zeroed. In those cases, writing every byte twice would cost
+//! more than it saves.
 
 use std::io::ErrorKind;
 
 use tokio::sync::oneshot;
 
 use crate::ports::File;
-use crate::storage::{Doing, StoreError};
+use crate::storage::{IoContext, StoreError};
 
-/// Zeroes that are written at once, and synced: short enough not to hold up an append on the same disk.
+/// Zeroes are written and synced in chunks that are small enough not to delay appends on the same
+/// disk.
 static ZEROES: [u8; 256 << 10] = [0; 256 << 10];
 
-/// Whether there is one.
-pub(super) enum Spare<F> {
+/// The state of the next segment.
+pub(super) enum SpareSegment<F> {
     None,
-    /// It is being filled.
-    Coming(oneshot::Receiver<Result<Filled<F>, StoreError>>),
-    Ready(Filled<F>),
+    /// The segment is being preallocated.
+    Preparing(oneshot::Receiver<Result<PreallocatedFile<F>, StoreError>>),
+    Ready(PreallocatedFile<F>),
 }
 
-/// A file full of zeroes, which are durable.
-pub(in crate::storage) struct Filled<F> {
+/// A durable, zero-filled file.
+pub(in crate::storage) struct PreallocatedFile<F> {
     pub(in crate::storage) file: F,
     pub(in crate::storage) bytes: u64,
 }
 
-/// A file that is being filled.
-pub(in crate::storage) struct Fill<F> {
+/// A file that is being preallocated.
+pub(in crate::storage) struct Preallocation<F> {
     file: F,
-    /// Another handle of it: no answer waits for what is synced here.
-    beside: Option<F>,
+    /// A second handle to the file, for syncs that no reply waits for.
+    background_handle: Option<F>,
     zeroed: u64,
     bytes: u64,
-    /// The room is enough, if the file system can give it without zeroes.
-    is_room_enough: bool,
-    /// For error messages.
-    described: String,
+    /// Whether to allocate the space without zeroing it, if the file system supports that.
+    skip_zeroing: bool,
+    /// The path, for error messages.
+    path: String,
 }
 
-impl<F: File> Fill<F> {
-    pub(in crate::storage) fn new(
-        file: F,
-        bytes: u64,
-        is_room_enough: bool,
-        described: String,
-    ) -> Self {
-        Self { beside: file.again().ok(), file, zeroed: 0, bytes, is_room_enough, described }
+impl<F: File> Preallocation<F> {
+    pub(in crate::storage) fn new(file: F, bytes: u64, skip_zeroing: bool, path: String) -> Self {
+        Self {
+            background_handle: file.try_clone().ok(),
+            file,
+            zeroed: 0,
+            bytes,
+            skip_zeroing,
+            path,
+        }
     }
 
-    /// Writes the next piece; whether that was the last one. An error of a sync is final, like any other of that kind.
+    /// Writes and syncs the next chunk. Returns whether the file is complete. A sync error is
+    /// fatal.
     pub(in crate::storage) async fn step(&mut self) -> Result<bool, StoreError> {
-        let doing = || format!("prepare the next segment {}", self.described);
-        let file = self.beside.as_mut().unwrap_or(&mut self.file);
-        let allocated = self.is_room_enough.then(|| file.allocate(self.bytes));
-        self.is_room_enough = false;
-        let piece = match allocated {
+        let operation = || format!("prepare the next segment {}", self.path);
+        let file = self.background_handle.as_mut().unwrap_or(&mut self.file);
+        let allocated = self.skip_zeroing.then(|| file.allocate(self.bytes));
+        self.skip_zeroing = false;
+        let chunk_len = match allocated {
             Some(Ok(())) => self.bytes,
             Some(Err(error)) if error.kind() != ErrorKind::Unsupported => {
-                return Err(error).doing(doing);
+                return Err(error).context(operation);
             }
             _ => {
-                let piece = (ZEROES.len() as u64).min(self.bytes - self.zeroed);
-                file.write_at(&ZEROES[..piece as usize], self.zeroed).doing(doing)?;
-                piece
+                let len = (ZEROES.len() as u64).min(self.bytes - self.zeroed);
+                file.write_at(&ZEROES[..len as usize], self.zeroed).context(operation)?;
+                len
             }
         };
-        file.sync().await.doing(doing).map_err(StoreError::made_final)?;
-        self.zeroed += piece;
+        file.sync().await.context(operation).map_err(StoreError::into_fatal)?;
+        self.zeroed += chunk_len;
         Ok(self.zeroed == self.bytes)
     }
 
-    /// All at once.
-    pub(in crate::storage) async fn run(mut self) -> Result<Filled<F>, StoreError> {
+    /// Preallocates the whole file.
+    pub(in crate::storage) async fn run(mut self) -> Result<PreallocatedFile<F>, StoreError> {
         while !self.step().await? {}
-        Ok(self.end())
+        Ok(self.finish())
     }
 
-    pub(in crate::storage) fn end(self) -> Filled<F> {
-        Filled { file: self.file, bytes: self.bytes }
+    pub(in crate::storage) fn finish(self) -> PreallocatedFile<F> {
+        PreallocatedFile { file: self.file, bytes: self.bytes }
     }
 }

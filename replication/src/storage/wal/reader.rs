@@ -1,5 +1,5 @@
-//! The part of a log that is not kept in memory at a start, because it is known to be committed: it is read again when its turn has come
-//! to be applied. A log may be longer than what is left of memory beside the state.
+//! Reads committed entries back from the log. They are not all loaded at startup, because the log
+//! and the state may not both fit in memory. Instead they are read just before they are applied.
 
 use std::collections::VecDeque;
 use std::io;
@@ -7,71 +7,75 @@ use std::io;
 use bytes::Bytes;
 
 use super::record::{
-    Group, HEADER_BYTES, Place, RECORD_HEAD_BYTES, SECTOR_BYTES, decode_head, next_group,
+    Group, HEADER_BYTES, RECORD_HEADER_BYTES, SECTOR_BYTES, SegmentId, decode_record_header,
+    next_group,
 };
-use super::segment::{SegmentFacts, segment_name};
+use super::segment::{SegmentInfo, segment_name};
 use crate::ports::{Disk, File};
-use crate::storage::dir::read_from;
-use crate::storage::{Doing, StoreError};
+use crate::storage::dir::read_up_to;
+use crate::storage::{IoContext, StoreError};
 use crate::types::{EntryRange, LogEntry};
 
-/// Read of a segment at once, if no record is longer.
+/// The size of one read from a segment, unless a record is longer.
 const WINDOW_BYTES: usize = 256 << 10;
-/// Payload after which entries are handed on.
-const PIECE_BYTES: usize = 1 << 20;
+/// A batch of entries is returned once its payload reaches this size.
+const BATCH_BYTES: usize = 1 << 20;
 
-/// Entries as they lie on the disk, piece by piece and in order. What can't be read again is an error, and the end.
-pub type Entries = Box<dyn Iterator<Item = Result<Vec<LogEntry>, StoreError>> + Send>;
+/// An iterator over batches of log entries on disk, in order. It ends after the first error.
+pub type EntryBatches = Box<dyn Iterator<Item = Result<Vec<LogEntry>, StoreError>> + Send>;
 
-/// What is known of an entry whose payload was not kept.
+/// The metadata of an entry, without its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::storage) struct EntryFacts {
+pub(in crate::storage) struct EntryInfo {
     pub(in crate::storage) index: u64,
     pub(in crate::storage) term: u64,
-    /// Of its payload.
+    /// The length of the payload.
     pub(in crate::storage) bytes: u32,
-    /// Whether it changes who is a member.
-    pub(in crate::storage) is_change: bool,
+    /// Whether the entry is a membership change.
+    pub(in crate::storage) is_conf_change: bool,
 }
 
-impl EntryFacts {
+impl EntryInfo {
     pub(in crate::storage) fn of(entry: &LogEntry) -> Self {
         let LogEntry { index, term, kind, ref payload } = *entry;
-        Self { index, term, bytes: payload.len() as u32, is_change: kind != 0 }
+        Self { index, term, bytes: payload.len() as u32, is_conf_change: kind != 0 }
     }
 }
 
-/// Where a group of the log stands.
+/// The position of a group in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::storage) struct Waymark {
+pub(in crate::storage) struct SeekPoint {
     pub(in crate::storage) segment: u64,
     pub(in crate::storage) group: u64,
     pub(in crate::storage) offset: u64,
-    /// The first entry in it.
+    /// The index of the group's first entry.
     pub(in crate::storage) index: u64,
 }
 
-/// Entries of a log that follow one on the other, and where to look for them.
+/// A range of consecutive log entries and the locations to read them from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Span {
+pub struct LogSpan {
     storage_id: u128,
-    /// The segments that may hold them: each with the group from which on it may, and where that stands.
+    /// `(segment, group number, offset)` at which to start reading, for each segment that may hold
+    /// the entries.
     segments: Vec<(u64, u64, u64)>,
-    /// The next one that is wanted.
+    /// The index of the next entry to return.
     next: u64,
     last: u64,
-    /// Where each term begins.
+    /// `(first index, term)` for each term.
     terms: VecDeque<(u64, u64)>,
     bytes: u64,
 }
 
-impl Span {
-    /// Of the marks the last one counts that is not behind the first entry: what replaced entries before it was written later.
+impl LogSpan {
+    /// Creates a span that covers `entries`. Reading starts at the last seek point at or before the
+    /// first entry's index. It must be the last such point, because replacement entries come later
+    /// in the log than the entries that they overwrite.
     pub(in crate::storage) fn new(
         storage_id: u128,
-        segments: &[SegmentFacts],
-        marks: &[Waymark],
-        entries: &[EntryFacts],
+        segments: &[SegmentInfo],
+        seek_points: &[SeekPoint],
+        entries: &[EntryInfo],
     ) -> Self {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             return Self::default();
@@ -82,15 +86,15 @@ impl Span {
                 terms.push_back((entry.index, entry.term));
             }
         }
-        let mark = marks.iter().rfind(|mark| mark.index <= first.index);
-        let (from, begun) = mark.map_or((0, None), |mark| {
-            (mark.segment, Some((mark.segment, mark.group, mark.offset)))
+        let point = seek_points.iter().rfind(|seek_point| seek_point.index <= first.index);
+        let (from, start) = point.map_or((0, None), |point| {
+            (point.segment, Some((point.segment, point.group, point.offset)))
         });
-        let later = segments.iter().filter(|facts| facts.segment > from);
-        let later = later.map(|facts| (facts.segment, facts.first_group, HEADER_BYTES));
+        let later = segments.iter().filter(|info| info.segment > from);
+        let later = later.map(|info| (info.segment, info.first_group, HEADER_BYTES));
         Self {
             storage_id,
-            segments: begun.into_iter().chain(later).collect(),
+            segments: start.into_iter().chain(later).collect(),
             next: first.index,
             last: last.index,
             terms,
@@ -98,19 +102,21 @@ impl Span {
         }
     }
 
-    /// The same for entries that were committed since: the first segment that may hold them does.
-    pub(in crate::storage) fn of<'a>(
+    /// Creates a span of entries that were committed after startup. Reading starts at the first
+    /// segment that may hold them.
+    pub(in crate::storage) fn from_segments<'a>(
         storage_id: u128,
-        segments: impl Iterator<Item = &'a SegmentFacts>,
+        segments: impl Iterator<Item = &'a SegmentInfo>,
         range: EntryRange,
     ) -> Self {
-        let segments = segments.skip_while(|facts| facts.last_index < range.first);
-        let segments = segments.map(|facts| (facts.segment, facts.first_group, HEADER_BYTES));
-        Self::at(storage_id, segments.collect(), range)
+        let segments = segments.skip_while(|info| info.last_index < range.first);
+        let segments = segments.map(|info| (info.segment, info.first_group, HEADER_BYTES));
+        Self::from_locations(storage_id, segments.collect(), range)
     }
 
-    /// Entries in the records that begin at these locations: segment, group number and offset.
-    pub(in crate::storage) fn at(
+    /// Creates a span of the entries in the records that begin at the given
+    /// `(segment, group number, offset)` locations.
+    pub(in crate::storage) fn from_locations(
         storage_id: u128,
         segments: Vec<(u64, u64, u64)>,
         range: EntryRange,
@@ -119,88 +125,90 @@ impl Span {
         Self { storage_id, segments, next: first, last, terms, bytes: 0 }
     }
 
-    /// The first entry of each term.
+    /// Returns `(first index, term)` for each term.
     pub fn terms(&self) -> &VecDeque<(u64, u64)> {
         &self.terms
     }
 
-    /// Index and term of its last entry; none if it holds none.
+    /// Returns the index and term of the last entry, or `None` if the span is empty.
     pub fn last(&self) -> Option<(u64, u64)> {
         self.terms.back().map(|(_, term)| (self.last, *term))
     }
 
-    /// Payload bytes of all of them.
+    /// Returns the total payload size in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Whether this is the one that is wanted next: the log may hold others at its index, which it has replaced.
-    fn takes(&mut self, entry: &LogEntry) -> bool {
+    /// Advances and returns `true` if `entry` is the next entry of the span. The log may also hold
+    /// overwritten entries with the same index.
+    fn accept(&mut self, entry: &LogEntry) -> bool {
         while self.terms.get(1).is_some_and(|(from, _)| *from <= self.next) {
             self.terms.pop_front();
         }
         let term = self.terms.front().map(|(_, term)| *term);
-        let takes = entry.index == self.next && Some(entry.term) == term && !self.is_read();
-        self.next += u64::from(takes);
-        takes
+        let accept = entry.index == self.next && Some(entry.term) == term && !self.is_exhausted();
+        self.next += u64::from(accept);
+        accept
     }
 
-    fn is_read(&self) -> bool {
+    fn is_exhausted(&self) -> bool {
         self.next > self.last || self.terms.is_empty()
     }
 }
 
-/// Reads a span. Its files are open from the beginning: others may take their names meanwhile (`own_files`).
+/// Reads a span. All files are opened up front, because foreign files may replace them later (see
+/// `isolation`).
 pub(in crate::storage) struct SpanReader<F> {
-    span: Span,
-    /// The last one is read first.
-    segments: Vec<Segment<F>>,
+    span: LogSpan,
+    /// The remaining segments, in reverse reading order.
+    segments: Vec<SegmentCursor<F>>,
     has_failed: bool,
 }
 
-/// A segment that is being read.
-struct Segment<F> {
+/// A read position in a segment.
+struct SegmentCursor<F> {
     file: F,
-    /// For error messages.
-    described: String,
-    place: Place,
-    /// The number of the next group, and where it is looked for.
+    /// The path, for error messages.
+    path: String,
+    segment_id: SegmentId,
+    /// The number and expected offset of the next group.
     group: u64,
     offset: u64,
-    /// What was read last, and where it stands. It begins with a sector.
+    /// The most recently read bytes and their offset, which is sector-aligned.
     window: Bytes,
-    window_at: u64,
+    window_offset: u64,
 }
 
 impl<F: File> SpanReader<F> {
     pub(in crate::storage) fn new(
         disk: &impl Disk<File = F>,
-        span: &Span,
+        span: &LogSpan,
     ) -> Result<Self, StoreError> {
         let open = |(segment, group, offset): &(u64, u64, u64)| {
             let name = segment_name(*segment);
-            let described = disk.describe(&name);
-            let file = disk.open(&name).doing(|| format!("read {described}"))?;
-            let place = Place { storage_id: span.storage_id, segment: *segment };
+            let path = disk.describe(&name);
+            let file = disk.open(&name).context(|| format!("read {path}"))?;
+            let segment_id = SegmentId { storage_id: span.storage_id, segment: *segment };
             let (group, offset, window) = (*group, *offset, Bytes::new());
-            Ok(Segment { file, described, place, group, offset, window, window_at: 0 })
+            Ok(SegmentCursor { file, path, segment_id, group, offset, window, window_offset: 0 })
         };
         let segments: Result<_, _> = span.segments.iter().rev().map(open).collect();
         Ok(Self { span: span.clone(), segments: segments?, has_failed: false })
     }
 
-    /// Whether it goes on with this entry.
+    /// Returns whether the next entry has index `first`.
     pub(super) fn is_at(&self, first: u64) -> bool {
-        self.span.next == first && !self.span.is_read()
+        self.span.next == first && !self.span.is_exhausted()
     }
 
-    /// The next group of the log; none if it ends too early.
-    fn group(&mut self) -> Result<Option<Group>, StoreError> {
+    /// Reads the next group. Returns `None` at the end of the last segment.
+    fn read_group(&mut self) -> Result<Option<Group>, StoreError> {
         while let Some(segment) = self.segments.last_mut() {
-            let read = segment.next().or_else(|_| segment.next());
-            let group = read.doing(|| format!("read {}", segment.described))?;
-            if group.is_some() {
-                return Ok(group);
+            let read = segment.read_group().or_else(|_| segment.read_group());
+            let read_group = read.context(|| format!("read {}", segment.path))?;
+            if read_group.is_some() {
+                return Ok(read_group);
             }
             if self.segments.len() == 1 {
                 break;
@@ -210,27 +218,27 @@ impl<F: File> SpanReader<F> {
         Ok(None)
     }
 
-    fn is_missing(&self) -> StoreError {
+    fn missing_entry_error(&self) -> StoreError {
         let (name, offset) = self
             .segments
             .last()
-            .map_or((String::new(), 0), |segment| (segment.described.clone(), segment.offset));
-        let why = format!("entry {} was there, and can't be read again", self.span.next);
-        StoreError::damaged(name, offset, why)
+            .map_or((String::new(), 0), |segment| (segment.path.clone(), segment.offset));
+        let reason = format!("entry {} was written but is no longer readable", self.span.next);
+        StoreError::damaged(name, offset, reason)
     }
 
-    fn piece(&mut self) -> Result<Vec<LogEntry>, StoreError> {
-        let (mut piece, mut bytes) = (Vec::new(), 0);
-        while !self.span.is_read() && bytes < PIECE_BYTES {
-            let group = self.group()?.ok_or_else(|| self.is_missing())?;
+    fn batch(&mut self) -> Result<Vec<LogEntry>, StoreError> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while !self.span.is_exhausted() && bytes < BATCH_BYTES {
+            let group = self.read_group()?.ok_or_else(|| self.missing_entry_error())?;
             for entry in group.entries {
-                if self.span.takes(&entry) {
+                if self.span.accept(&entry) {
                     bytes += entry.payload.len();
-                    piece.push(entry);
+                    batch.push(entry);
                 }
             }
         }
-        Ok(piece)
+        Ok(batch)
     }
 }
 
@@ -238,38 +246,41 @@ impl<F: File> Iterator for SpanReader<F> {
     type Item = Result<Vec<LogEntry>, StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.span.is_read() || self.has_failed {
+        if self.span.is_exhausted() || self.has_failed {
             return None;
         }
-        let piece = self.piece();
-        self.has_failed = piece.is_err();
-        Some(piece)
+        let batch = self.batch();
+        self.has_failed = batch.is_err();
+        Some(batch)
     }
 }
 
-impl<F: File> Segment<F> {
-    /// The next group; none at the end.
-    fn next(&mut self) -> io::Result<Option<Group>> {
+impl<F: File> SegmentCursor<F> {
+    /// Reads the next group. Returns `None` at the end of the segment.
+    fn read_group(&mut self) -> io::Result<Option<Group>> {
         let mut read = 0;
         loop {
-            let from = (self.offset - self.window_at) as usize;
-            if let Some((at, group)) = next_group(&self.window, from, self.place, self.group) {
-                self.offset = self.window_at + (at + group.bytes) as u64;
+            let from = (self.offset - self.window_offset) as usize;
+            if let Some((at, read_group)) =
+                next_group(&self.window, from, self.segment_id, self.group)
+            {
+                self.offset = self.window_offset + (at + read_group.bytes) as u64;
                 self.group += 1;
-                return Ok(Some(group));
+                return Ok(Some(read_group));
             }
-            // It may go on behind what was read.
-            let places = [from, from.next_multiple_of(SECTOR_BYTES as usize)].into_iter();
-            let mut heads = places.filter_map(|at| decode_head(self.window.get(at..)?, self.place));
-            let record = heads.next().map_or(0, |head| RECORD_HEAD_BYTES + head.body);
-            let wanted = WINDOW_BYTES.max(record + SECTOR_BYTES as usize);
-            if wanted <= read {
+            // The record may extend beyond the window.
+            let offsets = [from, from.next_multiple_of(SECTOR_BYTES as usize)].into_iter();
+            let mut headers = offsets
+                .filter_map(|at| decode_record_header(self.window.get(at..)?, self.segment_id));
+            let record = headers.next().map_or(0, |header| RECORD_HEADER_BYTES + header.body_len);
+            let len = WINDOW_BYTES.max(record + SECTOR_BYTES as usize);
+            if len <= read {
                 return Ok(None);
             }
-            read = wanted;
-            self.window_at = self.offset / SECTOR_BYTES * SECTOR_BYTES;
-            let from = (self.offset - self.window_at) as usize;
-            self.window = read_from(&self.file, self.window_at, from + wanted)?.into();
+            read = len;
+            self.window_offset = self.offset / SECTOR_BYTES * SECTOR_BYTES;
+            let from = (self.offset - self.window_offset) as usize;
+            self.window = read_up_to(&self.file, self.window_offset, from + len)?.into();
         }
     }
 }
@@ -277,62 +288,65 @@ impl<F: File> Segment<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::memory::{MemoryDisk, at_once};
+    use crate::storage::memory::{MemoryDisk, block_on};
     use crate::storage::{LogConfig, NodeMeta, open};
     use crate::types::HardState;
 
-    /// Whatever the size of records, and whatever was replaced: what is read again is the log.
     #[test]
-    fn what_is_read_again_is_the_log() {
+    fn reader_skips_overwritten_entries_for_any_record_size() {
         let entry = |index, term, bytes| {
             let payload = vec![(index * 7 + term) as u8; bytes].into();
             LogEntry { index, term, kind: 0, payload }
         };
         let sizes =
-            [10, WINDOW_BYTES + 5, 700, WINDOW_BYTES - 90, 3 * WINDOW_BYTES, 0, PIECE_BYTES];
+            [10, WINDOW_BYTES + 5, 700, WINDOW_BYTES - 90, 3 * WINDOW_BYTES, 0, BATCH_BYTES];
         let first = (1..).zip(sizes).map(|(index, bytes)| entry(index, 1, bytes));
         let second = (5..).zip(sizes).map(|(index, bytes)| entry(index, 2, bytes));
         let written: Vec<LogEntry> = first.chain(second).collect();
         let log: Vec<&LogEntry> = written.iter().filter(|e| e.index < 5 || e.term == 2).collect();
         let disk = MemoryDisk::default();
-        let config = LogConfig { segment_bytes: 1 << 20, held_bytes: 0, ..LogConfig::default() };
-        let read = at_once(async {
+        let config =
+            LogConfig { segment_bytes: 1 << 20, cached_entry_bytes: 0, ..LogConfig::default() };
+        let read = block_on(async {
             let (mut store, _) = open(disk.clone(), config).await?;
             store.save_meta(NodeMeta { node_id: 1, storage_id: 5, ..NodeMeta::default() }).await?;
             for entry in &written {
                 let commit = if entry.term == 1 { 4 } else { entry.index - 1 };
                 let hard_state = HardState { term: entry.term, vote: 1, commit };
                 let group = store.write_group(Some(hard_state), std::slice::from_ref(entry)).await;
-                group.map_err(|_| StoreError::damaged(String::new(), 0, "no room"))?;
+                group.map_err(|_| StoreError::damaged(String::new(), 0, "disk full"))?;
                 store.sync().await?;
                 store.write_seal().await.map_err(|_| StoreError::damaged(String::new(), 0, ""))?;
             }
             let (store, recovered) = open(disk, config).await?;
             assert_eq!(recovered.entries.iter().collect::<Vec<_>>(), log[log.len() - 1..]);
-            let pieces: Vec<_> = store.entries(&recovered.span)?.collect::<Result<_, _>>()?;
-            assert!(pieces.len() > 1, "it is read in pieces");
-            Ok::<_, StoreError>(pieces.concat())
+            let batches: Vec<_> = store.entries(&recovered.span)?.collect::<Result<_, _>>()?;
+            assert!(batches.len() > 1, "expected several batches");
+            Ok::<_, StoreError>(batches.concat())
         });
-        assert_eq!(read.expect("it is whole").iter().collect::<Vec<_>>(), log[..log.len() - 1]);
+        assert_eq!(
+            read.expect("log should be intact").iter().collect::<Vec<_>>(),
+            log[..log.len() - 1]
+        );
     }
 
-    /// A segment that is cut while it is read is an error, not an end.
     #[test]
-    fn what_is_gone_is_missed() {
+    fn truncated_segment_is_an_error() {
         let entries = (1..30).map(|index| LogEntry {
             index,
             term: 1,
             kind: 0,
             payload: Bytes::from_static(b"x"),
         });
-        let config = LogConfig { segment_bytes: 512, held_bytes: 0, ..LogConfig::default() };
+        let config =
+            LogConfig { segment_bytes: 512, cached_entry_bytes: 0, ..LogConfig::default() };
         let meta = NodeMeta { node_id: 1, storage_id: 5, ..NodeMeta::default() };
-        let disk = MemoryDisk::with_files(crate::storage::example(meta, config, entries));
-        let (store, recovered) = at_once(open(disk.clone(), config)).expect("it is whole");
-        let (needed, ..) = *recovered.span.segments.get(3).expect("there are several");
-        let mut entries = store.entries(&recovered.span).expect("its files are there");
-        let mut file = disk.open(&segment_name(needed)).expect("it is there");
-        file.set_len(HEADER_BYTES).expect("it is a disk in memory");
+        let disk = MemoryDisk::with_files(crate::storage::example_log_files(meta, config, entries));
+        let (store, recovered) = block_on(open(disk.clone(), config)).expect("open log");
+        let (needed, ..) = *recovered.span.segments.get(3).expect("expected several segments");
+        let mut entries = store.entries(&recovered.span).expect("open segments");
+        let mut file = disk.open(&segment_name(needed)).expect("open segment");
+        file.set_len(HEADER_BYTES).expect("truncate segment");
         assert!(matches!(entries.next(), Some(Err(_))));
         assert!(entries.next().is_none());
     }

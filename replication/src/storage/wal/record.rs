@@ -1,53 +1,57 @@
-//! Segment headers and records, byte by byte. All integers are little-endian.
+//! The byte format of segment headers and records. All integers are little-endian.
 //!
 //! ```text
-//! segment = header · (record · zeroes up to a sector, now and then)* · zeroes
-//! header  = magic "SFSEG\0\0\2" · storage id u128 · segment u64 · first group u64 · file bytes u64 · birth u64 (of the file, `belongings`)
-//!           · crc32 u32 (of all before) · zeroes up to 64 bytes
-//! record  = head · body · zeroes up to a multiple of 8
-//! head    = mark u32 · length u32 (of the body) · segment u64 · group u64 · synced u64 · crc32 u32 (of the body)
-//!           · crc32 u32 (of the storage id and all of the head before)
-//! body    = flags u8 · [1: term u64 · vote u64 · commit u64] · [2: index u64 · term u64] · [4: reach u64] · entry*
-//! entry   = index u64 · term u64 · kind u8 · length u32 · payload
+//! segment        = segment header · (record · optional zeroes up to a sector boundary)* · zeroes
+//! segment header = magic "SFSEG\0\0\2" · storage id u128 · segment u64 · first group u64 · file bytes u64 · file creation time u64
+//!                  · crc32 u32 (of all preceding bytes) · zeroes up to 64 bytes
+//! record         = record header · body · zeroes up to a multiple of 8
+//! record header  = magic u32 · length u32 (of the body) · segment u64 · group u64 · synced u64 · crc32 u32 (of the body)
+//!                  · crc32 u32 (of the storage id and the preceding header bytes)
+//! body           = flags u8 · [1: term u64 · vote u64 · commit u64] · [2: index u64 · term u64] · [4: previous index u64] · entry*
+//! entry          = index u64 · term u64 · kind u8 · length u32 · payload
 //! ```
 //!
-//! A record is one *group*: what was written and synced together. Groups are numbered without gaps over all segments.
-//! `synced` is the last group that was durable when this one was written: it is what tells a torn tail from damage. The head
-//! has a checksum of its own, so that it can bear witness even where its body is torn; the storage id in it, which no client
-//! knows, keeps a payload that looks like a record from being taken for one.
+//! A record holds one *group*: the data that was written and synced together. Groups are numbered
+//! consecutively across all segments. `synced` is the last group that was durable when the record
+//! was written, which lets recovery distinguish a torn tail from damage. The record header has its
+//! own checksum, so `synced` is usable even if the body is torn. That checksum covers the storage
+//! id, which clients do not know, so a payload that looks like a record is never mistaken for one.
 //!
-//! A record that is there to bear witness for the ones before it (a seal) begins a sector of its own: what takes their sector,
-//! which is the least that a disk loses at once, leaves it.
+//! A *seal* is an empty record whose only purpose is to prove that the earlier records were
+//! durable. It starts a new sector. A sector is the smallest unit that a disk loses, so the seal
+//! survives the loss of the preceding record's sector.
 //!
-//! Flag 1 is the hard state, flag 2 the *base* (an installed snapshot: the log before this group ends there, and nothing of
-//! it is kept), flag 4 the *reach* (the last index before this group). Each segment's first record has flags 1 and 4, so that
-//! the segments before it can be deleted, and so that a snapshot that is gone is noticed.
+//! Flag 1 is the hard state. Flag 2 is the *base*: an installed snapshot that replaces the entire
+//! log before this group. Flag 4 is the last index before this group. The first record of each
+//! segment has flags 1 and 4, so that earlier segments can be deleted and a missing snapshot is
+//! detected.
 
 use bitflags::bitflags;
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 
-use crate::codec::Reader;
+use crate::codec::ByteCursor;
 use crate::types::{HardState, LogEntry};
 
 pub(in crate::storage) const HEADER_BYTES: u64 = 64;
-pub(in crate::storage) const RECORD_HEAD_BYTES: usize = 40;
+pub(in crate::storage) const RECORD_HEADER_BYTES: usize = 40;
 pub(in crate::storage) const ALIGNMENT: usize = 8;
-/// What a disk writes, and loses, as one.
+/// The unit in which a disk writes and loses data.
 pub(in crate::storage) const SECTOR_BYTES: u64 = 512;
 const SEGMENT_MAGIC: &[u8; 8] = b"SFSEG\0\0\x02";
-/// Bytes of a head that its checksum covers, and the most that a prologue takes with its flags.
-const HEAD_COVERED: usize = 36;
+/// The number of record header bytes that the checksum covers, and the maximum size of a prologue
+/// including its flags.
+const HEADER_CHECKSUMMED_BYTES: usize = 36;
 const PROLOGUE_BYTES_MAX: usize = 49;
-pub(in crate::storage) const RECORD_MARK: u32 = 0x5245_4346;
+pub(in crate::storage) const RECORD_MAGIC: u32 = 0x5245_4346;
 
 bitflags! {
     /// The fields of a `Prologue` that a record holds.
     #[derive(Clone, Copy)]
-    struct Fields: u8 {
+    struct PrologueFlags: u8 {
         const HARD_STATE = 1;
         const BASE = 2;
-        const REACH = 4;
+        const PREV_INDEX = 4;
     }
 }
 
@@ -57,10 +61,11 @@ pub(in crate::storage) struct SegmentHeader {
     pub(in crate::storage) storage_id: u128,
     pub(in crate::storage) segment: u64,
     pub(in crate::storage) first_group: u64,
-    /// Length of the file: it is full of zeroes, and synced, before it is used, so a shorter one was cut.
+    /// The length of the file. A segment is preallocated and synced before use, so a shorter file
+    /// has been truncated.
     pub(in crate::storage) bytes: u64,
-    /// When the file was made, as its file system says; 0 if it does not.
-    pub(in crate::storage) birth: u64,
+    /// The file's creation time, or 0 if the file system reports none.
+    pub(in crate::storage) created_at: u64,
 }
 
 impl SegmentHeader {
@@ -70,14 +75,14 @@ impl SegmentHeader {
         bytes.extend(self.segment.to_le_bytes());
         bytes.extend(self.first_group.to_le_bytes());
         bytes.extend(self.bytes.to_le_bytes());
-        bytes.extend(self.birth.to_le_bytes());
+        bytes.extend(self.created_at.to_le_bytes());
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         bytes.resize(HEADER_BYTES as usize, 0);
         bytes
     }
 
     pub(in crate::storage) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut reader = Reader(bytes);
+        let mut reader = ByteCursor(bytes);
         if reader.take(8)? != SEGMENT_MAGIC {
             return None;
         }
@@ -86,37 +91,37 @@ impl SegmentHeader {
             segment: reader.u64()?,
             first_group: reader.u64()?,
             bytes: reader.u64()?,
-            birth: reader.u64()?,
+            created_at: reader.u64()?,
         };
         let covered = bytes.get(..56)?;
         (reader.u32()? == crc32fast::hash(covered)).then_some(header)
     }
 }
 
-/// Where a record stands.
+/// Identifies the log and the segment that a record belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::storage) struct Place {
+pub(in crate::storage) struct SegmentId {
     pub(in crate::storage) storage_id: u128,
     pub(in crate::storage) segment: u64,
 }
 
-/// What a record's head says.
+/// A decoded record header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::storage) struct GroupHead {
+pub(in crate::storage) struct RecordHeader {
     pub(in crate::storage) number: u64,
     /// The last group known to be durable when this one was written.
     pub(in crate::storage) synced: u64,
-    pub(in crate::storage) body: usize,
+    pub(in crate::storage) body_len: usize,
     pub(in crate::storage) body_crc: u32,
 }
 
-/// What a record holds besides entries. See the file's head.
+/// The optional fields that precede a record's entries. See the module documentation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(in crate::storage) struct Prologue {
     pub(in crate::storage) hard_state: Option<HardState>,
-    /// Index and term of an installed snapshot.
+    /// The index and term of an installed snapshot.
     pub(in crate::storage) base: Option<(u64, u64)>,
-    pub(in crate::storage) reach: Option<u64>,
+    pub(in crate::storage) prev_index: Option<u64>,
 }
 
 /// A decoded record.
@@ -127,25 +132,25 @@ pub(in crate::storage) struct Group {
     pub(in crate::storage) synced: u64,
     pub(in crate::storage) prologue: Prologue,
     pub(in crate::storage) entries: Vec<LogEntry>,
-    /// Bytes of the record, padding included.
+    /// The size of the record in bytes, including padding.
     pub(in crate::storage) bytes: usize,
 }
 
-/// Appends one group, numbered `(group, synced)`, as a record.
+/// Encodes one group as a record and appends it to `out`.
 pub(super) fn encode_group(
     out: &mut Vec<u8>,
-    place: Place,
+    segment_id: SegmentId,
     (group, synced): (u64, u64),
     prologue: Prologue,
     entries: &[LogEntry],
 ) {
     let start = out.len();
-    out.resize(start + RECORD_HEAD_BYTES, 0);
-    let Prologue { hard_state, base, reach } = prologue;
-    let mut fields = Fields::empty();
-    fields.set(Fields::HARD_STATE, hard_state.is_some());
-    fields.set(Fields::BASE, base.is_some());
-    fields.set(Fields::REACH, reach.is_some());
+    out.resize(start + RECORD_HEADER_BYTES, 0);
+    let Prologue { hard_state, base, prev_index } = prologue;
+    let mut fields = PrologueFlags::empty();
+    fields.set(PrologueFlags::HARD_STATE, hard_state.is_some());
+    fields.set(PrologueFlags::BASE, base.is_some());
+    fields.set(PrologueFlags::PREV_INDEX, prev_index.is_some());
     out.push(fields.bits());
     if let Some(hard_state) = hard_state {
         out.extend(hard_state.term.to_le_bytes());
@@ -156,7 +161,7 @@ pub(super) fn encode_group(
         out.extend(index.to_le_bytes());
         out.extend(term.to_le_bytes());
     }
-    out.extend(reach.map(u64::to_le_bytes).iter().flatten());
+    out.extend(prev_index.map(u64::to_le_bytes).iter().flatten());
     for entry in entries {
         out.extend(entry.index.to_le_bytes());
         out.extend(entry.term.to_le_bytes());
@@ -164,76 +169,81 @@ pub(super) fn encode_group(
         out.extend((entry.payload.len() as u32).to_le_bytes());
         out.extend_from_slice(&entry.payload);
     }
-    let body = &out[start + RECORD_HEAD_BYTES..];
-    let mut head = [0; RECORD_HEAD_BYTES];
+    let body = &out[start + RECORD_HEADER_BYTES..];
+    let mut header = [0; RECORD_HEADER_BYTES];
     let fields: [&[u8]; 6] = [
-        &RECORD_MARK.to_le_bytes(),
+        &RECORD_MAGIC.to_le_bytes(),
         &(body.len() as u32).to_le_bytes(),
-        &place.segment.to_le_bytes(),
+        &segment_id.segment.to_le_bytes(),
         &group.to_le_bytes(),
         &synced.to_le_bytes(),
         &crc32fast::hash(body).to_le_bytes(),
     ];
-    let bytes = padded(RECORD_HEAD_BYTES + body.len());
-    for (to, from) in head.iter_mut().zip(fields.into_iter().flatten()) {
+    let bytes = padded(RECORD_HEADER_BYTES + body.len());
+    for (to, from) in header.iter_mut().zip(fields.into_iter().flatten()) {
         *to = *from;
     }
-    let crc = head_checksum(&head, place);
-    head[HEAD_COVERED..].copy_from_slice(&crc.to_le_bytes());
-    out[start..start + RECORD_HEAD_BYTES].copy_from_slice(&head);
+    let crc = header_checksum(&header, segment_id);
+    header[HEADER_CHECKSUMMED_BYTES..].copy_from_slice(&crc.to_le_bytes());
+    out[start..start + RECORD_HEADER_BYTES].copy_from_slice(&header);
     out.resize(start + bytes, 0);
 }
 
-/// The most that the record of these entries takes.
+/// Returns an upper bound on the size of a record with these entries.
 pub(super) fn group_bytes(entries: &[LogEntry]) -> usize {
     let body: usize = entries.iter().map(|entry| 21 + entry.payload.len()).sum();
-    padded(RECORD_HEAD_BYTES + PROLOGUE_BYTES_MAX + body)
+    padded(RECORD_HEADER_BYTES + PROLOGUE_BYTES_MAX + body)
 }
 
 fn padded(bytes: usize) -> usize {
     bytes.next_multiple_of(ALIGNMENT)
 }
 
-fn head_checksum(head: &[u8], place: Place) -> u32 {
+fn header_checksum(header: &[u8], segment_id: SegmentId) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&place.storage_id.to_le_bytes());
-    hasher.update(&head[..HEAD_COVERED]);
+    hasher.update(&segment_id.storage_id.to_le_bytes());
+    hasher.update(&header[..HEADER_CHECKSUMMED_BYTES]);
     hasher.finalize()
 }
 
-/// The head at the start of `bytes`, if it is valid and belongs to this place.
-pub(in crate::storage) fn decode_head(bytes: &[u8], place: Place) -> Option<GroupHead> {
-    let head = bytes.get(..RECORD_HEAD_BYTES)?;
-    let mut reader = Reader(head);
-    if reader.u32()? != RECORD_MARK {
+/// Decodes the record header at the start of `bytes`, if it is valid and belongs to this segment.
+pub(in crate::storage) fn decode_record_header(
+    bytes: &[u8],
+    segment_id: SegmentId,
+) -> Option<RecordHeader> {
+    let header = bytes.get(..RECORD_HEADER_BYTES)?;
+    let mut reader = ByteCursor(header);
+    if reader.u32()? != RECORD_MAGIC {
         return None;
     }
-    let body = reader.u32()? as usize;
+    let body_len = reader.u32()? as usize;
     let segment = reader.u64()?;
     let (number, synced, body_crc) = (reader.u64()?, reader.u64()?, reader.u32()?);
-    let valid = segment == place.segment && reader.u32()? == head_checksum(head, place);
-    valid.then_some(GroupHead { number, synced, body, body_crc })
+    let valid =
+        segment == segment_id.segment && reader.u32()? == header_checksum(header, segment_id);
+    valid.then_some(RecordHeader { number, synced, body_len, body_crc })
 }
 
-/// The record at the start of `bytes`, if it is whole, valid, and belongs to this place.
-pub(in crate::storage) fn decode_group(bytes: &Bytes, place: Place) -> Option<Group> {
-    let head = decode_head(bytes, place)?;
-    let body = bytes.get(RECORD_HEAD_BYTES..RECORD_HEAD_BYTES + head.body)?;
-    if crc32fast::hash(body) != head.body_crc && !is_planted(Canary::TornTailAccepted) {
+/// Decodes the record at the start of `bytes`, if it is complete, valid and belongs to this
+/// segment.
+pub(in crate::storage) fn decode_group(bytes: &Bytes, segment_id: SegmentId) -> Option<Group> {
+    let header = decode_record_header(bytes, segment_id)?;
+    let body = bytes.get(RECORD_HEADER_BYTES..RECORD_HEADER_BYTES + header.body_len)?;
+    if crc32fast::hash(body) != header.body_crc && !is_injected(Canary::TornTailAccepted) {
         return None;
     }
-    let mut reader = Reader(body);
-    let fields = Fields::from_bits(reader.u8()?)?;
+    let mut reader = ByteCursor(body);
+    let fields = PrologueFlags::from_bits(reader.u8()?)?;
     let mut prologue = Prologue::default();
-    if fields.contains(Fields::HARD_STATE) {
+    if fields.contains(PrologueFlags::HARD_STATE) {
         let (term, vote, commit) = (reader.u64()?, reader.u64()?, reader.u64()?);
         prologue.hard_state = Some(HardState { term, vote, commit });
     }
-    if fields.contains(Fields::BASE) {
+    if fields.contains(PrologueFlags::BASE) {
         prologue.base = Some((reader.u64()?, reader.u64()?));
     }
-    if fields.contains(Fields::REACH) {
-        prologue.reach = Some(reader.u64()?);
+    if fields.contains(PrologueFlags::PREV_INDEX) {
+        prologue.prev_index = Some(reader.u64()?);
     }
     let mut entries = Vec::new();
     while !reader.0.is_empty() {
@@ -242,22 +252,23 @@ pub(in crate::storage) fn decode_group(bytes: &Bytes, place: Place) -> Option<Gr
         let payload = bytes.slice_ref(reader.take(length)?);
         entries.push(LogEntry { index, term, kind, payload });
     }
-    let bytes = padded(RECORD_HEAD_BYTES + head.body);
-    Some(Group { number: head.number, synced: head.synced, prologue, entries, bytes })
+    let bytes = padded(RECORD_HEADER_BYTES + header.body_len);
+    Some(Group { number: header.number, synced: header.synced, prologue, entries, bytes })
 }
 
-/// The next record and where it is: here, or at the beginning of the next sector if nothing stands in between.
+/// Returns the offset and contents of group `number`. The group starts at `from`, or at the next
+/// sector boundary if there are only zeroes up to that boundary.
 pub(in crate::storage) fn next_group(
     bytes: &Bytes,
     from: usize,
-    place: Place,
+    segment_id: SegmentId,
     number: u64,
 ) -> Option<(usize, Group)> {
     let sector = from.next_multiple_of(SECTOR_BYTES as usize);
     let is_gap = |gap: &[u8]| gap.iter().all(|byte| *byte == 0);
     let gap = bytes.get(from..sector).filter(|gap| !gap.is_empty() && is_gap(gap));
     [Some(from), gap.map(|_| sector)].into_iter().flatten().find_map(|at| {
-        let group = decode_group(&bytes.slice(at.min(bytes.len())..), place)?;
+        let group = decode_group(&bytes.slice(at.min(bytes.len())..), segment_id)?;
         (group.number == number).then_some((at, group))
     })
 }
@@ -270,51 +281,65 @@ mod tests {
         LogEntry { index, term: 3, kind: 0, payload: Bytes::from_static(payload) }
     }
 
-    const HERE: Place = Place { storage_id: 77, segment: 5 };
+    const SEGMENT_ID: SegmentId = SegmentId { storage_id: 77, segment: 5 };
 
-    /// What is written is read again, and the size was foretold.
+    /// Also checks that `group_bytes` is an upper bound.
     #[test]
     fn groups_round_trip() {
         let entries = [entry(7, b"seven"), entry(8, b"")];
         let hard_state = Some(HardState { term: 3, vote: 2, commit: 6 });
         for prologue in [
             Prologue::default(),
-            Prologue { hard_state, base: Some((6, 2)), reach: Some(9) },
-            Prologue { reach: Some(6), ..Prologue::default() },
+            Prologue { hard_state, base: Some((6, 2)), prev_index: Some(9) },
+            Prologue { prev_index: Some(6), ..Prologue::default() },
         ] {
             let mut bytes = Vec::new();
-            encode_group(&mut bytes, HERE, (9, 8), prologue, &entries);
+            encode_group(&mut bytes, SEGMENT_ID, (9, 8), prologue, &entries);
             assert!(bytes.len() <= group_bytes(&entries) && bytes.len() % ALIGNMENT == 0);
             let bytes = Bytes::from(bytes);
-            let group = decode_group(&bytes, HERE).expect("it was just written");
+            let group = decode_group(&bytes, SEGMENT_ID).expect("decode record");
             assert_eq!((group.number, group.bytes), (9, bytes.len()));
             assert_eq!((group.prologue, &group.entries[..]), (prologue, &entries[..]));
-            let elsewhere = [Place { segment: 6, ..HERE }, Place { storage_id: 78, ..HERE }];
-            assert!(elsewhere.iter().all(|place| decode_group(&bytes, *place).is_none()));
+            let other_segments = [
+                SegmentId { segment: 6, ..SEGMENT_ID },
+                SegmentId { storage_id: 78, ..SEGMENT_ID },
+            ];
+            assert!(
+                other_segments.iter().all(|segment_id| decode_group(&bytes, *segment_id).is_none())
+            );
         }
     }
 
-    /// Any single flipped bit and any cut makes a record invalid, but for the padding behind it.
+    /// Any flipped bit or truncation invalidates a record, except in the trailing padding.
     #[test]
-    fn changed_records_are_invalid() {
+    fn corrupted_or_truncated_record_is_rejected() {
         let mut bytes = Vec::new();
-        encode_group(&mut bytes, HERE, (9, 8), Prologue::default(), &[entry(7, b"seven")]);
-        let covered = RECORD_HEAD_BYTES + 1 + 21 + 5;
+        encode_group(&mut bytes, SEGMENT_ID, (9, 8), Prologue::default(), &[entry(7, b"seven")]);
+        let covered = RECORD_HEADER_BYTES + 1 + 21 + 5;
         for bit in 0..covered * 8 {
             let mut changed = bytes.clone();
             changed[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode_group(&Bytes::from(changed), HERE), None, "bit {bit}");
+            assert_eq!(decode_group(&Bytes::from(changed), SEGMENT_ID), None, "bit {bit}");
         }
         for cut in 0..covered {
-            assert_eq!(decode_group(&Bytes::from(bytes[..cut].to_vec()), HERE), None, "cut {cut}");
+            assert_eq!(
+                decode_group(&Bytes::from(bytes[..cut].to_vec()), SEGMENT_ID),
+                None,
+                "cut {cut}"
+            );
         }
     }
 
-    /// A segment's header is bound to its storage by a checksum.
+    /// Also checks that the checksum covers the storage id.
     #[test]
     fn headers_round_trip() {
-        let header =
-            SegmentHeader { storage_id: 77, segment: 5, first_group: 9, bytes: 1024, birth: 3 };
+        let header = SegmentHeader {
+            storage_id: 77,
+            segment: 5,
+            first_group: 9,
+            bytes: 1024,
+            created_at: 3,
+        };
         let mut bytes = header.encode();
         assert_eq!(SegmentHeader::decode(&bytes), Some(header));
         bytes[20] ^= 1;

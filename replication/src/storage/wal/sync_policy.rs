@@ -1,6 +1,9 @@
-//! When the log is synced if no answer waits for it (`Fsync::EverySecond`, `Fsync::No`): beside it, so that neither an append nor the event
-//! loop is held up. Twice a second, so that nothing stays unsynced for more than one; and after some megabytes, ever fewer towards the end
-//! of a segment: appends do wait for what is left to be synced when it is full.
+//! Decides when to sync the log if replies do not wait for it (`Fsync::EverySecond`, `Fsync::No`).
+//!
+//! These syncs run in the background and block neither appends nor the event loop. With
+//! `EverySecond` they run twice a second, so that no write stays unsynced for more than a second.
+//! In both modes a sync also starts after a few megabytes. That threshold shrinks toward the end of
+//! a segment, because appends wait for the final sync of a full segment.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -8,84 +11,86 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::syncer::Synced;
+use super::syncer::SyncResult;
 use crate::storage::Fsync;
 
-const EVERY: Duration = Duration::from_millis(500);
-/// For how long anything may be unsynced: who writes more then waits.
-const WAITED_FOR: Duration = Duration::from_secs(1);
-/// Bytes after which a sync begins: as many as the segment has room for, within these.
-const BYTES: RangeInclusive<u64> = 128 << 10..=4 << 20;
+const SYNC_INTERVAL: Duration = Duration::from_millis(500);
+/// The maximum age of an unsynced write. Beyond it, further writes wait for a sync.
+const UNSYNCED_AGE_MAX: Duration = Duration::from_secs(1);
+/// A sync starts when the unsynced bytes reach the segment's remaining space, clamped to this
+/// range.
+const SYNC_THRESHOLD_BYTES: RangeInclusive<u64> = 128 << 10..=4 << 20;
 
-/// What was written and is not known to be durable.
+/// Tracks the writes that are not known to be durable.
 #[derive(Debug)]
-pub(super) struct Unsynced {
+pub(super) struct UnsyncedWrites {
     fsync: Fsync,
-    /// When the first of it was written that no sync has begun for, and how many bytes that is.
+    /// The time of the oldest write that no sync covers yet, and the total size of such writes.
     since: Option<Instant>,
     bytes: u64,
-    /// A sync is to begin for it as soon as one can.
+    /// Whether a sync should start as soon as possible.
     is_urgent: bool,
-    flight: Option<Flight>,
+    pending: Option<PendingSync>,
 }
 
-/// A sync under way.
+/// A sync in progress.
 #[derive(Debug)]
-pub(super) struct Flight {
-    /// The last group that it is for.
+pub(super) struct PendingSync {
+    /// The last group that the sync covers.
     pub(in crate::storage) group: u64,
-    /// When the first of them was written.
+    /// The time of the oldest write that the sync covers.
     since: Instant,
-    pub(in crate::storage) synced: oneshot::Receiver<Synced>,
+    pub(in crate::storage) synced: oneshot::Receiver<SyncResult>,
 }
 
-impl Unsynced {
+impl UnsyncedWrites {
     pub(in crate::storage) const fn new(fsync: Fsync) -> Self {
-        Self { fsync, since: None, bytes: 0, is_urgent: false, flight: None }
+        Self { fsync, since: None, bytes: 0, is_urgent: false, pending: None }
     }
 
-    /// So many bytes were written, and the segment has `room` for so many more.
-    pub(super) fn wrote(&mut self, bytes: u64, room: u64) {
+    /// Records a write of `bytes` that leaves `remaining` bytes free in the segment.
+    pub(super) fn record_write(&mut self, bytes: u64, remaining: u64) {
         if self.fsync != Fsync::Always {
             self.since.get_or_insert_with(Instant::now);
             self.bytes += bytes;
-            self.is_urgent |= self.bytes >= room.clamp(*BYTES.start(), *BYTES.end());
+            self.is_urgent |= self.bytes
+                >= remaining.clamp(*SYNC_THRESHOLD_BYTES.start(), *SYNC_THRESHOLD_BYTES.end());
         }
     }
 
-    /// Somebody will soon need all that was written to be durable.
-    pub(super) const fn hurry(&mut self) {
+    /// Requests an early sync of all unsynced writes.
+    pub(super) const fn request_sync(&mut self) {
         self.is_urgent = self.since.is_some();
     }
 
-    /// When a sync is to begin. One at a time.
+    /// Returns when the next sync should start. Only one sync runs at a time.
     pub(super) fn due(&self) -> Option<Instant> {
-        let since = self.since.filter(|_| self.flight.is_none())?;
+        let since = self.since.filter(|_| self.pending.is_none())?;
         if self.is_urgent {
             return Some(since);
         }
-        (self.fsync == Fsync::EverySecond).then(|| since + EVERY)
+        (self.fsync == Fsync::EverySecond).then(|| since + SYNC_INTERVAL)
     }
 
-    /// Whether a sync has to end before more is written.
+    /// Returns whether a sync must finish before the next write.
     pub(super) fn is_overdue(&self) -> bool {
-        let oldest = self.flight.as_ref().map(|flight| flight.since).or(self.since);
+        let oldest = self.pending.as_ref().map(|pending| pending.since).or(self.since);
         self.fsync == Fsync::EverySecond
-            && oldest.is_some_and(|since| since.elapsed() >= WAITED_FOR)
+            && oldest.is_some_and(|since| since.elapsed() >= UNSYNCED_AGE_MAX)
     }
 
-    /// One begins, for all groups up to this one. Whoever carries it out tells how it ended.
-    pub(super) fn begin(&mut self, group: u64) -> oneshot::Sender<Synced> {
-        let (told, synced) = oneshot::channel();
+    /// Starts tracking a sync of all groups up to `group`. Returns the sender for its result.
+    pub(super) fn begin(&mut self, group: u64) -> oneshot::Sender<SyncResult> {
+        let (sender, synced) = oneshot::channel();
         let since = self.since.take().unwrap_or_else(Instant::now);
         (self.bytes, self.is_urgent) = (0, false);
-        self.flight = Some(Flight { group, since, synced });
-        told
+        self.pending = Some(PendingSync { group, since, synced });
+        sender
     }
 
-    /// The one under way.
-    pub(super) const fn flight(&mut self) -> &mut Option<Flight> {
-        &mut self.flight
+    /// Returns the sync in progress.
+    pub(super) const fn pending(&mut self) -> &mut Option<PendingSync> {
+        &mut self.pending
     }
 }
 
@@ -93,18 +98,23 @@ impl Unsynced {
 mod tests {
     use super::*;
 
-    /// Little is left unsynced when a segment is full, for few syncs more.
+    /// Only a small amount of data is unsynced when a segment fills up, at the cost of a few extra
+    /// syncs.
     #[tokio::test]
-    async fn syncs_come_sooner_towards_the_end_of_a_segment() {
-        let (mut unsynced, mut syncs) = (Unsynced::new(Fsync::No), 0);
+    async fn syncs_are_more_frequent_near_segment_end() {
+        let (mut unsynced, mut syncs) = (UnsyncedWrites::new(Fsync::No), 0);
         for groups_left in (1..3950).rev() {
-            unsynced.wrote(4096, groups_left * 4096);
+            unsynced.record_write(4096, groups_left * 4096);
             if unsynced.due().is_some() {
                 drop(unsynced.begin(0));
-                *unsynced.flight() = None;
+                *unsynced.pending() = None;
                 syncs += 1;
             }
         }
-        assert!(unsynced.bytes < *BYTES.start() && syncs < 10, "{} {syncs}", unsynced.bytes);
+        assert!(
+            unsynced.bytes < *SYNC_THRESHOLD_BYTES.start() && syncs < 10,
+            "{} {syncs}",
+            unsynced.bytes
+        );
     }
 }

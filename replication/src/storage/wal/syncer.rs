@@ -1,5 +1,5 @@
-//! Syncs the log and fills its next segment beside it. The log waits where that takes too long, so it has a thread of its own in
-//! production, and nothing else to do; in the simulation it is a task.
+//! Syncs the log and preallocates its next segment in the background. Appends stall if these tasks
+//! are slow, so the syncer has a dedicated thread in production. In the simulator it is a task.
 
 use std::io;
 use std::time::Duration;
@@ -9,30 +9,30 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use super::preallocate::{Fill, Filled};
+use super::preallocate::{PreallocatedFile, Preallocation};
 use crate::ports::File;
 use crate::storage::StoreError;
-use crate::storage::snapshot::worker::Done;
+use crate::storage::snapshot::worker::WorkerEvent;
 
-/// What the log's loop wants done; each is told of by itself.
-pub(in crate::storage) enum Task<F> {
-    /// Makes durable what was written before.
-    Sync(F, oneshot::Sender<Synced>),
-    /// Makes the next segment.
-    Fill(Fill<F>, oneshot::Sender<Result<Filled<F>, StoreError>>),
+/// A task that the log writer sends to the syncer. Each has its own result channel.
+pub(in crate::storage) enum SyncerTask<F> {
+    /// Makes all earlier writes durable.
+    Sync(F, oneshot::Sender<SyncResult>),
+    /// Preallocates the next segment.
+    Preallocate(Preallocation<F>, oneshot::Sender<Result<PreallocatedFile<F>, StoreError>>),
 }
 
-/// How a sync ended, and how long it took.
-pub(super) type Synced = (io::Result<()>, Duration);
+/// The result and duration of a sync.
+pub(super) type SyncResult = (io::Result<()>, Duration);
 
-/// See the file's head.
+/// The background worker that syncs the log and preallocates segments.
 pub struct Syncer<F> {
-    pub(in crate::storage) tasks: mpsc::Receiver<Task<F>>,
-    pub(in crate::storage) done: mpsc::Sender<Done<F>>,
+    pub(in crate::storage) tasks: mpsc::Receiver<SyncerTask<F>>,
+    pub(in crate::storage) done: mpsc::Sender<WorkerEvent<F>>,
 }
 
 impl<F: File> Syncer<F> {
-    /// Runs until the log's loop is gone. A sync comes before the next piece of a segment.
+    /// Runs until the log writer exits. A sync takes priority over the next preallocation step.
     pub async fn run(mut self) {
         let mut filling = None;
         loop {
@@ -41,21 +41,21 @@ impl<F: File> Syncer<F> {
                 Some(_) => self.tasks.try_recv(),
             };
             match task {
-                Ok(Task::Sync(mut file, told)) => {
-                    let began = Instant::now();
+                Ok(SyncerTask::Sync(mut file, result_tx)) => {
+                    let started = Instant::now();
                     let synced = file.sync().await;
-                    self.tell(told, (synced, began.elapsed()));
+                    self.send_result(result_tx, (synced, started.elapsed()));
                 }
-                Ok(Task::Fill(fill, told)) => filling = Some((fill, told)),
+                Ok(SyncerTask::Preallocate(fill, result_tx)) => filling = Some((fill, result_tx)),
                 Err(TryRecvError::Disconnected) => return,
                 Err(TryRecvError::Empty) => {
-                    let Some((mut fill, told)) = filling.take() else { continue };
+                    let Some((mut fill, result_tx)) = filling.take() else { continue };
                     match fill.step().await {
-                        Ok(false) => filling = Some((fill, told)),
-                        Ok(true) => self.tell(told, Ok(fill.end())),
+                        Ok(false) => filling = Some((fill, result_tx)),
+                        Ok(true) => self.send_result(result_tx, Ok(fill.finish())),
                         Err(error) => {
-                            drop(fill); // its room is free before anybody looks for some
-                            self.tell(told, Err(error));
+                            drop(fill); // close the file first, so that removing it frees its space
+                            self.send_result(result_tx, Err(error));
                         }
                     }
                     yield_now().await;
@@ -64,9 +64,11 @@ impl<F: File> Syncer<F> {
         }
     }
 
-    /// Whoever asked may wait for it already, or else hears that there is something to look at.
-    fn tell<T>(&self, told: oneshot::Sender<T>, outcome: T) {
-        let _ = told.send(outcome); // the log's loop may be gone
-        let _ = self.done.try_send(Done::Told); // it looks whenever there is something, and there is much if this is full
+    /// Sends a task's result, and wakes the log writer in case it is not already waiting for that
+    /// result.
+    fn send_result<T>(&self, result_tx: oneshot::Sender<T>, outcome: T) {
+        let _ = result_tx.send(outcome); // the log writer may have exited
+        // if the channel is full, the writer wakes anyway and polls after each event
+        let _ = self.done.try_send(WorkerEvent::SyncerWakeup);
     }
 }

@@ -1,4 +1,5 @@
-//! Decides which peers get as far as a hello: those that prove the cluster secret. While a cluster forms, it also compares their lists.
+//! Lets a peer proceed to the handshake only after it has proven that it knows the cluster secret.
+//! During bootstrap, also compares the nodes' `--cluster` lists.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,39 +8,42 @@ use std::io;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::{Links, PeerEvent, Shared};
+use super::{LinkContext, Links, PeerEvent};
 use crate::membership::Member;
-use crate::membership::bootstrap::{Claim, Heard};
+use crate::membership::bootstrap::{PeerClaim, PeerStatus};
 use crate::ports::Net;
-use crate::secret::{ClusterSecret, HOW_TO_PROVIDE, Random};
-use crate::transport::auth::{self, Bootstrap, Challenge, Outcome};
+use crate::secret::{ClusterSecret, HOW_TO_PROVIDE, SecureRng};
+use crate::transport::auth::{self, AuthOutcome, Bootstrap, Challenge};
 use crate::transport::frame::invalid;
 use crate::transport::handshake::Hello;
 use crate::transport::initial_list::InitialList;
 
-/// The settings and the state with which a node admits peers.
+/// The settings and state used to admit peers.
 pub struct Admission {
     /// The `--cluster` list.
     members: Vec<Member>,
     joins: bool,
     secret: RefCell<ClusterSecret>,
-    /// A configured secret is never sent to a peer.
+    /// Whether the secret was configured rather than generated. A configured secret is never sent
+    /// to a peer.
     is_configured: bool,
-    random: Random,
-    /// The listed peers that have answered at their addresses.
+    random: SecureRng,
+    /// The listed peers that have responded at their addresses.
     reached: RefCell<BTreeSet<u64>>,
-    /// The hash of the generated secret that each peer has last offered at its own address.
+    /// For each peer, the hash of the generated secret that it most recently offered when this node
+    /// dialled it.
     offers: RefCell<BTreeMap<u64, Vec<u8>>>,
 }
 
 impl Admission {
-    /// `members` is the `--cluster` list. The `configured` secret replaces the `stored` one unless it is empty.
+    /// Creates the admission state. `members` is the `--cluster` list. The `configured` secret
+    /// takes precedence over the `stored` secret, unless it is empty.
     pub fn new(
         members: Vec<Member>,
         joins: bool,
         configured: &ClusterSecret,
         stored: &ClusterSecret,
-        random: Random,
+        random: SecureRng,
     ) -> Self {
         let is_configured = !configured.is_empty();
         let secret = RefCell::new(if is_configured { configured } else { stored }.clone());
@@ -47,7 +51,8 @@ impl Admission {
         Self { members, joins, secret, is_configured, random, reached, offers }
     }
 
-    /// Whether this node forms a cluster together with others. A node that joins or begins alone listens to any cluster.
+    /// Whether this node bootstraps a cluster together with other nodes. A joining or single node
+    /// accepts peers from any cluster.
     pub(super) fn forms_with_others(&self) -> bool {
         !self.joins && self.members.len() > 1
     }
@@ -63,79 +68,81 @@ impl Admission {
 }
 
 impl<N: Net> Links<N> {
-    /// Generates a secret. It is not used before `set_secret`.
+    /// Generates a secret. It takes effect only when it is passed to `set_secret`.
     pub(crate) fn generate_secret(&self) -> ClusterSecret {
         ClusterSecret::generate(&self.shared.admission.random)
     }
 
-    /// Uses this secret for new streams, and dials at once the peers that could not be authenticated without it.
+    /// Uses this secret for new streams, and immediately redials the peers that could not be
+    /// authenticated without it.
     pub(crate) fn set_secret(&self, secret: ClusterSecret) {
         *self.shared.admission.secret.borrow_mut() = secret;
-        self.shared.back.borrow().values().for_each(|back| back.notify_waiters());
+        self.shared.redial.borrow().values().for_each(|redial| redial.notify_waiters());
     }
 }
 
-impl<N: Net> Shared<N> {
-    /// Fails unless the node that answers on a dialled stream is `peer` and has the secret.
+impl<N: Net> LinkContext<N> {
+    /// Fails unless the remote end of a dialled stream is `peer` and has the secret.
     pub(super) async fn authenticate_listener<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: &mut S,
         peer: &Member,
     ) -> io::Result<()> {
-        let (own, secret) = self.challenge(peer.id);
-        let outcome = auth::dial(stream, &own, &secret).await?;
-        if let Outcome::WrongNode { from, .. } = outcome {
+        let (local, secret) = self.challenge(peer.id);
+        let outcome = auth::dial(stream, &local, &secret).await?;
+        if let AuthOutcome::WrongNode { from, .. } = outcome {
             let Member { id, host, port } = peer;
-            self.log_refusal(*id, &format!("{host}:{port} is node {from}, not node {id}"));
+            self.log_rejection(*id, &format!("{host}:{port} is node {from}, not node {id}"));
         } else if self.admission.lists(peer.id) {
             self.admission.reached.borrow_mut().insert(peer.id);
         }
         self.require_proof(outcome, true).await
     }
 
-    /// Fails unless the peer that has opened a stream has the secret.
+    /// Fails unless the peer that opened the stream has the secret.
     pub(super) async fn authenticate_dialer<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: &mut S,
     ) -> io::Result<()> {
-        let answer = |peer: &Challenge| {
-            let (mut own, secret) = self.challenge(peer.from);
-            own.bootstrap.take_if(|_| peer.bootstrap.is_none());
-            (own, secret)
+        let respond = |peer: &Challenge| {
+            let (mut local, secret) = self.challenge(peer.from);
+            local.bootstrap.take_if(|_| peer.bootstrap.is_none());
+            (local, secret)
         };
-        let outcome = auth::accept(stream, answer).await?;
-        if let Outcome::WrongNode { from, to } = outcome {
-            let own = self.identity.borrow().node_id;
+        let outcome = auth::accept(stream, respond).await?;
+        if let AuthOutcome::WrongNode { from, to } = outcome {
+            let local = self.identity.borrow().node_id;
             let text =
-                format!("it meant to reach node {to}, but this is node {own}: check --cluster");
-            self.log_refusal(from, &text);
+                format!("it tried to reach node {to}, but this is node {local}: check --cluster");
+            self.log_rejection(from, &text);
         }
         self.require_proof(outcome, false).await
     }
 
-    /// The own `--cluster` list while this node is forming, for its hello.
+    /// Returns the local `--cluster` list during bootstrap, for the hello.
     pub(super) fn initial_list(&self) -> Option<InitialList> {
         self.identity.borrow().record.is_none().then(|| self.admission.list())
     }
 
-    /// Reports the hello of an authenticated peer. A forming peer with another list does not count as heard.
+    /// Reports the hello of an authenticated peer to the driver. A bootstrapping peer with a
+    /// different list is reported as a conflict.
     pub(super) async fn report_hello(
         &self,
         hello: &Hello,
-        heard: Heard,
+        peer_state: PeerStatus,
         was_dialled: bool,
     ) -> io::Result<()> {
         let peer = hello.from;
-        let own = self.initial_list().filter(|_| matches!(heard, Heard::Forming(_)));
-        let theirs = hello.initial_list.clone().unwrap_or_default();
-        self.tell(match own.and_then(|own| own.conflict(peer, &theirs)) {
+        let local = self.initial_list().filter(|_| matches!(peer_state, PeerStatus::Forming(_)));
+        let remote = hello.initial_list.clone().unwrap_or_default();
+        self.emit(match local.and_then(|local| local.conflict(peer, &remote)) {
             Some(claim) => PeerEvent::Claimed { peer, claim, was_dialled },
-            None => PeerEvent::Heard { peer, heard },
+            None => PeerEvent::State { peer, peer_state },
         })
         .await
     }
 
-    /// A fresh challenge for a peer, and the secret that goes with it.
+    /// Returns a fresh challenge for a peer, and the current secret.
     fn challenge(&self, to: u64) -> (Challenge, ClusterSecret) {
         let (identity, admission) = (self.identity.borrow(), &self.admission);
         let secret = admission.secret.borrow().clone();
@@ -145,7 +152,7 @@ impl<N: Net> Shared<N> {
         let challenge = Challenge {
             from: identity.node_id,
             to,
-            nonce: Bytes::copy_from_slice(&admission.random.draw()),
+            nonce: Bytes::copy_from_slice(&admission.random.next_bytes()),
             in_cluster,
             lists_receiver: identity.storage_of(to).is_some(),
             bootstrap,
@@ -153,43 +160,44 @@ impl<N: Net> Shared<N> {
         (challenge, secret)
     }
 
-    /// Ends the pause before the next attempt to dial `peer`, if this node dials it.
+    /// Skips the reconnect backoff for `peer`, if this node dials that peer.
     fn dial_now(&self, peer: u64) {
-        if let Some(back) = self.back.borrow().get(&peer) {
-            back.notify_waiters();
+        if let Some(redial) = self.redial.borrow().get(&peer) {
+            redial.notify_waiters();
         }
     }
 
-    /// Succeeds only for a proven peer, and reports what another one has said.
-    async fn require_proof(&self, outcome: Outcome, was_dialled: bool) -> io::Result<()> {
+    /// Succeeds only for an authenticated peer. Reports the claims of any other peer to the driver.
+    async fn require_proof(&self, outcome: AuthOutcome, was_dialled: bool) -> io::Result<()> {
         match outcome {
-            Outcome::Proven => return Ok(()),
-            Outcome::WrongNode { .. } => {}
-            Outcome::Received { peer, secret } => {
+            AuthOutcome::Proven => return Ok(()),
+            AuthOutcome::WrongNode { .. } => {}
+            AuthOutcome::Received { peer, secret } => {
                 let was_offered = self.admission.offers.borrow().get(&peer) == Some(&secret.hash());
                 if was_offered {
-                    self.tell(PeerEvent::SecretReceived(secret)).await?;
+                    self.emit(PeerEvent::SecretReceived(secret)).await?;
                 } else {
-                    self.dial_now(peer); // to learn the hash; a real peer then sends the secret again
+                    // dial to learn the hash; a genuine peer then resends the secret
+                    self.dial_now(peer);
                 }
             }
-            Outcome::Unproven { peer, claim } => {
+            AuthOutcome::Unproven { peer, claim } => {
                 let has_secret = !self.admission.secret.borrow().is_empty();
                 match &claim {
-                    Claim::OffersSecret(hash) if was_dialled => {
+                    PeerClaim::OffersSecret(hash) if was_dialled => {
                         self.admission.offers.borrow_mut().insert(peer, hash.clone());
                     }
-                    Claim::AwaitsSecret if has_secret && !was_dialled => self.dial_now(peer),
+                    PeerClaim::AwaitsSecret if has_secret && !was_dialled => self.dial_now(peer),
                     _ => {}
                 }
-                if matches!(claim, Claim::OtherSecret | Claim::InCluster { .. }) {
+                if matches!(claim, PeerClaim::OtherSecret | PeerClaim::InCluster { .. }) {
                     let text = format!(
                         "the two nodes do not have the same cluster secret. Either one of them has lost its disk or is an impostor, \
                          or it needs the secret: {HOW_TO_PROVIDE}"
                     );
-                    self.log_refusal(peer, &text);
+                    self.log_rejection(peer, &text);
                 }
-                self.tell(PeerEvent::Claimed { peer, claim, was_dialled }).await?;
+                self.emit(PeerEvent::Claimed { peer, claim, was_dialled }).await?;
             }
         }
         Err(invalid("the peer is not authenticated"))

@@ -1,4 +1,4 @@
-//! The links themselves: a task for each peer that is dialled, one for each stream that was accepted.
+//! Peer links. There is one task for each dialled peer and one for each accepted stream.
 
 mod admission;
 mod snapshot;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadHalf};
 use tokio::sync::{Notify, mpsc};
@@ -21,70 +21,79 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 pub use admission::Admission;
 
-use snapshot::{Arriving, Failing, Transfers};
+use snapshot::{OutgoingSnapshots, RetryState, SnapshotReceiver};
 
-use super::frame::{self, FRAME_BYTES_MAX, GREETING_BYTES_MAX, Incoming, invalid, within};
-use super::handshake::{HandshakeError, Held, Hello, Identity, Purpose, Welcome};
-use super::queue::{Monotonic, Queue, Waiting};
-use crate::membership::bootstrap::{Claim, Heard};
-use crate::membership::{Member, Roster};
+use super::frame::{
+    self, FRAME_BYTES_MAX, FrameDecoder, HANDSHAKE_BYTES_MAX, invalid, with_timeout,
+};
+use super::handshake::{
+    HandshakeError, Hello, NodeIdentity, PartialSnapshot, StreamPurpose, Welcome,
+};
+use super::queue::{MonotonicClock, PeerQueue, PeerQueueReceiver};
+use crate::membership::bootstrap::{PeerClaim, PeerStatus};
+use crate::membership::{Member, MemberList};
 use crate::ports::{Clock, Net};
 use crate::secret::ClusterSecret;
-use crate::storage::Arrival;
+use crate::storage::IncomingSnapshot;
 use crate::types::SnapshotMeta;
 use crate::wire::{PeerFrame, RaftMessage};
 
-/// Written at once, if that much waits. No message of raft waits longer than such a write and one frame take.
+/// Target size of a batched write. A Raft message is delayed by at most one such write and one
+/// frame.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// Streams that are served at once: a few for each member; beyond them somebody is only knocking.
+/// Maximum number of accepted streams. Each member needs only a few.
 const STREAMS_MAX: usize = 256;
 const STREAM_BUFFER_BYTES: usize = 64 << 10;
-/// Different refusals that are remembered as logged.
-const TOLD_MAX: usize = 64;
-const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
-/// For a whole greeting: a stranger who sends it byte by byte is not waited for.
-const GREETING_PATIENCE: Duration = Duration::from_secs(2);
-/// How often an idle link says that it is alive, and how long it may be silent.
-const PING_EVERY: Duration = Duration::from_millis(300);
-const SILENCE_MAX: Duration = Duration::from_millis(1500);
-const RECONNECT_FIRST: Duration = Duration::from_millis(50);
+/// Number of distinct warnings remembered to suppress repeats.
+const LOGGED_WARNINGS_MAX: usize = 64;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for a whole handshake message. It prevents a peer from holding a stream open by
+/// sending one byte at a time.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between pings. A link is closed after `IDLE_TIMEOUT` without incoming data.
+const PING_INTERVAL: Duration = Duration::from_millis(300);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(1500);
+const RECONNECT_MIN: Duration = Duration::from_millis(50);
 const RECONNECT_MAX: Duration = Duration::from_millis(800);
 
-/// What happens on the links.
+/// An event that the transport reports to the driver.
 #[derive(Debug)]
 pub enum PeerEvent {
-    /// A peer said who it is.
-    Greeted {
-        /// Who.
+    /// A peer has completed a handshake.
+    Handshake {
+        /// The peer's id.
         peer: u64,
         /// Its incarnation.
         incarnation: u64,
-        /// The highest semantics level that its release knows.
+        /// The highest semantics level that the peer supports.
         level: u32,
     },
-    /// What it said.
-    Heard {
+    /// A peer has reported its cluster state.
+    State {
         /// The peer.
         peer: u64,
-        /// Forming or formed.
-        heard: Heard,
+        /// The reported state.
+        peer_state: PeerStatus,
     },
-    /// A peer has not proven the cluster secret, or has another `--cluster` list.
+    /// A peer has failed to prove that it knows the cluster secret, or has a different `--cluster`
+    /// list.
     Claimed {
-        /// The id that it gave.
+        /// The id that the peer claims.
         peer: u64,
-        /// What it says about itself.
-        claim: Claim,
-        /// Whether it answered at that node's address. Otherwise it called from an unknown one.
+        /// The peer's unverified state.
+        claim: PeerClaim,
+        /// `true` if this node dialled the peer at the claimed node's address, and `false` if the
+        /// peer connected from an unverified address.
         was_dialled: bool,
     },
-    /// A peer that forms the cluster with this node has sent the generated secret, and has shown its hash at its listed address.
+    /// A peer that is forming the cluster with this node has sent the generated secret. The secret
+    /// matches the hash that the peer presented at its listed address.
     SecretReceived(ClusterSecret),
-    /// A frame.
+    /// A peer has sent a frame.
     Frame {
         /// The peer.
         from: u64,
-        /// What it says.
+        /// The decoded frame.
         frame: PeerFrame,
     },
     /// The link to a peer is up.
@@ -97,137 +106,141 @@ pub enum PeerEvent {
         /// The peer.
         peer: u64,
     },
-    /// A snapshot begins to come: the log has to take its state.
-    SnapshotComes(Arrival),
-    /// It is whole, and on the disk.
+    /// A snapshot transfer has started, and the log writer must store its data.
+    SnapshotIncoming(IncomingSnapshot),
+    /// A snapshot has been fully received and stored on disk.
     SnapshotReceived {
-        /// The raft message that announces it.
+        /// The Raft message that announced the snapshot.
         message: RaftMessage,
-        /// What it is.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// The number under which the log has its state.
+        /// The number that identifies the received file to the log writer.
         received: u64,
     },
-    /// A snapshot was sent to a peer, or not.
+    /// A snapshot transfer to a peer has ended.
     SnapshotSent {
         /// The peer.
         to: u64,
-        /// Whether the peer has it whole.
+        /// Whether the peer received the whole snapshot.
         arrived: bool,
     },
 }
 
-/// What the tasks of one node share.
-struct Shared<N: Net> {
+/// State shared by all link tasks of a node.
+struct LinkContext<N: Net> {
     net: N,
-    identity: RefCell<Identity>,
+    identity: RefCell<NodeIdentity>,
     admission: Admission,
-    /// Rung when a peer has dialled us: it is there, so a link to it need not wait any longer before it tries again.
-    back: RefCell<BTreeMap<u64, Rc<Notify>>>,
-    /// The disk of each peer, and the highest incarnation heard of it.
+    /// Notified when a peer connects to this node, so that the link to that peer skips its
+    /// reconnect backoff.
+    redial: RefCell<BTreeMap<u64, Rc<Notify>>>,
+    /// Each peer's storage id and highest known incarnation.
     incarnations: RefCell<BTreeMap<u64, (u128, u64)>>,
-    /// The newest stream of messages of each peer. What an older one still holds comes too late.
-    newest: RefCell<BTreeMap<u64, u64>>,
-    /// What has come of a snapshot.
-    arriving: RefCell<Arriving>,
-    /// Peers that lack a snapshot which did not reach them.
-    failing: RefCell<BTreeMap<u64, Failing>>,
+    /// The number of each peer's newest message stream. Data on older streams is discarded.
+    newest_streams: RefCell<BTreeMap<u64, u64>>,
+    /// The state of the incoming snapshot transfer.
+    incoming_snapshot: RefCell<SnapshotReceiver>,
+    /// Peers to which a snapshot transfer has failed.
+    snapshot_retries: RefCell<BTreeMap<u64, RetryState>>,
     events: mpsc::Sender<PeerEvent>,
-    /// Refusals that were logged already.
-    told: RefCell<BTreeSet<String>>,
-    monotonic: Monotonic,
+    /// Warnings that have already been logged.
+    logged: RefCell<BTreeSet<String>>,
+    monotonic: MonotonicClock,
 }
 
-/// The link to one peer, for as long as it is to be dialled.
-struct Peer {
-    queue: Queue,
-    dialling: JoinHandle<()>,
+/// The outgoing link to one peer. Dropping it stops its task.
+struct PeerLink {
+    queue: PeerQueue,
+    dial_task: JoinHandle<()>,
 }
 
-impl Drop for Peer {
+impl Drop for PeerLink {
     fn drop(&mut self) {
-        self.dialling.abort();
+        self.dial_task.abort();
     }
 }
 
 /// All links of one node.
 pub struct Links<N: Net> {
-    shared: Rc<Shared<N>>,
-    peers: BTreeMap<u64, Peer>,
-    accepting: Option<JoinHandle<()>>,
-    /// Snapshots under way to peers.
-    transfers: RefCell<Transfers>,
+    shared: Rc<LinkContext<N>>,
+    peers: BTreeMap<u64, PeerLink>,
+    accept_task: Option<JoinHandle<()>>,
+    /// Outgoing snapshot transfers.
+    transfers: RefCell<OutgoingSnapshots>,
 }
 
 impl<N: Net> Links<N> {
-    /// Begins to accept on `listener`. Must be called inside a `LocalSet`. `clock` is the one that log time runs by.
+    /// Starts accepting peers on `listener`. Must be called inside a `LocalSet`. `clock` must be
+    /// the clock that drives log time.
     pub fn start(
         net: N,
         clock: impl Clock,
-        identity: Identity,
+        identity: NodeIdentity,
         admission: Admission,
         listener: Option<N::Listener>,
         events: mpsc::Sender<PeerEvent>,
     ) -> Self {
-        let shared = Rc::new(Shared {
+        let shared = Rc::new(LinkContext {
             net,
             identity: RefCell::new(identity),
             admission,
-            back: RefCell::default(),
+            redial: RefCell::default(),
             incarnations: RefCell::default(),
-            newest: RefCell::default(),
-            arriving: RefCell::default(),
-            failing: RefCell::default(),
+            newest_streams: RefCell::default(),
+            incoming_snapshot: RefCell::default(),
+            snapshot_retries: RefCell::default(),
             events,
-            told: RefCell::default(),
+            logged: RefCell::default(),
             monotonic: Rc::new(move || clock.monotonic()),
         });
-        let accepting = listener.map(|listener| spawn_local(accept(Rc::clone(&shared), listener)));
-        Self { shared, peers: BTreeMap::new(), accepting, transfers: RefCell::default() }
+        let accept_task =
+            listener.map(|listener| spawn_local(accept(Rc::clone(&shared), listener)));
+        Self { shared, peers: BTreeMap::new(), accept_task, transfers: RefCell::default() }
     }
 
-    /// Dials these from now on, and nobody else.
+    /// Dials the given peers and drops the links to all others.
     pub fn dial(&mut self, peers: Vec<Member>) {
         self.peers.retain(|_, peer| peers.contains(&peer.queue.peer));
         for peer in peers {
             let shared = &self.shared;
             self.peers.entry(peer.id).or_insert_with(|| {
-                let (queue, waiting) = Queue::of(peer.clone(), Rc::clone(&shared.monotonic));
-                Peer { queue, dialling: spawn_local(dial(Rc::clone(shared), peer, waiting)) }
+                let (queue, outgoing) = PeerQueue::new(peer.clone(), Rc::clone(&shared.monotonic));
+                PeerLink { queue, dial_task: spawn_local(dial(Rc::clone(shared), peer, outgoing)) }
             });
         }
     }
 
-    /// Who this node is, and who the others are.
-    pub fn set_identity(&self, identity: Identity) {
+    /// Replaces the identity used in handshakes.
+    pub fn set_identity(&self, identity: NodeIdentity) {
         *self.shared.identity.borrow_mut() = identity;
     }
 
-    /// The log has made other members, and knows it for ever.
-    pub fn set_roster(&self, roster: Roster, voters: Vec<u64>) {
+    /// Updates the member list and the voters after a membership change has become final.
+    pub fn set_member_list(&self, member_list: MemberList, voters: Vec<u64>) {
         let mut identity = self.shared.identity.borrow_mut();
-        (identity.roster, identity.voters) = (roster, voters);
+        (identity.member_list, identity.voters) = (member_list, voters);
     }
 
-    /// The log has come to this semantics level.
+    /// Records the log's current semantics level.
     pub fn set_level(&self, reached: u32) {
         self.shared.identity.borrow_mut().level_reached = reached;
     }
 
-    /// The log says that these nodes have been at these incarnations: lower ones are refused from now on.
-    pub fn learn(&self, incarnations: impl Iterator<Item = (u64, u64)>) {
+    /// Records (node, incarnation) pairs from the log. Peers with older incarnations are rejected
+    /// from now on.
+    pub fn record_incarnations(&self, incarnations: impl Iterator<Item = (u64, u64)>) {
         let identity = self.shared.identity.borrow();
         let mut known = self.shared.incarnations.borrow_mut();
         for (node, incarnation) in incarnations {
             let Some(storage) = identity.storage_of(node) else { continue };
-            let heard = known.get(&node).filter(|(of, _)| *of == storage);
-            if heard.is_none_or(|(_, heard)| incarnation > *heard) {
+            let highest = known.get(&node).filter(|(known_storage, _)| *known_storage == storage);
+            if highest.is_none_or(|(_, highest)| incarnation > *highest) {
                 known.insert(node, (storage, incarnation));
             }
         }
     }
 
-    /// Puts a frame into a peer's queue; it may be dropped.
+    /// Queues a frame for a peer. Delivery is not guaranteed.
     pub fn send(&self, to: u64, frame: &PeerFrame) {
         if let Some(peer) = self.peers.get(&to) {
             peer.queue.push(frame);
@@ -239,7 +252,7 @@ impl<N: Net> Links<N> {
         self.peers.get(&to).is_some_and(|peer| peer.queue.has_ops())
     }
 
-    /// Puts a frame into every peer's queue.
+    /// Queues a frame for every peer.
     pub fn send_all(&self, frame: &PeerFrame) {
         self.peers.values().for_each(|peer| peer.queue.push(frame));
     }
@@ -247,12 +260,12 @@ impl<N: Net> Links<N> {
 
 impl<N: Net> Drop for Links<N> {
     fn drop(&mut self) {
-        self.accepting.iter().for_each(JoinHandle::abort);
+        self.accept_task.iter().for_each(JoinHandle::abort);
     }
 }
 
-/// Accepts streams of peers. They end with this task.
-async fn accept<N: Net>(shared: Rc<Shared<N>>, mut listener: N::Listener) {
+/// Accepts streams from peers. Aborting this task closes them all.
+async fn accept<N: Net>(shared: Rc<LinkContext<N>>, mut listener: N::Listener) {
     let mut streams = JoinSet::new();
     loop {
         let accepted = shared.net.accept(&mut listener).await;
@@ -263,340 +276,353 @@ async fn accept<N: Net>(shared: Rc<Shared<N>>, mut listener: N::Listener) {
                 let shared = Rc::clone(&shared);
                 streams.spawn_local(async move {
                     if let Err(error) = receive(&shared, stream).await {
-                        tracing::debug!("the stream of a peer at {address} ended: {error}");
+                        tracing::debug!("stream from the peer at {address} closed: {error}");
                         if error.kind() == io::ErrorKind::PermissionDenied {
-                            shared.log_stranger(address, &error);
+                            shared.log_untrusted_peer(address, &error);
                         }
                     }
                 });
             }
             Err(error) => {
-                tracing::warn!("cannot accept a peer: {error}; trying again");
+                tracing::warn!("failed to accept a peer connection, retrying: {error}");
                 sleep(RECONNECT_MAX).await;
             }
         }
     }
 }
 
-/// Serves one accepted stream to its end.
-async fn receive<N: Net>(shared: &Shared<N>, stream: N::Stream) -> io::Result<()> {
+/// Serves an accepted stream until it closes.
+async fn receive<N: Net>(shared: &LinkContext<N>, stream: N::Stream) -> io::Result<()> {
     let mut stream = BufReader::with_capacity(STREAM_BUFFER_BYTES, stream);
     shared.authenticate_dialer(&mut stream).await?;
-    let hello = Hello::from_bytes(read_greeting(&mut stream).await?);
-    let hello = hello.ok_or_else(|| invalid("no hello"))?;
+    let hello = Hello::from_bytes(read_handshake(&mut stream).await?);
+    let hello = hello.ok_or_else(|| invalid("malformed hello"))?;
     let peer = hello.from;
-    let verdict = shared.judge(&hello);
-    let own_formed = shared.identity.borrow().record.is_some();
-    let refusal = verdict.as_ref().err().map_or_else(String::new, ToString::to_string);
-    let mut welcome = shared.identity.borrow().welcome(&hello, refusal);
-    if let Some(own) = &mut welcome.hello {
-        own.initial_list = shared.initial_list();
+    let result = shared.validate_hello(&hello);
+    let is_local_formed = shared.identity.borrow().record.is_some();
+    let rejection = result.as_ref().err().map_or_else(String::new, ToString::to_string);
+    let mut welcome = shared.identity.borrow().welcome(&hello, rejection);
+    if let Some(local) = &mut welcome.hello {
+        local.initial_list = shared.initial_list();
     }
-    let formed = own_formed && matches!(verdict, Ok(Heard::Formed { .. }));
+    let formed = is_local_formed && matches!(result, Ok(PeerStatus::Formed { .. }));
     if formed && hello.purpose == 1 {
-        welcome.held = shared.arriving.borrow().held();
+        welcome.partial_snapshot = shared.incoming_snapshot.borrow().partial();
     }
-    frame::write(&mut stream, &welcome.to_bytes(), CONNECT_PATIENCE).await?;
-    let Ok(heard) = verdict else {
-        if shared.identity.borrow().is_claimed(&hello) {
-            shared.tell(PeerEvent::Heard { peer, heard: Heard::Elsewhere }).await?;
+    frame::write(&mut stream, &welcome.to_bytes(), CONNECT_TIMEOUT).await?;
+    let Ok(peer_state) = result else {
+        if shared.identity.borrow().is_claimed_by_other_cluster(&hello) {
+            shared.emit(PeerEvent::State { peer, peer_state: PeerStatus::OtherCluster }).await?;
         }
         return Ok(());
     };
-    shared.tell_greeting(&hello).await?;
-    shared.report_hello(&hello, heard, false).await?;
+    shared.report_handshake(&hello).await?;
+    shared.report_hello(&hello, peer_state, false).await?;
     if !formed {
-        return Ok(()); // nothing but greetings before both belong to one cluster
+        return Ok(()); // only handshakes are exchanged until both nodes belong to the same cluster
     }
     if hello.purpose == 1 {
         let received = shared.receive_snapshot(peer, stream).await;
-        return received.inspect_err(|_| coverage::reached(Mark::InstallCutShort));
+        return received.inspect_err(|_| coverage::reached(Mark::InstallInterrupted));
     }
     let number = shared.begin_stream(peer);
-    shared.back(peer).notify_waiters();
-    let mut answered = Instant::now();
-    let mut incoming = Incoming::default();
+    shared.redial(peer).notify_waiters();
+    let mut last_pong = Instant::now();
+    let mut reader = FrameDecoder::default();
     loop {
-        let body = incoming.step(&mut stream, FRAME_BYTES_MAX, SILENCE_MAX).await?;
-        if shared.newest.borrow().get(&peer) != Some(&number) {
+        let body = reader.step(&mut stream, FRAME_BYTES_MAX, IDLE_TIMEOUT).await?;
+        if shared.newest_streams.borrow().get(&peer) != Some(&number) {
             coverage::reached(Mark::StreamReplaced);
-            return Err(invalid("a newer stream of the same peer took its place"));
+            return Err(invalid("replaced by a newer stream from the same peer"));
         }
         if !shared.is_member(&hello) {
-            return Err(invalid("the peer is no member any more"));
+            return Err(invalid("the peer is no longer a member"));
         }
-        if shared.highest(peer, &hello) > hello.incarnation {
-            coverage::reached(Mark::LaterStartKnown);
-            return Err(invalid("the log knows a later start of this peer"));
+        if shared.highest_incarnation(peer, &hello) > hello.incarnation {
+            coverage::reached(Mark::NewerIncarnationKnown);
+            return Err(invalid("the log has a newer incarnation of this peer"));
         }
-        // Signs of life go back while messages come, too, also in the middle of a large one: a ping may stand in line behind
-        // megabytes of them, and on a slow link one value alone may take longer than a silence is borne.
+        // Keep sending pongs while data is arriving, even in the middle of a frame. A ping may be
+        // queued behind megabytes of messages, and on a slow link a single frame can take longer
+        // than the idle timeout.
         let is_ping = body.as_ref().is_some_and(Bytes::is_empty);
-        if is_ping || answered.elapsed() >= PING_EVERY {
-            answered = Instant::now();
-            frame::write(&mut stream, &shared.clock_reading(), SILENCE_MAX).await?;
+        if is_ping || last_pong.elapsed() >= PING_INTERVAL {
+            last_pong = Instant::now();
+            frame::write(&mut stream, &shared.clock_reading(), IDLE_TIMEOUT).await?;
         }
         let Some(body) = body.filter(|_| !is_ping) else { continue };
-        let frame = PeerFrame::decode(body).map_err(|_| invalid("a frame that is no message"))?;
+        let frame = PeerFrame::decode(body).map_err(|_| invalid("malformed frame"))?;
         if frame.raft.as_ref().is_some_and(|raft| raft.from != peer) {
-            return Err(invalid("a message in another node's name"));
+            return Err(invalid("the message's sender does not match the peer"));
         }
-        shared.tell(PeerEvent::Frame { from: peer, frame }).await?;
+        shared.emit(PeerEvent::Frame { from: peer, frame }).await?;
     }
 }
 
 /// Reads a hello or a welcome.
-async fn read_greeting<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Bytes> {
-    within(GREETING_PATIENCE, frame::read(stream, GREETING_BYTES_MAX, CONNECT_PATIENCE)).await
+async fn read_handshake<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Bytes> {
+    with_timeout(HANDSHAKE_TIMEOUT, frame::read(stream, HANDSHAKE_BYTES_MAX, CONNECT_TIMEOUT)).await
 }
 
-/// Keeps the link to one peer up, until the driver is gone.
-async fn dial<N: Net>(shared: Rc<Shared<N>>, peer: Member, mut waiting: Waiting) {
-    let mut pause = RECONNECT_FIRST;
+/// Maintains the link to one peer until the driver stops.
+async fn dial<N: Net>(shared: Rc<LinkContext<N>>, peer: Member, mut outgoing: PeerQueueReceiver) {
+    let mut backoff = RECONNECT_MIN;
     loop {
-        match greet(&shared, &peer, Purpose::Messages).await {
-            Ok(Greeted { stream, formed: true, .. }) => {
-                pause = RECONNECT_FIRST;
-                if shared.tell(PeerEvent::Up { peer: peer.id }).await.is_err() {
+        match connect(&shared, &peer, StreamPurpose::Messages).await {
+            Ok(EstablishedStream { stream, formed: true, .. }) => {
+                backoff = RECONNECT_MIN;
+                if shared.emit(PeerEvent::Up { peer: peer.id }).await.is_err() {
                     return;
                 }
-                let error = talk(stream, &mut waiting).await;
-                tracing::debug!("the link to node {} ended: {error}", peer.id);
-                if shared.tell(PeerEvent::Down { peer: peer.id }).await.is_err() {
+                let error = send_loop(stream, &mut outgoing).await;
+                tracing::debug!("link to node {} closed: {error}", peer.id);
+                if shared.emit(PeerEvent::Down { peer: peer.id }).await.is_err() {
                     return;
                 }
             }
-            Ok(_) => pause = RECONNECT_FIRST * 4,
+            Ok(_) => backoff = RECONNECT_MIN * 4,
             Err(error) => {
-                tracing::debug!("node {} can't be reached: {error}", peer.id);
+                tracing::debug!("failed to connect to node {}: {error}", peer.id);
                 if error.kind() == io::ErrorKind::PermissionDenied {
-                    shared.log_refusal(peer.id, &error.to_string()); // the network trusts no such peer
+                    // the peer's certificate is not trusted
+                    shared.log_rejection(peer.id, &error.to_string());
                 }
             }
         }
-        while waiting.try_next().is_some() {} // what waited is stale; raft and the outbox send anew
-        let _ = timeout(pause, shared.back(peer.id).notified()).await; // either way it is time to try again
-        pause = (pause * 2).min(RECONNECT_MAX);
+        // queued frames are stale; Raft and the outbox resend them
+        while outgoing.try_next().is_some() {}
+        // retry after either the backoff or a notification
+        let _ = timeout(backoff, shared.redial(peer.id).notified()).await;
+        backoff = (backoff * 2).min(RECONNECT_MAX);
     }
 }
 
-/// A stream that the peer has welcomed.
-struct Greeted<S> {
+/// A dialled stream that has completed the handshake.
+struct EstablishedStream<S> {
     stream: S,
     /// Whether both sides belong to one cluster.
     formed: bool,
-    /// What the peer holds of a snapshot.
-    held: Option<Held>,
+    /// The peer's progress in an interrupted snapshot transfer.
+    partial_snapshot: Option<PartialSnapshot>,
 }
 
-/// Connects and greets.
-async fn greet<N: Net>(
-    shared: &Shared<N>,
+/// Connects to a peer, authenticates it and performs the handshake.
+async fn connect<N: Net>(
+    shared: &LinkContext<N>,
     peer: &Member,
-    purpose: Purpose,
-) -> io::Result<Greeted<N::Stream>> {
-    let mut stream = within(CONNECT_PATIENCE, shared.net.connect(&peer.host, peer.port)).await?;
+    purpose: StreamPurpose,
+) -> io::Result<EstablishedStream<N::Stream>> {
+    let mut stream =
+        with_timeout(CONNECT_TIMEOUT, shared.net.connect(&peer.host, peer.port)).await?;
     shared.authenticate_listener(&mut stream, peer).await?;
     let hello = shared.identity.borrow().hello(peer.id, purpose);
     let hello = Hello { initial_list: shared.initial_list(), ..hello };
-    frame::write(&mut stream, &hello.to_bytes(), CONNECT_PATIENCE).await?;
-    let welcome = Welcome::from_bytes(read_greeting(&mut stream).await?);
-    let welcome = welcome.ok_or_else(|| invalid("no welcome"))?;
+    frame::write(&mut stream, &hello.to_bytes(), CONNECT_TIMEOUT).await?;
+    let welcome = Welcome::from_bytes(read_handshake(&mut stream).await?);
+    let welcome = welcome.ok_or_else(|| invalid("malformed welcome"))?;
     let excluded = welcome.excluded(shared.identity.borrow().record.as_ref());
-    let theirs = welcome.hello.ok_or_else(|| invalid("a welcome from nobody"))?;
-    if !welcome.refusal.is_empty() {
-        shared.log_refusal(peer.id, &welcome.refusal);
+    let remote = welcome.hello.ok_or_else(|| invalid("the welcome has no identity"))?;
+    if !welcome.rejection.is_empty() {
+        shared.log_rejection(peer.id, &welcome.rejection);
     }
-    if theirs.from != peer.id {
-        return Err(invalid("another node answers there"));
+    if remote.from != peer.id {
+        return Err(invalid("a different node responded at this address"));
     }
-    if let Some(heard) = excluded {
-        shared.tell(PeerEvent::Heard { peer: peer.id, heard }).await?;
-        return Err(invalid("the peer's cluster shuts this node out"));
+    if let Some(peer_state) = excluded {
+        shared.emit(PeerEvent::State { peer: peer.id, peer_state }).await?;
+        return Err(invalid("the peer's cluster excludes this node"));
     }
-    if !welcome.refusal.is_empty() {
-        return Err(invalid("the peer refuses the link"));
+    if !welcome.rejection.is_empty() {
+        return Err(invalid("the peer rejected the link"));
     }
-    let heard = shared.judge(&theirs).map_err(|error| {
-        shared.log_refusal(peer.id, &error.to_string());
-        invalid("the peer is not ours")
+    let peer_state = shared.validate_hello(&remote).map_err(|error| {
+        shared.log_rejection(peer.id, &error.to_string());
+        invalid("the peer's identity was rejected")
     })?;
-    shared.tell_greeting(&theirs).await?;
-    let own_formed = !hello.record.is_empty();
-    let formed = matches!(heard, Heard::Formed { .. }) && own_formed;
-    shared.report_hello(&theirs, heard, true).await?;
-    Ok(Greeted { stream, formed, held: welcome.held })
+    shared.report_handshake(&remote).await?;
+    let is_local_formed = !hello.record.is_empty();
+    let formed = matches!(peer_state, PeerStatus::Formed { .. }) && is_local_formed;
+    shared.report_hello(&remote, peer_state, true).await?;
+    Ok(EstablishedStream { stream, formed, partial_snapshot: welcome.partial_snapshot })
 }
 
-/// Sends frames until the link fails; answers why it ended.
-async fn talk<S: AsyncRead + AsyncWrite + Unpin + 'static>(
+/// Sends frames until the link fails, and returns the error.
+async fn send_loop<S: AsyncRead + AsyncWrite + Unpin + 'static>(
     stream: S,
-    waiting: &mut Waiting,
+    outgoing: &mut PeerQueueReceiver,
 ) -> io::Error {
     let (reader, mut writer) = tokio::io::split(stream);
-    waiting.echo_us.set(0);
-    let mut listener = spawn_local(listen(reader, Rc::clone(&waiting.echo_us)));
-    let mut beat = interval(PING_EVERY);
-    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    outgoing.echo_us.set(0);
+    let mut pong_reader = spawn_local(read_pongs(reader, Rc::clone(&outgoing.echo_us)));
+    let mut ticker = interval(PING_INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut out = Vec::new();
     let error = loop {
         out.clear();
         tokio::select! {
-            biased; // the ping first: it comes seldom, and must come under a constant stream of messages, too
-            _ = beat.tick() => frame::encode(&mut out, &[]),
-            // The other end is gone or silent: what is written from here on would be lost without a word.
-            _ = &mut listener => break io::ErrorKind::UnexpectedEof.into(),
-            first = waiting.next() => {
+            biased; // pings first, so that constant traffic cannot starve them
+            _ = ticker.tick() => frame::encode(&mut out, &[]),
+            // The peer is gone or silent, so further writes would be lost silently.
+            _ = &mut pong_reader => break io::ErrorKind::UnexpectedEof.into(),
+            first = outgoing.next() => {
                 let Some(first) = first else { break io::ErrorKind::BrokenPipe.into() };
                 frame::encode(&mut out, &first);
                 while out.len() < BATCH_BYTES_MAX
-                    && let Some(next) = waiting.try_next()
+                    && let Some(next) = outgoing.try_next()
                 {
                     frame::encode(&mut out, &next);
                 }
             }
         }
         let written = tokio::select! {
-            biased; // what is written to the end was written
-            written = frame::write_encoded(&mut writer, &out, SILENCE_MAX) => written,
-            // Bytes that the system takes say nothing of the other end: only what comes from there is a sign of life.
-            _ = &mut listener => Err(io::ErrorKind::UnexpectedEof.into()),
+            biased; // prefer a completed write
+            written = frame::write_encoded(&mut writer, &out, IDLE_TIMEOUT) => written,
+            // A successful write only means that the kernel accepted the bytes. Only pongs prove
+            // that the peer is alive.
+            _ = &mut pong_reader => Err(io::ErrorKind::UnexpectedEof.into()),
         };
         if let Err(error) = written {
             break error;
         }
     };
-    listener.abort();
+    pong_reader.abort();
     error
 }
 
-/// Listens to signs of life, and notes the clock that they tell; ends when the other end is gone or silent for too long.
-async fn listen<S: AsyncRead + AsyncWrite>(mut reader: ReadHalf<S>, echo_us: Rc<Cell<u64>>) {
-    let mut incoming = Incoming::default();
-    while let Ok(sign) = incoming.step(&mut reader, FRAME_BYTES_MAX, SILENCE_MAX).await {
-        if let Some(reading) = sign.and_then(|sign| sign[..].try_into().ok()) {
+/// Reads pongs and records their clock readings. Returns when the peer disconnects or times out.
+async fn read_pongs<S: AsyncRead + AsyncWrite>(mut reader: ReadHalf<S>, echo_us: Rc<Cell<u64>>) {
+    let mut incoming = FrameDecoder::default();
+    while let Ok(pong) = incoming.step(&mut reader, FRAME_BYTES_MAX, IDLE_TIMEOUT).await {
+        if let Some(reading) = pong.and_then(|pong| pong[..].try_into().ok()) {
             echo_us.set(u64::from_le_bytes(reading));
         }
     }
 }
 
-impl<N: Net> Shared<N> {
-    /// An error means that the driver is gone: then every stream ends.
-    async fn tell(&self, event: PeerEvent) -> io::Result<()> {
+impl<N: Net> LinkContext<N> {
+    /// Sends an event to the driver. Fails if the driver has stopped, which closes the stream.
+    async fn emit(&self, event: PeerEvent) -> io::Result<()> {
         self.events.send(event).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
-    /// What a sign of life says: the own clock, in microseconds.
+    /// Returns the body of a pong: the local monotonic clock in microseconds.
     fn clock_reading(&self) -> [u8; 8] {
         let micros = u64::try_from((self.monotonic)().as_micros()).unwrap_or(0);
         micros.to_le_bytes()
     }
 
-    /// What is rung when a peer has dialled.
-    fn back(&self, peer: u64) -> Rc<Notify> {
-        Rc::clone(self.back.borrow_mut().entry(peer).or_default())
+    /// Returns the notifier that ends the reconnect backoff for `peer`.
+    fn redial(&self, peer: u64) -> Rc<Notify> {
+        Rc::clone(self.redial.borrow_mut().entry(peer).or_default())
     }
 
-    /// Whether a peer that has said hello is a member still.
+    /// Whether the sender of `hello` is still a member.
     fn is_member(&self, hello: &Hello) -> bool {
         let known = self.identity.borrow().storage_of(hello.from);
-        known == hello.storage() || is_planted(Canary::WipedNodeTaken)
+        known == hello.storage() || is_injected(Canary::WipedNodeAccepted)
     }
 
-    /// Names a new stream of a peer; older ones end.
+    /// Assigns a number to a peer's new stream, which invalidates its older streams.
     fn begin_stream(&self, peer: u64) -> u64 {
-        let mut newest = self.newest.borrow_mut();
-        let number = newest.entry(peer).or_default();
+        let mut newest_streams = self.newest_streams.borrow_mut();
+        let number = newest_streams.entry(peer).or_default();
         *number += 1;
         *number
     }
 
-    /// Checks a peer's words and remembers its incarnation.
-    fn judge(&self, hello: &Hello) -> Result<Heard, HandshakeError> {
-        let heard = self.check(hello);
-        match &heard {
+    /// Validates a peer's hello and records its incarnation. Logs the reason if the peer is
+    /// rejected.
+    fn validate_hello(&self, hello: &Hello) -> Result<PeerStatus, HandshakeError> {
+        let peer_state = self.check(hello);
+        match &peer_state {
             Err(error) => {
-                coverage::reached(Mark::LinkRefused);
-                self.log_refusal(hello.from, &error.to_string());
+                coverage::reached(Mark::PeerRejected);
+                self.log_rejection(hello.from, &error.to_string());
             }
-            // It is heard out all the same: the answer tells it what is wrong.
-            Ok(Heard::Forming(storage)) if self.joined_with_another(hello.from, *storage) => {
+            // Complete the handshake anyway, so that the response can explain the problem.
+            Ok(PeerStatus::Forming(storage))
+                if self.joined_with_other_disk(hello.from, *storage) =>
+            {
                 let text = "it has an empty or replaced disk and may not vote under its old id";
-                self.log_refusal(hello.from, text);
+                self.log_rejection(hello.from, text);
             }
             Ok(_) => {}
         }
-        heard
+        peer_state
     }
 
-    fn check(&self, hello: &Hello) -> Result<Heard, HandshakeError> {
+    fn check(&self, hello: &Hello) -> Result<PeerStatus, HandshakeError> {
         let peer = hello.from;
-        let highest = self.highest(peer, hello);
-        let heard = self.identity.borrow().check(hello, highest)?;
+        let highest_incarnation = self.highest_incarnation(peer, hello);
+        let peer_state = self.identity.borrow().check(hello, highest_incarnation)?;
         let storage = hello.storage().ok_or(HandshakeError::NoStorageId)?;
         let mut identity = self.identity.borrow_mut();
         let is_formed = identity.record.is_some();
         let (has_list, is_listed) =
             (self.admission.forms_with_others(), self.admission.lists(peer));
-        // A forming peer is answered, so that both nodes can show both lists.
-        if !is_formed && has_list && !is_listed && matches!(heard, Heard::Formed { .. }) {
+        // Do not reject a bootstrapping peer here. It needs a response so that both nodes can
+        // report both lists.
+        if !is_formed && has_list && !is_listed && matches!(peer_state, PeerStatus::Formed { .. }) {
             return Err(HandshakeError::NotListed(peer));
         }
-        if let Heard::Formed { roster, .. } = &heard
+        if let PeerStatus::Formed { member_list, .. } = &peer_state
             && is_formed
-            && identity.is_news(roster)
+            && identity.is_newer_list(member_list)
         {
-            coverage::reached(Mark::RosterHeard);
-            identity.heard = roster.clone();
+            coverage::reached(Mark::MemberGossipReceived);
+            identity.peer_list = member_list.clone();
         }
         let is_known = is_formed && identity.storage_of(peer) == Some(storage);
         drop(identity);
-        // Start numbers count per disk: one that never joined says nothing about the one that did.
+        // Incarnations are tracked per disk, so ignore the incarnation of a disk that never joined.
         if is_known || !is_formed && has_list && is_listed {
             self.incarnations.borrow_mut().insert(peer, (storage, hello.incarnation));
         }
-        Ok(heard)
+        Ok(peer_state)
     }
 
-    /// The highest incarnation known of a peer with that disk.
-    fn highest(&self, peer: u64, hello: &Hello) -> u64 {
+    /// Returns the highest known incarnation of a peer with the storage id in `hello`.
+    fn highest_incarnation(&self, peer: u64, hello: &Hello) -> u64 {
         let known = self.incarnations.borrow().get(&peer).copied();
-        known.filter(|(of, _)| Some(*of) == hello.storage()).map_or(0, |(_, highest)| highest)
+        known
+            .filter(|(known_storage, _)| Some(*known_storage) == hello.storage())
+            .map_or(0, |(_, highest_incarnation)| highest_incarnation)
     }
 
-    /// Says what a peer's greeting tells of its release and its start. Whoever has an empty disk and a member's id does not speak for that.
-    async fn tell_greeting(&self, hello: &Hello) -> io::Result<()> {
-        if hello.storage().is_some_and(|storage| self.joined_with_another(hello.from, storage)) {
+    /// Reports a peer's incarnation and semantics level to the driver, unless the peer uses a
+    /// member's id with a different disk.
+    async fn report_handshake(&self, hello: &Hello) -> io::Result<()> {
+        if hello.storage().is_some_and(|storage| self.joined_with_other_disk(hello.from, storage)) {
             return Ok(());
         }
         let (peer, incarnation, level) = (hello.from, hello.incarnation, hello.level);
-        self.tell(PeerEvent::Greeted { peer, incarnation, level }).await
+        self.emit(PeerEvent::Handshake { peer, incarnation, level }).await
     }
 
-    /// Whether the cluster knows this peer with another disk.
-    fn joined_with_another(&self, peer: u64, storage: u128) -> bool {
+    /// Whether this peer's id is registered with a different storage id.
+    fn joined_with_other_disk(&self, peer: u64, storage: u128) -> bool {
         let identity = self.identity.borrow();
-        identity.roster.storage_of(peer).is_some_and(|joined| joined != storage)
+        identity.member_list.storage_of(peer).is_some_and(|joined| joined != storage)
     }
 
-    /// Logs a refusal once.
-    fn log_refusal(&self, peer: u64, text: &str) {
+    /// Logs a rejected link once.
+    fn log_rejection(&self, peer: u64, text: &str) {
         self.log_once(format!("no link with node {peer}: {text}"));
     }
 
-    /// Logs once that the network trusts nobody at this address.
-    fn log_stranger(&self, address: SocketAddr, error: &io::Error) {
-        self.log_once(format!("no link with whoever calls from {}: {error}", address.ip()));
+    /// Logs once that a connection from this address is not trusted.
+    fn log_untrusted_peer(&self, address: SocketAddr, error: &io::Error) {
+        self.log_once(format!("no link with the peer at {}: {error}", address.ip()));
     }
 
     fn log_once(&self, text: String) {
-        let mut told = self.told.borrow_mut();
-        if told.len() >= TOLD_MAX {
-            told.clear();
+        let mut logged = self.logged.borrow_mut();
+        if logged.len() >= LOGGED_WARNINGS_MAX {
+            logged.clear();
         }
-        if !told.contains(&text) {
+        if !logged.contains(&text) {
             tracing::warn!("{text}");
-            told.insert(text);
+            logged.insert(text);
         }
     }
 }

@@ -1,11 +1,14 @@
-//! Snapshots on their way between nodes: each has a stream of its own, and is taken when it is whole and matches its checksum.
+//! Snapshot transfer. Each snapshot uses its own stream, and is accepted once it is complete and
+//! matches its checksum.
 //!
-//! The state goes to the disk as it comes, and what has come stays there when a stream breaks. The receiver tells how much that is with
-//! the next welcome, and who sends the same snapshot goes on from there. What turns out not to match is forgotten, and sent from its
-//! beginning; whoever sent the rest of it is told, for its file may be what is damaged.
+//! The receiver writes data to disk as it arrives and keeps it if the stream breaks. Its next
+//! welcome reports the progress, so that a sender of the same snapshot can resume. After a checksum
+//! mismatch the data is discarded and the transfer restarts. The sender is notified, because its
+//! own file may be corrupted.
 //!
-//! A leader that was deposed may not know it, and send a snapshot as its successor does. The receiver takes that of the later term only:
-//! else each would end the other's stream, for ever.
+//! A deposed leader may send a snapshot at the same time as its successor. The receiver accepts
+//! only the snapshot from the later term. Otherwise the two streams would keep cancelling each
+//! other.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,41 +18,42 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use tokio::io::{AsyncWrite, BufReader};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use super::{Links, PeerEvent, RECONNECT_FIRST, Shared, greet};
-use crate::membership::{Member, Membership, Roster};
+use super::{LinkContext, Links, PeerEvent, RECONNECT_MIN, connect};
+use crate::membership::{Member, MemberList, Membership};
 use crate::ports::Net;
-use crate::storage::{Arrival, PIECES_MAX, Part, Reading, Verdict};
-use crate::transport::frame::{self, FRAME_BYTES_MAX, Incoming, invalid};
-use crate::transport::handshake::{Held, Purpose};
+use crate::storage::{CHUNKS_MAX, IncomingChunk, IncomingSnapshot, ReceiveOutcome, SnapshotStream};
+use crate::transport::frame::{self, FRAME_BYTES_MAX, FrameDecoder, invalid};
+use crate::transport::handshake::{PartialSnapshot, StreamPurpose};
 use crate::types::SnapshotMeta;
 use crate::wire::{RaftMessage, SnapshotMetadata};
 
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(10);
-/// How often whoever receives a snapshot says that it still comes, and its word for having it whole.
-const SNAPSHOT_SIGN_EVERY: Duration = Duration::from_secs(1);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between the receiver's keepalive frames. The receiver sends `ARRIVED` once it has the
+/// whole snapshot.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const ARRIVED: &[u8] = b"arrived";
-/// Its word for having it whole, and not as it was written. Earlier releases take it for the other one: their leader finds out from the log
-/// that the snapshot is missing still.
+/// The receiver's reply to a checksum mismatch. Older releases treat it as `ARRIVED`, and later
+/// detect through Raft that the snapshot is still missing.
 const DAMAGED: &[u8] = b"damaged";
-/// A snapshot that claims to be larger is refused.
+/// Larger snapshots are rejected.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
-/// Bytes of the state in a frame. One that has not come whole is sent again when a stream breaks.
-const PART_BYTES: usize = 8 << 10;
-/// Longest pause between two tries to send one.
+/// Snapshot bytes per frame. A partly received frame is sent again after a stream breaks.
+const FRAME_DATA_BYTES: usize = 8 << 10;
+/// Maximum backoff between transfer attempts.
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// How often it is logged that a peer does not get its snapshot.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+/// Minimum interval between warnings about failed transfers to a peer.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The head of a snapshot stream.
+/// The first frame of a snapshot stream.
 #[derive(Clone, PartialEq, prost::Message)]
-struct SnapshotHead {
+struct SnapshotStreamHeader {
     #[prost(message, optional, tag = "1")]
     message: Option<RaftMessage>,
     #[prost(message, optional, tag = "2")]
@@ -59,366 +63,397 @@ struct SnapshotHead {
     #[prost(uint32, tag = "4")]
     checksum: u32,
     #[prost(bytes = "bytes", tag = "5")]
-    roster: Bytes,
-    /// Where in the state the stream begins: as much as the receiver has said that it holds.
+    member_list: Bytes,
+    /// The offset at which this stream starts, as reported by the receiver.
     #[prost(uint64, tag = "6")]
     from: u64,
 }
 
-/// A snapshot that comes, or that a stream has brought in part.
+/// A snapshot that is being received, or whose transfer was interrupted.
 #[derive(Default)]
-pub(super) struct Arriving {
-    /// Streams that have brought some so far. What an older one still holds is not taken.
+pub(super) struct SnapshotReceiver {
+    /// The number of the newest stream. Data on older streams is rejected.
     streams: u64,
-    /// The latest term of whoever has sent one.
+    /// The highest term of any sender.
     term: u64,
-    /// Whether the newest of them goes on.
+    /// Whether the newest stream is still open.
     is_open: bool,
-    /// What it is, and how much has come.
-    held: Option<Held>,
-    way: Option<Way>,
+    /// The snapshot's identity and progress.
+    partial: Option<PartialSnapshot>,
+    sink: Option<SnapshotSink>,
 }
 
-/// The way of a state to the disk, and where it is said what became of it.
-struct Way {
-    /// Whoever sends the rest must name the same members: they stand before the state.
+/// The channels that carry snapshot data to the log writer and return the result.
+struct SnapshotSink {
+    /// A resumed transfer must have the same membership, because the file header already contains
+    /// it.
     membership: Membership,
-    parts: mpsc::Sender<Part>,
-    verdict: oneshot::Receiver<Verdict>,
+    parts: mpsc::Sender<IncomingChunk>,
+    result: oneshot::Receiver<ReceiveOutcome>,
 }
 
-impl Arriving {
-    /// What is told to whoever sends the next one.
-    pub(super) fn held(&self) -> Option<Held> {
-        self.held.clone()
+impl SnapshotReceiver {
+    /// Returns the progress to report to the next sender.
+    pub(super) fn partial(&self) -> Option<PartialSnapshot> {
+        self.partial.clone()
     }
 
-    /// A stream of the leader of this term goes on with what is held, or begins another; answers its number, and what the log has to take
-    /// if it is another.
+    /// Resumes or starts a transfer from the leader of `term`. Returns the stream's number and, for
+    /// a new transfer, the request for the log writer.
     fn open(
         &mut self,
         term: u64,
         meta: &SnapshotMeta,
-        come: u64,
-    ) -> io::Result<(u64, Option<Arrival>)> {
+        received_bytes: u64,
+    ) -> io::Result<(u64, Option<IncomingSnapshot>)> {
         if term < self.term {
-            return Err(invalid("a snapshot of a leader that another has followed"));
+            return Err(invalid("snapshot from a leader of an older term"));
         }
         self.term = term;
-        let of = Held { come, ..Held::nothing_of(meta) };
-        let is_same = |way: &Way| way.membership == meta.membership;
-        if !self.held.as_ref().is_some_and(|held| held.is_part_of(&of))
-            || !self.way.as_ref().is_some_and(is_same)
+        let resumed = PartialSnapshot { received_bytes, ..PartialSnapshot::empty_for(meta) };
+        let is_same = |sink: &SnapshotSink| sink.membership == meta.membership;
+        if !self.partial.as_ref().is_some_and(|partial| partial.is_same_snapshot(&resumed))
+            || !self.sink.as_ref().is_some_and(is_same)
         {
-            self.forget();
+            self.discard();
         }
-        // An older stream may have brought more since this one was told where to begin: that comes twice.
-        if self.held.as_ref().map_or(0, |held| held.come) < come {
-            self.forget();
-            return Err(invalid("a snapshot that goes on where nothing is held"));
+        // An older stream may have delivered more since the offset was reported. Those bytes are
+        // received twice.
+        if self.partial.as_ref().map_or(0, |partial| partial.received_bytes) < received_bytes {
+            self.discard();
+            return Err(invalid("snapshot resumes beyond the received data"));
         }
-        if come > 0 {
+        if received_bytes > 0 {
             coverage::reached(Mark::SnapshotResumed);
         }
-        let arrival = self.way.is_none().then(|| {
-            let (parts, received) = mpsc::channel(PIECES_MAX);
-            let (verdict, told) = oneshot::channel();
+        let arrival = self.sink.is_none().then(|| {
+            let (parts, received) = mpsc::channel(CHUNKS_MAX);
+            let (outcome_tx, result_receiver) = oneshot::channel();
             let membership = meta.membership.clone();
-            self.way = Some(Way { membership, parts, verdict: told });
-            Arrival { meta: meta.clone(), parts: received, verdict }
+            self.sink = Some(SnapshotSink { membership, parts, result: result_receiver });
+            IncomingSnapshot { meta: meta.clone(), chunks: received, outcome_tx }
         });
         self.streams += 1;
-        (self.is_open, self.held) = (true, Some(of));
+        (self.is_open, self.partial) = (true, Some(resumed));
         Ok((self.streams, arrival))
     }
 
-    /// The way for what a stream brings, and whether there is more to come.
-    fn way(&self, stream: u64) -> io::Result<(mpsc::Sender<Part>, bool)> {
-        let held = self.held.as_ref().zip(self.way.as_ref()).filter(|_| self.streams == stream);
-        let (held, way) = held.ok_or_else(|| {
+    /// Returns the channel for a stream's data, and whether more data is expected.
+    fn sink(&self, stream: u64) -> io::Result<(mpsc::Sender<IncomingChunk>, bool)> {
+        let partial =
+            self.partial.as_ref().zip(self.sink.as_ref()).filter(|_| self.streams == stream);
+        let (partial_snapshot, sink) = partial.ok_or_else(|| {
             coverage::reached(Mark::StreamReplaced);
-            invalid("a newer stream took the place of this one")
+            invalid("replaced by a newer snapshot stream")
         })?;
-        Ok((way.parts.clone(), held.come < held.bytes))
+        Ok((sink.parts.clone(), partial_snapshot.received_bytes < partial_snapshot.bytes))
     }
 
-    /// Adds what a stream has brought, for which there is room.
-    fn add(&mut self, stream: u64, room: mpsc::Permit<'_, Part>, chunk: Bytes) -> io::Result<()> {
-        self.way(stream)?;
-        if let Some(held) = &mut self.held {
-            let at = held.come;
-            held.come += chunk.len() as u64;
-            room.send(Part::Bytes(at, chunk));
+    /// Passes a chunk to the log writer through a reserved channel slot.
+    fn add(
+        &mut self,
+        stream: u64,
+        permit: mpsc::Permit<'_, IncomingChunk>,
+        chunk: Bytes,
+    ) -> io::Result<()> {
+        self.sink(stream)?;
+        if let Some(partial) = &mut self.partial {
+            let offset = partial.received_bytes;
+            partial.received_bytes += chunk.len() as u64;
+            permit.send(IncomingChunk::Bytes(offset, chunk));
         }
         Ok(())
     }
 
-    /// All is there: answers who says what became of it.
-    fn end(&mut self, stream: u64) -> io::Result<Way> {
-        self.way(stream)?;
-        self.held = None;
-        self.way.take().ok_or_else(|| invalid("a snapshot that was given up"))
+    /// Ends the transfer and returns the sink, which delivers the result.
+    fn end(&mut self, stream: u64) -> io::Result<SnapshotSink> {
+        self.sink(stream)?;
+        self.partial = None;
+        self.sink.take().ok_or_else(|| invalid("the snapshot transfer was aborted"))
     }
 
     fn close(&mut self, stream: u64) {
         self.is_open &= self.streams != stream;
     }
 
-    fn forget(&mut self) {
-        (self.held, self.way) = (None, None);
+    fn discard(&mut self) {
+        (self.partial, self.sink) = (None, None);
     }
 }
 
-impl Held {
-    fn nothing_of(meta: &SnapshotMeta) -> Self {
+impl PartialSnapshot {
+    fn empty_for(meta: &SnapshotMeta) -> Self {
         let SnapshotMeta { index, term, bytes, checksum, .. } = *meta;
-        Self { index, term, bytes, checksum, come: 0 }
+        Self { index, term, bytes, checksum, received_bytes: 0 }
     }
 
-    /// Whether what is held are the first bytes of that one. Snapshots of one entry may differ by node, but then also in what is compared.
-    fn is_part_of(&self, other: &Self) -> bool {
-        let begun = Self { come: other.come, ..self.clone() };
-        begun == *other || is_planted(Canary::AnyBeginningTaken)
+    /// Whether both describe the same snapshot. Snapshots at the same index may differ between
+    /// nodes, so the length and the checksum are compared too.
+    fn is_same_snapshot(&self, other: &Self) -> bool {
+        let normalized = Self { received_bytes: other.received_bytes, ..self.clone() };
+        normalized == *other || is_injected(Canary::WrongPrefixResumed)
     }
 }
 
-/// Snapshots under way to peers, one to each at the most.
+/// Outgoing transfers, at most one per peer.
 #[derive(Default)]
-pub(super) struct Transfers {
+pub(super) struct OutgoingSnapshots {
     tasks: JoinSet<()>,
     newest: BTreeMap<u64, AbortHandle>,
 }
 
-/// A peer that did not get the snapshot that it was sent last.
+/// Retry state for a peer whose last snapshot transfer failed.
 #[derive(Clone, Copy)]
-pub(super) struct Failing {
-    /// How long the next try waits.
-    pause: Duration,
-    /// How much of it the peer had when it was last tried.
-    come: u64,
-    /// When that was logged.
-    told: Instant,
+pub(super) struct RetryState {
+    /// The delay before the next attempt.
+    backoff: Duration,
+    /// The bytes that the peer had at the last attempt.
+    received_bytes: u64,
+    /// When a failure was last logged.
+    logged_at: Instant,
 }
 
 impl<N: Net> Links<N> {
-    /// Sends a snapshot, as it is read, on a stream of its own and reports how it went; false if there is no way to its receiver. One that
-    /// is still under way to the same peer is given up without a report: it would be taken for that of this one.
-    pub fn send_snapshot(&self, message: RaftMessage, reading: Reading) -> bool {
+    /// Streams a snapshot to a peer and reports the result with `PeerEvent::SnapshotSent`. Returns
+    /// `false` if there is no link to the receiver. An earlier transfer to the same peer is aborted
+    /// silently, because its report would be mistaken for the result of this transfer.
+    pub fn send_snapshot(&self, message: RaftMessage, snapshot: SnapshotStream) -> bool {
         let Some(peer) = self.peers.get(&message.to) else { return false };
         let (shared, peer) = (Rc::clone(&self.shared), peer.queue.peer.clone());
         let mut transfers = self.transfers.borrow_mut();
         while transfers.tasks.try_join_next().is_some() {}
         let to = peer.id;
         let task = transfers.tasks.spawn_local(async move {
-            let sent = transfer(&shared, &peer, message, reading).await;
+            let sent = transfer(&shared, &peer, message, snapshot).await;
             let arrived = sent.is_ok();
             match sent {
-                Ok(()) => shared.delivered(to),
-                Err(error) => shared.not_delivered(to, &error).await,
+                Ok(()) => shared.record_success(to),
+                Err(error) => shared.back_off(to, &error).await,
             }
-            // The driver is gone: nobody waits for it.
-            let _ = shared.tell(PeerEvent::SnapshotSent { to, arrived }).await;
+            // This fails only if the driver has stopped.
+            let _ = shared.emit(PeerEvent::SnapshotSent { to, arrived }).await;
         });
         transfers.newest.insert(to, task).iter().for_each(AbortHandle::abort);
         true
     }
 
-    /// The log here is committed up to this index: what is held of a snapshot that is no newer is of no use.
-    pub fn has_come_to(&self, index: u64) {
-        let mut arriving = self.shared.arriving.borrow_mut();
-        if !arriving.is_open && arriving.held.as_ref().is_some_and(|held| held.index <= index) {
-            arriving.forget();
+    /// Discards a partial snapshot that the local commit index has made obsolete.
+    pub fn set_commit_index(&self, index: u64) {
+        let mut incoming = self.shared.incoming_snapshot.borrow_mut();
+        if !incoming.is_open
+            && incoming.partial.as_ref().is_some_and(|partial| partial.index <= index)
+        {
+            incoming.discard();
         }
     }
 }
 
-impl<N: Net> Shared<N> {
-    /// The peer has so much of what it is sent. If that grows, tries follow each other as if none had failed.
-    fn goes_on(&self, to: u64, come: u64) {
-        if let Some(failing) = self.failing.borrow_mut().get_mut(&to) {
-            if come > failing.come {
-                failing.pause = RECONNECT_FIRST;
+impl<N: Net> LinkContext<N> {
+    /// Records a peer's progress, and resets the backoff if it has advanced.
+    fn record_progress(&self, to: u64, received_bytes: u64) {
+        if let Some(retry) = self.snapshot_retries.borrow_mut().get_mut(&to) {
+            if received_bytes > retry.received_bytes {
+                retry.backoff = RECONNECT_MIN;
             }
-            failing.come = come;
+            retry.received_bytes = received_bytes;
         }
     }
 
-    fn delivered(&self, to: u64) {
-        if self.failing.borrow_mut().remove(&to).is_some() {
-            tracing::info!("node {to} has got a snapshot at last");
+    fn record_success(&self, to: u64) {
+        if self.snapshot_retries.borrow_mut().remove(&to).is_some() {
+            tracing::info!("node {to} received a snapshot after retries");
         }
     }
 
-    /// Waits before the failure is reported, for it is sent again then: longer each time, until the peer dials.
-    async fn not_delivered(&self, to: u64, error: &io::Error) {
+    /// Waits before a failure is reported, because the report triggers a retry. The backoff grows
+    /// with each failure, and is reset when the peer connects to this node.
+    async fn back_off(&self, to: u64, error: &io::Error) {
         coverage::reached(Mark::SnapshotNotDelivered);
-        let known = self.failing.borrow().get(&to).copied();
-        let told = known.map(|known| known.told).filter(|told| told.elapsed() < TOLD_EVERY);
-        if told.is_none() {
-            tracing::warn!("a snapshot did not reach node {to}: {error}; it is tried again");
+        let previous = self.snapshot_retries.borrow().get(&to).copied();
+        let last_warning = previous
+            .map(|known| known.logged_at)
+            .filter(|logged_at| logged_at.elapsed() < WARNING_INTERVAL);
+        if last_warning.is_none() {
+            tracing::warn!("failed to send a snapshot to node {to}, retrying: {error}");
         }
-        let pause = known.map_or(RECONNECT_FIRST, |known| known.pause);
-        let is_back = timeout(pause, self.back(to).notified()).await.is_ok();
-        let pause = if is_back { RECONNECT_FIRST } else { (pause * 2).min(RETRY_MAX) };
-        let told = told.unwrap_or_else(Instant::now);
-        let come = known.map_or(0, |known| known.come);
-        self.failing.borrow_mut().insert(to, Failing { pause, come, told });
+        let pause = previous.map_or(RECONNECT_MIN, |known| known.backoff);
+        let has_reconnected = timeout(pause, self.redial(to).notified()).await.is_ok();
+        let backoff = if has_reconnected { RECONNECT_MIN } else { (pause * 2).min(RETRY_MAX) };
+        let logged_at = last_warning.unwrap_or_else(Instant::now);
+        let received_bytes = previous.map_or(0, |previous| previous.received_bytes);
+        self.snapshot_retries
+            .borrow_mut()
+            .insert(to, RetryState { backoff, received_bytes, logged_at });
     }
 
-    /// Receives what a peer sends on a stream for a snapshot.
+    /// Receives a snapshot from a peer.
     pub(super) async fn receive_snapshot(
         &self,
         peer: u64,
         mut stream: BufReader<N::Stream>,
     ) -> io::Result<()> {
-        let head = frame::read(&mut stream, FRAME_BYTES_MAX, SNAPSHOT_PATIENCE).await?;
-        let head = SnapshotHead::decode(head).map_err(|_| invalid("no snapshot head"))?;
+        let header = frame::read(&mut stream, FRAME_BYTES_MAX, SNAPSHOT_TIMEOUT).await?;
+        let head = SnapshotStreamHeader::decode(header)
+            .map_err(|_| invalid("malformed snapshot header"))?;
         let (Some(message), Some(metadata)) = (head.message, head.metadata) else {
-            return Err(invalid("a snapshot head without its message"));
+            return Err(invalid("the snapshot header has no Raft message or metadata"));
         };
         let announced = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
         if message.from != peer || announced != Some(&metadata) {
-            return Err(invalid("a snapshot that is not the one its message announces"));
+            return Err(invalid("the snapshot does not match its Raft message"));
         }
-        let roster = Roster::decode(&head.roster).ok_or_else(|| invalid("a broken roster"))?;
+        let member_list =
+            MemberList::decode(&head.member_list).ok_or_else(|| invalid("invalid member list"))?;
         if head.bytes > SNAPSHOT_BYTES_MAX {
-            return Err(invalid("a snapshot larger than any can be"));
+            return Err(invalid("the snapshot exceeds the maximum size"));
         }
         let mut meta = metadata.into_meta();
-        meta.membership.roster = roster;
+        meta.membership.member_list = member_list;
         (meta.bytes, meta.checksum) = (head.bytes, head.checksum);
-        let (number, arrival) = self.arriving.borrow_mut().open(message.term, &meta, head.from)?;
+        let (number, arrival) =
+            self.incoming_snapshot.borrow_mut().open(message.term, &meta, head.from)?;
         if let Some(arrival) = arrival {
-            self.tell(PeerEvent::SnapshotComes(arrival)).await?;
+            self.emit(PeerEvent::SnapshotIncoming(arrival)).await?;
         }
-        let verdict = self.receive_state(number, &mut stream).await;
-        self.arriving.borrow_mut().close(number);
-        match verdict? {
-            Verdict::Whole(received) => {
-                self.tell(PeerEvent::SnapshotReceived { message, meta, received }).await?;
-                frame::write(&mut stream, ARRIVED, SNAPSHOT_PATIENCE).await
+        let result = self.receive_state(number, &mut stream).await;
+        self.incoming_snapshot.borrow_mut().close(number);
+        match result? {
+            ReceiveOutcome::Stored(received) => {
+                self.emit(PeerEvent::SnapshotReceived { message, meta, received }).await?;
+                frame::write(&mut stream, ARRIVED, SNAPSHOT_TIMEOUT).await
             }
-            Verdict::Damaged => {
-                frame::write(&mut stream, DAMAGED, SNAPSHOT_PATIENCE).await?;
-                Err(invalid("a snapshot that does not match its checksum"))
+            ReceiveOutcome::Damaged => {
+                frame::write(&mut stream, DAMAGED, SNAPSHOT_TIMEOUT).await?;
+                Err(invalid("snapshot checksum mismatch"))
             }
-            Verdict::NoRoom => Err(invalid("there is no room for a snapshot")),
+            ReceiveOutcome::NoSpace => Err(invalid("not enough disk space for the snapshot")),
         }
     }
 
-    /// Hands on what comes until all of the state is there; answers what became of it.
+    /// Passes all snapshot data to the log writer and returns the writer's result.
     async fn receive_state(
         &self,
         number: u64,
         stream: &mut BufReader<N::Stream>,
-    ) -> io::Result<Verdict> {
-        let (mut incoming, mut signs) = (Incoming::default(), Signs::new());
+    ) -> io::Result<ReceiveOutcome> {
+        let (mut decoder, mut keepalive) = (FrameDecoder::default(), Keepalive::new());
         loop {
-            let (parts, has_more) = self.arriving.borrow().way(number)?;
+            let (parts, has_more) = self.incoming_snapshot.borrow().sink(number)?;
             if !has_more {
                 break;
             }
-            let chunk = incoming.step(stream, FRAME_BYTES_MAX, SNAPSHOT_PATIENCE).await?;
-            signs.give(stream).await?;
+            let chunk = decoder.step(stream, FRAME_BYTES_MAX, SNAPSHOT_TIMEOUT).await?;
+            keepalive.send_if_due(stream).await?;
             let Some(chunk) = chunk else { continue };
             if chunk.is_empty() {
-                return Err(invalid("a snapshot that ends early"));
+                return Err(invalid("the snapshot is truncated"));
             }
-            match signs.during(parts.reserve(), stream).await? {
-                Ok(room) => self.arriving.borrow_mut().add(number, room, chunk)?,
-                Err(_) => break, // the log has given it up, and says why
+            match keepalive.during(parts.reserve(), stream).await? {
+                Ok(permit) => self.incoming_snapshot.borrow_mut().add(number, permit, chunk)?,
+                Err(_) => break, // the log writer has aborted; its result has the reason
             }
         }
-        let Way { parts, verdict, .. } = self.arriving.borrow_mut().end(number)?;
-        let _ = signs.during(parts.send(Part::End), stream).await?;
-        let told = signs.during(verdict, stream).await?;
-        told.map_err(|_| invalid("the log has ended"))
+        let SnapshotSink { parts, result, .. } = self.incoming_snapshot.borrow_mut().end(number)?;
+        let _ = keepalive.during(parts.send(IncomingChunk::End), stream).await?;
+        let outcome = keepalive.during(result, stream).await?;
+        outcome.map_err(|_| invalid("the log writer has stopped"))
     }
 }
 
-/// What the sender is told while it waits: it may be done while much of the snapshot is still on its way, or being checked, and must not
-/// take that for silence.
-struct Signs(Instant);
+/// Sends keepalive frames to the snapshot's sender, which would otherwise time out while the data
+/// is still in transit or being verified.
+struct Keepalive(Instant);
 
-impl Signs {
+impl Keepalive {
     fn new() -> Self {
         Self(Instant::now())
     }
 
-    /// Gives one, if it is time.
-    async fn give(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        if self.0.elapsed() < SNAPSHOT_SIGN_EVERY {
+    async fn send_if_due(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        if self.0.elapsed() < KEEPALIVE_INTERVAL {
             return Ok(());
         }
         self.0 = Instant::now();
-        frame::write(stream, &[], SNAPSHOT_PATIENCE).await
+        frame::write(stream, &[], SNAPSHOT_TIMEOUT).await
     }
 
-    /// Gives them until something is done that may take long.
+    /// Awaits `future` while sending keepalives.
     async fn during<T>(
         &mut self,
-        work: impl Future<Output = T>,
+        future: impl Future<Output = T>,
         stream: &mut (impl AsyncWrite + Unpin),
     ) -> io::Result<T> {
-        let mut work = pin!(work);
+        let mut work = pin!(future);
         loop {
-            match timeout(SNAPSHOT_SIGN_EVERY, &mut work).await {
+            match timeout(KEEPALIVE_INTERVAL, &mut work).await {
                 Ok(done) => return Ok(done),
-                Err(_elapsed) => self.give(stream).await?,
+                Err(_elapsed) => self.send_if_due(stream).await?,
             }
         }
     }
 }
 
 async fn transfer<N: Net>(
-    shared: &Shared<N>,
+    shared: &LinkContext<N>,
     peer: &Member,
     message: RaftMessage,
-    Reading { meta, from, mut pieces, refused }: Reading,
+    SnapshotStream { meta, start_offset, mut chunks, rejected }: SnapshotStream,
 ) -> io::Result<()> {
-    let greeted = greet(shared, peer, Purpose::Snapshot).await?;
-    if !greeted.formed {
-        return Err(invalid("the peer is not ready for it"));
+    let established = connect(shared, peer, StreamPurpose::Snapshot).await?;
+    if !established.formed {
+        return Err(invalid("the peer is not ready to receive it"));
     }
-    let is_of_this =
-        |held: &Held| held.come <= meta.bytes && held.is_part_of(&Held::nothing_of(&meta));
-    let held = greeted.held.filter(is_of_this);
-    let come = held.map_or(0, |held| held.come);
-    shared.goes_on(peer.id, come);
-    let _ = from.send(come); // a reader that is gone sends no pieces
+    let is_resumable = |partial: &PartialSnapshot| {
+        partial.received_bytes <= meta.bytes
+            && partial.is_same_snapshot(&PartialSnapshot::empty_for(&meta))
+    };
+    let partial = established.partial_snapshot.filter(is_resumable);
+    let received_bytes = partial.map_or(0, |partial| partial.received_bytes);
+    shared.record_progress(peer.id, received_bytes);
+    // if the reader has stopped, no chunks arrive and the transfer fails below
+    let _ = start_offset.send(received_bytes);
     let metadata = Some(SnapshotMetadata::from_meta(&meta));
     let message = Some(message);
     let (bytes, checksum) = (meta.bytes, meta.checksum);
-    let roster = meta.membership.roster.encode().into();
-    let head = SnapshotHead { message, metadata, bytes, checksum, roster, from: come };
-    let (mut reader, mut writer) = tokio::io::split(greeted.stream);
+    let member_list = meta.membership.member_list.encode().into();
+    let header = SnapshotStreamHeader {
+        message,
+        metadata,
+        bytes,
+        checksum,
+        member_list,
+        from: received_bytes,
+    };
+    let (mut reader, mut writer) = tokio::io::split(established.stream);
     let send = async {
-        frame::write(&mut writer, &head.encode_to_vec(), SNAPSHOT_PATIENCE).await?;
-        let (mut unsent, mut frames) = (meta.bytes - come, Vec::new());
+        frame::write(&mut writer, &header.encode_to_vec(), SNAPSHOT_TIMEOUT).await?;
+        let (mut unsent, mut frames) = (meta.bytes - received_bytes, Vec::new());
         while unsent > 0
-            && let Some(piece) = pieces.recv().await
+            && let Some(chunk) = chunks.recv().await
         {
             frames.clear();
-            piece.chunks(PART_BYTES).for_each(|part| frame::encode(&mut frames, part));
-            frame::write_encoded(&mut writer, &frames, SNAPSHOT_PATIENCE).await?;
-            unsent = unsent.saturating_sub(piece.len() as u64);
+            chunk.chunks(FRAME_DATA_BYTES).for_each(|part| frame::encode(&mut frames, part));
+            frame::write_encoded(&mut writer, &frames, SNAPSHOT_TIMEOUT).await?;
+            unsent = unsent.saturating_sub(chunk.len() as u64);
         }
-        // The receiver hears of it by the end of the stream.
-        if unsent > 0 { Err(invalid("it can't be read to its end")) } else { Ok(()) }
+        // The receiver detects this as an early end of the stream.
+        if unsent > 0 { Err(invalid("failed to read the whole snapshot file")) } else { Ok(()) }
     };
-    let hear = async {
+    let receive_ack = async {
         loop {
-            let word = frame::read(&mut reader, FRAME_BYTES_MAX, SNAPSHOT_PATIENCE).await?;
-            if !word.is_empty() {
-                return Ok(word);
+            let ack = frame::read(&mut reader, FRAME_BYTES_MAX, SNAPSHOT_TIMEOUT).await?;
+            if !ack.is_empty() {
+                return Ok(ack);
             }
         }
     };
-    let ((), word) = tokio::try_join!(send, hear)?;
-    if word == DAMAGED {
-        let _ = refused.send(()); // a reader that has read all from the beginning knows that it was whole
-        while pieces.recv().await.is_some() {} // the file is read again, and not sent anew before it is known to be whole
-        return Err(invalid("all of it came, and does not match its checksum"));
+    let ((), ack) = tokio::try_join!(send, receive_ack)?;
+    if ack == DAMAGED {
+        // ignored if the reader started at offset 0, because it has already verified the file
+        let _ = rejected.send(());
+        // before retrying, wait until the file has been verified again
+        while chunks.recv().await.is_some() {}
+        return Err(invalid("the peer received all of it, but it does not match its checksum"));
     }
     Ok(())
 }

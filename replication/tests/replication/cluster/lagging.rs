@@ -1,53 +1,58 @@
-//! What a leader keeps for a member that is behind, and where.
+//! Tests how much log a leader retains for a lagging member, in memory and on disk.
 
-use super::{VOTERS, World, settle};
+use super::{TestCluster, VOTERS, settle};
 
-/// One member gets no entries while so many parcels are applied; then it catches up.
-fn starve(seed: u64, world: &mut World, parcels: u64) {
-    let leader = world.leader().expect("they have settled");
-    world.starved = Some(if leader == 1 { 2 } else { 1 });
-    for round in 1..=parcels * 20 {
+/// Withholds entries from one follower while `proposals` proposals are applied, and then lets it
+/// catch up.
+fn starve(seed: u64, cluster: &mut TestCluster, proposals: u64) {
+    let leader = cluster.leader().expect("there should be a leader");
+    cluster.starved = Some(if leader == 1 { 2 } else { 1 });
+    for round in 1..=proposals * 20 {
         if round % 20 == 0 {
-            world.submit(leader);
+            cluster.submit(leader);
         }
-        world.round(round);
+        cluster.round(round);
     }
-    assert_eq!(world.leader(), Some(leader), "heartbeats get through");
-    let snapshot = world.processes[&leader].node.snapshot_index();
-    assert!(snapshot > 25, "snapshots were taken: {snapshot}");
-    world.starved = None;
-    settle(seed, world);
+    assert_eq!(cluster.leader(), Some(leader), "heartbeats should still be delivered");
+    let snapshot = cluster.processes[&leader].node.snapshot_index();
+    assert!(snapshot > 25, "snapshots should have been taken: {snapshot}");
+    cluster.starved = None;
+    settle(seed, cluster);
 }
 
-/// A member that is heard of and behind is kept log for, up to four times what makes a snapshot due, in memory or on the disk; beyond
-/// that it gets the state.
+/// The leader retains log for a lagging but connected member, in memory or on disk, up to four
+/// times the snapshot threshold. A member that lags further receives a snapshot.
 #[test]
-fn a_connected_member_finds_its_log() {
+fn leader_retains_log_for_connected_member() {
     for seed in 0..20_u64 {
-        for (parcels, is_installed) in [(60, false), (250, true)] {
+        for (proposals, is_installed) in [(60, false), (250, true)] {
             let held_bytes = if seed.is_multiple_of(2) { u64::MAX } else { 500 };
-            let mut world = World::of_memory(seed, held_bytes);
-            settle(seed, &mut world);
-            let before = world.installs;
-            starve(seed, &mut world, parcels);
-            assert_eq!(world.installs > before, is_installed, "seed {seed}, {parcels} parcels");
+            let mut cluster = TestCluster::with_memory_limit(seed, held_bytes);
+            settle(seed, &mut cluster);
+            let before = cluster.installs;
+            starve(seed, &mut cluster, proposals);
+            assert_eq!(
+                cluster.installs > before,
+                is_installed,
+                "seed {seed}, {proposals} proposals"
+            );
         }
     }
 }
 
-/// Of a log that grows with the state, memory holds twice what makes the first snapshot due, though nothing else bounds it: what a member
-/// lacks beyond that is read from the disk.
+/// With `snapshot_log_grows`, the in-memory log is capped at twice the initial snapshot threshold,
+/// even if no memory limit is set. Older entries that a member needs are read from disk.
 #[test]
-fn a_log_that_grows_does_so_on_the_disk() {
+fn growing_log_is_read_from_disk() {
     for seed in 0..6 {
         for log_grows in [false, true] {
-            let mut world = World { log_grows, ..World::new(seed) };
-            VOTERS.into_iter().for_each(|id| world.crash(id));
-            settle(seed, &mut world);
-            let before = (world.installs, world.reads);
-            starve(seed, &mut world, 70);
-            assert_eq!(world.installs, before.0, "seed {seed}");
-            assert_eq!(world.reads > before.1, log_grows, "seed {seed}");
+            let mut cluster = TestCluster { log_grows, ..TestCluster::new(seed) };
+            VOTERS.into_iter().for_each(|id| cluster.crash(id));
+            settle(seed, &mut cluster);
+            let before = (cluster.installs, cluster.reads);
+            starve(seed, &mut cluster, 70);
+            assert_eq!(cluster.installs, before.0, "seed {seed}");
+            assert_eq!(cluster.reads > before.1, log_grows, "seed {seed}");
         }
     }
 }

@@ -1,82 +1,89 @@
-//! Copies of the directory taken file by file while the log is written, as `tar` and `cp` take them: each file from its beginning to its
-//! end, in any order, at any moments. What is unpacked, over an empty directory or a used one, is one state that the log had, with all
-//! that was acknowledged before the copy began.
+//! Tests of directory copies made file by file while the log is being written, as `tar` and `cp`
+//! make them: each file from start to end, in any order and at any time.
+//!
+//! Whether it is unpacked into an empty directory or a used one, the copy must recover to one state
+//! that the log had, including everything acknowledged before the copy began.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_replication::ports::{Disk, File};
 use steadfast_replication::storage::Recovered;
-use steadfast_replication::storage::memory::{Failure, MemoryDisk, MemoryFile};
+use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk, MemoryFile};
 use steadfast_replication::types::{HardState, LogEntry};
 use tokio::time::Instant;
 
-use super::world::{Draw, LogState, Op, SMALL, World, from_files, look, run};
+use super::log_harness::{
+    LogHarness, LogOp, LogState, SMALL_SEGMENTS, SplitMix64, from_files, inspect, run,
+};
 
-/// How a program comes by the names.
+/// How the copying program lists the directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Listing {
-    /// All at once, in the beginning, then sorted: `tar --sort=name`, or by inode.
+enum ListingMode {
+    /// All names at the start, sorted, as by `tar --sort=name` or by inode.
     Sorted,
-    /// All at once, in the order of the directory: GNU tar, cp.
+    /// All names at the start, in directory order, as by GNU tar and cp.
     AtOnce,
-    /// So many at a time while the files are read, in an order of hashes: busybox. What has come meanwhile is seen or not.
-    AsItGoes(usize),
+    /// This many names at a time between reads, in hash order, as by busybox. Files created
+    /// meanwhile may be missed.
+    Incremental(usize),
 }
 
-const LISTINGS: [Listing; 5] = [
-    Listing::Sorted,
-    Listing::AtOnce,
-    Listing::AsItGoes(1),
-    Listing::AsItGoes(3),
-    Listing::AsItGoes(9),
+const LISTINGS: [ListingMode; 5] = [
+    ListingMode::Sorted,
+    ListingMode::AtOnce,
+    ListingMode::Incremental(1),
+    ListingMode::Incremental(3),
+    ListingMode::Incremental(9),
 ];
 
 type Archive = BTreeMap<String, Vec<u8>>;
 
-/// A file that is being read, and how long it was when it was opened: as much of it goes into the archive.
-struct Open {
+/// A file that is being read. `length` is its size when it was opened, and only that much is
+/// archived.
+struct OpenFile {
     name: String,
     file: MemoryFile,
     bytes: Vec<u8>,
     length: usize,
 }
 
-/// A copy under way.
-struct Copy {
-    listing: Listing,
+/// A copy in progress.
+struct DirectoryCopy {
+    listing: ListingMode,
     salt: u64,
-    /// Names that were listed and not read yet, the next one last.
+    /// Names that are listed but not yet read. The next one is last.
     names: Vec<String>,
     /// The hash of the last name that was listed.
     listed_to: Option<u64>,
     files: Archive,
-    open: Option<Open>,
-    /// The state that was acknowledged when it began.
+    open: Option<OpenFile>,
+    /// The index of the last acknowledged state when the copy began.
     since: usize,
 }
 
-impl Copy {
-    fn begin(world: &World, draw: &mut Draw) -> Self {
-        world.disk.set_read_since(Some(Instant::now()));
-        let listing = LISTINGS[draw.below(LISTINGS.len() as u64) as usize];
+impl DirectoryCopy {
+    fn begin(harness: &LogHarness, rng: &mut SplitMix64) -> Self {
+        harness.disk.set_read_since(Some(Instant::now()));
+        let listing = LISTINGS[rng.below(LISTINGS.len() as u64) as usize];
         let (names, files) = (Vec::new(), Archive::new());
-        let (salt, since) = (draw.below(u64::MAX), world.acked);
+        let (salt, since) = (rng.below(u64::MAX), harness.acked);
         let mut copy = Self { listing, salt, names, listed_to: None, files, open: None, since };
-        if !matches!(listing, Listing::AsItGoes(_)) {
-            copy.list(&world.disk, usize::MAX);
+        if !matches!(listing, ListingMode::Incremental(_)) {
+            copy.list(&harness.disk, usize::MAX);
         }
-        if listing == Listing::Sorted {
+        if listing == ListingMode::Sorted {
             copy.names.sort_by(|one, other| other.cmp(one));
         }
         copy
     }
 
-    /// The next names of the directory in the order of their hashes.
+    /// Lists the next `count` names of the directory in hash order.
     fn list(&mut self, disk: &MemoryDisk, count: usize) {
         let hash = |name: &String| {
-            name.bytes().fold(self.salt, |hash, byte| Draw(hash ^ u64::from(byte)).below(u64::MAX))
+            name.bytes()
+                .fold(self.salt, |hash, byte| SplitMix64(hash ^ u64::from(byte)).below(u64::MAX))
         };
-        let names = disk.list().expect("a disk in memory");
+        let names = disk.list().expect("directory should be readable");
         let mut next: Vec<(u64, String)> =
             names.into_iter().map(|name| (hash(&name), name)).collect();
         next.retain(|(hash, _)| self.listed_to.is_none_or(|to| *hash > to));
@@ -86,9 +93,10 @@ impl Copy {
         self.names = next.into_iter().rev().map(|(_, name)| name).collect();
     }
 
-    /// Copies one file, or one piece of a file; true at the end. A file that is gone by now is left out.
-    fn step(&mut self, disk: &MemoryDisk, piece: usize) -> bool {
-        if let (Listing::AsItGoes(count), true) = (self.listing, self.names.is_empty()) {
+    /// Copies one chunk of a file, skipping files that have been deleted. Returns `true` when the
+    /// copy is complete.
+    fn step(&mut self, disk: &MemoryDisk, chunk_bytes: usize) -> bool {
+        if let (ListingMode::Incremental(count), true) = (self.listing, self.names.is_empty()) {
             self.list(disk, count);
         }
         let mut open = match self.open.take() {
@@ -97,16 +105,17 @@ impl Copy {
                 None => return true,
                 Some(name) => match disk.open(&name) {
                     Ok(file) => {
-                        let length = file.len().expect("a disk in memory") as usize;
-                        Open { name, file, bytes: Vec::new(), length }
+                        let length = file.len().expect("file length should be readable") as usize;
+                        OpenFile { name, file, bytes: Vec::new(), length }
                     }
                     Err(_) => return false,
                 },
             },
         };
-        let mut buffer = vec![0; piece.min(open.length - open.bytes.len())];
-        let read = open.file.read_at(&mut buffer, open.bytes.len() as u64).expect("it can be read");
-        assert_eq!(read, buffer.len(), "{} was cut while it was read", open.name);
+        let mut buffer = vec![0; chunk_bytes.min(open.length - open.bytes.len())];
+        let read =
+            open.file.read_at(&mut buffer, open.bytes.len() as u64).expect("read should succeed");
+        assert_eq!(read, buffer.len(), "{} was truncated while being read", open.name);
         open.bytes.extend_from_slice(&buffer);
         if open.bytes.len() == open.length {
             self.files.insert(open.name, open.bytes);
@@ -117,21 +126,22 @@ impl Copy {
     }
 }
 
-/// What was found, without what is said of it.
-pub(crate) fn facts(recovered: &Recovered) -> (HardState, Option<(u64, u64)>, Vec<LogEntry>) {
+/// Returns the recovered hard state, snapshot position and entries, without the notes.
+pub(crate) fn contents(recovered: &Recovered) -> (HardState, Option<(u64, u64)>, Vec<LogEntry>) {
     let snapshot = recovered.snapshot.as_ref().map(|(meta, _)| (meta.index, meta.term));
     (recovered.hard_state, snapshot, recovered.entries.clone())
 }
 
-/// Whether this is the beginning of a log that the node had at a moment since the copy began, and holds all that it had then.
-fn is_restored(world: &World, recovered: &Recovered, since: usize) -> bool {
-    let (hard_state, snapshot, entries) = facts(recovered);
+/// Returns whether `recovered` is a prefix of a log that the node had since the copy began, and
+/// contains everything that the node had at that start.
+fn is_restored(harness: &LogHarness, recovered: &Recovered, since: usize) -> bool {
+    let (hard_state, snapshot, entries) = contents(recovered);
     let (index, term) = snapshot.unwrap_or_default();
     let last = entries.last().map_or(index, |entry| entry.index);
-    let before = &world.states[since];
+    let before = &harness.states[since];
     let vote_is_kept = hard_state.term > before.hard_state.term
         || (hard_state.term, hard_state.vote) == (before.hard_state.term, before.hard_state.vote);
-    let is_its_beginning = |state: &LogState| {
+    let is_prefix_of = |state: &LogState| {
         let known = |entry: &LogEntry| state.entries.iter().any(|other| other == entry);
         let common = before.entries.iter().rev().find(|entry| known(entry));
         index >= state.base.0
@@ -139,180 +149,206 @@ fn is_restored(world: &World, recovered: &Recovered, since: usize) -> bool {
             && entries.iter().all(known)
             && last >= common.map_or(state.base.0, |entry| entry.index)
     };
-    vote_is_kept && world.states[since..].iter().any(is_its_beginning)
+    vote_is_kept && harness.states[since..].iter().any(is_prefix_of)
 }
 
-/// Unpacks an archive as tar does it: a file that is there makes room for a new one.
+/// Unpacks an archive as tar does: an existing file is removed and created again.
 pub(crate) async fn unpack(disk: &MemoryDisk, archive: &Archive) {
     for (name, bytes) in archive {
         let _ = disk.remove(name);
-        let mut file = disk.create(name).expect("there is none now");
-        file.write_at(bytes, 0).expect("there is room");
-        file.sync().await.expect("the disk is well");
+        let mut file = disk.create(name).expect("create should succeed");
+        file.write_at(bytes, 0).expect("write should succeed");
+        file.sync().await.expect("sync should succeed");
     }
-    disk.sync_directory().await.expect("the disk is well");
+    disk.sync_directory().await.expect("sync should succeed");
 }
 
-/// Starts from what was unpacked, and goes on with it.
-pub(crate) async fn restored(disk: MemoryDisk, told: &str) -> (Recovered, MemoryDisk) {
-    let begun = World::start(disk.clone(), SMALL).await;
-    let (mut world, recovered) = begun.unwrap_or_else(|error| panic!("{told}: {error}"));
-    assert!(recovered.notes.iter().any(|note| note.contains("is a copy")), "{told}");
-    let appended = Op::Append { count: 2, bytes: 700 };
-    for op in [appended.clone(), Op::Snapshot { back: 0 }, appended.clone(), appended] {
-        assert!(world.act(&op).await, "{told}: {:?}", world.fatal);
+/// Starts a log from an unpacked copy and checks that it accepts further writes.
+pub(crate) async fn start_restored(disk: MemoryDisk, context: &str) -> (Recovered, MemoryDisk) {
+    let begun = LogHarness::start(disk.clone(), SMALL_SEGMENTS).await;
+    let (mut harness, recovered) = begun.unwrap_or_else(|error| panic!("{context}: {error}"));
+    assert!(recovered.notes.iter().any(|note| note.contains("is a copy")), "{context}");
+    let appended = LogOp::Append { count: 2, bytes: 700 };
+    for op in [appended.clone(), LogOp::Snapshot { back: 0 }, appended.clone(), appended] {
+        assert!(harness.execute(&op).await, "{context}: {:?}", harness.fatal);
     }
     let disk = disk.after_power_cut(|| false);
-    let again = look(&disk, SMALL).await.unwrap_or_else(|error| panic!("{told}: {error}"));
-    world.check(&again, world.acked);
+    let again =
+        inspect(&disk, SMALL_SEGMENTS).await.unwrap_or_else(|error| panic!("{context}: {error}"));
+    harness.check(&again, harness.acked);
     (recovered, disk)
 }
 
-/// What became of the copies of some seeds.
+/// Statistics on the copies made over several seeds.
 #[derive(Default, Debug)]
-struct Tally {
+struct CopyStats {
     opened: usize,
-    /// Those whose bytes would be damage in the original.
+    /// Copies that would be rejected as damaged if they were the original.
     with_gaps: usize,
     /// Copies during which more than one snapshot was saved.
     long: usize,
-    /// Files that did not belong to what was unpacked over them.
+    /// Old files that were not part of the archive unpacked over them.
     replaced: usize,
 }
 
-async fn copies(seed: u64, piece: usize, tally: &mut Tally) {
-    let mut draw = Draw(seed);
-    let (mut world, _) =
-        World::start(MemoryDisk::default().born(1), SMALL).await.expect("it is new");
-    let mut copy: Option<(Copy, u64)> = None;
+async fn run_copies(seed: u64, chunk_bytes: usize, stats: &mut CopyStats) {
+    let mut rng = SplitMix64(seed);
+    let (mut harness, _) =
+        LogHarness::start(MemoryDisk::default().with_creation_times(1), SMALL_SEGMENTS)
+            .await
+            .expect("a new log should open");
+    let mut copy: Option<(DirectoryCopy, u64)> = None;
     let mut archives: Vec<(Archive, Recovered)> = Vec::new();
     let mut volume: Option<MemoryDisk> = None;
-    for turn in 0..250 {
-        let op = match draw.below(16) {
-            0..3 => Op::Snapshot { back: draw.below(3) },
-            3 => Op::NewTerm { replaced: draw.below(3) },
-            4 => Op::Meta,
-            5 => Op::Rest,
-            6 if draw.below(4) == 0 => {
-                Op::Install { ahead: draw.below(4), contradicting: draw.below(2) == 0 }
+    for step in 0..250 {
+        let op = match rng.below(16) {
+            0..3 => LogOp::Snapshot { back: rng.below(3) },
+            3 => LogOp::NewTerm { replaced: rng.below(3) },
+            4 => LogOp::SaveMeta,
+            5 => LogOp::Idle,
+            6 if rng.below(4) == 0 => {
+                LogOp::Install { ahead: rng.below(4), contradicting: rng.below(2) == 0 }
             }
-            _ => Op::Append { count: 1 + draw.below(3), bytes: draw.below(400) as usize },
+            _ => LogOp::Append { count: 1 + rng.below(3), bytes: rng.below(400) as usize },
         };
-        assert!(world.act(&op).await, "{:?}", world.fatal);
-        let (taken, _) =
-            copy.get_or_insert_with(|| (Copy::begin(&world, &mut draw), world.snapshots));
+        assert!(harness.execute(&op).await, "{:?}", harness.fatal);
+        let (taken, _) = copy
+            .get_or_insert_with(|| (DirectoryCopy::begin(&harness, &mut rng), harness.snapshots));
         let mut ended = false;
-        for _ in 0..draw.below(3) {
-            ended = ended || taken.step(&world.disk, piece);
+        for _ in 0..rng.below(3) {
+            ended = ended || taken.step(&harness.disk, chunk_bytes);
         }
         let Some((copy, snapshots)) = copy.take_if(|_| ended) else { continue };
-        world.disk.set_read_since(None);
-        let told = format!("seed {seed}, turn {turn}, {:?}", copy.listing);
-        tally.opened += 1;
-        tally.long += usize::from(world.snapshots > snapshots + 1);
-        tally.with_gaps += usize::from(look(&from_files(copy.files.clone()), SMALL).await.is_err());
-        let (recovered, disk) = restored(from_files(copy.files.clone()).born(2), &told).await;
-        let before = &world.states[copy.since];
+        harness.disk.set_read_since(None);
+        let context = format!("seed {seed}, step {step}, {:?}", copy.listing);
+        stats.opened += 1;
+        stats.long += usize::from(harness.snapshots > snapshots + 1);
+        stats.with_gaps +=
+            usize::from(inspect(&from_files(copy.files.clone()), SMALL_SEGMENTS).await.is_err());
+        let (recovered, disk) =
+            start_restored(from_files(copy.files.clone()).with_creation_times(2), &context).await;
+        let before = &harness.states[copy.since];
         let (had, last) = (before.hard_state, before.last());
-        let found = facts(&recovered);
+        let found = contents(&recovered);
         assert!(
-            is_restored(&world, &recovered, copy.since),
-            "{told}: {had:?} and entries up to {last:?} were there, but not all in {found:?}"
+            is_restored(&harness, &recovered, copy.since),
+            "{context}: expected {had:?} and entries up to {last:?}, but found {found:?}"
         );
         archives.push((copy.files, recovered));
-        // Over what the node has written since, and over what was restored before and has gone another way: any of the archives.
-        let used = [Some(world.disk.after_power_cut(|| true)), volume.replace(disk)];
+        // Unpack a random archive over the node's current files, and over an earlier restore whose
+        // history has since diverged.
+        let used = [Some(harness.disk.after_power_cut(|| true)), volume.replace(disk)];
         for used in used.into_iter().flatten() {
-            let (archive, expected) = &archives[draw.below(archives.len() as u64) as usize];
+            let (archive, expected) = &archives[rng.below(archives.len() as u64) as usize];
             let before: BTreeSet<String> = used.files().into_keys().collect();
             unpack(&used, archive).await;
-            let (recovered, after) = restored(used, &format!("{told}, over a used one")).await;
-            assert_eq!(facts(&recovered), facts(expected), "{told}: a mixture");
+            let (recovered, after) =
+                start_restored(used, &format!("{context}, over a used directory")).await;
+            assert_eq!(
+                contents(&recovered),
+                contents(expected),
+                "{context}: the states were mixed"
+            );
             let is_log = |name: &&String| name.starts_with("log-") || name.starts_with("snapshot-");
-            tally.replaced +=
+            stats.replaced +=
                 before.iter().filter(is_log).filter(|name| !archive.contains_key(*name)).count();
             volume = Some(after);
         }
     }
 }
 
-fn copies_of(seeds: std::ops::Range<u64>, piece: usize) -> Tally {
-    let mut tally = Tally::default();
+fn run_seeds(seeds: std::ops::Range<u64>, chunk_bytes: usize) -> CopyStats {
+    let mut stats = CopyStats::default();
     for seed in seeds {
-        run(copies(seed, piece, &mut tally));
+        run(run_copies(seed, chunk_bytes, &mut stats));
     }
-    tally
+    stats
 }
 
-/// When each file is read at one moment, every copy opens, with all that was acknowledged before it began, however many snapshots were
-/// saved meanwhile, and also over files of another moment or another history.
+/// If each file is read atomically, every copy opens with everything acknowledged before it began.
+/// This holds for any number of concurrent snapshots, and when it is unpacked over files from
+/// another time or history.
 #[test]
 fn a_copy_of_whole_files_opens() {
-    let tally = copies_of(0..30, 1 << 20);
-    assert!(tally.opened > 100 && tally.long > 50 && tally.replaced > 100, "{tally:?}");
+    let stats = run_seeds(0..30, 1 << 20);
+    assert!(stats.opened > 100 && stats.long > 50 && stats.replaced > 100, "{stats:?}");
 }
 
-/// When files are read in pieces while they are written, a copy can hold a later record without an earlier one. In the
-/// original that is a write that the disk lost, and refused; a copy opens with all that was acknowledged before it began.
+/// If files are read in chunks while they are written, a copy can contain a later record but lack
+/// an earlier one. In the original directory, that is rejected as a lost write. A copy opens with
+/// everything acknowledged before it began.
 #[test]
-fn a_copy_of_pieces_opens() {
-    let tally = copies_of(100..200, 512);
-    assert!(tally.opened > 200 && tally.long > 100 && tally.with_gaps > 10, "{tally:?}");
+fn copy_read_in_chunks_opens() {
+    let stats = run_seeds(100..200, 512);
+    assert!(stats.opened > 200 && stats.long > 100 && stats.with_gaps > 10, "{stats:?}");
 }
 
-/// A crash at any operation while a copy is opened that was unpacked over a used directory: the next start finds the same.
+/// A crash at any operation while opening a copy that was unpacked over a used directory does not
+/// change what the next startup finds.
 #[test]
 fn a_crash_while_a_copy_is_opened_changes_nothing() {
     run(async {
-        let append = Op::Append { count: 5, bytes: 500 };
-        let (mut world, _) =
-            World::start(MemoryDisk::default().born(1), SMALL).await.expect("it is new");
+        let append = LogOp::Append { count: 5, bytes: 500 };
+        let (mut harness, _) =
+            LogHarness::start(MemoryDisk::default().with_creation_times(1), SMALL_SEGMENTS)
+                .await
+                .expect("a new log should open");
         let mut archive = Archive::new();
-        for op in [append.clone(), Op::Snapshot { back: 1 }, append.clone(), append.clone()] {
-            assert!(world.act(&op).await);
+        for op in [append.clone(), LogOp::Snapshot { back: 1 }, append.clone(), append.clone()] {
+            assert!(harness.execute(&op).await);
         }
-        archive.extend(world.disk.files());
-        for op in [append.clone(), Op::Snapshot { back: 3 }, append.clone(), append] {
-            assert!(world.act(&op).await);
+        archive.extend(harness.disk.files());
+        for op in [append.clone(), LogOp::Snapshot { back: 3 }, append.clone(), append] {
+            assert!(harness.execute(&op).await);
         }
-        let used = world.disk.after_power_cut(|| true);
+        let used = harness.disk.after_power_cut(|| true);
         unpack(&used, &archive).await;
-        let expected = look(&from_files(archive).born(2), SMALL).await.expect("it is whole");
-        let (mut draw, mut operation) = (Draw(7), 0);
+        let expected = inspect(&from_files(archive).with_creation_times(2), SMALL_SEGMENTS)
+            .await
+            .expect("data should be intact");
+        let (mut rng, mut operation) = (SplitMix64(7), 0);
         loop {
             operation += 1;
             let disk = used.after_power_cut(|| true);
-            disk.fail_at(operation, Failure::Crash);
-            if World::start(disk.clone(), SMALL).await.is_ok() {
+            disk.fail_at(operation, InjectedFailure::Crash);
+            if LogHarness::start(disk.clone(), SMALL_SEGMENTS).await.is_ok() {
                 break;
             }
-            let after = disk.after_power_cut(|| draw.below(2) == 0);
-            let again = World::start(after, SMALL).await;
+            let after = disk.after_power_cut(|| rng.below(2) == 0);
+            let again = LogHarness::start(after, SMALL_SEGMENTS).await;
             let (_, found) = again.unwrap_or_else(|error| panic!("operation {operation}: {error}"));
-            assert_eq!(facts(&found), facts(&expected), "operation {operation}");
+            assert_eq!(contents(&found), contents(&expected), "operation {operation}");
         }
-        assert!(operation > 15, "only {operation} places to crash at");
+        assert!(operation > 15, "only {operation} crash points");
     });
 }
 
-/// People unpack a backup while the node still runs, and restart it then: it leaves the files alone, and the next start goes on from them.
+/// An operator may unpack a backup while the node is running, and restart it afterwards. The node
+/// leaves the unpacked files alone, and the next startup uses them.
 #[test]
-fn a_copy_that_is_unpacked_under_a_running_node_stays() {
+fn copy_unpacked_under_running_node_is_preserved() {
     run(async {
-        let append = Op::Append { count: 5, bytes: 500 };
-        let (mut world, _) =
-            World::start(MemoryDisk::default().born(1), SMALL).await.expect("it is new");
-        for op in [append.clone(), Op::Snapshot { back: 1 }, append.clone(), append.clone()] {
-            assert!(world.act(&op).await);
+        let append = LogOp::Append { count: 5, bytes: 500 };
+        let (mut harness, _) =
+            LogHarness::start(MemoryDisk::default().with_creation_times(1), SMALL_SEGMENTS)
+                .await
+                .expect("a new log should open");
+        for op in [append.clone(), LogOp::Snapshot { back: 1 }, append.clone(), append.clone()] {
+            assert!(harness.execute(&op).await);
         }
-        let archive = world.disk.files();
-        assert!(world.act(&append).await);
-        unpack(&world.disk, &archive).await;
+        let archive = harness.disk.files();
+        assert!(harness.execute(&append).await);
+        unpack(&harness.disk, &archive).await;
         for _ in 0..5 {
-            assert!(world.act(&append).await && world.act(&Op::Snapshot { back: 0 }).await);
+            assert!(
+                harness.execute(&append).await
+                    && harness.execute(&LogOp::Snapshot { back: 0 }).await
+            );
         }
-        let expected = look(&from_files(archive), SMALL).await.expect("it is whole");
-        let (found, _) = restored(world.disk.after_power_cut(|| false), "unpacked meanwhile").await;
-        assert_eq!(facts(&found), facts(&expected));
+        let expected =
+            inspect(&from_files(archive), SMALL_SEGMENTS).await.expect("data should be intact");
+        let (found, _) =
+            start_restored(harness.disk.after_power_cut(|| false), "unpacked while running").await;
+        assert_eq!(contents(&found), contents(&expected));
     });
 }

@@ -1,73 +1,94 @@
-//! `Salvage` finds the last good entry of a damaged log, and never calls an incomplete log complete. `create` is atomic.
+//! `Salvage` finds the last good entry of a damaged log, and never reports an incomplete log as
+//! complete. `create` is atomic.
 
 use prost::Message as _;
-use steadfast_replication::membership::bootstrap::Record;
-use steadfast_replication::storage::{Position, Salvage, create, example};
+use steadfast_replication::membership::bootstrap::BootstrapRecord;
+use steadfast_replication::storage::{EntryId, Salvage, create, example_log_files};
 use steadfast_replication::types::LogEntry;
 use steadfast_replication::wire::{ConfChange, ConfChangeSingle};
 
-use super::world::state_bytes;
+use super::log_harness::state_bytes;
 use super::*;
 
 fn salvage(files: BTreeMap<String, Vec<u8>>) -> Salvage<MemoryDisk> {
-    Salvage::read(from_files(files)).expect("it is readable").expect("it holds data")
+    Salvage::read(from_files(files))
+        .expect("directory should be readable")
+        .expect("directory should hold data")
 }
 
-/// Checks that every state on offer is part of the true log, and returns the last position.
-fn check_against(log: &Salvage<MemoryDisk>, truth: &LogState) -> Position {
+/// Checks that every salvageable state is part of the true log, and returns the last position.
+fn check_against(log: &Salvage<MemoryDisk>, truth: &LogState) -> EntryId {
     for range in log.ranges() {
         let (start, end) = range.into_inner();
         let state: Result<Vec<_>, _> = log.snapshot(start).collect();
-        let term = truth.term_of(start).expect("the snapshot is of the true log");
-        assert_eq!(state.expect("it is intact").concat(), state_bytes(start, term).concat());
+        let term = truth.term_of(start).expect("the snapshot should belong to the true log");
+        assert_eq!(
+            state.expect("the snapshot should be intact").concat(),
+            state_bytes(start, term).concat()
+        );
         let entries: Result<Vec<_>, _> = log.entries(start + 1..=end).collect();
         let expected = truth.entries.iter().filter(|it| (start + 1..=end).contains(&it.index));
-        assert!(expected.eq(&entries.expect("they are intact")), "entries {start} to {end}");
+        assert!(
+            expected.eq(&entries.expect("entries should be intact")),
+            "entries {start} to {end}"
+        );
     }
     log.end()
 }
 
-fn last_of(state: &LogState) -> Position {
+fn last_of(state: &LogState) -> EntryId {
     let (index, term) = state.last();
-    Position { term, index }
+    EntryId { term, index }
 }
 
-/// After each step of a history with replaced entries, snapshots and installs, the whole log is found.
+/// After each step of a history with replaced entries, snapshots and installs, the whole log is
+/// found.
 #[test]
 fn an_intact_log_is_complete() {
     run(async {
-        let (mut world, _) = World::start(MemoryDisk::default(), SMALL).await.expect("it is new");
+        let (mut harness, _) = LogHarness::start(MemoryDisk::default(), SMALL_SEGMENTS)
+            .await
+            .expect("a new log should open");
         for op in history() {
-            assert!(world.act(&op).await);
-            let log = salvage(world.disk.files());
-            assert_eq!((log.end(), log.is_complete()), (last_of(world.now()), true), "{op:?}");
-            let found = look(&world.disk, SMALL).await.expect("it is whole");
+            assert!(harness.execute(&op).await);
+            let log = salvage(harness.disk.files());
+            assert_eq!(
+                (log.end(), log.is_complete()),
+                (last_of(harness.current()), true),
+                "{op:?}"
+            );
+            let found =
+                inspect(&harness.disk, SMALL_SEGMENTS).await.expect("data should be intact");
             let entries: Result<Vec<_>, _> =
                 log.entries(log.newest_snapshot() + 1..=u64::MAX).collect();
-            assert_eq!(entries.expect("they are intact"), found.entries, "{op:?}");
+            assert_eq!(entries.expect("entries should be intact"), found.entries, "{op:?}");
         }
     });
 }
 
-/// Whichever byte is changed and whichever file is removed, the result is a prefix of the log, and a shorter one is never called complete.
+/// Whichever byte is changed or file is removed, the result is a prefix of the log, and a shorter
+/// log is never reported as complete.
 #[test]
 fn damage_is_never_silent() {
     run(async {
-        let (files, world) = finished(true).await;
+        let (files, harness) = closed_log(true).await;
         let (mut lossless, mut lossy) = (0, 0);
-        let mut check = |files, what: String| {
+        let mut check = |files, description: String| {
             let log = salvage(files);
-            let is_all = check_against(&log, world.now()) == last_of(world.now());
-            assert!(is_all || !log.is_complete(), "{what}");
+            let is_all = check_against(&log, harness.current()) == last_of(harness.current());
+            assert!(is_all || !log.is_complete(), "{description}");
             *(if log.is_complete() { &mut lossless } else { &mut lossy }) += 1;
             log.is_complete()
         };
         for (name, bytes) in &files {
             for at in (0..bytes.len()).step_by(7) {
                 let mut files = files.clone();
-                files.get_mut(name).expect("it is there")[at] ^= 0x10;
+                files.get_mut(name).expect("file should exist")[at] ^= 0x10;
                 let is_complete = check(files, format!("{name} at {at}"));
-                assert!(is_complete || !name.starts_with("snapshot-"), "one snapshot is enough");
+                assert!(
+                    is_complete || !name.starts_with("snapshot-"),
+                    "one intact snapshot should be enough"
+                );
             }
             let mut files = files.clone();
             files.remove(name);
@@ -78,9 +99,9 @@ fn damage_is_never_silent() {
 }
 
 fn single_node_log(entries: impl Iterator<Item = LogEntry>) -> BTreeMap<String, Vec<u8>> {
-    let formation = Record::alone(1, 5).encode();
+    let formation = BootstrapRecord::single_node(1, 5).encode();
     let meta = NodeMeta { node_id: 1, storage_id: 5, formation, ..NodeMeta::default() };
-    example(meta, SMALL, entries)
+    example_log_files(meta, SMALL_SEGMENTS, entries)
 }
 
 /// The state ends right before a damaged entry. The entries after it can still be listed.
@@ -95,7 +116,7 @@ fn the_state_ends_at_the_last_good_entry() {
     }
     let log = salvage(files);
     assert_eq!((log.end().index, log.reached(), log.is_complete()), (19, 40, false));
-    let later = log.entries(20..=40).map(|entry| entry.expect("it is intact").index);
+    let later = log.entries(20..=40).map(|entry| entry.expect("the entry should be intact").index);
     assert!(later.eq(21..=40));
 }
 
@@ -122,41 +143,45 @@ fn voters_follow_the_log() {
     }
 }
 
-/// A member that has quarantined its damaged log still offers what is readable in it.
+/// The readable part of a damaged log can still be salvaged after the member has quarantined it.
 #[test]
 fn a_quarantined_log_is_read() {
     run(async {
-        let (mut files, world) = finished(true).await;
+        let (mut files, harness) = closed_log(true).await;
         let first = files.keys().find(|name| name.starts_with("log-")).cloned();
-        files.get_mut(&first.expect("there are segments")).expect("it is there")[100] ^= 1;
+        files.get_mut(&first.expect("there should be a segment")).expect("file should exist")
+            [100] ^= 1;
         let disk = from_files(files);
-        let config =
-            LogConfig { damage: steadfast_replication::storage::Damage::SetAside, ..SMALL };
-        let (_, recovered) = open(disk.clone(), config).await.expect("it starts empty");
+        let config = LogConfig {
+            damage: steadfast_replication::storage::DamagePolicy::Quarantine,
+            ..SMALL_SEGMENTS
+        };
+        let (_, recovered) = open(disk.clone(), config).await.expect("the log should start empty");
         assert!(recovered.snapshot.is_none());
         let log = salvage(disk.files());
-        assert_eq!(check_against(&log, world.now()), last_of(world.now()));
+        assert_eq!(check_against(&log, harness.current()), last_of(harness.current()));
         assert!(!log.is_complete());
     });
 }
 
-/// Wherever `create` is interrupted, a node finds either no file at all, or refuses to start, or finds the whole state.
+/// Wherever `create` is interrupted, a node finds no files, refuses to start, or finds the complete
+/// state.
 #[test]
 fn an_interrupted_creation_never_starts() {
     run(async {
         let state = || state_bytes(9, 1).into_iter().map(|chunk| Ok(chunk.to_vec()));
         let mut refused = 0;
         for operation in 1.. {
-            let disk = MemoryDisk::default().born(1);
-            disk.fail_at(operation, Failure::Crash);
-            let is_done = create(disk.clone(), SMALL, 5, 9, state()).await.is_ok();
+            let disk = MemoryDisk::default().with_creation_times(1);
+            disk.fail_at(operation, InjectedFailure::Crash);
+            let is_done = create(disk.clone(), SMALL_SEGMENTS, 5, 9, state()).await.is_ok();
             for keeps in [false, true] {
                 let after = disk.after_power_cut(|| keeps);
                 let is_empty = after.files().is_empty();
-                match world::opened(after, SMALL).await {
+                match log_harness::open_and_recover(after, SMALL_SEGMENTS).await {
                     Ok(_) if is_empty => assert!(!is_done),
                     Ok(found) => {
-                        let (meta, chunks) = found.snapshot.expect("it has the state");
+                        let (meta, chunks) = found.snapshot.expect("the snapshot should exist");
                         assert_eq!((meta.index, chunks.concat()), (9, state_bytes(9, 1).concat()));
                     }
                     Err(error) => {

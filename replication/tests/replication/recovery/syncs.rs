@@ -1,53 +1,62 @@
-//! What is durable when, if no answer waits for it.
+//! Tests of when data becomes durable if no reply waits for the sync.
 
 use std::time::Duration;
 
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{
-    Fsync, LogConfig, LogDone, LogRequest, Workers, open, write_loop,
+    Fsync, LogConfig, LogEvent, LogRequest, StorageWorkers, open, write_loop,
 };
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout};
 
-use super::world::{Op, SMALL, World, look, meta, run, snapshot_meta, state_pieces};
+use super::log_harness::{
+    LogHarness, LogOp, SMALL_SEGMENTS, inspect, meta, run, snapshot_meta, state_chunks,
+};
 
-/// With a sync a second, what still fits into the segment in use is synced on a full disk, too.
+/// With `appendfsync everysec`, entries that fit in the current segment are synced even on a full
+/// disk.
 #[test]
 fn everysec_syncs_on_a_full_disk() {
     run(async {
-        let config = LogConfig { fsync: Fsync::EverySecond, segment_bytes: 1 << 14, ..SMALL };
+        let config =
+            LogConfig { fsync: Fsync::EverySecond, segment_bytes: 1 << 14, ..SMALL_SEGMENTS };
         let disk = MemoryDisk::default();
-        let (mut world, _) = World::start(disk.clone(), config).await.expect("it is new");
+        let (mut harness, _) =
+            LogHarness::start(disk.clone(), config).await.expect("a new log should open");
         disk.set_capacity(Some(disk.files().values().map(|bytes| bytes.len() as u64).sum()));
         let (mut on_full, mut unsynced) = (0, 0);
         for at in 0..120 {
-            assert!(world.act(&Op::Append { count: 1, bytes: 20 }).await);
+            assert!(harness.execute(&LogOp::Append { count: 1, bytes: 20 }).await);
             tokio::time::sleep(Duration::from_millis(100)).await;
-            let recovered = look(&disk.after_power_cut(|| false), config).await;
-            let synced = recovered.expect("it was synced once").entries.len();
+            let recovered = inspect(&disk.after_power_cut(|| false), config).await;
+            let synced = recovered.expect("log should recover").entries.len();
             assert!(synced + 12 > at, "{synced} of {at}");
-            on_full += u64::from(world.full > 0);
-            unsynced += u64::from(world.full > 0 && synced < at);
+            on_full += u64::from(harness.no_space_events > 0);
+            unsynced += u64::from(harness.no_space_events > 0 && synced < at);
         }
-        assert!(world.returned == 0 && on_full > 20 && unsynced > 10, "{on_full} {unsynced}");
+        assert!(
+            harness.space_available_events == 0 && on_full > 20 && unsynced > 10,
+            "{on_full} {unsynced}"
+        );
     });
 }
 
-/// With a sync a second, a load that never pauses is synced all the same.
+/// With `appendfsync everysec`, the log is synced even under continuous load.
 #[test]
 fn everysec_syncs_under_load() {
     run(async {
-        let config = LogConfig { fsync: Fsync::EverySecond, ..SMALL };
+        let config = LogConfig { fsync: Fsync::EverySecond, ..SMALL_SEGMENTS };
         let config = LogConfig { segment_bytes: 1 << 20, ..config };
-        let (mut world, _) = World::start(MemoryDisk::default(), config).await.expect("it is new");
+        let (mut harness, _) =
+            LogHarness::start(MemoryDisk::default(), config).await.expect("a new log should open");
         let mut synced_entries = Vec::new();
         for _ in 0..40 {
-            assert!(world.act(&Op::Append { count: 1, bytes: 20 }).await);
-            // There is always a request before the second is over.
+            assert!(harness.execute(&LogOp::Append { count: 1, bytes: 20 }).await);
+            // The next request always arrives within a second.
             tokio::time::sleep(Duration::from_millis(100)).await;
-            let recovered = look(&world.disk.after_power_cut(|| false), config).await;
-            synced_entries.push(recovered.expect("it was synced once").entries.len());
+            let recovered = inspect(&harness.disk.after_power_cut(|| false), config).await;
+            synced_entries.push(recovered.expect("log should recover").entries.len());
         }
         assert!(
             synced_entries.iter().enumerate().all(|(at, synced)| synced + 12 > at),
@@ -55,52 +64,58 @@ fn everysec_syncs_under_load() {
         );
         assert!(
             synced_entries.iter().enumerate().any(|(at, synced)| *synced <= at),
-            "each was synced"
+            "every append was synced individually"
         );
     });
 }
 
-/// Whoever asks for a sync has all that was written before it on the disk when that is reported, in every mode.
+/// When a requested sync is reported, all earlier writes are durable.
 #[test]
-fn who_asks_for_a_sync_gets_one() {
+fn explicit_sync_works_in_every_mode() {
     run(async {
         for fsync in [Fsync::Always, Fsync::EverySecond, Fsync::No] {
-            let config = LogConfig { fsync, segment_bytes: 1 << 20, ..SMALL };
+            let config = LogConfig { fsync, segment_bytes: 1 << 20, ..SMALL_SEGMENTS };
             let disk = MemoryDisk::default();
-            let (mut world, _) = World::start(disk.clone(), config).await.expect("it is new");
+            let (mut harness, _) =
+                LogHarness::start(disk.clone(), config).await.expect("a new log should open");
             let durable = async || {
-                let left = look(&disk.after_power_cut(|| false), config).await;
-                left.expect("it was synced once").entries.len()
+                let recovered = inspect(&disk.after_power_cut(|| false), config).await;
+                recovered.expect("log should recover").entries.len()
             };
-            assert!(world.act(&Op::Append { count: 1, bytes: 20 }).await); // its term is synced in any case
-            assert!(world.act(&Op::Append { count: 5, bytes: 20 }).await);
+            // a new term is always synced
+            assert!(harness.execute(&LogOp::Append { count: 1, bytes: 20 }).await);
+            assert!(harness.execute(&LogOp::Append { count: 5, bytes: 20 }).await);
             assert!(fsync == Fsync::Always || durable().await < 6, "{fsync:?}");
-            world.ask(LogRequest::Sync { index: 6 }).await;
-            let report = world.report().await;
-            assert!(matches!(report, Some(LogDone::Synced { index: 6 })), "{report:?}");
+            harness.send(LogRequest::Sync { index: 6 }).await;
+            let report = harness.next_event().await;
+            assert!(matches!(report, Some(LogEvent::Synced { index: 6 })), "{report:?}");
             assert_eq!(durable().await, 6, "{fsync:?}");
         }
     });
 }
 
-/// An append does not wait for a sync that goes on beside it, nor for the next segment, until something has been unsynced for a second.
+/// An append waits neither for a background sync nor for the next segment, until some data has been
+/// unsynced for a second.
 #[test]
-fn appends_go_on_beside_a_sync() {
+fn appends_continue_during_background_sync() {
     run(async {
         for (sync_time, waits_max) in [(50, 0), (300, 0), (2000, 9)] {
-            let config = LogConfig { fsync: Fsync::EverySecond, segment_bytes: 1 << 18, ..SMALL };
+            let config =
+                LogConfig { fsync: Fsync::EverySecond, segment_bytes: 1 << 18, ..SMALL_SEGMENTS };
             let disk = MemoryDisk::default();
-            let (mut world, _) = World::start(disk.clone(), config).await.expect("it is new");
-            assert!(world.act(&Op::Append { count: 1, bytes: 20 }).await); // its term is synced in any case
+            let (mut harness, _) =
+                LogHarness::start(disk.clone(), config).await.expect("a new log should open");
+            // a new term is always synced
+            assert!(harness.execute(&LogOp::Append { count: 1, bytes: 20 }).await);
             disk.set_sync_time(Duration::from_millis(sync_time));
             let (mut waits, mut written) = (0, Vec::new());
             for _ in 0..400 {
-                let asked = Instant::now();
-                assert!(world.act(&Op::Append { count: 1, bytes: 500 }).await);
-                waits += u64::from(!asked.elapsed().is_zero());
+                let started_at = Instant::now();
+                assert!(harness.execute(&LogOp::Append { count: 1, bytes: 500 }).await);
+                waits += u64::from(!started_at.elapsed().is_zero());
                 written.push(Instant::now());
-                let left = look(&disk.after_power_cut(|| false), config).await;
-                let synced = left.expect("it was synced once").entries.len() - 1;
+                let recovered = inspect(&disk.after_power_cut(|| false), config).await;
+                let synced = recovered.expect("log should recover").entries.len() - 1;
                 let lost = written.get(synced).map_or(Duration::ZERO, Instant::elapsed);
                 assert!(lost <= Duration::from_millis(1020), "{sync_time}: {lost:?}");
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -110,59 +125,66 @@ fn appends_go_on_beside_a_sync() {
     });
 }
 
-/// Nor does it wait for the sync that a snapshot needs of the log; what led to the snapshot is durable with it all the same.
+/// An append does not wait for the log sync that a snapshot requires. The entries before the
+/// snapshot still become durable with it.
 #[test]
-fn appends_go_on_beside_a_snapshot() {
+fn appends_continue_during_snapshot_sync() {
     run(async {
-        let config = LogConfig { fsync: Fsync::No, segment_bytes: 1 << 18, ..SMALL };
+        let config = LogConfig { fsync: Fsync::No, segment_bytes: 1 << 18, ..SMALL_SEGMENTS };
         let disk = MemoryDisk::default();
-        let (mut world, _) = World::start(disk.clone(), config).await.expect("it is new");
+        let (mut harness, _) =
+            LogHarness::start(disk.clone(), config).await.expect("a new log should open");
         for count in [1, 5] {
-            assert!(world.act(&Op::Append { count, bytes: 20 }).await);
+            assert!(harness.execute(&LogOp::Append { count, bytes: 20 }).await);
         }
         disk.set_sync_time(Duration::from_millis(55));
-        let term = world.now().term_of(6).expect("it was appended");
-        let (meta, pieces) = (snapshot_meta(6, term), state_pieces(6, term));
-        world.ask(LogRequest::SaveSnapshot { meta, pieces, compact_to: 0 }).await;
+        let term = harness.current().term_of(6).expect("the entry should exist");
+        let (meta, chunks) = (snapshot_meta(6, term), state_chunks(6, term));
+        harness.send(LogRequest::SaveSnapshot { meta, chunks, compact_to: 0 }).await;
         for _ in 0..50 {
-            let asked = Instant::now();
-            assert!(world.act(&Op::Append { count: 1, bytes: 20 }).await);
-            assert!(asked.elapsed().is_zero());
+            let started_at = Instant::now();
+            assert!(harness.execute(&LogOp::Append { count: 1, bytes: 20 }).await);
+            assert!(started_at.elapsed().is_zero());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        let left = look(&disk.after_power_cut(|| false), config).await.expect("it is whole");
-        assert_eq!(left.snapshot.map(|(meta, _)| meta.index), Some(6));
+        let recovered =
+            inspect(&disk.after_power_cut(|| false), config).await.expect("data should be intact");
+        assert_eq!(recovered.snapshot.map(|(meta, _)| meta.index), Some(6));
     });
 }
 
-/// Where each sync is of much the next segment is not written twice: it takes one operation of the disk, and not one for each piece.
+/// If each sync covers a lot of data, the next segment is not filled with zeroes first. Preparing
+/// it takes one disk operation instead of one per chunk.
 #[test]
-fn large_groups_need_no_zeroes() {
+fn large_groups_skip_zero_fill() {
     run(async {
-        let config = LogConfig { segment_bytes: 8 << 20, ..SMALL };
+        let config = LogConfig { segment_bytes: 8 << 20, ..SMALL_SEGMENTS };
         for (bytes, is_filled) in [(100 << 10, true), (200 << 10, false)] {
             let disk = MemoryDisk::default();
-            let (mut world, _) = World::start(disk.clone(), config).await.expect("it is new");
-            let mut most = 0;
+            let (mut harness, _) =
+                LogHarness::start(disk.clone(), config).await.expect("a new log should open");
+            let mut max_operations = 0;
             while !disk.files().contains_key("spare") {
                 let before = disk.operations();
-                assert!(world.act(&Op::Append { count: 1, bytes }).await);
+                assert!(harness.execute(&LogOp::Append { count: 1, bytes }).await);
                 tokio::time::sleep(Duration::from_millis(1)).await;
-                most = most.max(disk.operations() - before);
+                max_operations = max_operations.max(disk.operations() - before);
             }
-            assert_eq!(most > 32, is_filled, "{bytes}: {most}");
+            assert_eq!(max_operations > 32, is_filled, "{bytes}: {max_operations}");
         }
     });
 }
 
-/// Either of those who work beside the log may end without the other. The log ends with them at once, and not when it next needs them.
+/// Either background worker may exit independently. The log writer then stops immediately, not when
+/// it next needs that worker.
 #[test]
 fn a_log_does_not_outlive_its_workers() {
     run(async {
         for syncer_is_lost in [false, true] {
-            let (mut store, _) = open(MemoryDisk::default(), SMALL).await.expect("it is new");
-            store.save_meta(meta(1)).await.expect("there is room");
-            let (Workers { snapshots, syncer }, link) = store.worker();
+            let (mut store, _) =
+                open(MemoryDisk::default(), SMALL_SEGMENTS).await.expect("a new log should open");
+            store.save_meta(meta(1)).await.expect("write should succeed");
+            let (StorageWorkers { snapshots, syncer }, link) = store.create_workers();
             if syncer_is_lost {
                 drop(syncer);
                 spawn_local(snapshots.run());
@@ -173,8 +195,8 @@ fn a_log_does_not_outlive_its_workers() {
             let (_requests, received) = mpsc::channel(1);
             let (sender, mut done) = mpsc::channel(1);
             spawn_local(write_loop(store, link, received, sender));
-            let told = timeout(Duration::from_secs(10), done.recv()).await;
-            assert!(matches!(told, Ok(Some(LogDone::Fatal(_)))), "{syncer_is_lost}: {told:?}");
+            let event = timeout(Duration::from_secs(10), done.recv()).await;
+            assert!(matches!(event, Ok(Some(LogEvent::Fatal(_)))), "{syncer_is_lost}: {event:?}");
         }
     });
 }

@@ -1,51 +1,56 @@
-//! A log that has lost its tail is refused, and the error names the missing entries. Crashes and backups cause no false alarm.
+//! A log that has lost its tail is refused, and the error names the missing entries. Crashes and
+//! backups cause no false alarm.
 
 use steadfast_replication::driver::OpenError;
 use steadfast_replication::ports::{Disk, File};
-use steadfast_replication::storage::memory::{Failure, MemoryDisk};
-use steadfast_replication::storage::{Fsync, LogConfig, StoreError, examine, recorded_end};
+use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
+use steadfast_replication::storage::{Fsync, LogConfig, StoreError, check_directory, recorded_end};
 
-use super::world::{Op, SMALL, World, entry, from_files, opened, run};
+use super::log_harness::{
+    LogHarness, LogOp, SMALL_SEGMENTS, entry, from_files, open_and_recover, run,
+};
 
 const MODES: [Fsync; 3] = [Fsync::Always, Fsync::EverySecond, Fsync::No];
-const RECORD: &str = "end-of-log";
+const LOG_END_FILE: &str = "end-of-log";
 const LAST: u64 = 18;
 const ENTRY_BYTES: usize = 200;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stop {
+enum ShutdownKind {
     Clean,
     Kill,
     /// A kill after the log has been idle.
     IdleKill,
 }
 
-/// A running log with `LAST` entries in three segments or more.
-async fn running(disk: MemoryDisk, fsync: Fsync) -> World {
-    let (mut world, _) = World::start(disk, LogConfig { fsync, ..SMALL }).await.expect("it is new");
+/// Returns a running log with `LAST` entries in at least three segments.
+async fn running_log(disk: MemoryDisk, fsync: Fsync) -> LogHarness {
+    let (mut harness, _) = LogHarness::start(disk, LogConfig { fsync, ..SMALL_SEGMENTS })
+        .await
+        .expect("a new log should open");
     for _ in 0..LAST {
-        assert!(world.act(&Op::Append { count: 1, bytes: ENTRY_BYTES }).await);
+        assert!(harness.execute(&LogOp::Append { count: 1, bytes: ENTRY_BYTES }).await);
     }
-    assert!(segments(&world.disk).len() >= 3);
-    world
+    assert!(segments(&harness.disk).len() >= 3);
+    harness
 }
 
-/// The directory of such a log after it has stopped.
-async fn stopped(fsync: Fsync, stop: Stop) -> MemoryDisk {
-    let mut world = running(MemoryDisk::default().born(1), fsync).await;
+/// Returns the disk of a log with `LAST` entries after it has stopped.
+async fn stopped_log(fsync: Fsync, stop: ShutdownKind) -> MemoryDisk {
+    let mut harness = running_log(MemoryDisk::default().with_creation_times(1), fsync).await;
     match stop {
-        Stop::Clean => return world.close().await.disk.after_power_cut(|| false),
-        Stop::Kill => {}
-        Stop::IdleKill => assert!(world.act(&Op::Rest).await),
+        ShutdownKind::Clean => return harness.close().await.disk.after_power_cut(|| false),
+        ShutdownKind::Kill => {}
+        ShutdownKind::IdleKill => assert!(harness.execute(&LogOp::Idle).await),
     }
-    world.disk.after_power_cut(|| true)
+    harness.disk.after_power_cut(|| true)
 }
 
 fn segments(disk: &MemoryDisk) -> Vec<String> {
     disk.files().into_keys().filter(|name| name.starts_with("log-")).collect()
 }
 
-/// The segment and the offset of an entry's payload.
+/// Returns the segment and offset of an entry's payload.
 fn find(disk: &MemoryDisk, index: u64) -> Option<(String, usize)> {
     let payload = entry(index, 1, ENTRY_BYTES).payload;
     disk.files().into_iter().find_map(|(name, bytes)| {
@@ -54,47 +59,53 @@ fn find(disk: &MemoryDisk, index: u64) -> Option<(String, usize)> {
 }
 
 fn first_missing(disk: &MemoryDisk) -> u64 {
-    (1..=LAST).find(|index| find(disk, *index).is_none()).expect("an entry was lost")
+    (1..=LAST).find(|index| find(disk, *index).is_none()).expect("an entry should be missing")
 }
 
 fn zero_from(disk: &MemoryDisk, name: &str, offset: usize) {
     let zeroes = vec![0; disk.files()[name].len() - offset];
-    let mut file = disk.open(name).expect("it is there");
-    file.write_at(&zeroes, offset as u64).expect("it is written");
+    let mut file = disk.open(name).expect("file should exist");
+    file.write_at(&zeroes, offset as u64).expect("write should succeed");
 }
 
-/// The error of a start, which must change nothing and agree with `steadfast check`.
-async fn refusal(disk: &MemoryDisk) -> String {
+/// Returns the startup error. Checks that startup changes no file and agrees with
+/// `steadfast check`.
+async fn startup_error(disk: &MemoryDisk) -> String {
     let before = disk.files();
-    let error = opened(disk.clone(), SMALL).await.expect_err("entries were lost");
+    let error = open_and_recover(disk.clone(), SMALL_SEGMENTS)
+        .await
+        .expect_err("the lost entries should be detected");
     assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
-    assert!(disk.files() == before, "a refused start changed the directory");
-    let checked = examine(disk).expect("it can be listed").whole.expect_err("entries were lost");
+    assert!(disk.files() == before, "a failed startup changed the directory");
+    let checked = check_directory(disk)
+        .expect("directory should be readable")
+        .summary
+        .expect_err("the lost entries should be detected");
     assert_eq!(checked.to_string(), error.to_string());
     let text = OpenError::Store(error).to_string();
     assert!(text.contains("steadfast recover --dir memory --output NEW_DIR"), "{text}");
     text
 }
 
-/// Any number of deleted last segments is noticed, however the node stopped, in every mode.
+/// Any number of deleted last segments is detected in every fsync mode, however the node stopped.
 #[test]
 fn deleted_segments_are_refused() {
     run(async {
         for fsync in MODES {
-            for stop in [Stop::Clean, Stop::Kill, Stop::IdleKill] {
-                let disk = stopped(fsync, stop).await;
-                let (last, _) = find(&disk, LAST).expect("it was written");
+            for stop in [ShutdownKind::Clean, ShutdownKind::Kill, ShutdownKind::IdleKill] {
+                let disk = stopped_log(fsync, stop).await;
+                let (last, _) = find(&disk, LAST).expect("the entry should exist");
                 for name in segments(&disk).iter().rev() {
-                    disk.remove(name).expect("it is there");
-                    let text = refusal(&disk).await;
+                    disk.remove(name).expect("file should exist");
+                    let text = startup_error(&disk).await;
                     if *name > last {
-                        continue; // it held only a seal
+                        continue; // the segment held only a seal
                     }
                     let first = first_missing(&disk);
                     let exact = format!("entries {first} to {LAST} are missing.");
                     let open = [format!("entries {first} to"), format!("entries from {first} on")];
                     let is_named = match stop {
-                        Stop::Clean => text.contains(&exact),
+                        ShutdownKind::Clean => text.contains(&exact),
                         _ => open.iter().any(|part| text.contains(part)),
                     };
                     assert!(is_named, "{fsync:?} {stop:?} {name}: {text}");
@@ -104,28 +115,30 @@ fn deleted_segments_are_refused() {
     });
 }
 
-/// A last segment that is zeroed or truncated from any entry on is refused: after a clean stop, and after a kill of an idle node.
+/// A last segment that is zeroed or truncated from any entry on is refused: after a clean stop, and
+/// after a kill of an idle node.
 #[test]
 fn a_zeroed_or_truncated_tail_is_refused() {
     run(async {
-        let idle = [Fsync::Always, Fsync::EverySecond].map(|fsync| (fsync, Stop::IdleKill));
-        for (fsync, stop) in MODES.map(|fsync| (fsync, Stop::Clean)).into_iter().chain(idle) {
-            let whole = stopped(fsync, stop).await;
-            let last = segments(&whole).pop().expect("there are several");
-            let payloads = (1..=LAST).filter_map(|index| find(&whole, index));
+        let idle = [Fsync::Always, Fsync::EverySecond].map(|fsync| (fsync, ShutdownKind::IdleKill));
+        for (fsync, stop) in MODES.map(|fsync| (fsync, ShutdownKind::Clean)).into_iter().chain(idle)
+        {
+            let intact = stopped_log(fsync, stop).await;
+            let last = segments(&intact).pop().expect("there should be a segment");
+            let payloads = (1..=LAST).filter_map(|index| find(&intact, index));
             let offsets: Vec<usize> =
                 payloads.filter(|(name, _)| *name == last).map(|(_, at)| at).collect();
             assert!(offsets.len() > 1, "{offsets:?}");
             for offset in offsets.into_iter().chain([0, 64]) {
                 for is_truncated in [false, true] {
-                    let disk = whole.after_power_cut(|| true);
+                    let disk = intact.after_power_cut(|| true);
                     if is_truncated {
-                        let mut file = disk.open(&last).expect("it is there");
-                        file.set_len(offset as u64).expect("it is cut");
+                        let mut file = disk.open(&last).expect("file should exist");
+                        file.set_len(offset as u64).expect("truncation should succeed");
                     } else {
                         zero_from(&disk, &last, offset);
                     }
-                    let text = refusal(&disk).await;
+                    let text = startup_error(&disk).await;
                     let missing = format!("entries {} to {LAST} are missing", first_missing(&disk));
                     assert!(text.contains(&missing), "{fsync:?} {stop:?} {offset}: {text}");
                 }
@@ -134,102 +147,128 @@ fn a_zeroed_or_truncated_tail_is_refused() {
     });
 }
 
-/// A directory that has lost `meta` together with its log is not taken for a new one.
+/// A directory that has lost both `meta` and its log is not mistaken for a new one.
 #[test]
 fn a_directory_without_meta_and_log_is_refused() {
     run(async {
-        let disk = stopped(Fsync::Always, Stop::Clean).await;
+        let disk = stopped_log(Fsync::Always, ShutdownKind::Clean).await;
         for name in segments(&disk).iter().map(String::as_str).chain(["meta"]) {
-            disk.remove(name).expect("it is there");
+            disk.remove(name).expect("file should exist");
         }
-        let text = refusal(&disk).await;
+        let text = startup_error(&disk).await;
         assert!(text.contains("entry 18"), "{text}");
     });
 }
 
-/// The recorded end can be read beside a damaged log, follows a log that a new leader has shortened, and is exact only after a clean stop.
+/// The recorded end is readable even if the log is damaged, follows a truncation by a new leader,
+/// and is exact only after a clean stop.
 #[test]
 fn the_recorded_end_can_be_read() {
     run(async {
         let read = |disk: &MemoryDisk| {
-            let end = recorded_end(disk).expect("it can be listed").expect("it was recorded");
+            let end = recorded_end(disk)
+                .expect("directory should be readable")
+                .expect("the end should be recorded");
             (end.index(), end.is_clean_stop(), end.may_be_ahead())
         };
-        let disk = stopped(Fsync::Always, Stop::Clean).await;
+        let disk = stopped_log(Fsync::Always, ShutdownKind::Clean).await;
         assert_eq!(read(&disk), (LAST, true, false));
-        assert_eq!(read(&from_files(disk.files()).born(2)), (LAST, true, true));
-        let (mut world, _) = World::start(disk, SMALL).await.expect("it is whole");
-        assert_eq!(read(&world.disk), (LAST, false, false));
-        assert!(world.act(&Op::NewTerm { replaced: 10 }).await);
-        let killed = opened(world.disk.after_power_cut(|| false), SMALL).await;
-        assert_eq!(killed.expect("it is whole").entries.len(), 10);
-        let disk = world.close().await.disk;
-        segments(&disk).iter().for_each(|name| disk.remove(name).expect("it is there"));
+        assert_eq!(read(&from_files(disk.files()).with_creation_times(2)), (LAST, true, true));
+        let (mut harness, _) =
+            LogHarness::start(disk, SMALL_SEGMENTS).await.expect("data should be intact");
+        assert_eq!(read(&harness.disk), (LAST, false, false));
+        assert!(harness.execute(&LogOp::NewTerm { replaced: 10 }).await);
+        let killed = open_and_recover(harness.disk.after_power_cut(|| false), SMALL_SEGMENTS).await;
+        assert_eq!(killed.expect("data should be intact").entries.len(), 10);
+        let disk = harness.close().await.disk;
+        segments(&disk).iter().for_each(|name| disk.remove(name).expect("file should exist"));
         assert_eq!(read(&disk), (10, true, false));
     });
 }
 
-/// A backup whose record was read after its segments opens with a warning, also where the file system has no birth times.
+/// A backup whose `end-of-log` was read after its segments opens with a warning, even if the file
+/// system has no creation times.
 #[test]
 fn a_backup_with_a_newer_record_opens() {
     run(async {
-        for has_births in [true, false] {
-            let born = |disk: MemoryDisk, birth| if has_births { disk.born(birth) } else { disk };
-            let mut world = running(born(MemoryDisk::default(), 1), Fsync::Always).await;
-            let mut archive = world.disk.files();
-            for op in [Op::Append { count: 9, bytes: 300 }, Op::Rest] {
-                assert!(world.act(&op).await);
+        for has_creation_times in [true, false] {
+            let with_creation_time = |disk: MemoryDisk, creation_time| {
+                if has_creation_times { disk.with_creation_times(creation_time) } else { disk }
+            };
+            let mut harness =
+                running_log(with_creation_time(MemoryDisk::default(), 1), Fsync::Always).await;
+            let mut archive = harness.disk.files();
+            for op in [LogOp::Append { count: 9, bytes: 300 }, LogOp::Idle] {
+                assert!(harness.execute(&op).await);
             }
-            archive.insert(RECORD.to_owned(), world.disk.files()[RECORD].clone());
-            let disk = born(from_files(archive), 2);
-            let found = opened(disk.clone(), SMALL).await.expect("it is a backup");
+            archive.insert(LOG_END_FILE.to_owned(), harness.disk.files()[LOG_END_FILE].clone());
+            let disk = with_creation_time(from_files(archive), 2);
+            let found = open_and_recover(disk.clone(), SMALL_SEGMENTS)
+                .await
+                .expect("the backup should open");
             assert_eq!(found.entries.len() as u64, LAST);
             let warns = |note: &String| note.contains("entries 19 to 27 are missing");
             assert!(found.notes.iter().any(warns), "{:?}", found.notes);
-            assert_eq!(opened(disk, SMALL).await.expect("it opened before").notes, [""; 0]);
+            assert_eq!(
+                open_and_recover(disk, SMALL_SEGMENTS).await.expect("log should open again").notes,
+                [""; 0]
+            );
         }
     });
 }
 
-/// A node without a readable record starts with a warning, and writes a new one. One damaged slot needs no warning.
+/// A node without a readable record starts with a warning, and writes a new one. One damaged slot
+/// needs no warning.
 #[test]
 fn a_lost_record_is_reported_and_replaced() {
     run(async {
         for (zeroed_from, warnings) in [(None, 1), (Some(0), 1), (Some(512), 0)] {
-            let disk = stopped(Fsync::Always, Stop::Clean).await;
+            let disk = stopped_log(Fsync::Always, ShutdownKind::Clean).await;
             match zeroed_from {
-                Some(offset) => zero_from(&disk, RECORD, offset),
-                None => disk.remove(RECORD).expect("it is there"),
+                Some(offset) => zero_from(&disk, LOG_END_FILE, offset),
+                None => disk.remove(LOG_END_FILE).expect("file should exist"),
             }
-            let found = opened(disk.clone(), SMALL).await.expect("the log is whole");
-            assert_eq!(found.notes.iter().filter(|note| note.contains(RECORD)).count(), warnings);
-            disk.remove(&segments(&disk).pop().expect("there are several")).expect("it is there");
-            refusal(&disk).await;
+            let found =
+                open_and_recover(disk.clone(), SMALL_SEGMENTS).await.expect("log should be intact");
+            assert_eq!(
+                found.notes.iter().filter(|note| note.contains(LOG_END_FILE)).count(),
+                warnings
+            );
+            disk.remove(&segments(&disk).pop().expect("there should be a segment"))
+                .expect("file should exist");
+            startup_error(&disk).await;
         }
     });
 }
 
-/// A power cut at any operation of a clean stop causes no false alarm, and a full disk does not prevent the record.
+/// A power cut at any operation of a clean stop causes no false alarm, and a full disk does not
+/// prevent the record.
 #[test]
-fn an_interrupted_stop_is_no_lost_tail() {
+fn interrupted_stop_is_not_reported_as_lost_tail() {
     run(async {
         for fsync in MODES {
             for operation in 1.. {
-                let world = running(MemoryDisk::default().born(1), fsync).await;
-                world.disk.set_free_bytes(Some(0));
-                world.disk.fail_at(world.disk.operations() + operation, Failure::Crash);
-                let world = world.close().await;
-                for disk in super::cuts(&world.disk, operation) {
-                    let found = opened(disk, SMALL).await.expect("no durable record was lost");
+                let harness =
+                    running_log(MemoryDisk::default().with_creation_times(1), fsync).await;
+                harness.disk.set_free_bytes(Some(0));
+                harness.disk.fail_at(harness.disk.operations() + operation, InjectedFailure::Crash);
+                let closed = harness.close().await;
+                for disk in super::power_cuts(&closed.disk, operation) {
+                    let found = open_and_recover(disk, SMALL_SEGMENTS)
+                        .await
+                        .expect("no durable record should be lost");
                     assert!(
-                        found.notes.iter().all(|note| !note.contains(RECORD)),
+                        found.notes.iter().all(|note| !note.contains(LOG_END_FILE)),
                         "{:?}",
                         found.notes
                     );
                 }
-                if world.fatal.is_none() {
-                    let end = recorded_end(&world.disk.after_power_cut(|| false));
-                    assert!(end.expect("it can be listed").is_some_and(|end| end.is_clean_stop()));
+                if closed.fatal.is_none() {
+                    let end = recorded_end(&closed.disk.after_power_cut(|| false));
+                    assert!(
+                        end.expect("directory should be readable")
+                            .is_some_and(|end| end.is_clean_stop())
+                    );
                     break;
                 }
             }
@@ -241,12 +280,13 @@ fn an_interrupted_stop_is_no_lost_tail() {
 #[test]
 fn appends_do_not_write_the_record() {
     run(async {
-        let config = LogConfig { segment_bytes: 1 << 16, ..SMALL };
-        let (mut world, _) = World::start(MemoryDisk::default(), config).await.expect("it is new");
-        let before = world.disk.operations();
+        let config = LogConfig { segment_bytes: 1 << 16, ..SMALL_SEGMENTS };
+        let (mut harness, _) =
+            LogHarness::start(MemoryDisk::default(), config).await.expect("a new log should open");
+        let before = harness.disk.operations();
         for _ in 0..LAST {
-            assert!(world.act(&Op::Append { count: 1, bytes: ENTRY_BYTES }).await);
+            assert!(harness.execute(&LogOp::Append { count: 1, bytes: ENTRY_BYTES }).await);
         }
-        assert_eq!(world.disk.operations() - before, 2 * LAST);
+        assert_eq!(harness.disk.operations() - before, 2 * LAST);
     });
 }

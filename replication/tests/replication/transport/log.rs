@@ -1,50 +1,52 @@
-//! The log's part in a snapshot's way from peer to peer.
+//! A stand-in for the log writer on the receiving side of a snapshot transfer.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use steadfast_replication::storage::{Arrival, Part, Verdict};
+use steadfast_replication::storage::{IncomingChunk, IncomingSnapshot, ReceiveOutcome};
 use steadfast_replication::transport::PeerEvent;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
-/// Takes what comes, as the log does; answers index and state of what is whole.
-pub(crate) fn snapshots_of(
+/// Receives snapshots as the log writer does. Returns a channel with the index and state of each
+/// complete snapshot.
+pub(crate) fn receive_snapshots(
     mut events: mpsc::Receiver<PeerEvent>,
 ) -> mpsc::Receiver<(u64, Vec<u8>)> {
-    let (sender, whole) = mpsc::channel(10);
+    let (sender, completed) = mpsc::channel(10);
     spawn_local(async move {
         let mut states = Vec::new();
         while let Some(event) = events.recv().await {
             match event {
-                PeerEvent::SnapshotComes(arrival) => {
+                PeerEvent::SnapshotIncoming(incoming) => {
                     let state = Rc::new(RefCell::new(Vec::new()));
                     states.push(Rc::clone(&state));
-                    spawn_local(take_state(arrival, states.len() as u64 - 1, state));
+                    spawn_local(receive_state(incoming, states.len() as u64 - 1, state));
                 }
                 PeerEvent::SnapshotReceived { meta, received, .. } => {
                     let state = states[received as usize].take();
-                    sender.send((meta.index, state)).await.expect("somebody waits for it");
+                    sender.send((meta.index, state)).await.expect("the test should be receiving");
                 }
                 _ => {}
             }
         }
     });
-    whole
+    completed
 }
 
-/// What the log does with one.
-async fn take_state(mut arrival: Arrival, number: u64, state: Rc<RefCell<Vec<u8>>>) {
-    while let Some(part) = arrival.parts.recv().await {
+/// Receives one snapshot and verifies its checksum.
+async fn receive_state(mut incoming: IncomingSnapshot, number: u64, state: Rc<RefCell<Vec<u8>>>) {
+    while let Some(part) = incoming.chunks.recv().await {
         let mut state = state.borrow_mut();
-        let Part::Bytes(at, bytes) = part else {
-            let is_whole = crc32fast::hash(&state) == arrival.meta.checksum;
-            let verdict = if is_whole { Verdict::Whole(number) } else { Verdict::Damaged };
-            let _ = arrival.verdict.send(verdict); // its stream may have ended
+        let IncomingChunk::Bytes(at, bytes) = part else {
+            let is_intact = crc32fast::hash(&state) == incoming.meta.checksum;
+            let outcome =
+                if is_intact { ReceiveOutcome::Stored(number) } else { ReceiveOutcome::Damaged };
+            let _ = incoming.outcome_tx.send(outcome); // the stream may have closed
             return;
         };
         state.truncate(at as usize);
-        assert_eq!(state.len(), at as usize, "there are no gaps");
+        assert_eq!(state.len(), at as usize, "chunks should have no gaps");
         state.extend(bytes);
     }
 }

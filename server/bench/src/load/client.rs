@@ -1,4 +1,5 @@
-//! Sends Redis commands in a closed or an open loop. It uses epoll directly, so that the generator is faster than the servers.
+//! Sends Redis commands in a closed or open loop. Uses epoll directly so that the load generator is
+//! not the bottleneck.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
@@ -17,7 +18,8 @@ use crate::{Options, Result};
 
 /// A unit that is waiting for replies.
 struct Pending {
-    /// The send time in a closed loop, and the due time in an open loop.
+    /// The start time for measuring latency: when the unit was sent (closed loop) or was due (open
+    /// loop).
     since: Instant,
     replies_left: u64,
 }
@@ -94,7 +96,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             client.connection.flush()?;
         }
         if let Some(due) = next_due(&recorder) {
-            // The timeout of epoll_wait is rounded up to milliseconds, which would delay the next unit. That of ppoll is not.
+            // Wait with ppoll, because epoll_wait rounds its timeout up to a millisecond, which
+            // would delay the next unit.
             let timeout = Timespec::try_from(due.saturating_duration_since(Instant::now()))?;
             if poll(&mut [PollFd::new(&epoll, PollFlags::IN)], Some(&timeout))? == 0 {
                 continue;
@@ -106,7 +109,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         for event in &events {
             let client = &mut clients[event.data.u64() as usize];
             client.receive(&mut buffer, &mut recorder)?;
-            // Closed loop: an idle connection sends its next batch. The first event of a connection is "writable".
+            // Closed loop: an idle connection sends its next batch. A new connection reports
+            // "writable", which triggers its first batch.
             if options.rate.is_none() && client.pending.is_empty() {
                 for sequence in (0..options.pipeline.get()).map_while(|_| recorder.start()) {
                     client.enqueue(&mut workload, sequence, None)?;

@@ -7,7 +7,7 @@ use crate::Options;
 /// The progress and the latencies of one run.
 pub(crate) struct Recorder {
     began: Instant,
-    /// A closed loop with `--seconds` starts no unit after this time.
+    /// In a closed loop with `--seconds`, no new units start after this time.
     deadline: Option<Instant>,
     limit: u64,
     started: u64,
@@ -37,7 +37,8 @@ impl Recorder {
             .then(|| self.began + Duration::from_nanos(self.started * 1_000_000_000 / rate))
     }
 
-    /// Counts a unit as started and returns its sequence number, or returns `None` if all units have started.
+    /// Counts a unit as started and returns its sequence number, or returns `None` if all units
+    /// have started.
     pub(crate) fn start(&mut self) -> Option<u64> {
         self.has_more().then(|| {
             self.started += 1;
@@ -55,7 +56,8 @@ impl Recorder {
         self.latencies.len() as u64 == self.started && !self.has_more()
     }
 
-    /// Stops the clock and returns the result as JSON. `rate` is in units per second, and latencies are in milliseconds.
+    /// Stops the clock and returns the result as JSON. `rate` is in units per second, and latencies
+    /// are in milliseconds.
     pub(crate) fn report(&mut self) -> String {
         let (seconds, units) = (self.began.elapsed().as_secs_f64(), self.latencies.len());
         let rate = units as f64 / seconds;

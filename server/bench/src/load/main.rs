@@ -1,4 +1,5 @@
-//! The load generator for all benchmarks. It prints one line of JSON, or fails at the first error reply.
+//! The load generator for all benchmarks. It prints one line of JSON, or fails at the first error
+//! reply.
 
 mod client;
 mod etcd;
@@ -16,11 +17,13 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// Sends load to servers on loopback and prints throughput and latency (in milliseconds) as JSON.
 ///
-/// A unit is one command, or several commands separated by `;`. Its latency ends with its last reply.
+/// A unit is one command, or several commands separated by `;`. Its latency is measured up to its
+/// last reply.
 ///
-/// By default the load is a closed loop, as in redis-benchmark: a connection sends its next units when all previous ones have
-/// completed. With --rate the load is an open loop: each unit is sent when it is due, and its latency counts from that time, so a
-/// server stall delays every unit that was due during the stall.
+/// By default the load is a closed loop, as in redis-benchmark: a connection sends its next units
+/// when all previous ones have completed. With --rate the load is an open loop: each unit is sent
+/// on schedule, and its latency is measured from the scheduled time. A server stall therefore shows
+/// up in the latency of every unit that was due during the stall.
 #[derive(Parser)]
 struct Options {
     /// Server ports. Connections are assigned to them round-robin.
@@ -29,7 +32,8 @@ struct Options {
     /// Number of connections.
     #[arg(long, default_value = "50")]
     connections: NonZeroUsize,
-    /// Units that a connection sends at once. With --etcd, concurrent HTTP/2 streams per connection.
+    /// Number of units that a connection sends per batch. With --etcd, the number of concurrent
+    /// HTTP/2 streams per connection.
     #[arg(long, default_value = "1")]
     pipeline: NonZeroUsize,
     /// Run an open loop at this many units per second.
@@ -41,7 +45,7 @@ struct Options {
     /// Run for this many seconds instead of a fixed number of units.
     #[arg(long, conflicts_with = "units")]
     seconds: Option<NonZeroU64>,
-    /// Generated numbers are below this limit.
+    /// Exclusive upper bound for generated numbers.
     #[arg(long, default_value = "100000")]
     keys: NonZeroU64,
     /// Pad generated numbers with zeros to this width.
@@ -53,7 +57,8 @@ struct Options {
     /// Make `__unit__` count up from zero instead of being random.
     #[arg(long)]
     fill: bool,
-    /// Draw `__rand__` from a Zipf distribution: the nth number is 1/n times as frequent as the first.
+    /// Draw `__rand__` from a Zipf distribution, in which the frequency of the nth number is
+    /// proportional to 1/n.
     #[arg(long)]
     zipf: bool,
     /// Relative frequencies of the alternative units, which are separated by `|`.
@@ -68,7 +73,8 @@ struct Options {
     /// Make the null server sync all requests to this file before it replies.
     #[arg(long, requires = "null")]
     log: Option<PathBuf>,
-    /// The commands. `__data__` is a value, `__rand__` a random number, and `__unit__` a number that is constant within a unit.
+    /// The commands. `__data__` is a value, `__rand__` a random number, and `__unit__` a number
+    /// that is constant within a unit.
     #[arg(last = true, required_unless_present_any = ["etcd", "null"])]
     commands: Vec<String>,
 }

@@ -1,4 +1,5 @@
-//! A server that replies OK to every command. Its cost is a lower bound for the cost of any real server.
+//! A server that replies OK to every command. Its cost is a lower bound for the cost of any real
+//! server.
 
 use std::fs::File;
 use std::io::Read;
@@ -21,7 +22,7 @@ struct Log {
     file: File,
     offset: u64,
     unwritten: Vec<u8>,
-    /// Indexes of the connections whose replies wait for the next sync.
+    /// Indexes of the connections whose replies are held until the next sync.
     waiting: Vec<usize>,
 }
 
@@ -46,7 +47,8 @@ impl Log {
     }
 }
 
-/// Serves until the process is killed. With a log, requests are synced before their replies are sent.
+/// Serves until the process is killed. With a log, requests are synced before their replies are
+/// sent.
 pub(crate) fn serve(port: u16, log: Option<&Path>) -> Result<()> {
     let mut log = log.map(Log::create).transpose()?;
     let listener = TcpListener::bind(("127.0.0.1", port))?;

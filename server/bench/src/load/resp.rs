@@ -35,7 +35,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Parses the next chunk of input and returns the number of messages that end in it. Fails on an error reply.
+    /// Parses the next chunk of input and returns the number of messages that end in it. Fails on
+    /// an error reply.
     pub(crate) fn count_messages(&mut self, mut input: &[u8]) -> Result<u64> {
         let mut complete = 0;
         while !input.is_empty() {

@@ -7,7 +7,8 @@ use crate::{Options, Result};
 const RAND: &str = "__rand__";
 const UNIT: &str = "__unit__";
 
-/// A xorshift generator with a fixed seed, so that all servers in a comparison get the same requests.
+/// A xorshift generator with a fixed seed, so that all servers in a comparison get the same
+/// requests.
 pub(crate) struct Rng(u64);
 
 impl Rng {
@@ -33,22 +34,23 @@ impl Rng {
         ((end as f64).powf(quantile) as u64 - 1).min(end - 1)
     }
 
-    /// Returns printable characters. It avoids underscores, which could form a placeholder.
+    /// Returns a random printable string. Underscores are excluded because they could form a
+    /// placeholder.
     pub(crate) fn value(&mut self, length: usize) -> String {
         let value: String = (0..length).map(|_| char::from(b'0' + self.below(75) as u8)).collect();
         value.replace('_', "-")
     }
 }
 
-enum Part {
+enum TemplatePart {
     Literal(Vec<u8>),
     RandomNumber,
     UnitNumber,
 }
 
-/// One unit, encoded as RESP except for its numbers.
+/// A unit that is pre-encoded as RESP, with gaps for the generated numbers.
 struct Template {
-    parts: Vec<Part>,
+    parts: Vec<TemplatePart>,
     replies: u64,
 }
 
@@ -66,20 +68,24 @@ impl Template {
                 let mut rest = argument.as_str();
                 while let Some(at) = rest.find(RAND).into_iter().chain(rest.find(UNIT)).min() {
                     literal.extend(&rest.as_bytes()[..at]);
-                    parts.push(Part::Literal(std::mem::take(&mut literal)));
+                    parts.push(TemplatePart::Literal(std::mem::take(&mut literal)));
                     let is_random = rest[at..].starts_with(RAND);
-                    parts.push(if is_random { Part::RandomNumber } else { Part::UnitNumber });
+                    parts.push(if is_random {
+                        TemplatePart::RandomNumber
+                    } else {
+                        TemplatePart::UnitNumber
+                    });
                     rest = &rest[at + RAND.len()..];
                 }
                 literal.extend(rest.bytes().chain(*b"\r\n"));
             }
         }
-        parts.push(Part::Literal(literal));
+        parts.push(TemplatePart::Literal(literal));
         Self { parts, replies }
     }
 }
 
-/// The source of the units of one run.
+/// Generates the units for one run.
 pub(crate) struct Workload<'a> {
     options: &'a Options,
     templates: Vec<Template>,
@@ -102,7 +108,7 @@ impl<'a> Workload<'a> {
         Ok(Self { options, templates, rng })
     }
 
-    /// Returns the index of a random template, according to the weights.
+    /// Picks a template at random according to the weights and returns its index.
     fn choose(&mut self) -> usize {
         let weights = &self.options.weights;
         if weights.len() == 1 {
@@ -116,20 +122,21 @@ impl<'a> Workload<'a> {
         index
     }
 
-    /// Appends the unit with this sequence number to `output`, and returns the number of replies to expect.
+    /// Appends the unit with this sequence number to `output`, and returns the number of replies to
+    /// expect.
     pub(crate) fn write_unit(&mut self, sequence: u64, output: &mut Vec<u8>) -> Result<u64> {
         let (keys, digits) = (self.options.keys.get(), self.options.digits);
         let index = self.choose();
         let unit_number = if self.options.fill { sequence % keys } else { self.rng.below(keys) };
         for part in &self.templates[index].parts {
             let number = match part {
-                Part::Literal(bytes) => {
+                TemplatePart::Literal(bytes) => {
                     output.extend(bytes);
                     continue;
                 }
-                Part::RandomNumber if self.options.zipf => self.rng.zipf_below(keys),
-                Part::RandomNumber => self.rng.below(keys),
-                Part::UnitNumber => unit_number,
+                TemplatePart::RandomNumber if self.options.zipf => self.rng.zipf_below(keys),
+                TemplatePart::RandomNumber => self.rng.below(keys),
+                TemplatePart::UnitNumber => unit_number,
             };
             write!(output, "{number:0digits$}")?;
         }

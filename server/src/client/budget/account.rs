@@ -1,21 +1,21 @@
-//! One client's part of the memory budget.
+//! Per-client accounting against the memory budget.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use super::Budget;
 
-/// Memory that a client waits for.
+/// An allocation that a client is waiting for.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Need {
-    /// Its input is to grow by `extra` bytes, to `total`.
+pub(crate) enum MemoryRequest {
+    /// Grow the input by `extra` bytes, to a size of `total` bytes.
     Input { total: usize, extra: usize },
     /// The reply to a read needs this many more bytes.
     Output(usize),
 }
 
-impl Need {
-    /// The size of the whole input or reply.
+impl MemoryRequest {
+    /// Returns the size of the whole input or reply.
     pub(super) const fn total(self) -> usize {
         match self {
             Self::Input { total, .. } | Self::Output(total) => total,
@@ -29,12 +29,12 @@ impl Need {
     }
 }
 
-/// The answer to a request for memory.
+/// The result of a memory request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum MemoryDecision {
     /// The memory may be allocated.
     Granted,
-    /// The connection is woken when it should ask again.
+    /// The connection must wait. It is woken when it should retry.
     Wait,
     /// The node cannot provide the memory.
     Refused,
@@ -48,24 +48,25 @@ pub(crate) struct Account {
     connection: Cell<usize>,
     /// The query buffer, the parsed arguments, and the copy of the request that goes into the log.
     input: Cell<usize>,
-    /// Replies, and the commands that wait for one.
+    /// Replies, and commands that are awaiting a reply.
     output: Cell<usize>,
     /// The open transaction, watched keys and names, or a dump.
     session: Cell<usize>,
-    /// Memory that is held for the client from the end of its wait until its task runs.
+    /// Memory that was granted to the client while it was waiting. It stays reserved until the
+    /// client's task is next polled.
     granted: Cell<usize>,
-    need: Cell<Option<Need>>,
-    /// How the last wait ended, until the client asks again.
-    verdict: Cell<Option<Verdict>>,
-    /// Whether the client is in the budget's list of waiters.
-    is_listed: Cell<bool>,
+    need: Cell<Option<MemoryRequest>>,
+    /// The result of the last wait. Cleared when the client retries.
+    decision: Cell<Option<MemoryDecision>>,
+    /// Whether the client is in the budget's wait queue.
+    is_queued: Cell<bool>,
     has_sent: Cell<bool>,
-    /// Whether the client has fallen behind with messages that it did not ask for one by one.
+    /// Whether the client has fallen behind on push messages.
     has_backlog: Cell<bool>,
 }
 
 impl Default for Account {
-    /// An account in an unlimited budget of its own.
+    /// Creates an account with its own unlimited budget.
     fn default() -> Self {
         Self::new(&Budget::new(None, 0), 0, 0)
     }
@@ -83,8 +84,8 @@ impl Account {
             session: Cell::new(0),
             granted: Cell::new(0),
             need: Cell::new(None),
-            verdict: Cell::new(None),
-            is_listed: Cell::new(false),
+            decision: Cell::new(None),
+            is_queued: Cell::new(false),
             has_sent: Cell::new(false),
             has_backlog: Cell::new(false),
         };
@@ -93,13 +94,12 @@ impl Account {
         account
     }
 
-    /// The budget that this account belongs to.
     #[inline]
     pub(crate) fn budget(&self) -> &Budget {
         &self.budget
     }
 
-    /// Releases everything, because the connection has ended.
+    /// Releases all charges when the connection closes.
     pub(crate) fn close(&self) {
         let budget = &self.budget;
         self.release_input(0);
@@ -113,35 +113,37 @@ impl Account {
         budget.clients.borrow_mut().remove(&self.id);
     }
 
-    /// The bytes that are charged for input.
+    /// Returns the bytes charged for input.
     #[inline]
     pub(crate) fn input(&self) -> usize {
         self.input.get()
     }
 
-    /// Raises the charge for input to `total` if that is possible without waiting. Returns whether the charge is now that high.
+    /// Raises the input charge to `total` if that is possible without waiting. Returns true on
+    /// success.
     pub(crate) fn try_reserve_input(&self, total: usize) -> bool {
         let extra = total.saturating_sub(self.input());
         let is_next = self.budget.waiters.borrow().is_empty();
         let is_allowed = extra == 0
-            || self.verdict.get() == Some(Verdict::Granted) && self.fits_read(extra)
-            || self.budget.allows(self.id, Need::Input { total, extra }, is_next);
+            || self.decision.get() == Some(MemoryDecision::Granted) && self.fits_read(extra)
+            || self.budget.allows(self.id, MemoryRequest::Input { total, extra }, is_next);
         if is_allowed {
             self.charge_input(total);
-            self.verdict.set(self.verdict.get().filter(|_| extra == 0));
+            self.decision.set(self.decision.get().filter(|_| extra == 0));
         }
         is_allowed
     }
 
-    /// Raises the charge for input to `total`, or makes the client wait for that.
-    pub(crate) fn reserve_input(&self, total: usize) -> Verdict {
+    /// Raises the input charge to `total`, or queues the client until the memory is available.
+    pub(crate) fn reserve_input(&self, total: usize) -> MemoryDecision {
         if self.try_reserve_input(total) {
-            return Verdict::Granted;
+            return MemoryDecision::Granted;
         }
-        self.wait(Need::Input { total, extra: total - self.input() })
+        self.wait(MemoryRequest::Input { total, extra: total - self.input() })
     }
 
-    /// Raises the charge for input to `total`, for memory that is already allocated.
+    /// Raises the input charge to `total` unconditionally. Use this for memory that is already
+    /// allocated.
     pub(crate) fn charge_input(&self, total: usize) {
         let total = total.max(self.input());
         self.budget.recharge(&self.input, total);
@@ -150,7 +152,7 @@ impl Account {
         }
     }
 
-    /// Sets the charge for input to `total`, because a request has left the buffer.
+    /// Lowers the input charge to `total` after a request has been consumed.
     pub(crate) fn release_input(&self, total: usize) {
         self.budget.recharge(&self.input, total);
         if self.is_uploader() {
@@ -164,23 +166,25 @@ impl Account {
         self.budget.recharge(&self.output, bytes);
     }
 
-    /// Whether the reply to a read may take `extra` more bytes without waiting.
+    /// Returns true if a read reply may allocate `extra` more bytes without waiting.
     pub(crate) fn fits_read(&self, extra: usize) -> bool {
-        self.budget.allows(self.id, Need::Output(extra), true)
+        self.budget.allows(self.id, MemoryRequest::Output(extra), true)
     }
 
-    /// Whether `extra` more bytes fit for something that cannot wait. Clients with more output are disconnected if that helps.
+    /// Returns true if there is space for `extra` more bytes, for an allocation that cannot wait.
+    /// To make space, this may disconnect clients that have more output than this one.
     pub(crate) fn claim(&self, extra: usize) -> bool {
-        self.budget.make_room(extra, self.output() + extra)
+        self.budget.try_reclaim(extra, self.output() + extra)
     }
 
-    /// Whether a client that is behind with its messages may get `extra` more bytes of output.
+    /// Returns true if a client with a backlog of push messages may allocate `extra` more bytes of
+    /// output.
     pub(crate) fn claim_backlog(&self, extra: usize) -> bool {
         self.has_backlog.set(true);
-        self.budget.make_room_for_backlog(extra, self.output())
+        self.budget.try_reclaim_for_backlog(extra, self.output())
     }
 
-    /// Sets the charge for the session to `bytes`, unless the increase does not fit. Returns whether it did.
+    /// Sets the session charge to `bytes`. Returns false if the increase does not fit.
     pub(crate) fn set_session(&self, bytes: usize) -> bool {
         let fits = self.fits_session(bytes);
         if fits {
@@ -189,38 +193,40 @@ impl Account {
         fits
     }
 
-    /// Whether the charge for the session can be set to `bytes`. Clients with a large output are disconnected if that helps.
+    /// Returns true if the session charge can be set to `bytes`. To make space, this may disconnect
+    /// clients with large output buffers.
     pub(crate) fn fits_session(&self, bytes: usize) -> bool {
         let extra = bytes.saturating_sub(self.session.get());
-        extra == 0 || bytes <= self.budget.usable() && self.budget.make_room(extra, extra)
+        extra == 0 || bytes <= self.budget.usable() && self.budget.try_reclaim(extra, extra)
     }
 
-    /// Makes the client wait for memory, unless its last wait ended with a refusal.
-    pub(crate) fn wait(&self, need: Need) -> Verdict {
-        if self.verdict.take() == Some(Verdict::Refused) {
-            return Verdict::Refused;
+    /// Adds the client to the wait queue, unless its previous request was refused.
+    pub(crate) fn wait(&self, need: MemoryRequest) -> MemoryDecision {
+        if self.decision.take() == Some(MemoryDecision::Refused) {
+            return MemoryDecision::Refused;
         }
         self.need.set(Some(need));
-        if !self.is_listed.replace(true) {
+        if !self.is_queued.replace(true) {
             self.has_sent.set(false);
             let mut waiters = self.budget.waiters.borrow_mut();
-            // The other waiters depend on the uploader to finish.
+            // The other waiters cannot proceed until the uploader finishes.
             if self.is_uploader() {
                 waiters.push_front(self.id);
             } else {
                 waiters.push_back(self.id);
             }
         }
-        Verdict::Wait
+        MemoryDecision::Wait
     }
 
-    /// Whether the client waits for memory.
+    /// Returns true if the client is waiting for memory.
     #[inline]
     pub(crate) fn is_waiting(&self) -> bool {
         self.need.get().is_some()
     }
 
-    /// The connection's task starts to run. It asks again for the memory that it still needs, and keeps its position among the waiters.
+    /// Called before the connection's task is polled. The task then repeats any outstanding memory
+    /// request, and keeps its position in the wait queue.
     #[inline]
     pub(crate) fn begin_poll(&self) {
         self.need.set(None);
@@ -229,20 +235,20 @@ impl Account {
         }
     }
 
-    /// The connection's task stops running. Offers the memory that it released to the waiters.
+    /// Called after the connection's task is polled. Offers any released memory to the waiters.
     #[inline]
     pub(crate) fn end_poll(&self) {
-        self.verdict.set(None);
+        self.decision.set(None);
         self.budget.serve_waiters();
     }
 
-    /// Records that the client has accepted some output.
+    /// Records that some output was sent to the client.
     #[inline]
-    pub(crate) fn note_sent(&self) {
+    pub(crate) fn record_sent(&self) {
         self.has_sent.set(true);
     }
 
-    pub(super) fn has_sent_since_asked(&self) -> bool {
+    pub(super) fn take_has_sent(&self) -> bool {
         self.has_sent.replace(false)
     }
 
@@ -254,33 +260,33 @@ impl Account {
         self.input() + self.output() + self.session.get()
     }
 
-    /// All bytes that are charged to this account.
+    /// Returns the total bytes charged to this account.
     pub(super) fn charged(&self) -> usize {
         self.total() + self.connection.get() + self.granted.get()
     }
 
-    /// The output of a client that receives messages, or 0.
-    pub(super) fn messages(&self) -> usize {
+    /// Returns the output size if the client has a backlog of push messages, and 0 otherwise.
+    pub(super) fn backlog_bytes(&self) -> usize {
         if self.has_backlog.get() { self.output() } else { 0 }
     }
 
-    /// Whether the client waits for memory, or has not run since its wait ended.
-    pub(super) fn is_held_up(&self) -> bool {
-        self.is_waiting() || self.verdict.get().is_some()
+    /// Returns true if the client is waiting for memory, or has not run since its wait ended.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.is_waiting() || self.decision.get().is_some()
     }
 
-    pub(super) fn need(&self) -> Option<Need> {
+    pub(super) fn need(&self) -> Option<MemoryRequest> {
         self.need.get()
     }
 
-    pub(super) fn decide(&self, verdict: Verdict) {
-        let need = self.need.take().filter(|_| verdict == Verdict::Granted);
-        self.budget.recharge(&self.granted, need.map_or(0, Need::extra));
-        self.verdict.set(Some(verdict));
+    pub(super) fn decide(&self, decision: MemoryDecision) {
+        let need = self.need.take().filter(|_| decision == MemoryDecision::Granted);
+        self.budget.recharge(&self.granted, need.map_or(0, MemoryRequest::extra));
+        self.decision.set(Some(decision));
     }
 
-    pub(super) fn unlist(&self) {
-        self.is_listed.set(false);
+    pub(super) fn mark_dequeued(&self) {
+        self.is_queued.set(false);
     }
 
     fn is_uploader(&self) -> bool {

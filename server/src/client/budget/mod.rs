@@ -1,8 +1,11 @@
-//! The memory that this node may allocate for its own clients, all of them together (`docs/decisions/2026-12-26-client-memory-budget.md`).
+//! The memory budget shared by all clients of this node.
 //!
-//! Clients get a guaranteed share of the memory limit, plus the memory that data do not use. Memory is charged to a client's [`Account`]
-//! before it is allocated. A connection that can wait for memory does so: it stops reading, or delays a read. A reply to a write and a
-//! message cannot wait, so they close the connection with the most output. The budget never changes the outcome of a logged write.
+//! Clients get a guaranteed share of the memory limit, plus any memory that the data set does not
+//! use. Memory is charged to a client's [`Account`] before it is allocated.
+//!
+//! When memory is short, a connection waits if it can: it stops reading from its socket, or delays
+//! a read command. Replies to writes and push messages cannot wait, so the connection with the most
+//! output is closed instead. The budget never changes the outcome of a logged write.
 
 mod account;
 
@@ -12,15 +15,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-pub(crate) use account::{Account, Need, Verdict};
+pub(crate) use account::{Account, MemoryDecision, MemoryRequest};
 
 use super::Client;
 
-/// A client that holds less is not disconnected to free memory.
+/// Clients that use less than this are never disconnected to free memory.
 const EVICTABLE_BYTES_MIN: usize = 64 << 10;
-/// Waiting connections that one pass may skip because they need more than is free.
+/// Maximum number of waiters that one pass may skip because they need more than is free.
 const SKIPPED_MAX: usize = 16;
-/// The fraction of the guaranteed share that is kept for allocations that cannot wait.
+/// The headroom for allocations that cannot wait is the guaranteed share divided by this value.
 const HEADROOM_DIVISOR: usize = 16;
 /// The guaranteed share of a node whose memory is not limited.
 const UNLIMITED_BYTES: usize = usize::MAX / 4;
@@ -29,11 +32,11 @@ const UNLIMITED_BYTES: usize = usize::MAX / 4;
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     guaranteed: usize,
-    /// The memory set aside for data. Clients borrow the part that data do not use.
-    data_room: usize,
-    /// The most that data have used since the allocator last returned free memory to the system.
+    /// The memory reserved for the data set. Clients borrow the unused part.
+    data_capacity: usize,
+    /// Peak size of the data set since the allocator last returned free memory to the system.
     data_peak: Cell<usize>,
-    /// Bytes of data that may be evicted for one large request or reply.
+    /// How many bytes of data may be evicted to make space for one large request or reply.
     evictable: Cell<usize>,
     limit: Cell<usize>,
     /// The limit for allocations that can wait.
@@ -44,112 +47,124 @@ pub(crate) struct Budget {
     tracking_bytes: Cell<usize>,
     /// The fixed cost of all connections.
     connection_bytes: Cell<usize>,
-    /// The one client whose input may grow into the second half of the budget, and the size of that input. Without this rule, many
-    /// half-read requests could fill the budget and none could finish.
+    /// The ID and input size of the only client whose input may grow into the second half of the
+    /// budget. Without this rule, many partially received requests could fill the budget and none
+    /// could finish.
     uploader: Cell<Option<(u64, usize)>>,
     clients: RefCell<BTreeMap<u64, Weak<Client>>>,
-    /// IDs of the clients that wait for memory, oldest first.
+    /// IDs of the clients that are waiting for memory, oldest first.
     waiters: RefCell<VecDeque<u64>>,
     /// Time since a waiting client last got memory.
     waited: Cell<Duration>,
 }
 
 impl Budget {
-    /// A budget of `guaranteed` bytes, or an unlimited one, plus the unused part of `data_room`.
-    pub(crate) fn new(guaranteed: Option<u64>, data_room: u64) -> Rc<Self> {
+    /// Creates a budget of `guaranteed` bytes (unlimited if `None`), plus the unused part of
+    /// `data_capacity`.
+    pub(crate) fn new(guaranteed: Option<u64>, data_capacity: u64) -> Rc<Self> {
         let guaranteed = guaranteed.map_or(UNLIMITED_BYTES, |bytes| bytes as usize);
-        let budget = Self { guaranteed, data_room: data_room as usize, ..Self::default() };
+        let budget = Self { guaranteed, data_capacity: data_capacity as usize, ..Self::default() };
         budget.set_data_peak(0);
         Rc::new(budget)
     }
 
-    /// The bytes that clients may use at present.
+    /// Returns the current limit for all clients, in bytes.
     pub(crate) fn limit(&self) -> usize {
         self.limit.get()
     }
 
-    /// The most that one request or one read reply may need, if keys are evicted for it.
+    /// Returns the maximum size of one request or read reply, assuming that keys are evicted to
+    /// make space for it.
     #[inline]
-    pub(crate) fn attainable(&self) -> usize {
+    pub(crate) fn usable_with_eviction(&self) -> usize {
         self.usable() + self.evictable.get()
     }
 
-    /// Sets the bytes of data that may be evicted for one large request or reply.
+    /// Sets how many bytes of data may be evicted to make space for one large request or reply.
     pub(crate) fn set_evictable(&self, bytes: u64) {
         self.evictable.set(bytes as usize);
     }
 
-    /// Bytes of data to evict for the first waiting client whose need exceeds the whole budget; `None` if there is no such client.
+    /// Returns the bytes of data to evict for the first waiter that needs more than the whole
+    /// budget, or `None` if there is no such waiter.
     pub(crate) fn bytes_to_evict(&self) -> Option<u64> {
         let waiters = self.waiters.borrow();
         let needs = waiters.iter().take(SKIPPED_MAX).filter_map(|id| self.waiter(*id));
         let total = needs.map(|(_, need)| need.total()).find(|total| *total > self.usable())?;
-        // The margin lets `shrink_data` take effect, and absorbs writes that arrive meanwhile.
+        // The margin ensures that `shrink_data` takes effect, and absorbs writes that arrive in the
+        // meantime.
         Some((total - self.usable() + self.guaranteed / 2) as u64)
     }
 
-    /// The bytes that clients have borrowed from the memory for data. Requests on their way into the log are charged by the state machine.
+    /// Returns the bytes that clients have borrowed from the data set's share. Excludes in-flight
+    /// proposals, which the state machine charges.
     pub(crate) fn borrowed(&self) -> u64 {
         (self.used.get() - self.queue_bytes.get()).saturating_sub(self.guaranteed) as u64
     }
 
-    /// The most that one request or one read reply may need without an eviction.
+    /// Returns the maximum size of one request or read reply without evicting keys.
     #[inline]
     pub(crate) fn usable(&self) -> usize {
         self.usable.get()
     }
 
-    /// The bytes that are not charged yet.
+    /// Returns the bytes that are not yet charged.
     pub(crate) fn available(&self) -> usize {
         self.limit().saturating_sub(self.used.get())
     }
 
-    /// The bytes that a read or a node-local command may allocate while it runs, if it frees them before the next command. No entry is
-    /// applied meanwhile, so it can also use part of the memory that is set aside for applying.
+    /// Returns how many bytes a read or node-local command may allocate temporarily. The command
+    /// must free them before the next command runs. Since no entry is applied in between, the
+    /// result includes part of the memory reserved for applying entries.
     #[inline]
     pub(crate) fn read_bytes(&self) -> u64 {
         (self.available() + self.guaranteed) as u64
     }
 
-    /// The bytes that the reads of one logged request may allocate. They cannot wait for memory, so they always get some.
+    /// Returns how many bytes the reads in one logged request may allocate. These reads cannot wait
+    /// for memory, so they always get at least a quarter of the guaranteed share.
     pub(crate) fn logged_read_bytes(&self) -> u64 {
         self.available().max(self.guaranteed / 4) as u64
     }
 
-    /// Whether at least half of the budget is free, so that connections may keep spare buffers.
+    /// Returns true if at least half of the budget is free. Connections may then keep spare
+    /// buffers.
     #[inline]
-    pub(crate) fn is_plentiful(&self) -> bool {
+    pub(crate) fn is_half_free(&self) -> bool {
         self.used.get() <= self.limit() / 2
     }
 
-    /// Whether only allocations that cannot wait may still be made.
+    /// Returns true if the budget is used up, except for the headroom reserved for allocations that
+    /// cannot wait.
     #[inline]
     pub(crate) fn is_exhausted(&self) -> bool {
         self.used.get() > self.usable()
     }
 
-    /// Whether another connection with this fixed cost can be accepted. Connections may use half of the budget.
-    pub(crate) fn admits_connection(&self, bytes: usize) -> bool {
+    /// Returns true if there is space for another connection with a fixed cost of `bytes`. The
+    /// fixed costs of all connections may use at most half of the budget.
+    pub(crate) fn can_accept_connection(&self, bytes: usize) -> bool {
         self.connection_bytes.get() + bytes <= self.limit() / 2
     }
 
-    /// Makes a client known, so that it can be woken or disconnected.
+    /// Registers a client so that it can be woken or disconnected.
     pub(super) fn register(&self, client: &Rc<Client>) {
         self.clients.borrow_mut().insert(client.id, Rc::downgrade(client));
     }
 
-    /// Charges the requests that are on their way into the log.
+    /// Sets the charge for in-flight proposals.
     #[inline]
     pub(crate) fn set_queue_bytes(&self, bytes: usize) {
         self.recharge(&self.queue_bytes, bytes);
     }
 
-    /// Charges the table of client-side caching.
+    /// Sets the charge for the tracking table.
     pub(crate) fn set_tracking_bytes(&self, bytes: usize) {
         self.recharge(&self.tracking_bytes, bytes);
     }
 
-    /// Records that data use `bytes`. If they have grown into memory that clients borrowed, the largest clients are disconnected.
+    /// Records that the data set uses `bytes`. If it has grown into memory that clients borrowed,
+    /// disconnects the largest clients.
     #[inline]
     pub(crate) fn grow_data(&self, bytes: u64) {
         if bytes as usize > self.data_peak.get() {
@@ -161,8 +176,9 @@ impl Budget {
         }
     }
 
-    /// Lends clients the memory that data no longer use, if that is a lot. Returns whether it did: the caller must then make the
-    /// allocator return its free memory to the system, because large buffers cannot reuse the gaps between small values.
+    /// Raises the clients' limit if the data set has shrunk substantially. If this returns true,
+    /// the caller must make the allocator return free memory to the system, because large buffers
+    /// cannot reuse the gaps between small values.
     pub(crate) fn shrink_data(&self, bytes: u64) -> bool {
         let has_shrunk = bytes as usize + self.guaranteed / 2 < self.data_peak.get();
         if has_shrunk {
@@ -183,14 +199,17 @@ impl Budget {
                     continue;
                 }
                 self.waited.set(Duration::ZERO);
-                decide(&client, Verdict::Granted);
+                decide(&client, MemoryDecision::Granted);
             }
-            self.unlist(skipped);
+            self.dequeue(skipped);
         }
     }
 
-    /// Counts `elapsed` as waiting time. When no waiting client got memory for `timeout`, disconnects the clients that hold it. If that
-    /// would not be enough, refuses the waiting clients, unless the log `is_draining` and will release memory.
+    /// Adds `elapsed` to the waiting time. If no waiter has received memory within `timeout`,
+    /// disconnects the clients that are holding the memory.
+    ///
+    /// If that would not free enough, the waiters' requests are refused. The exception is when
+    /// `is_draining` is set, which means that in-flight proposals are about to release memory.
     pub(crate) fn expire_waiters(
         &self,
         elapsed: Duration,
@@ -208,36 +227,36 @@ impl Budget {
         }
         let waiters: Vec<_> =
             self.waiters.borrow().iter().filter_map(|id| self.waiter(*id)).collect();
-        let (behind, waiters): (Vec<_>, Vec<_>) =
+        let (backlogged, waiters): (Vec<_>, Vec<_>) =
             waiters.into_iter().partition(|(client, _)| client.replies.borrow().unsent() > 0);
-        for (client, _) in
-            behind.iter().filter(|(client, _)| !client.account.has_sent_since_asked())
-        {
-            client.replies.borrow_mut().evict(); // it does not read its replies, and the node cannot accept more from it
+        for (client, _) in backlogged.iter().filter(|(client, _)| !client.account.take_has_sent()) {
+            // the client is not reading its replies, and no more input can be buffered
+            client.replies.borrow_mut().evict();
             is_draining = true;
         }
-        let is_held_up =
-            |client: &Client| client.account.is_held_up() || client.replies.borrow().is_parked();
-        let holders =
-            self.largest(|client| if is_held_up(client) { 0 } else { client.account.total() });
-        let evictable: usize = holders.iter().map(|(bytes, _)| bytes).sum();
+        let is_stalled =
+            |client: &Client| client.account.is_stalled() || client.replies.borrow().is_parked();
+        let largest_users =
+            self.largest(|client| if is_stalled(client) { 0 } else { client.account.total() });
+        let evictable: usize = largest_users.iter().map(|(bytes, _)| bytes).sum();
         let mut missing = 0;
         for (client, need) in waiters {
             let with_this =
                 missing + (self.used.get() + need.extra()).saturating_sub(self.usable());
             if with_this == 0 {
-                decide(&client, Verdict::Granted);
+                decide(&client, MemoryDecision::Granted);
             } else if with_this <= evictable {
                 missing = with_this;
             } else if !is_draining {
-                decide(&client, Verdict::Refused);
+                decide(&client, MemoryDecision::Refused);
             }
             is_draining |= with_this <= evictable;
         }
-        evict(holders, missing);
+        evict(largest_users, missing);
     }
 
-    /// Whether the used memory equals the sum of all charges. It visits every client, so it is for debug assertions.
+    /// Returns true if the used memory equals the sum of all charges. Visits every client, so use
+    /// it only in debug assertions.
     pub(crate) fn is_balanced(&self) -> bool {
         let clients = self.clients.borrow();
         let charged: usize =
@@ -245,13 +264,14 @@ impl Budget {
         self.used.get() == charged + self.queue_bytes.get() + self.tracking_bytes.get()
     }
 
-    /// Whether a client whose request can wait gets memory now. `is_next` is set when no other client is ahead of it.
-    fn allows(&self, id: u64, need: Need, is_next: bool) -> bool {
+    /// Returns true if a request that can wait may be granted now. `is_next` is true if no other
+    /// client is queued ahead of it.
+    fn allows(&self, id: u64, need: MemoryRequest, is_next: bool) -> bool {
         let used = self.used.get() + need.extra();
         if used > self.usable() {
             return false;
         }
-        let Need::Input { total, .. } = need else { return true };
+        let MemoryRequest::Input { total, .. } = need else { return true };
         match self.uploader.get() {
             Some((uploader, bytes)) => uploader == id || used - bytes <= self.limit() / 2,
             None if used <= self.limit() / 2 => true,
@@ -263,8 +283,9 @@ impl Budget {
         }
     }
 
-    /// Whether `extra` more bytes fit. If not, first disconnects clients whose output is larger than `size`.
-    fn make_room(&self, extra: usize, size: usize) -> bool {
+    /// Returns true if there is space for `extra` more bytes. If necessary, first disconnects
+    /// clients whose output is larger than `size`.
+    fn try_reclaim(&self, extra: usize, size: usize) -> bool {
         let missing = (self.used.get() + extra).saturating_sub(self.limit());
         if missing > 0 {
             let larger =
@@ -274,15 +295,16 @@ impl Budget {
         self.used.get() + extra <= self.limit()
     }
 
-    /// Whether a receiver of messages with `size` bytes of output may get `extra` more. All receivers together may use half of the budget,
-    /// so that slow ones do not hold up other clients. Receivers with more output are disconnected first.
-    fn make_room_for_backlog(&self, extra: usize, size: usize) -> bool {
+    /// Returns true if a client with a message backlog and `size` bytes of output may allocate
+    /// `extra` more. All backlogs together may use half of the budget, so that slow receivers do
+    /// not stall other clients. Clients with a larger backlog are disconnected first.
+    fn try_reclaim_for_backlog(&self, extra: usize, size: usize) -> bool {
         let total = || {
             self.clients
                 .borrow()
                 .values()
                 .filter_map(Weak::upgrade)
-                .map(|client| client.account.messages())
+                .map(|client| client.account.backlog_bytes())
                 .sum()
         };
         let missing = |total: usize| (total + extra).saturating_sub(self.limit() / 2);
@@ -290,12 +312,12 @@ impl Budget {
             return true;
         }
         let larger =
-            |client: &Client| Some(client.account.messages()).filter(|bytes| *bytes > size);
+            |client: &Client| Some(client.account.backlog_bytes()).filter(|bytes| *bytes > size);
         evict(self.largest(|client| larger(client).unwrap_or(0)), missing(total()));
         missing(total()) == 0
     }
 
-    /// The clients that may be disconnected, with their sizes, largest first.
+    /// Returns the evictable clients with their sizes, largest first.
     fn largest(&self, size: impl Fn(&Client) -> usize) -> Vec<(usize, Rc<Client>)> {
         let clients = self.clients.borrow();
         let sized =
@@ -311,23 +333,23 @@ impl Budget {
         self.clients.borrow().get(&id)?.upgrade()
     }
 
-    /// The client with this ID and its need, if it still waits.
-    fn waiter(&self, id: u64) -> Option<(Rc<Client>, Need)> {
+    /// Returns the client and its memory request, if it is still waiting.
+    fn waiter(&self, id: u64) -> Option<(Rc<Client>, MemoryRequest)> {
         let client = self.client(id)?;
         let need = client.account.need()?;
         Some((client, need))
     }
 
-    fn unlist(&self, position: usize) {
+    fn dequeue(&self, position: usize) {
         let id = self.waiters.borrow_mut().remove(position);
         if let Some(client) = id.and_then(|id| self.client(id)) {
-            client.account.unlist();
+            client.account.mark_dequeued();
         }
     }
 
     fn set_data_peak(&self, bytes: usize) {
         self.data_peak.set(bytes);
-        self.limit.set(self.guaranteed + self.data_room.saturating_sub(bytes));
+        self.limit.set(self.guaranteed + self.data_capacity.saturating_sub(bytes));
         self.usable.set(self.limit() - self.guaranteed / HEADROOM_DIVISOR);
     }
 
@@ -340,8 +362,8 @@ impl Budget {
 }
 
 /// Ends a client's wait for memory.
-fn decide(client: &Client, verdict: Verdict) {
-    client.account.decide(verdict);
+fn decide(client: &Client, decision: MemoryDecision) {
+    client.account.decide(decision);
     client.replies.borrow_mut().wake();
 }
 

@@ -1,89 +1,97 @@
-//! Which client gets memory, waits, or is disconnected.
+//! Tests for granting memory, waiting and client eviction.
 
 use std::net::SocketAddr;
 
 use steadfast_core::base::reply::Reply;
 
 use super::*;
-use crate::client::Slot;
-use crate::client::session::{Ends, Session};
+use crate::client::ReplySlot;
+use crate::client::session::{Endpoints, Session};
 use crate::resp::Protocol;
 
 const MIB: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A budget of 16 MiB plus `data_room`, and its clients.
-fn budget<const N: usize>(data_room: u64) -> (Rc<Budget>, [Rc<Client>; N]) {
-    let budget = Budget::new(Some(16 << 20), data_room);
+/// Creates a budget of 16 MiB plus `data_capacity`, and `N` clients.
+fn budget<const N: usize>(data_capacity: u64) -> (Rc<Budget>, [Rc<Client>; N]) {
+    let budget = Budget::new(Some(16 << 20), data_capacity);
     let clients = std::array::from_fn(|index| {
         let (id, client) = (index as u64 + 1, SocketAddr::from(([127, 0, 0, 1], 1)).into());
-        let ends = Ends { client, own: None, at_sentinel: false, speaks_tls: false };
-        let client =
-            Rc::new(Client::new(Session::new(id, ends, true, 0), Account::new(&budget, id, 0)));
+        let endpoints = Endpoints { client, local: None, is_sentinel_port: false, is_tls: false };
+        let client = Rc::new(Client::new(
+            Session::new(id, endpoints, true, 0),
+            Account::new(&budget, id, 0),
+        ));
         budget.register(&client);
         client
     });
     (budget, clients)
 }
 
-/// Asks for input memory as a connection's task does.
-fn reserve(client: &Client, total: usize) -> Verdict {
+/// Reserves input memory the way a connection's task does.
+fn reserve(client: &Client, total: usize) -> MemoryDecision {
     client.account.begin_poll();
-    let verdict = client.account.reserve_input(total);
+    let decision = client.account.reserve_input(total);
     client.account.end_poll();
-    verdict
+    decision
 }
 
 fn is_evicted(client: &Client) -> bool {
     client.replies.borrow().is_evicted()
 }
 
-/// Requests that grow at the same time cannot block each other: one finishes, and then the next.
+/// Requests that grow concurrently must not deadlock.
 #[test]
-fn one_client_at_a_time_uses_the_second_half() {
+fn only_one_client_uses_second_half_of_budget() {
     let (budget, [first, second]) = budget(0);
-    assert_eq!([reserve(&first, 4 * MIB), reserve(&second, 4 * MIB)], [Verdict::Granted; 2]);
-    assert_eq!(reserve(&first, 5 * MIB), Verdict::Granted);
-    assert_eq!(reserve(&second, 9 * MIB), Verdict::Wait);
-    assert_eq!(reserve(&first, 9 * MIB), Verdict::Granted);
+    assert_eq!([reserve(&first, 4 * MIB), reserve(&second, 4 * MIB)], [MemoryDecision::Granted; 2]);
+    assert_eq!(reserve(&first, 5 * MIB), MemoryDecision::Granted);
+    assert_eq!(reserve(&second, 9 * MIB), MemoryDecision::Wait);
+    assert_eq!(reserve(&first, 9 * MIB), MemoryDecision::Granted);
     first.account.release_input(0);
     budget.serve_waiters();
     assert_eq!(
         reserve(&first, 9 * MIB),
-        Verdict::Wait,
+        MemoryDecision::Wait,
         "the memory is held for the client that waited"
     );
-    assert_eq!(reserve(&second, 9 * MIB), Verdict::Granted);
+    assert_eq!(reserve(&second, 9 * MIB), MemoryDecision::Granted);
     [first, second].iter().for_each(|client| client.account.close());
     assert_eq!(budget.available(), 16 * MIB);
 }
 
-/// A wait ends by disconnecting the client that holds the memory. If that is not allowed, it ends with a refusal once the log is drained.
+/// If the client that holds the memory cannot be evicted, the waiter is refused only after
+/// in-flight proposals have drained.
 #[test]
-fn waits_end() {
-    for is_spared in [false, true] {
+fn wait_timeout_evicts_holder_or_refuses_waiter() {
+    for no_evict in [false, true] {
         let (budget, [holder, waiter]) = budget(0);
-        holder.session.borrow_mut().no_evict = is_spared;
+        holder.session.borrow_mut().no_evict = no_evict;
         assert_eq!(
             [reserve(&holder, 12 * MIB), reserve(&waiter, 6 * MIB)],
-            [Verdict::Granted, Verdict::Wait]
+            [MemoryDecision::Granted, MemoryDecision::Wait]
         );
         budget.expire_waiters(TIMEOUT / 2, TIMEOUT, true);
         assert!(!is_evicted(&holder));
         budget.expire_waiters(TIMEOUT / 2, TIMEOUT, true);
-        assert_eq!((is_evicted(&holder), reserve(&waiter, 6 * MIB)), (!is_spared, Verdict::Wait));
-        if is_spared {
+        assert_eq!(
+            (is_evicted(&holder), reserve(&waiter, 6 * MIB)),
+            (!no_evict, MemoryDecision::Wait)
+        );
+        if no_evict {
             budget.expire_waiters(TIMEOUT, TIMEOUT, false);
-            assert_eq!(reserve(&waiter, 6 * MIB), Verdict::Refused);
+            assert_eq!(reserve(&waiter, 6 * MIB), MemoryDecision::Refused);
         }
     }
 }
 
-/// Data take back the memory that clients borrowed, starting with the largest client.
 #[test]
-fn growing_data_evict_clients() {
+fn data_growth_evicts_largest_client() {
     let (budget, [small, large]) = budget(100 << 20);
-    assert_eq!([reserve(&small, 10 * MIB), reserve(&large, 80 * MIB)], [Verdict::Granted; 2]);
+    assert_eq!(
+        [reserve(&small, 10 * MIB), reserve(&large, 80 * MIB)],
+        [MemoryDecision::Granted; 2]
+    );
     budget.grow_data(20 << 20);
     assert!(!is_evicted(&large));
     budget.grow_data(90 << 20);
@@ -92,14 +100,15 @@ fn growing_data_evict_clients() {
     assert_eq!(budget.limit(), 116 * MIB);
 }
 
-/// The reply to a write is never replaced by an error. It displaces a larger output, or its own connection is closed.
+/// A write reply is never replaced by an error. If no client has a larger output, the writer's own
+/// connection is closed.
 #[test]
-fn replies_to_writes_displace_larger_outputs() {
+fn write_reply_evicts_client_with_larger_output() {
     let (_budget, [slow, writer]) = budget(0);
     let reply = |client: &Client, bytes: usize| {
-        let mut line = client.replies.borrow_mut();
-        let ticket = line.reserve(Slot::Pending { protocol: Protocol::Resp2, exec: None });
-        line.fill(ticket, &Reply::bulk_owned(vec![0; bytes]));
+        let mut queue = client.replies.borrow_mut();
+        let ticket = queue.reserve(ReplySlot::Pending { protocol: Protocol::Resp2, exec: None });
+        queue.fill(ticket, &Reply::bulk_owned(vec![0; bytes]));
     };
     reply(&slow, 12 * MIB);
     reply(&writer, 5 * MIB);

@@ -1,7 +1,8 @@
-//! The replies that a client is owed, in the order of its commands, and the output buffer that they end in.
+//! A client's outstanding replies, in request order, and its output buffer.
 //!
-//! A reply that is known at once goes straight into the output if no earlier one is owed. Otherwise it takes a slot in the queue. A read
-//! that cannot run yet keeps its arguments in its slot, so that a later write can take it along into the log.
+//! A reply that is ready immediately goes straight to the output if no earlier reply is
+//! outstanding. Otherwise it takes a slot in the queue. A read that cannot run yet keeps its
+//! arguments in its slot, so that it can be logged together with a later write.
 
 mod output;
 
@@ -10,39 +11,42 @@ use std::rc::Rc;
 use std::task::Waker;
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 
 use super::ExecPlan;
-use super::budget::{Account, Verdict};
-use super::session::Usage;
-use super::waiting_read::{AwaitedTick, Purpose, WaitingRead};
+use super::budget::{Account, MemoryDecision};
+use super::session::BufferUsage;
+use super::waiting_read::{AwaitedTick, ReadPurpose, WaitingRead};
 use crate::errors;
 use crate::resp::Protocol;
 
-/// Replies owed at the most before the connection's input is left unread: a pipeline's depth is bounded by it.
+/// Maximum number of outstanding replies. At this pipeline depth the connection stops reading
+/// input.
 const SLOTS_MAX: usize = 16 * 1024;
-/// Unsent output above which no further command of the connection is run.
+/// The connection stops running commands when its unsent output reaches this size.
 const OUTPUT_BYTES_PAUSE: usize = 1 << 20;
-/// The same while more than half of the memory budget for clients is used.
-const OUTPUT_BYTES_PAUSE_SHORT: usize = 16 << 10;
-/// The same for who has not authenticated: anybody can connect as often as there is room for clients. It holds for all clients while the
-/// budget is exhausted.
+/// The pause threshold while more than half of the client memory budget is used.
+const OUTPUT_BYTES_PAUSE_LOW_MEMORY: usize = 16 << 10;
+/// The pause threshold for unauthenticated clients. It is small because anyone can open connections
+/// up to the client limit. While the budget is exhausted, it applies to all clients.
 const OUTPUT_BYTES_PAUSE_UNAUTHENTICATED: usize = 1 << 10;
-/// The memory of reads that have not run, above which no further command of the connection is run.
+/// The connection stops running commands when its waiting reads use this much memory.
 const READ_BYTES_PAUSE: usize = 1 << 20;
-/// Replies that a client may leave unread before its connection ends: more than any single one can be.
+/// The connection is closed when its unsent replies exceed this size, which is larger than any
+/// single reply.
 const UNSENT_BYTES_MAX: usize = 1 << 30;
 
-/// The reply that one command is owed.
+/// The position of one command's reply in the queue.
 #[derive(Debug)]
-pub(crate) enum Slot {
-    /// The encoded reply, which waits for an earlier one.
+pub(crate) enum ReplySlot {
+    /// An encoded reply that is waiting for an earlier one.
     Ready(Vec<u8>),
-    /// The request was proposed, or is deferred (`replica/wait.rs`). `exec` holds the node-local commands of a transaction.
+    /// The request was proposed, or is deferred (`replica/wait.rs`). `exec` holds the node-local
+    /// commands of a transaction.
     Pending { protocol: Protocol, exec: Option<Box<ExecPlan>> },
     /// A read that has not run.
     Read(Box<WaitingRead>),
@@ -50,22 +54,25 @@ pub(crate) enum Slot {
 
 bitflags::bitflags! {
     #[derive(Debug, Default, Clone, Copy)]
-    struct State: u16 {
+    struct QueueFlags: u16 {
         /// No further command runs until the queue is empty.
         const STALLED = 1;
-        /// The connection closes once all owed replies are sent.
+        /// The connection closes once all outstanding replies are sent.
         const CLOSING = 1 << 1;
-        /// The connection closes at once: it has too much unsent output, or has missed a message.
+        /// The connection closes immediately, because it has too much unsent output or has missed a
+        /// message.
         const ABANDONED = 1 << 2;
-        /// The next command waits for room in the queue of proposals.
+        /// The next command is waiting for space in the proposal queue.
         const PARKED = 1 << 3;
-        /// Reads that could run wait for output to be sent, or for memory.
+        /// Runnable reads are waiting for memory or for output to be sent.
         const READS_PAUSED = 1 << 4;
-        /// The client had not authenticated before its last command.
+        /// The client was unauthenticated when its last command started.
         const UNAUTHENTICATED = 1 << 5;
-        /// A command that changes subscriptions is in flight. Until the queue is empty, it is unknown which commands the client may run.
+        /// A command that changes subscriptions is in flight. The node does not know which commands
+        /// the client may run until the queue is empty.
         const SUBSCRIBING = 1 << 6;
-        /// A transaction was applied and its reply is not filled in yet, so messages go after that reply.
+        /// A transaction has been applied, but its reply is not filled in yet. Push messages must
+        /// be queued after that reply.
         const EXECUTING = 1 << 7;
         /// The client gets no further messages.
         const MUTED = 1 << 8;
@@ -75,43 +82,48 @@ bitflags::bitflags! {
         const OVER_OUTPUT_LIMIT = 1 << 10;
         /// The connection's task has run since the last idle check.
         const ACTIVE = 1 << 11;
-        /// The task was woken and has not run since. Waking it for each reply of a pipeline would cost an atomic operation each.
+        /// The task was woken and has not run since. This avoids an atomic operation for each reply
+        /// of a pipeline.
         const WOKEN = 1 << 12;
     }
 }
 
-/// The owed replies and the output of one client.
+/// The outstanding replies and the output buffer of one client.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyQueue {
     /// Encoded replies that may be sent.
     output: Vec<u8>,
-    /// The bytes of `output` that were sent.
+    /// How many bytes of `output` have been sent.
     sent: usize,
     account: Rc<Account>,
-    slots: VecDeque<Slot>,
-    /// The ticket of the first slot. Tickets count all slots that there have ever been.
+    slots: VecDeque<ReplySlot>,
+    /// The ticket of the first slot. Tickets number the slots consecutively over the life of the
+    /// connection.
     first: u64,
-    /// The numbers of pending slots and of reads.
+    /// The number of pending slots and of read slots.
     pending: usize,
     reads: usize,
-    /// The memory of the reads, of the plan of an EXEC, and of the replies that wait for earlier ones.
+    /// The memory used by waiting reads, by the EXEC plan, and by replies that are waiting for
+    /// earlier ones.
     read_bytes: usize,
     plan_bytes: usize,
     held_bytes: usize,
-    /// An upper bound of the unsent invalidation messages.
-    told_bytes: usize,
-    /// The connection's unread input. The output may grow as large, so that a client that sends without reading costs the least memory.
+    /// An upper bound on the bytes of unsent invalidation messages.
+    invalidation_bytes: usize,
+    /// The size of the unprocessed input. The output may grow to the same size before commands are
+    /// paused. This minimizes the total memory used by a client that keeps sending without reading
+    /// its replies.
     backlog_bytes: usize,
-    state: State,
-    /// The tickets of the requests whose reads the client caches, in order.
-    kept: VecDeque<u64>,
+    state: QueueFlags,
+    /// The tickets of the requests whose reads are tracked for client-side caching, in order.
+    tracked: VecDeque<u64>,
     /// The ticket of a read whose reply did not fit in memory, and the size of that reply in bytes.
-    unfitted_reply: Option<(u64, usize)>,
-    /// Since when the unsent output has exceeded the soft limit.
+    oversized_reply: Option<(u64, usize)>,
+    /// When the unsent output started to exceed the soft limit.
     soft_since: Option<Duration>,
-    /// The last error that was answered at once, until it is counted.
+    /// The last immediate error reply, kept until it is counted in the statistics.
     error: Option<ReplyError>,
-    /// When an idle check last found the connection active.
+    /// The time of the last idle check that found the connection active.
     active_at: Duration,
     waker: Option<Waker>,
 }
@@ -122,78 +134,78 @@ impl ReplyQueue {
     }
 
     #[inline]
-    const fn is(&self, state: State) -> bool {
+    const fn has_flag(&self, state: QueueFlags) -> bool {
         self.state.contains(state)
     }
 
     /// Clears `state`, and returns whether it was set.
-    fn take(&mut self, state: State) -> bool {
-        let was_set = self.is(state);
+    fn take_flag(&mut self, state: QueueFlags) -> bool {
+        let was_set = self.has_flag(state);
         self.state.remove(state);
         was_set
     }
 
-    /// Runs no further command of the connection until all owed replies are known.
+    /// Stops running commands until all outstanding replies are ready.
     pub(crate) fn stall(&mut self) {
-        self.state.insert(State::STALLED);
+        self.state.insert(QueueFlags::STALLED);
     }
 
-    /// Closes the connection once all owed replies are sent.
+    /// Closes the connection once all outstanding replies are sent.
     pub(crate) fn close_after_replies(&mut self) {
-        self.state.insert(State::CLOSING);
+        self.state.insert(QueueFlags::CLOSING);
     }
 
     pub(crate) fn is_closing(&self) -> bool {
-        self.is(State::CLOSING)
+        self.has_flag(QueueFlags::CLOSING)
     }
 
-    /// Whether the connection must close without sending anything more.
+    /// Returns true if the connection must close without sending more output.
     pub(crate) fn is_abandoned(&self) -> bool {
-        self.is(State::ABANDONED)
+        self.has_flag(QueueFlags::ABANDONED)
     }
 
     pub(crate) fn is_evicted(&self) -> bool {
-        self.is(State::EVICTED)
+        self.has_flag(QueueFlags::EVICTED)
     }
 
     pub(crate) fn is_over_output_limit(&self) -> bool {
-        self.is(State::OVER_OUTPUT_LIMIT)
+        self.has_flag(QueueFlags::OVER_OUTPUT_LIMIT)
     }
 
-    /// Runs no further command of the connection until its turn begins.
+    /// Stops running commands until the connection is unparked.
     pub(crate) fn park(&mut self) {
-        self.state.insert(State::PARKED);
+        self.state.insert(QueueFlags::PARKED);
     }
 
     pub(super) fn unpark(&mut self) {
-        self.state.remove(State::PARKED);
+        self.state.remove(QueueFlags::PARKED);
         self.wake();
     }
 
     pub(crate) fn is_parked(&self) -> bool {
-        self.is(State::PARKED)
+        self.has_flag(QueueFlags::PARKED)
     }
 
     pub(super) fn begin_subscribing(&mut self) {
-        self.state.insert(State::SUBSCRIBING);
+        self.state.insert(QueueFlags::SUBSCRIBING);
     }
 
-    /// Whether a command that changes subscriptions is in flight.
+    /// Returns true if a subscription change is in flight.
     pub(crate) fn is_subscribing(&self) -> bool {
-        self.is(State::SUBSCRIBING)
+        self.has_flag(QueueFlags::SUBSCRIBING)
     }
 
-    /// Sends the client no further messages.
+    /// Stops sending push messages to the client.
     pub(crate) fn mute(&mut self) {
-        self.state.insert(State::MUTED);
+        self.state.insert(QueueFlags::MUTED);
     }
 
     /// Records the size of the connection's unread input.
-    pub(crate) fn note_backlog(&mut self, bytes: usize) {
+    pub(crate) fn record_backlog(&mut self, bytes: usize) {
         self.backlog_bytes = bytes;
     }
 
-    /// Whether an error was answered that has not been counted yet.
+    /// Returns true if an error reply has not been counted yet.
     pub(crate) fn has_error(&self) -> bool {
         self.error.is_some()
     }
@@ -202,66 +214,71 @@ impl ReplyQueue {
         self.error.take()
     }
 
-    /// A reply that is known now, of a command that changed no data. If it does not fit into memory, an error takes its place.
-    pub(crate) fn answer(&mut self, protocol: Protocol, reply: &Reply<'_>) {
+    /// Adds the immediate reply of a command that changed no data. If the reply does not fit in
+    /// memory, adds an error instead.
+    pub(crate) fn reply(&mut self, protocol: Protocol, reply: &Reply<'_>) {
         if let Reply::Error(error) = reply {
-            self.keep_error(error);
+            self.record_error(error);
         }
-        let is_next = self.slots.is_empty() || is_planted(Canary::KnownRepliesOvertake);
+        let is_next = self.slots.is_empty() || is_injected(Canary::LocalRepliesOvertake);
         let fits =
             if is_next { self.append(protocol, reply) } else { self.append_last(protocol, reply) };
-        if !fits && !self.is(State::ABANDONED) {
-            self.answer(protocol, &Reply::Error(errors::NO_MEMORY_FOR_REPLY));
+        if !fits && !self.has_flag(QueueFlags::ABANDONED) {
+            self.reply(protocol, &Reply::Error(errors::NO_MEMORY_FOR_REPLY));
         }
     }
 
-    /// Adds a reply after all that are still owed. Returns false if it does not fit.
+    /// Adds a reply after all outstanding replies. Returns false if it does not fit.
     fn append_last(&mut self, protocol: Protocol, reply: &Reply<'_>) -> bool {
-        self.hold(protocol, reply).map(|bytes| self.slots.push_back(Slot::Ready(bytes))).is_some()
+        self.hold(protocol, reply)
+            .map(|bytes| self.slots.push_back(ReplySlot::Ready(bytes)))
+            .is_some()
     }
 
     #[cold]
-    fn keep_error(&mut self, error: &ReplyError) {
+    fn record_error(&mut self, error: &ReplyError) {
         self.error = Some(error.clone());
     }
 
-    /// Discards the output, which may be large. The connection closes when its task runs next.
+    /// Marks the connection as abandoned and frees its output, which may be large. The connection
+    /// closes the next time its task runs.
     pub(crate) fn abandon(&mut self) {
-        self.state.insert(State::ABANDONED);
+        self.state.insert(QueueFlags::ABANDONED);
         (self.output, self.sent, self.held_bytes) = (Vec::new(), 0, 0);
         for slot in &mut self.slots {
-            if let Slot::Ready(bytes) = slot {
+            if let ReplySlot::Ready(bytes) = slot {
                 *bytes = Vec::new();
             }
         }
         self.recharge();
     }
 
-    /// Sends no further messages, and closes the connection once the owed replies are sent.
-    pub(crate) fn miss_messages(&mut self) {
-        self.state.insert(State::MUTED | State::CLOSING);
+    /// Sends no further messages, and closes the connection once the outstanding replies are sent.
+    pub(crate) fn mute_and_close(&mut self) {
+        self.state.insert(QueueFlags::MUTED | QueueFlags::CLOSING);
         self.wake();
     }
 
-    /// For an injected bug: the header of an array whose elements come as separate replies.
+    /// Used only by an injected bug. Sends the header of an array whose elements follow as separate
+    /// replies.
     #[cfg(feature = "canaries")]
-    pub(crate) fn answer_head(&mut self, count: usize) {
+    pub(crate) fn reply_array_header(&mut self, count: usize) {
         let head = format!("*{count}\r\n").into_bytes();
         self.held_bytes += head.len();
-        self.slots.push_back(Slot::Ready(head));
-        self.release();
+        self.slots.push_back(ReplySlot::Ready(head));
+        self.flush_ready();
     }
 
     /// Appends a slot, and returns its ticket.
-    pub(crate) fn reserve(&mut self, slot: Slot) -> u64 {
+    pub(crate) fn reserve(&mut self, slot: ReplySlot) -> u64 {
         match &slot {
-            Slot::Ready(_) => {}
-            Slot::Pending { exec: None, .. } => self.pending += 1,
-            Slot::Pending { exec: Some(plan), .. } => {
+            ReplySlot::Ready(_) => {}
+            ReplySlot::Pending { exec: None, .. } => self.pending += 1,
+            ReplySlot::Pending { exec: Some(plan), .. } => {
                 self.pending += 1;
                 self.plan_bytes += plan.memory_bytes();
             }
-            Slot::Read(read) => {
+            ReplySlot::Read(read) => {
                 self.reads += 1;
                 self.read_bytes += read.memory_bytes();
                 self.recharge();
@@ -271,87 +288,91 @@ impl ReplyQueue {
         self.first + self.slots.len() as u64 - 1
     }
 
-    /// Records that the client caches what the request with this ticket reads.
-    pub(crate) fn keep_reads(&mut self, ticket: u64) {
-        self.kept.push_back(ticket);
+    /// Marks the reads of the request with this ticket as tracked for client-side caching.
+    pub(crate) fn mark_tracked(&mut self, ticket: u64) {
+        self.tracked.push_back(ticket);
     }
 
-    /// Whether the client caches what the blocked request with this ticket reads.
-    pub(crate) fn will_keep_reads(&self, ticket: u64) -> bool {
-        self.kept.contains(&ticket)
+    /// Returns true if the reads of the blocked request with this ticket are tracked.
+    pub(crate) fn is_tracked(&self, ticket: u64) -> bool {
+        self.tracked.contains(&ticket)
     }
 
-    /// Whether the client caches what the request with this ticket has read. Call it once, when the request is answered.
-    pub(crate) fn keeps_reads(&mut self, ticket: u64) -> bool {
-        if self.kept.is_empty() {
+    /// Returns true if the reads of the request with this ticket are tracked, and clears the mark.
+    /// Must be called only once, when the request completes.
+    pub(crate) fn take_tracked(&mut self, ticket: u64) -> bool {
+        if self.tracked.is_empty() {
             return false;
         }
-        let at = self.kept.iter().position(|kept| *kept >= ticket);
-        let is_kept = at.is_some_and(|at| self.kept[at] == ticket);
-        self.kept.drain(..at.unwrap_or(0) + usize::from(is_kept)); // others before it were given up
-        is_kept
+        let offset = self.tracked.iter().position(|tracked| *tracked >= ticket);
+        let is_tracked = offset.is_some_and(|at| self.tracked[at] == ticket);
+        self.tracked.drain(..offset.unwrap_or(0) + usize::from(is_tracked)); // earlier tickets have timed out
+        is_tracked
     }
 
-    /// Takes the plan of an applied EXEC whose node-local commands have yet to run. Its slot stays in the queue.
+    /// Takes the plan of an applied EXEC whose node-local commands have yet to run. Its slot stays
+    /// in the queue.
     pub(crate) fn take_plan(&mut self, ticket: u64) -> Option<Box<ExecPlan>> {
         match self.slot(ticket)? {
-            Slot::Pending { exec, .. } => {
+            ReplySlot::Pending { exec, .. } => {
                 let plan = exec.take();
-                self.state.set(State::EXECUTING, plan.is_some());
+                self.state.set(QueueFlags::EXECUTING, plan.is_some());
                 plan
             }
-            Slot::Ready(_) | Slot::Read(_) => None,
+            ReplySlot::Ready(_) | ReplySlot::Read(_) => None,
         }
     }
 
-    /// Fills the slot with this ticket, unless it has its reply, and moves the replies that no longer wait into the output.
-    /// Returns whether a WATCH was refused: the next EXEC must not run without it.
+    /// Fills the slot with this ticket, unless it is already filled, and moves ready replies to the
+    /// output. Returns true if a WATCH failed, in which case the next EXEC must be rejected.
     pub(crate) fn fill(&mut self, ticket: u64, reply: &Reply<'_>) -> bool {
-        let at = ticket.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
-        let Some((at, slot)) = at.and_then(|at| Some((at, self.slots.get(at)?))) else {
+        let offset = ticket.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
+        let Some((at, slot)) = offset.and_then(|offset| Some((offset, self.slots.get(offset)?)))
+        else {
             return false;
         };
         let (protocol, watch) = match slot {
-            Slot::Ready(_) => return false,
-            Slot::Pending { protocol, .. } => {
+            ReplySlot::Ready(_) => return false,
+            ReplySlot::Pending { protocol, .. } => {
                 self.pending -= 1;
                 (*protocol, false)
             }
-            Slot::Read(read) => {
+            ReplySlot::Read(read) => {
                 self.reads -= 1;
                 self.read_bytes -= read.memory_bytes();
-                (read.protocol, read.purpose == Purpose::Watch)
+                (read.protocol, read.purpose == ReadPurpose::Watch)
             }
         };
-        self.state.remove(State::EXECUTING);
+        self.state.remove(QueueFlags::EXECUTING);
         if at == 0 {
             self.slots.pop_front();
             self.first += 1;
-            if !self.is(State::ABANDONED) && !self.append(protocol, reply) {
-                self.evict(); // an error would say that the write was not applied
+            if !self.has_flag(QueueFlags::ABANDONED) && !self.append(protocol, reply) {
+                self.evict(); // an error reply would imply that the write was not applied
             }
-            self.release();
+            self.flush_ready();
         } else {
             let bytes = self.hold(protocol, reply);
-            if bytes.is_none() && !self.is(State::ABANDONED) {
+            if bytes.is_none() && !self.has_flag(QueueFlags::ABANDONED) {
                 self.evict();
             }
-            self.slots[at] = Slot::Ready(bytes.unwrap_or_default()); // an abandoned connection keeps no bytes
+            // an abandoned connection keeps no bytes
+            self.slots[at] = ReplySlot::Ready(bytes.unwrap_or_default());
         }
         if self.unsent() + self.held_bytes > UNSENT_BYTES_MAX {
-            self.state.insert(State::ABANDONED);
+            self.state.insert(QueueFlags::ABANDONED);
         }
         watch && matches!(reply, Reply::Error(_))
     }
 
-    /// For an injected bug: answers the last request before it is applied.
+    /// Used only by an injected bug. Replies to the last request before it is applied.
     pub(crate) fn fill_last(&mut self, reply: &Reply<'_>) {
         self.fill((self.first + self.slots.len() as u64).saturating_sub(1), reply);
     }
 
-    /// Moves known replies from the head of the queue into the output.
-    fn release(&mut self) {
-        while let Some(Slot::Ready(bytes)) = self.slots.front_mut() {
+    /// Moves ready replies from the head of the queue to the output.
+    fn flush_ready(&mut self) {
+        while let Some(ReplySlot::Ready(bytes)) = self.slots.front_mut() {
             let bytes = std::mem::take(bytes);
             self.slots.pop_front();
             self.append_held(bytes);
@@ -360,34 +381,35 @@ impl ReplyQueue {
         if self.slots.is_empty() {
             debug_assert!(
                 self.pending + self.reads + self.read_bytes + self.held_bytes == 0,
-                "each slot is answered exactly once, so an empty queue counts nothing"
+                "each slot is filled exactly once, so all counters of an empty queue are zero"
             );
-            self.state.remove(State::STALLED | State::SUBSCRIBING);
+            self.state.remove(QueueFlags::STALLED | QueueFlags::SUBSCRIBING);
             self.plan_bytes = 0;
-            self.kept.clear();
+            self.tracked.clear();
         }
     }
 
-    /// Whether all slots before this ticket have been answered.
-    pub(crate) fn heads_with(&self, ticket: u64) -> bool {
+    /// Returns true if all slots before this ticket have left the queue.
+    pub(crate) fn is_head(&self, ticket: u64) -> bool {
         self.first == ticket
     }
 
     /// Lets commands run again after CLIENT PAUSE.
-    pub(crate) fn go_on(&mut self) {
+    pub(crate) fn resume(&mut self) {
         if self.slots.is_empty() {
-            self.state.remove(State::STALLED);
+            self.state.remove(QueueFlags::STALLED);
         }
         self.wake();
     }
 
-    /// Turns the read at the head of the queue into a pending slot, because its reply comes later. Returns its ticket.
-    pub(crate) fn await_head(&mut self) -> u64 {
-        let Some(Slot::Read(read)) = self.slots.front() else {
+    /// Turns the read at the head of the queue into a pending slot, because its reply comes later.
+    /// Returns its ticket.
+    pub(crate) fn defer_head_read(&mut self) -> u64 {
+        let Some(ReplySlot::Read(read)) = self.slots.front() else {
             unreachable!("the caller has just run the read at the head")
         };
         self.read_bytes -= read.memory_bytes();
-        self.slots[0] = Slot::Pending { protocol: Protocol::Resp2, exec: None };
+        self.slots[0] = ReplySlot::Pending { protocol: Protocol::Resp2, exec: None };
         self.reads -= 1;
         self.pending += 1;
         self.first
@@ -395,99 +417,104 @@ impl ReplyQueue {
 
     /// Drops the pending slot at the head, and closes the connection once its output is sent.
     pub(crate) fn end_replies(&mut self) {
-        if let Some(Slot::Pending { .. }) = self.slots.pop_front() {
+        if let Some(ReplySlot::Pending { .. }) = self.slots.pop_front() {
             self.first += 1;
             self.pending -= 1;
         }
-        self.state.insert(State::CLOSING);
+        self.state.insert(QueueFlags::CLOSING);
         self.wake();
     }
 
     /// Abandons the connection if it has been idle for longer than `timeout`.
-    pub(crate) fn end_if_stuck(&mut self, now: Duration, timeout: Duration) {
-        if !self.is(State::ACTIVE) && now.saturating_sub(self.active_at) > timeout {
+    pub(crate) fn abandon_if_idle(&mut self, now: Duration, timeout: Duration) {
+        if !self.has_flag(QueueFlags::ACTIVE) && now.saturating_sub(self.active_at) > timeout {
             self.abandon();
             self.wake();
         }
     }
 
-    /// Whether a read is at the head of the queue.
-    pub(crate) fn heads_with_read(&self) -> bool {
-        matches!(self.slots.front(), Some(Slot::Read(_)))
+    pub(crate) fn has_read_at_head(&self) -> bool {
+        matches!(self.slots.front(), Some(ReplySlot::Read(_)))
     }
 
-    /// Runs the read at the head of the queue, if there is one and the state at `applied` may answer it. `run` returns `None` if the read
-    /// must go on waiting. Returns whether a read has left the queue.
+    /// Runs the read at the head of the queue, if there is one and `applied` has reached its read
+    /// index. `run` returns `None` if the read must keep waiting. Returns true if a read completed.
     pub(crate) fn run_head<'m>(
         &mut self,
         applied: u64,
         run: impl FnOnce(&WaitingRead) -> Option<Reply<'m>>,
     ) -> bool {
         let index = self.head_read().and_then(|read| read.index);
-        if index.is_none_or(|index| index > applied) || self.is(State::ABANDONED) {
+        if index.is_none_or(|index| index > applied) || self.has_flag(QueueFlags::ABANDONED) {
             return false;
         }
         if self.is_output_full() {
-            self.state.insert(State::READS_PAUSED);
+            self.state.insert(QueueFlags::READS_PAUSED);
             coverage::reached(Mark::OutputPaused);
             return false;
         }
-        let verdict = self.admit_head_read();
-        if verdict == Verdict::Wait {
-            self.state.insert(State::READS_PAUSED);
+        let decision = self.admit_head_read();
+        if decision == MemoryDecision::Wait {
+            self.state.insert(QueueFlags::READS_PAUSED);
         }
         let Some(read) = self.head_read() else { return false };
-        let reply = match verdict {
-            Verdict::Granted => run(read),
-            Verdict::Refused => Some(Reply::Error(errors::NO_MEMORY_FOR_REPLY)),
-            Verdict::Wait => None,
+        let reply = match decision {
+            MemoryDecision::Granted => run(read),
+            MemoryDecision::Refused => Some(Reply::Error(errors::NO_MEMORY_FOR_REPLY)),
+            MemoryDecision::Wait => None,
         };
         let Some(reply) = reply else { return false };
         let (protocol, read_bytes) = (read.protocol, read.memory_bytes());
         if !self.append_read(protocol, &reply) {
-            self.state.insert(State::READS_PAUSED);
+            self.state.insert(QueueFlags::READS_PAUSED);
             return false;
         }
         self.read_bytes -= read_bytes;
         self.slots.pop_front();
         self.first += 1;
         self.reads -= 1;
-        self.release();
+        self.flush_ready();
         self.recharge();
         true
     }
 
-    /// Notes the applied index that a waiting read needs. Nothing happens if it has left or went into a batch.
+    /// Sets the read index of a waiting read. Does nothing if the read has completed or was moved
+    /// into a batch.
     pub(crate) fn confirm_read(&mut self, ticket: u64, index: u64) {
-        if let Some(Slot::Read(read)) = self.slot(ticket) {
+        if let Some(ReplySlot::Read(read)) = self.slot(ticket) {
             read.index = Some(index);
         }
     }
 
-    /// Whether reads were held up by output that has left since, or by a lack of memory: they are to be run again.
-    pub(crate) fn resumes(&mut self) -> bool {
-        self.is(State::READS_PAUSED)
+    /// If reads were paused by full output or low memory and can now be retried, unpauses them and
+    /// returns true.
+    pub(crate) fn try_resume_reads(&mut self) -> bool {
+        self.has_flag(QueueFlags::READS_PAUSED)
             && !self.is_output_full()
             && !self.account.is_waiting()
-            && self.take(State::READS_PAUSED)
+            && self.take_flag(QueueFlags::READS_PAUSED)
     }
 
-    /// Whether the ticket stands for a read that has not run. It may have run, or gone into a batch.
+    /// Returns true if the ticket refers to a read that has neither run nor been moved into a
+    /// batch.
     pub(crate) fn is_waiting_read(&mut self, ticket: u64) -> bool {
-        matches!(self.slot(ticket), Some(Slot::Read(_)))
+        matches!(self.slot(ticket), Some(ReplySlot::Read(_)))
     }
 
-    /// The read at the head needs the log's time to reach `stamp`: answers its ticket and its deadline, once for each stamp.
-    /// It has until `deadline` from when it first needed a tick: what held it up before may have been its own client.
+    /// Makes the read at the head wait until log time reaches `stamp`. Returns the read's ticket
+    /// and deadline, or `None` if it is already waiting for this stamp.
+    ///
+    /// The timeout starts when the read first needs a tick, because any earlier delay may have been
+    /// caused by the client itself.
     pub(crate) fn await_stamp(
         &mut self,
         stamp: UnixMillis,
         clock: UnixMillis,
         deadline: Duration,
     ) -> Option<(u64, Duration)> {
-        let Some(Slot::Read(read)) = self.slots.front_mut() else { return None };
+        let Some(ReplySlot::Read(read)) = self.slots.front_mut() else { return None };
         let tick = match read.tick {
-            Some(known) if known.stamp == stamp => return None,
+            Some(previous) if previous.stamp == stamp => return None,
             Some(known) => AwaitedTick { stamp, deadline: known.deadline.min(deadline), ..known },
             None => AwaitedTick { stamp, deadline, clock },
         };
@@ -495,34 +522,37 @@ impl ReplyQueue {
         Some((self.first, tick.deadline))
     }
 
-    fn slot(&mut self, ticket: u64) -> Option<&mut Slot> {
-        let at = usize::try_from(ticket.checked_sub(self.first)?).ok()?;
-        self.slots.get_mut(at)
+    fn slot(&mut self, ticket: u64) -> Option<&mut ReplySlot> {
+        let offset = usize::try_from(ticket.checked_sub(self.first)?).ok()?;
+        self.slots.get_mut(offset)
     }
 
-    /// Hands every read that has not run to `batch`, in order: a write stands behind them, and they go with it.
+    /// Passes every waiting read to `batch`, in order, so that the reads are logged with the write
+    /// that follows them.
     pub(crate) fn batch_reads(&mut self, mut batch: impl FnMut(u64, &WaitingRead)) {
         if self.reads == 0 {
             return;
         }
-        coverage::reached(Mark::ReadTakenAlong);
-        for (at, slot) in self.slots.iter_mut().enumerate() {
-            if let Slot::Read(read) = slot {
-                batch(self.first + at as u64, read);
-                if read.is_kept {
-                    self.kept.push_back(self.first + at as u64);
+        coverage::reached(Mark::ReadLoggedWithWrite);
+        for (offset, slot) in self.slots.iter_mut().enumerate() {
+            if let ReplySlot::Read(read) = slot {
+                batch(self.first + offset as u64, read);
+                if read.is_tracked {
+                    self.tracked.push_back(self.first + offset as u64);
                 }
-                *slot = Slot::Pending { protocol: read.protocol, exec: None };
+                *slot = ReplySlot::Pending { protocol: read.protocol, exec: None };
                 self.pending += 1;
             }
         }
         (self.reads, self.read_bytes) = (0, 0);
     }
 
-    /// If the connection has been idle since the last call, frees its buffers, and closes it after `timeout`.
-    pub(crate) fn rest_if_idle(&mut self, now: Duration, timeout: Option<Duration>) {
-        let idle =
-            !self.take(State::ACTIVE) && !self.is(State::PARKED) && !self.account.is_waiting();
+    /// If the connection has been idle since the last call, frees its buffers. Closes the
+    /// connection once it has been idle for `timeout`.
+    pub(crate) fn check_idle(&mut self, now: Duration, timeout: Option<Duration>) {
+        let idle = !self.take_flag(QueueFlags::ACTIVE)
+            && !self.has_flag(QueueFlags::PARKED)
+            && !self.account.is_waiting();
         if !idle {
             self.active_at = now;
         }
@@ -530,79 +560,84 @@ impl ReplyQueue {
             (self.output, self.slots) = (Vec::new(), VecDeque::new());
             self.recharge();
             if timeout.is_some_and(|timeout| now.saturating_sub(self.active_at) > timeout) {
-                self.state.insert(State::CLOSING);
+                self.state.insert(QueueFlags::CLOSING);
                 self.wake();
             }
         }
     }
 
-    /// The output as CLIENT LIST shows it. The idle time comes from the idle checks, so that no command has to read a clock.
-    pub(crate) fn usage(&self, now: Duration) -> Usage {
-        Usage {
+    /// Returns the output statistics for CLIENT LIST. The idle time comes from the periodic idle
+    /// checks, so that commands do not have to read the clock.
+    pub(crate) fn usage(&self, now: Duration) -> BufferUsage {
+        BufferUsage {
             output: self.unsent(),
-            output_room: self.output.capacity(),
+            output_capacity: self.output.capacity(),
             held_replies: self.slots.len() - self.pending - self.reads,
             held: self.held_bytes,
-            idle: if self.is(State::ACTIVE) {
+            idle: if self.has_flag(QueueFlags::ACTIVE) {
                 Duration::ZERO
             } else {
                 now.saturating_sub(self.active_at)
             },
-            ..Usage::default()
+            ..BufferUsage::default()
         }
     }
 
-    /// Whether nothing is owed.
+    /// Returns true if no reply is outstanding.
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
-    /// Whether the connection may run a further command now.
+    /// Returns true if the connection may run another command now.
     #[inline]
-    pub(crate) fn is_open(&self) -> bool {
-        !self.state.intersects(State::STALLED | State::CLOSING | State::ABANDONED | State::PARKED)
-            && (self.slots.is_empty() || self.may_owe_more())
+    pub(crate) fn can_run_command(&self) -> bool {
+        !self.state.intersects(
+            QueueFlags::STALLED | QueueFlags::CLOSING | QueueFlags::ABANDONED | QueueFlags::PARKED,
+        ) && (self.slots.is_empty() || self.can_queue_more())
             && !self.is_output_full()
     }
 
-    /// Whether another command may run while replies are owed.
-    fn may_owe_more(&self) -> bool {
-        !self.is(State::READS_PAUSED)
+    /// Returns true if another command may run while replies are outstanding.
+    fn can_queue_more(&self) -> bool {
+        !self.has_flag(QueueFlags::READS_PAUSED)
             && self.slots.len() < SLOTS_MAX
             && self.read_bytes < READ_BYTES_PAUSE
             && !self.account.budget().is_exhausted()
     }
 
-    /// Whether commands wait for the client to read its replies, and the node should accept more input meanwhile.
+    /// Returns true if commands are paused until the client reads its replies. The node should keep
+    /// buffering input in the meantime.
     pub(crate) fn waits_for_client(&self) -> bool {
-        self.is_output_full() && !self.is(State::UNAUTHENTICATED) && !self.is(State::CLOSING)
+        self.is_output_full()
+            && !self.has_flag(QueueFlags::UNAUTHENTICATED)
+            && !self.has_flag(QueueFlags::CLOSING)
     }
 
     #[inline]
     fn is_output_full(&self) -> bool {
         let unsent = self.unsent();
-        if unsent < OUTPUT_BYTES_PAUSE_UNAUTHENTICATED || is_planted(Canary::OutputUnbounded) {
+        if unsent < OUTPUT_BYTES_PAUSE_UNAUTHENTICATED || is_injected(Canary::OutputUnbounded) {
             return false;
         }
-        let bytes_max = if self.account.budget().is_plentiful() {
+        let bytes_max = if self.account.budget().is_half_free() {
             OUTPUT_BYTES_PAUSE
         } else {
-            OUTPUT_BYTES_PAUSE_SHORT
+            OUTPUT_BYTES_PAUSE_LOW_MEMORY
         };
         unsent >= bytes_max.max(self.backlog_bytes)
-            || self.is(State::UNAUTHENTICATED)
+            || self.has_flag(QueueFlags::UNAUTHENTICATED)
             || self.account.budget().is_exhausted()
     }
 
-    /// Records whether the client must still authenticate, and returns [`Self::is_open`].
-    pub(crate) fn is_open_to(&mut self, is_unauthenticated: bool) -> bool {
-        self.state.set(State::UNAUTHENTICATED, is_unauthenticated);
-        self.is_open()
+    /// Records whether the client must still authenticate, and returns [`Self::can_run_command`].
+    pub(crate) fn can_run_command_as(&mut self, is_unauthenticated: bool) -> bool {
+        self.state.set(QueueFlags::UNAUTHENTICATED, is_unauthenticated);
+        self.can_run_command()
     }
 
-    /// Records that the connection's task is running, and how to wake it.
-    pub(crate) fn sleep(&mut self, waker: &Waker) {
-        self.state = (self.state | State::ACTIVE) - State::WOKEN;
+    /// Marks the connection as active and stores its task's waker.
+    pub(crate) fn register_waker(&mut self, waker: &Waker) {
+        self.state = (self.state | QueueFlags::ACTIVE) - QueueFlags::WOKEN;
         match &mut self.waker {
             Some(old) => old.clone_from(waker),
             none => *none = Some(waker.clone()),
@@ -612,60 +647,65 @@ impl ReplyQueue {
     /// Wakes the connection's task.
     pub(crate) fn wake(&mut self) {
         if let Some(waker) = &self.waker
-            && !self.state.contains(State::WOKEN)
+            && !self.state.contains(QueueFlags::WOKEN)
         {
-            self.state.insert(State::WOKEN);
+            self.state.insert(QueueFlags::WOKEN);
             waker.wake_by_ref();
         }
     }
 
-    /// Whether any read that has not run meets the condition.
+    /// Returns true if any waiting read satisfies `condition`.
     pub(crate) fn has_read(&self, condition: impl Fn(&WaitingRead) -> bool) -> bool {
         self.reads > 0
-            && self.slots.iter().any(|slot| matches!(slot, Slot::Read(read) if condition(read)))
+            && self
+                .slots
+                .iter()
+                .any(|slot| matches!(slot, ReplySlot::Read(read) if condition(read)))
     }
 
-    /// The read at the head of the queue, if there is one.
+    /// Returns the read at the head of the queue, if there is one.
     pub(crate) fn head_read(&mut self) -> Option<&mut WaitingRead> {
         match self.slots.front_mut()? {
-            Slot::Read(read) => Some(read),
-            Slot::Ready(_) | Slot::Pending { .. } => None,
+            ReplySlot::Read(read) => Some(read),
+            ReplySlot::Ready(_) | ReplySlot::Pending { .. } => None,
         }
     }
 
-    /// The ticket of the read at the head of the queue, if there is one.
+    /// Returns the ticket of the read at the head of the queue, if there is one.
     pub(crate) fn head_read_ticket(&self) -> Option<u64> {
-        self.heads_with_read().then_some(self.first)
+        self.has_read_at_head().then_some(self.first)
     }
 
-    /// Wakes the connection after reads have run, unless the read `first_ticket` is still at the head and waits for memory. The budget
-    /// wakes the connection then, and waking it here would make it spin.
+    /// Wakes the connection after reads have run. Does nothing if the read with `first_ticket` is
+    /// still at the head and is waiting for memory. In that case the budget wakes the connection
+    /// later, and waking it here would cause a busy loop.
     pub(crate) fn wake_after_reads(&mut self, first_ticket: Option<u64>) {
         let is_unchanged = first_ticket == Some(self.first);
-        if !(is_unchanged && self.unfitted_reply.is_some() && self.account.is_waiting()) {
+        if !(is_unchanged && self.oversized_reply.is_some() && self.account.is_waiting()) {
             self.wake();
         }
     }
 
-    /// Hands the read at the head of the queue to `batch` with its ticket. Its reply then comes from the log.
+    /// Passes the read at the head of the queue and its ticket to `batch`. Its reply then comes
+    /// from the log.
     pub(crate) fn batch_head_read(&mut self, batch: impl FnOnce(u64, &WaitingRead)) {
         let Some(slot) = self.slots.front_mut() else { return };
-        let Slot::Read(read) = slot else { return };
+        let ReplySlot::Read(read) = slot else { return };
         batch(self.first, read);
-        if read.is_kept {
-            self.kept.push_front(self.first);
+        if read.is_tracked {
+            self.tracked.push_front(self.first);
         }
         self.read_bytes -= read.memory_bytes();
-        *slot = Slot::Pending { protocol: read.protocol, exec: None };
+        *slot = ReplySlot::Pending { protocol: read.protocol, exec: None };
         self.reads -= 1;
         self.pending += 1;
     }
 
-    /// Sets the protocol of the reply to the EXEC that is running, because a HELLO in the transaction may have changed it. That EXEC is the
-    /// client's last request: it stalls the connection.
-    pub(crate) fn answer_exec_in(&mut self, new: Protocol) {
-        let last = self.slots.iter_mut().rfind(|slot| matches!(slot, Slot::Pending { .. }));
-        if let Some(Slot::Pending { protocol, .. }) = last
+    /// Sets the reply protocol of the running EXEC, because a HELLO in the transaction may have
+    /// changed it. The EXEC stalls the connection, so it is the client's last request.
+    pub(crate) fn set_exec_protocol(&mut self, new: Protocol) {
+        let last = self.slots.iter_mut().rfind(|slot| matches!(slot, ReplySlot::Pending { .. }));
+        if let Some(ReplySlot::Pending { protocol, .. }) = last
             && *protocol != Protocol::Silent
         {
             *protocol = new;

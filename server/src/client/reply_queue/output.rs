@@ -1,30 +1,33 @@
-//! How a client's output grows: the size of each reply is checked against the memory budget before the reply is copied.
+//! The output buffer. Each reply is checked against the memory budget before it is copied in.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use steadfast_core::base::reply::Reply;
 
-use super::{ReplyQueue, State};
+use super::{QueueFlags, ReplyQueue};
 use crate::client::READ_BYTES;
-use crate::client::budget::{Need, Verdict};
+use crate::client::budget::{MemoryDecision, MemoryRequest};
 use crate::config::limits::OutputLimit;
 use crate::errors;
 use crate::resp::{Protocol, encode, encoded_bytes_max};
 
-/// A reply or an error up to these sizes is always accepted. Their number is bounded, because a connection runs one command at a time
-/// while the budget is exhausted, and stops when its output is not read.
+/// Replies and errors up to these sizes are always accepted. They cannot pile up: while the budget
+/// is exhausted, a connection runs one command at a time, and it pauses when the client stops
+/// reading.
 const SMALL_REPLY_BYTES: usize = 64;
 const SMALL_ERROR_BYTES: usize = 512;
-/// Output up to this size is always accepted for a read, so that small reads are served when the budget is exhausted.
+/// A read may always fill the output up to this size, so that small reads still work when the
+/// budget is exhausted.
 const FREE_OUTPUT_BYTES: usize = 1024;
-/// A client with more unsent messages is behind.
+/// A client with this many unsent bytes has a message backlog.
 const BACKLOG_BYTES_MIN: usize = 64 << 10;
-/// The buffer doubles up to this size. A larger one grows by this much or by an eighth, and shrinks as it is sent.
+/// The buffer grows by doubling until it reaches this size. After that it grows by this amount or
+/// by an eighth, whichever is larger, and shrinks as the output is sent.
 const LARGE_BUFFER_BYTES: usize = 1 << 20;
 
 impl ReplyQueue {
-    /// Appends a message. It follows all replies whose effects came before it: later commands have not been applied yet.
+    /// Appends a push message. It follows the replies of all commands that were applied before it.
     pub(crate) fn push(
         &mut self,
         protocol: Protocol,
@@ -32,10 +35,10 @@ impl ReplyQueue {
         limit: OutputLimit,
         now: Duration,
     ) {
-        if self.is(State::MUTED) || self.is(State::ABANDONED) {
+        if self.has_flag(QueueFlags::MUTED) || self.has_flag(QueueFlags::ABANDONED) {
             return;
         }
-        let fits = if self.is(State::EXECUTING) {
+        let fits = if self.has_flag(QueueFlags::EXECUTING) {
             self.append_last(protocol, message)
         } else {
             self.append_message(protocol, message)
@@ -43,12 +46,13 @@ impl ReplyQueue {
         if !fits {
             self.evict();
         }
-        self.bound(limit, now);
+        self.enforce_limit(limit, now);
         self.wake();
     }
 
-    /// Appends a message for a client that also gets replies of any size. Only its messages count against the hard limit.
-    pub(crate) fn tell(
+    /// Appends an invalidation message. Only these messages count against the hard limit, because
+    /// the client may also receive replies of any size.
+    pub(crate) fn push_invalidation(
         &mut self,
         protocol: Protocol,
         message: &Reply<'_>,
@@ -58,15 +62,16 @@ impl ReplyQueue {
         let before = self.unsent() + self.held_bytes;
         self.push(protocol, message, OutputLimit::default(), now);
         let added = (self.unsent() + self.held_bytes).saturating_sub(before);
-        self.told_bytes = self.told_bytes.min(before) + added; // it has taken the rest
-        if limit.hard_bytes > 0 && self.told_bytes as u64 > limit.hard_bytes {
-            self.state.insert(State::OVER_OUTPUT_LIMIT);
+        // the other invalidations have been sent
+        self.invalidation_bytes = self.invalidation_bytes.min(before) + added;
+        if limit.hard_bytes > 0 && self.invalidation_bytes as u64 > limit.hard_bytes {
+            self.state.insert(QueueFlags::OVER_OUTPUT_LIMIT);
             self.abandon();
         }
     }
 
     /// Abandons the connection if its unsent output exceeds `limit`.
-    pub(crate) fn bound(&mut self, limit: OutputLimit, now: Duration) {
+    pub(crate) fn enforce_limit(&mut self, limit: OutputLimit, now: Duration) {
         let unsent = (self.unsent() + self.held_bytes) as u64;
         let exceeds = |bytes: u64| bytes > 0 && unsent > bytes;
         let mut is_over = exceeds(limit.hard_bytes);
@@ -76,20 +81,21 @@ impl ReplyQueue {
         } else {
             self.soft_since = None;
         }
-        if is_over && !self.is(State::ABANDONED) {
-            self.state.insert(State::OVER_OUTPUT_LIMIT);
+        if is_over && !self.has_flag(QueueFlags::ABANDONED) {
+            self.state.insert(QueueFlags::OVER_OUTPUT_LIMIT);
             self.abandon();
             self.wake();
         }
     }
 
-    /// The number of output bytes that have not been sent.
+    /// Returns the number of unsent output bytes.
     pub(crate) fn unsent(&self) -> usize {
         self.output.len() - self.sent
     }
 
-    /// Forgets what has left, if that is most of the output: a client that takes some all the time may never take the last of it.
-    pub(crate) fn forget_sent(&mut self) {
+    /// Discards the sent part of the output once it is at least half of the buffer. Waiting for an
+    /// empty buffer would not work, because a client that reads continuously may never drain it.
+    pub(crate) fn discard_sent(&mut self) {
         if self.sent == self.output.len() {
             self.output.clear();
             self.sent = 0;
@@ -99,13 +105,12 @@ impl ReplyQueue {
         }
     }
 
-    /// The output that has not been sent.
     #[inline]
     pub(crate) fn unsent_output(&self) -> &[u8] {
         &self.output[self.sent..]
     }
 
-    /// The length of the output buffer, including a part that was sent and not yet dropped.
+    /// Returns the length of the output buffer, including sent bytes that were not yet discarded.
     #[inline]
     pub(crate) fn output_bytes(&self) -> usize {
         self.output.len()
@@ -116,41 +121,41 @@ impl ReplyQueue {
     pub(crate) fn mark_sent(&mut self, bytes: usize) {
         self.sent += bytes;
         debug_assert!(self.sent <= self.output.len(), "only existing output is sent");
-        self.account.note_sent();
+        self.account.record_sent();
     }
 
-    /// The output buffer, for a dump. Its memory is charged to the session.
+    /// Returns the output buffer for writing a dump. That memory is charged to the session.
     pub(in crate::client) fn raw_output(&mut self) -> &mut Vec<u8> {
         &mut self.output
     }
 
     /// Closes the connection to free memory.
     pub(crate) fn evict(&mut self) {
-        if !self.is(State::ABANDONED) {
-            self.state.insert(State::EVICTED);
+        if !self.has_flag(QueueFlags::ABANDONED) {
+            self.state.insert(QueueFlags::EVICTED);
         }
         self.abandon();
         self.wake();
     }
 
-    /// Appends the reply to a read if that needs no waiting for memory. Returns whether it did.
+    /// Appends the reply to a read. Returns false if it would have to wait for memory.
     #[inline]
-    pub(crate) fn try_answer(&mut self, protocol: Protocol, reply: &Reply<'_>) -> bool {
+    pub(crate) fn try_reply(&mut self, protocol: Protocol, reply: &Reply<'_>) -> bool {
         let bytes = encoded_bytes_max(reply, protocol);
-        let fits = self.missing(bytes) == 0 || self.grow_for_read(reply, bytes);
+        let fits = self.missing_capacity(bytes) == 0 || self.grow_for_read(reply, bytes);
         if fits {
             if let Reply::Error(error) = reply {
-                self.keep_error(error);
+                self.record_error(error);
             }
             encode(reply, protocol, &mut self.output);
         }
         fits
     }
 
-    /// Frees the buffers that are not needed after output was sent, and updates the charge.
+    /// Releases excess buffer capacity after output has been sent, and updates the charge.
     #[inline]
     pub(crate) fn release_buffers(&mut self) {
-        if !self.account.budget().is_plentiful() {
+        if !self.account.budget().is_half_free() {
             self.output.shrink_to(2 * self.output.len());
             if self.slots.is_empty() {
                 self.slots = VecDeque::new();
@@ -163,10 +168,11 @@ impl ReplyQueue {
         self.recharge();
     }
 
-    /// Appends the reply to a read, or an error if the node cannot provide the memory. Returns false if the read must wait for memory.
+    /// Appends the reply to a read, or an error if the node cannot provide the memory. Returns
+    /// false if the read must wait for memory.
     pub(super) fn append_read(&mut self, protocol: Protocol, reply: &Reply<'_>) -> bool {
         let bytes = encoded_bytes_max(reply, protocol);
-        if self.missing(bytes) == 0 || self.grow_for_read(reply, bytes) {
+        if self.missing_capacity(bytes) == 0 || self.grow_for_read(reply, bytes) {
             encode(reply, protocol, &mut self.output);
             return true;
         }
@@ -174,26 +180,34 @@ impl ReplyQueue {
             && self.append(protocol, &Reply::Error(errors::NO_MEMORY_FOR_REPLY))
     }
 
-    /// Decides whether the read at the head of the queue may run. If its reply has not fitted before, it runs again only once that much
-    /// memory is free: running a large read on every wake-up would keep the node from freeing the memory.
+    /// Decides whether the read at the head of the queue may run. If its reply did not fit on an
+    /// earlier attempt, the read is retried only once enough memory is free. Rerunning a large read
+    /// on every wake-up would keep the node too busy to free the memory.
     #[inline]
-    pub(super) fn admit_head_read(&mut self) -> Verdict {
-        match self.unfitted_reply.take() {
+    pub(super) fn admit_head_read(&mut self) -> MemoryDecision {
+        match self.oversized_reply.take() {
             Some((ticket, bytes))
-                if ticket == self.first && !self.account.fits_read(self.missing(bytes)) =>
+                if ticket == self.first
+                    && !self.account.fits_read(self.missing_capacity(bytes)) =>
             {
-                if self.wait_for_output(bytes) { Verdict::Wait } else { Verdict::Refused }
+                if self.wait_for_output(bytes) {
+                    MemoryDecision::Wait
+                } else {
+                    MemoryDecision::Refused
+                }
             }
-            _ => Verdict::Granted,
+            _ => MemoryDecision::Granted,
         }
     }
 
-    /// Makes the read at the head of the queue wait for `bytes` of output. Returns false if the node cannot provide them.
+    /// Makes the read at the head of the queue wait for `bytes` of output memory. Returns false if
+    /// the node cannot provide that much.
     #[cold]
     fn wait_for_output(&mut self, bytes: usize) -> bool {
-        let waits = bytes <= self.account.budget().attainable()
-            && self.account.wait(Need::Output(self.missing(bytes))) == Verdict::Wait;
-        self.unfitted_reply = waits.then_some((self.first, bytes));
+        let waits = bytes <= self.account.budget().usable_with_eviction()
+            && self.account.wait(MemoryRequest::Output(self.missing_capacity(bytes)))
+                == MemoryDecision::Wait;
+        self.oversized_reply = waits.then_some((self.first, bytes));
         waits
     }
 
@@ -201,7 +215,7 @@ impl ReplyQueue {
     #[inline]
     pub(super) fn append(&mut self, protocol: Protocol, reply: &Reply<'_>) -> bool {
         let bytes = encoded_bytes_max(reply, protocol);
-        let fits = self.missing(bytes) == 0 || self.grow(bytes, is_small(reply, bytes));
+        let fits = self.missing_capacity(bytes) == 0 || self.grow(bytes, is_small(reply, bytes));
         if fits {
             encode(reply, protocol, &mut self.output);
         }
@@ -211,9 +225,11 @@ impl ReplyQueue {
     /// Appends a message. Returns false if it does not fit.
     pub(super) fn append_message(&mut self, protocol: Protocol, message: &Reply<'_>) -> bool {
         let bytes = encoded_bytes_max(message, protocol);
-        let (missing, is_behind) = (self.missing(bytes), self.unsent() >= BACKLOG_BYTES_MIN);
-        let fits = missing == 0
-            || (!is_behind || self.account.claim_backlog(missing)) && self.grow(bytes, false);
+        let (missing_capacity, is_behind) =
+            (self.missing_capacity(bytes), self.unsent() >= BACKLOG_BYTES_MIN);
+        let fits = missing_capacity == 0
+            || (!is_behind || self.account.claim_backlog(missing_capacity))
+                && self.grow(bytes, false);
         if fits {
             encode(message, protocol, &mut self.output);
         }
@@ -223,13 +239,16 @@ impl ReplyQueue {
     /// Encodes a reply that has to wait for earlier ones, or returns `None` if it does not fit.
     pub(super) fn hold(&mut self, protocol: Protocol, reply: &Reply<'_>) -> Option<Vec<u8>> {
         let size = encoded_bytes_max(reply, protocol);
-        if self.is(State::ABANDONED) || !is_small(reply, size) && !self.account.claim(size) {
+        if self.has_flag(QueueFlags::ABANDONED)
+            || !is_small(reply, size) && !self.account.claim(size)
+        {
             return None;
         }
         let mut bytes = Vec::with_capacity(size);
         encode(reply, protocol, &mut bytes);
         self.held_bytes += bytes.len();
-        self.state.set(State::ABANDONED, self.held_bytes + self.unsent() > super::UNSENT_BYTES_MAX);
+        self.state
+            .set(QueueFlags::ABANDONED, self.held_bytes + self.unsent() > super::UNSENT_BYTES_MAX);
         self.recharge();
         Some(bytes)
     }
@@ -237,12 +256,12 @@ impl ReplyQueue {
     /// Moves a reply that was held into the output.
     pub(super) fn append_held(&mut self, bytes: Vec<u8>) {
         self.held_bytes -= bytes.len();
-        if self.is(State::ABANDONED) {
+        if self.has_flag(QueueFlags::ABANDONED) {
             return;
         }
-        if self.missing(bytes.len()) > 0 && self.output.is_empty() {
+        if self.missing_capacity(bytes.len()) > 0 && self.output.is_empty() {
             self.output = bytes;
-        } else if self.missing(bytes.len()) == 0
+        } else if self.missing_capacity(bytes.len()) == 0
             || self.grow(bytes.len(), bytes.len() <= SMALL_ERROR_BYTES)
         {
             self.output.extend_from_slice(&bytes);
@@ -251,37 +270,42 @@ impl ReplyQueue {
         }
     }
 
-    /// Updates the charge for the output, the held replies and the commands that wait.
+    /// Updates the charge for the output, the held replies and the waiting commands.
     #[inline]
     pub(super) fn recharge(&self) {
-        let slots = self.slots.capacity() * size_of::<super::Slot>();
+        let slots = self.slots.capacity() * size_of::<super::ReplySlot>();
         let commands = self.read_bytes + self.plan_bytes;
         let bytes = self.output.capacity() + self.held_bytes + commands + slots;
-        // The account of a connection that has ended stays closed.
-        self.account.set_output(if self.is(State::ABANDONED) { 0 } else { bytes });
+        // A closed connection must not be charged again.
+        self.account.set_output(if self.has_flag(QueueFlags::ABANDONED) { 0 } else { bytes });
     }
 
-    /// The capacity that the output lacks for `bytes` more.
+    /// Returns the additional capacity needed to append `bytes`.
     #[inline]
-    fn missing(&self, bytes: usize) -> usize {
+    fn missing_capacity(&self, bytes: usize) -> usize {
         bytes.saturating_sub(self.output.capacity() - self.output.len())
     }
 
     #[cold]
     fn grow_for_read(&mut self, reply: &Reply<'_>, bytes: usize) -> bool {
         let is_free = is_small(reply, bytes) || self.output.len() + bytes <= FREE_OUTPUT_BYTES;
-        (is_free || self.account.fits_read(self.missing(bytes))) && self.grow(bytes, true)
+        (is_free || self.account.fits_read(self.missing_capacity(bytes))) && self.grow(bytes, true)
     }
 
-    /// Makes room for `bytes` more, if `is_granted` or the budget allows it. Returns whether it did.
+    /// Grows the buffer to make space for `bytes` additional bytes, if `is_granted` is set or the
+    /// budget allows it. Returns true on success.
     #[cold]
     fn grow(&mut self, bytes: usize, is_granted: bool) -> bool {
-        let (missing, capacity) = (self.missing(bytes), self.output.capacity());
-        if !is_granted && !self.account.claim(missing) {
+        let (missing_capacity, capacity) = (self.missing_capacity(bytes), self.output.capacity());
+        if !is_granted && !self.account.claim(missing_capacity) {
             return false;
         }
         let step = capacity.min(LARGE_BUFFER_BYTES.max(capacity / 8));
-        let extra = if step > missing && self.account.fits_read(step) { step } else { missing };
+        let extra = if step > missing_capacity && self.account.fits_read(step) {
+            step
+        } else {
+            missing_capacity
+        };
         self.output.reserve_exact(capacity + extra - self.output.len());
         self.recharge();
         true

@@ -1,309 +1,314 @@
-//! The reply queue sends replies in order, whenever they become known.
+//! Tests for reply ordering and output limits.
 
 use std::cell::Cell;
 
 use super::*;
-use crate::client::Planned;
+use crate::client::PlannedCall;
 use crate::client::budget::Budget;
 use crate::client::login::Credential;
 use crate::client::packed::PackedCommands;
 use crate::client::session::Consistency;
 use crate::config::limits::OutputLimit;
 
-fn read(word: &[u8]) -> Slot {
-    Slot::Read(Box::new(WaitingRead {
+fn read(name: &[u8]) -> ReplySlot {
+    ReplySlot::Read(Box::new(WaitingRead {
         protocol: Protocol::Resp2,
         db: 0,
         user: None,
         credential: Credential::default(),
-        command: PackedCommands::of(&[word]),
+        command: PackedCommands::from_argv(&[name]),
         consistency: Consistency::Linearizable,
-        purpose: Purpose::Answer,
-        is_kept: false,
+        purpose: ReadPurpose::Command,
+        is_tracked: false,
         index: None,
         tick: None,
     }))
 }
 
-fn batched() -> Slot {
-    Slot::Pending { protocol: Protocol::Resp2, exec: None }
+fn pending_slot() -> ReplySlot {
+    ReplySlot::Pending { protocol: Protocol::Resp2, exec: None }
 }
 
-/// A WATCH that is refused says so: the EXEC behind it must know.
 #[test]
-fn refused_watches_are_told() {
-    let mut line = ReplyQueue::default();
-    let mut place = |watch| {
-        let Slot::Read(mut waiting) = read(b"WATCH") else { panic!("it is a read") };
-        waiting.purpose = if watch { Purpose::Watch } else { Purpose::Answer };
-        line.reserve(Slot::Read(waiting))
+fn fill_reports_failed_watch() {
+    let mut queue = ReplyQueue::default();
+    let mut reserve_read = |watch| {
+        let ReplySlot::Read(mut waiting) = read(b"WATCH") else { panic!("expected a read slot") };
+        waiting.purpose = if watch { ReadPurpose::Watch } else { ReadPurpose::Command };
+        queue.reserve(ReplySlot::Read(waiting))
     };
-    let (watch, other) = (place(true), place(false));
-    let refusal = Reply::Error(errors::read_timed_out());
-    assert!(line.fill(watch, &refusal) && !line.fill(other, &refusal));
+    let (watch, other) = (reserve_read(true), reserve_read(false));
+    let error = Reply::Error(errors::read_timed_out());
+    assert!(queue.fill(watch, &error) && !queue.fill(other, &error));
 }
 
 const NO_LIMIT: OutputLimit =
     OutputLimit { hard_bytes: 0, soft_bytes: 0, soft_time: Duration::ZERO };
 
-fn tell(line: &mut ReplyQueue, text: &'static str, limit: OutputLimit, now: u64) {
+fn push_message(queue: &mut ReplyQueue, text: &'static str, limit: OutputLimit, now: u64) {
     let message = Reply::Push(vec![Reply::bulk(text.as_bytes())]);
-    line.push(Protocol::Resp2, &message, limit, Duration::from_secs(now));
+    queue.push(Protocol::Resp2, &message, limit, Duration::from_secs(now));
 }
 
-/// A message is in front of replies that are not known yet, and behind that of a transaction that was applied already.
+/// A message precedes pending replies, but follows the reply of a transaction that was already
+/// applied.
 #[test]
-fn messages_stand_where_they_were_published() {
-    let mut line = ReplyQueue::default();
-    let write = line.reserve(batched());
-    line.answer(Protocol::Resp2, &Reply::Ok);
-    tell(&mut line, "a", NO_LIMIT, 0);
-    assert!(!line.fill(write, &Reply::Int(1)));
-    assert_eq!(line.output, b"*1\r\n$1\r\na\r\n:1\r\n+OK\r\n");
-    line.output.clear();
+fn messages_are_ordered_by_publish_time() {
+    let mut queue = ReplyQueue::default();
+    let write = queue.reserve(pending_slot());
+    queue.reply(Protocol::Resp2, &Reply::Ok);
+    push_message(&mut queue, "a", NO_LIMIT, 0);
+    assert!(!queue.fill(write, &Reply::Int(1)));
+    assert_eq!(queue.output, b"*1\r\n$1\r\na\r\n:1\r\n+OK\r\n");
+    queue.output.clear();
     let plan = Some(Box::new(ExecPlan::default()));
-    let exec = line.reserve(Slot::Pending { protocol: Protocol::Resp2, exec: plan });
-    tell(&mut line, "b", NO_LIMIT, 0);
-    assert!(line.take_plan(exec).is_some());
-    tell(&mut line, "c", NO_LIMIT, 0);
-    line.fill(exec, &Reply::Int(2));
-    tell(&mut line, "d", NO_LIMIT, 0);
+    let exec = queue.reserve(ReplySlot::Pending { protocol: Protocol::Resp2, exec: plan });
+    push_message(&mut queue, "b", NO_LIMIT, 0);
+    assert!(queue.take_plan(exec).is_some());
+    push_message(&mut queue, "c", NO_LIMIT, 0);
+    queue.fill(exec, &Reply::Int(2));
+    push_message(&mut queue, "d", NO_LIMIT, 0);
     let expected = b"*1\r\n$1\r\nb\r\n:2\r\n*1\r\n$1\r\nc\r\n*1\r\n$1\r\nd\r\n";
-    assert_eq!(line.output, expected);
+    assert_eq!(queue.output, expected);
 }
 
-/// The hard limit ends a connection at once, the soft one when it has been exceeded without a break for its time. What has left
-/// does not count.
+/// The hard limit applies immediately. The soft limit applies once it has been exceeded
+/// continuously for `soft_time`. Output that was already sent does not count.
 #[test]
-fn untaken_messages_end_the_connection() {
+fn output_limits_close_connection() {
     let hard = OutputLimit { hard_bytes: 25, ..NO_LIMIT };
-    let mut line = ReplyQueue::default();
+    let mut queue = ReplyQueue::default();
     for now in 0..2 {
-        tell(&mut line, "12345", hard, now); // 15 bytes
-        line.sent += 15;
-        assert!(!line.is_abandoned());
+        push_message(&mut queue, "12345", hard, now); // 15 bytes
+        queue.sent += 15;
+        assert!(!queue.is_abandoned());
     }
-    tell(&mut line, "12345", hard, 2);
-    tell(&mut line, "12345", hard, 2);
-    assert!(line.is_abandoned() && line.output.is_empty());
-    tell(&mut line, "12345", hard, 3);
-    assert!(line.output.is_empty(), "it is told nothing more");
+    push_message(&mut queue, "12345", hard, 2);
+    push_message(&mut queue, "12345", hard, 2);
+    assert!(queue.is_abandoned() && queue.output.is_empty());
+    push_message(&mut queue, "12345", hard, 3);
+    assert!(queue.output.is_empty(), "an abandoned connection gets no more messages");
 
     let soft = OutputLimit { soft_bytes: 25, soft_time: Duration::from_secs(60), ..NO_LIMIT };
-    let mut line = ReplyQueue::default();
+    let mut queue = ReplyQueue::default();
     let at = Duration::from_secs;
-    tell(&mut line, "12345", soft, 0);
-    tell(&mut line, "12345", soft, 1);
-    line.bound(soft, at(61));
-    line.sent = 10;
-    line.bound(soft, at(62));
-    line.sent = 0;
-    line.bound(soft, at(63));
-    line.bound(soft, at(123));
-    assert!(!line.is_abandoned(), "60 seconds are allowed, and a break begins them anew");
-    line.bound(soft, at(124));
-    assert!(line.is_abandoned());
+    push_message(&mut queue, "12345", soft, 0);
+    push_message(&mut queue, "12345", soft, 1);
+    queue.enforce_limit(soft, at(61));
+    queue.sent = 10;
+    queue.enforce_limit(soft, at(62));
+    queue.sent = 0;
+    queue.enforce_limit(soft, at(63));
+    queue.enforce_limit(soft, at(123));
+    assert!(
+        !queue.is_abandoned(),
+        "60 seconds are allowed, and dropping below the limit resets the timer"
+    );
+    queue.enforce_limit(soft, at(124));
+    assert!(queue.is_abandoned());
 }
 
-/// A client that takes some all the time, and never all, does not make its output grow.
+/// The buffer must not grow when a client reads continuously but never drains it.
 #[test]
-fn what_has_left_is_forgotten() {
-    let mut line = ReplyQueue::default();
+fn sent_output_is_discarded() {
+    let mut queue = ReplyQueue::default();
     for now in 0..1000 {
-        tell(&mut line, "12345", NO_LIMIT, now);
-        line.sent += if now == 0 { 5 } else { 15 };
-        line.forget_sent();
-        assert_eq!(line.unsent(), 10);
+        push_message(&mut queue, "12345", NO_LIMIT, now);
+        queue.sent += if now == 0 { 5 } else { 15 };
+        queue.discard_sent();
+        assert_eq!(queue.unsent(), 10);
     }
-    assert!(line.output.len() < 50);
+    assert!(queue.output.len() < 50);
 }
 
-/// Reads stop at full output, and go on when it has left.
 #[test]
-fn reads_wait_for_output_to_leave() {
-    let mut line = ReplyQueue::default();
-    let tickets = [line.reserve(read(b"a")), line.reserve(read(b"b"))];
-    tickets.iter().for_each(|ticket| line.confirm_read(*ticket, 5));
+fn reads_pause_while_output_is_full() {
+    let mut queue = ReplyQueue::default();
+    let tickets = [queue.reserve(read(b"a")), queue.reserve(read(b"b"))];
+    tickets.iter().for_each(|ticket| queue.confirm_read(*ticket, 5));
     let large = vec![b'x'; OUTPUT_BYTES_PAUSE];
-    assert!(line.run_head(5, |_| Some(Reply::bulk(&large))));
-    assert!(!line.run_head(5, |_| panic!("the output is full")));
-    assert!(!line.resumes());
-    line.output.clear();
-    assert!(line.resumes() && !line.resumes(), "once");
-    assert!(line.run_head(5, |_| Some(Reply::Nil)) && line.is_empty());
+    assert!(queue.run_head(5, |_| Some(Reply::bulk(&large))));
+    assert!(!queue.run_head(5, |_| panic!("the output is full")));
+    assert!(!queue.try_resume_reads());
+    queue.output.clear();
+    assert!(queue.try_resume_reads() && !queue.try_resume_reads(), "once");
+    assert!(queue.run_head(5, |_| Some(Reply::Nil)) && queue.is_empty());
 }
 
-/// A read that needs a tick is handed out once for each stamp, however often it is looked at, with the first one's deadline:
-/// also one that was held up by its own client before.
+/// `await_stamp` returns the read once per stamp, even if the read was first delayed by a full
+/// output buffer.
 #[test]
-fn a_read_that_needs_a_tick_has_a_deadline() {
+fn read_awaiting_tick_keeps_first_deadline() {
     let (soon, later) = (UnixMillis(5), UnixMillis(6));
     let (first, second) = (Duration::from_secs(1), Duration::from_secs(2));
-    let mut line = ReplyQueue::default();
-    let ticket = line.reserve(read(b"a"));
-    line.confirm_read(ticket, 5);
-    line.output = vec![b'x'; OUTPUT_BYTES_PAUSE];
-    assert!(!line.run_head(5, |_| panic!("the output is full")));
-    line.output.clear();
-    assert!(line.resumes() && !line.run_head(5, |_| None));
-    assert_eq!(line.await_stamp(soon, later, first), Some((ticket, first)));
-    assert_eq!(line.await_stamp(soon, later, second), None);
-    assert_eq!(line.await_stamp(later, UnixMillis(9), second), Some((ticket, first)));
+    let mut queue = ReplyQueue::default();
+    let ticket = queue.reserve(read(b"a"));
+    queue.confirm_read(ticket, 5);
+    queue.output = vec![b'x'; OUTPUT_BYTES_PAUSE];
+    assert!(!queue.run_head(5, |_| panic!("the output is full")));
+    queue.output.clear();
+    assert!(queue.try_resume_reads() && !queue.run_head(5, |_| None));
+    assert_eq!(queue.await_stamp(soon, later, first), Some((ticket, first)));
+    assert_eq!(queue.await_stamp(soon, later, second), None);
+    assert_eq!(queue.await_stamp(later, UnixMillis(9), second), Some((ticket, first)));
     let mut clock = None;
-    line.run_head(5, |read| {
+    queue.run_head(5, |read| {
         clock = read.tick.map(|tick| tick.clock);
         None
     });
-    assert_eq!(clock, Some(later), "it goes by the time of its first run");
-    assert!(line.is_waiting_read(ticket));
-    line.fill(ticket, &Reply::Nil);
-    assert!(!line.is_waiting_read(ticket) && line.await_stamp(later, later, second).is_none());
+    assert_eq!(clock, Some(later), "the read keeps the time of its first run");
+    assert!(queue.is_waiting_read(ticket));
+    queue.fill(ticket, &Reply::Nil);
+    assert!(!queue.is_waiting_read(ticket) && queue.await_stamp(later, later, second).is_none());
 }
 
-/// A connection that did nothing between two looks holds no buffers; one that is owed something, or works, keeps them.
+/// A connection that is active or has unsent output keeps its buffers.
 #[test]
-fn idle_lines_hold_nothing() {
-    let mut line = ReplyQueue::default();
-    let ticket = line.reserve(batched());
-    line.sleep(Waker::noop());
-    line.fill(ticket, &Reply::Ok);
-    (0..3).for_each(|now| line.rest_if_idle(Duration::from_secs(now), None));
-    assert_eq!(line.output, b"+OK\r\n", "it has not left");
-    line.output.clear();
-    line.sleep(Waker::noop());
-    assert_eq!(line.usage(Duration::from_secs(5)).idle, Duration::ZERO, "it is at work");
-    line.rest_if_idle(Duration::from_secs(5), None);
-    assert!(line.output.capacity() > 0, "it was at work");
-    line.rest_if_idle(Duration::from_secs(6), None);
-    assert_eq!((line.output.capacity(), line.slots.capacity()), (0, 0));
-    assert_eq!(line.usage(Duration::from_secs(9)).idle, Duration::from_secs(4));
-    let next = line.reserve(batched());
-    line.fill(next, &Reply::Int(2));
-    assert_eq!((next, &line.output[..]), (ticket + 1, &b":2\r\n"[..]));
+fn idle_queue_frees_buffers() {
+    let mut queue = ReplyQueue::default();
+    let ticket = queue.reserve(pending_slot());
+    queue.register_waker(Waker::noop());
+    queue.fill(ticket, &Reply::Ok);
+    (0..3).for_each(|now| queue.check_idle(Duration::from_secs(now), None));
+    assert_eq!(queue.output, b"+OK\r\n", "unsent output is kept");
+    queue.output.clear();
+    queue.register_waker(Waker::noop());
+    assert_eq!(
+        queue.usage(Duration::from_secs(5)).idle,
+        Duration::ZERO,
+        "the connection is active"
+    );
+    queue.check_idle(Duration::from_secs(5), None);
+    assert!(queue.output.capacity() > 0, "the connection was active since the last check");
+    queue.check_idle(Duration::from_secs(6), None);
+    assert_eq!((queue.output.capacity(), queue.slots.capacity()), (0, 0));
+    assert_eq!(queue.usage(Duration::from_secs(9)).idle, Duration::from_secs(4));
+    let next = queue.reserve(pending_slot());
+    queue.fill(next, &Reply::Int(2));
+    assert_eq!((next, &queue.output[..]), (ticket + 1, &b":2\r\n"[..]));
 }
 
-/// Replies leave in the order of their commands, whatever order they become known in.
 #[test]
-fn replies_leave_in_order() {
-    let mut line = ReplyQueue::default();
-    let first = line.reserve(batched());
-    let second = line.reserve(batched());
-    line.answer(Protocol::Resp2, &Reply::Int(3));
-    line.fill(second, &Reply::Int(2));
-    assert!(line.output.is_empty());
-    line.fill(first, &Reply::Int(1));
-    assert_eq!(line.output, b":1\r\n:2\r\n:3\r\n");
-    assert!(line.is_empty());
+fn replies_are_sent_in_request_order() {
+    let mut queue = ReplyQueue::default();
+    let first = queue.reserve(pending_slot());
+    let second = queue.reserve(pending_slot());
+    queue.reply(Protocol::Resp2, &Reply::Int(3));
+    queue.fill(second, &Reply::Int(2));
+    assert!(queue.output.is_empty());
+    queue.fill(first, &Reply::Int(1));
+    assert_eq!(queue.output, b":1\r\n:2\r\n:3\r\n");
+    assert!(queue.is_empty());
 }
 
-/// A write takes the reads before it along, in order; their read round may still be answered and is ignored.
+/// A read index that arrives after the reads were batched is ignored.
 #[test]
-fn a_write_takes_earlier_reads_along() {
-    let mut line = ReplyQueue::default();
-    let one = line.reserve(read(b"one"));
-    let two = line.reserve(read(b"two"));
+fn earlier_reads_are_batched_with_write() {
+    let mut queue = ReplyQueue::default();
+    let one = queue.reserve(read(b"one"));
+    let two = queue.reserve(read(b"two"));
     let mut taken = Vec::new();
-    line.batch_reads(|ticket, read| taken.push((ticket, read.command.first().concat())));
+    queue.batch_reads(|ticket, read| taken.push((ticket, read.command.first().concat())));
     assert_eq!(taken, [(one, b"one".to_vec()), (two, b"two".to_vec())]);
-    line.confirm_read(one, 5);
-    assert!(!line.heads_with_read() && !line.is_waiting_read(one));
-    line.fill(two, &Reply::Int(2));
-    line.fill(one, &Reply::Int(1));
-    assert_eq!(line.output, b":1\r\n:2\r\n");
+    queue.confirm_read(one, 5);
+    assert!(!queue.has_read_at_head() && !queue.is_waiting_read(one));
+    queue.fill(two, &Reply::Int(2));
+    queue.fill(one, &Reply::Int(1));
+    assert_eq!(queue.output, b":1\r\n:2\r\n");
 }
 
-/// The protocol that was spoken when a command came is the one its reply is written in.
 #[test]
-fn protocol_belongs_to_the_command() {
-    let mut line = ReplyQueue::default();
-    let old = line.reserve(batched());
-    line.answer(Protocol::Resp3, &Reply::Nil);
-    line.fill(old, &Reply::Nil);
-    assert_eq!(line.output, b"$-1\r\n_\r\n");
+fn reply_uses_protocol_at_time_of_request() {
+    let mut queue = ReplyQueue::default();
+    let old = queue.reserve(pending_slot());
+    queue.reply(Protocol::Resp3, &Reply::Nil);
+    queue.fill(old, &Reply::Nil);
+    assert_eq!(queue.output, b"$-1\r\n_\r\n");
 }
 
-/// EXEC: local commands run in order once it ran, and their replies stand between those of the state machine. A plan is
-/// handed out once, and a refusal ends it.
+/// The plan can be taken only once, and is dropped if the EXEC is rejected.
 #[test]
-fn local_commands_run_with_their_exec() {
-    let mut line = ReplyQueue::default();
-    let exec = |line: &mut ReplyQueue| {
-        let local = |word: &[u8]| Planned::Here(vec![word.to_vec()]);
+fn exec_merges_local_and_logged_replies() {
+    let mut queue = ReplyQueue::default();
+    let exec = |replies: &mut ReplyQueue| {
+        let local = |name: &[u8]| PlannedCall::Local(vec![name.to_vec()]);
         let plan = ExecPlan {
-            calls: vec![Planned::Logged, local(b"one"), Planned::Logged, local(b"two")],
+            calls: vec![PlannedCall::Logged, local(b"one"), PlannedCall::Logged, local(b"two")],
             ..ExecPlan::default()
         };
-        line.reserve(Slot::Pending { protocol: Protocol::Resp2, exec: Some(Box::new(plan)) })
+        replies
+            .reserve(ReplySlot::Pending { protocol: Protocol::Resp2, exec: Some(Box::new(plan)) })
     };
-    let ran = exec(&mut line);
-    let plan = line.take_plan(ran).expect("it is kept until then");
-    assert!(line.take_plan(ran).is_none() && !line.is_empty(), "its reply is still owed");
+    let ran = exec(&mut queue);
+    let plan = queue.take_plan(ran).expect("the slot holds the plan");
+    assert!(queue.take_plan(ran).is_none() && !queue.is_empty(), "the reply is still outstanding");
     let mut order = Vec::new();
-    let joined = plan.carry_out(vec![Reply::Ok, Reply::Int(9)], |argv| {
+    let merged = plan.execute(vec![Reply::Ok, Reply::Int(9)], |argv| {
         order.push(argv.concat());
         Reply::Int(order.len() as i64)
     });
     assert_eq!(order, [b"one", b"two"]);
-    line.fill(ran, &joined);
-    let refused = exec(&mut line);
-    line.fill(refused, &Reply::NilArray);
-    assert!(line.take_plan(refused).is_none());
-    assert_eq!(line.output, b"*4\r\n+OK\r\n:1\r\n:9\r\n:2\r\n*-1\r\n");
+    queue.fill(ran, &merged);
+    let refused = exec(&mut queue);
+    queue.fill(refused, &Reply::NilArray);
+    assert!(queue.take_plan(refused).is_none());
+    assert_eq!(queue.output, b"*4\r\n+OK\r\n:1\r\n:9\r\n:2\r\n*-1\r\n");
 }
 
-/// Who has not authenticated may leave a thousand bytes untaken, and goes on as everybody once it has.
+/// The limit is 1 KiB, and is lifted once the client authenticates.
 #[test]
-fn strangers_have_little_output() {
-    let mut line = ReplyQueue::default();
-    while line.is_open_to(true) {
-        line.answer(Protocol::Resp2, &Reply::Error(errors::no_auth()));
+fn unauthenticated_client_has_low_output_limit() {
+    let mut queue = ReplyQueue::default();
+    while queue.can_run_command_as(true) {
+        queue.reply(Protocol::Resp2, &Reply::Error(errors::no_auth()));
     }
-    assert!((1024..1100).contains(&line.unsent()), "{}", line.unsent());
-    assert!(!line.is_open() && line.is_open_to(false) && line.is_open());
+    assert!((1024..1100).contains(&queue.unsent()), "{}", queue.unsent());
+    assert!(!queue.can_run_command() && queue.can_run_command_as(false) && queue.can_run_command());
 }
 
-/// It is known of each request whether its client keeps what it reads, also if others before it never came back.
+/// Tracked tickets are identified even if earlier requests never completed.
 #[test]
-fn kept_reads_are_told_from_others() {
-    let mut line = ReplyQueue::default();
-    let tickets: Vec<u64> = (0..5).map(|_| line.reserve(batched())).collect();
-    [0, 1, 3].iter().for_each(|at| line.keep_reads(tickets[*at]));
-    assert!(line.keeps_reads(tickets[1]), "the first was given up");
-    assert!(!line.keeps_reads(tickets[2]) && line.keeps_reads(tickets[3]));
-    assert!(!line.keeps_reads(tickets[4]) && line.kept.is_empty());
+fn tracked_tickets_are_identified() {
+    let mut queue = ReplyQueue::default();
+    let tickets: Vec<u64> = (0..5).map(|_| queue.reserve(pending_slot())).collect();
+    [0, 1, 3].iter().for_each(|at| queue.mark_tracked(tickets[*at]));
+    assert!(queue.take_tracked(tickets[1]), "the first request timed out");
+    assert!(!queue.take_tracked(tickets[2]) && queue.take_tracked(tickets[3]));
+    assert!(!queue.take_tracked(tickets[4]) && queue.tracked.is_empty());
 }
 
-/// What a client is told beside its replies is bounded, and its replies are not.
 #[test]
-fn what_is_told_beside_replies_is_bounded() {
+fn hard_limit_counts_invalidations_but_not_replies() {
     let limit = OutputLimit { hard_bytes: 1000, ..OutputLimit::default() };
-    let mut line = ReplyQueue::default();
-    let told = Reply::Push(vec![Reply::bulk_owned(vec![b'k'; 300])]);
-    let tell = |line: &mut ReplyQueue| line.tell(Protocol::Resp3, &told, limit, Duration::ZERO);
-    line.answer(Protocol::Resp3, &Reply::bulk_owned(vec![b'v'; 5000]));
-    (0..3).for_each(|_| tell(&mut line));
-    assert!(!line.is_abandoned());
-    line.sent = line.output.len();
-    line.forget_sent();
-    (0..3).for_each(|_| tell(&mut line));
-    assert!(!line.is_abandoned(), "it has taken what it was told before");
-    tell(&mut line);
-    assert!(line.is_abandoned() && line.is_over_output_limit());
+    let mut queue = ReplyQueue::default();
+    let message = Reply::Push(vec![Reply::bulk_owned(vec![b'k'; 300])]);
+    let push_invalidation = |replies: &mut ReplyQueue| {
+        replies.push_invalidation(Protocol::Resp3, &message, limit, Duration::ZERO)
+    };
+    queue.reply(Protocol::Resp3, &Reply::bulk_owned(vec![b'v'; 5000]));
+    (0..3).for_each(|_| push_invalidation(&mut queue));
+    assert!(!queue.is_abandoned());
+    queue.sent = queue.output.len();
+    queue.discard_sent();
+    (0..3).for_each(|_| push_invalidation(&mut queue));
+    assert!(!queue.is_abandoned(), "the earlier invalidations were sent");
+    push_invalidation(&mut queue);
+    assert!(queue.is_abandoned() && queue.is_over_output_limit());
 }
 
 #[test]
-fn a_read_that_waits_for_memory_runs_again_only_when_its_reply_fits() {
+fn read_waiting_for_memory_is_retried_only_when_reply_fits() {
     let budget = Budget::new(Some(16 << 20), 0);
     let other = Account::new(&budget, 2, 0);
-    let mut line =
+    let mut queue =
         ReplyQueue { account: Rc::new(Account::new(&budget, 1, 0)), ..ReplyQueue::default() };
-    let Slot::Read(mut waiting) = read(b"DUMP") else { panic!("it is a read") };
+    let ReplySlot::Read(mut waiting) = read(b"DUMP") else { panic!("expected a read slot") };
     waiting.index = Some(0);
-    line.reserve(Slot::Read(waiting));
+    queue.reserve(ReplySlot::Read(waiting));
     let (value, runs) = (vec![0; 8 << 20], Cell::new(0));
     let mut poll = || {
-        line.account.begin_poll();
-        line.run_head(0, |_| {
+        queue.account.begin_poll();
+        queue.run_head(0, |_| {
             runs.set(runs.get() + 1);
             Some(Reply::bulk(&value))
         })

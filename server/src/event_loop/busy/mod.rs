@@ -1,8 +1,9 @@
-//! Serves clients while a script runs past `busy-reply-threshold` (`docs/decisions/2026-12-26-busy-replies.md`).
+//! Serves clients while a script runs past `busy-reply-threshold`.
 //!
-//! A script blocks the event loop and holds the state machine. At its metering points it calls the [`Monitor`], which reads and writes
-//! the clients' sockets directly (`event_loop/connection/busy.rs`) and answers their commands (`responder.rs`). Nothing here can change the
-//! state.
+//! A script blocks the event loop and has exclusive access to the state machine. At each metering
+//! point it calls the [`BusyMonitor`], which reads and writes the clients' sockets directly
+//! (`event_loop/connection/busy.rs`) and answers their commands (`responder.rs`). Nothing in this
+//! module can change the state.
 
 mod responder;
 
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::script::ScriptEngine;
-use steadfast_core::txn::{RunningScript, ScriptMonitor, Surroundings};
+use steadfast_core::txn::{RunningScript, Sandbox, ScriptMonitor};
 use steadfast_replication::api::Status;
 
 pub(crate) use responder::Responder;
@@ -24,17 +25,18 @@ use crate::env::Env;
 use crate::errors;
 use crate::frontend::Frontend;
 use crate::lifecycle::Lifecycle;
-use crate::replica::sandbox::LuaSurroundings;
+use crate::replica::sandbox::LuaSandbox;
 use crate::stats::Counter;
 use crate::stats::acl_log::AclLog;
 
-/// After serving the sockets, the script runs for at least this long, and for this many times as long as serving them took.
+/// After each pass over the sockets, the script runs for at least `SCRIPT_SLICE_MIN`, and for at
+/// least `SCRIPT_SLICE_FACTOR` times the duration of that pass.
 const SCRIPT_SLICE_MIN: Duration = Duration::from_millis(1);
 const SCRIPT_SLICE_FACTOR: u32 = 4;
 
 /// The listeners and client connections of a node.
 pub(crate) trait Sockets {
-    /// Accepts the waiting connections and answers the commands that have arrived. Never blocks.
+    /// Accepts pending connections and answers the commands that have arrived. Never blocks.
     fn serve(&self, responder: &mut Responder<'_, '_>);
     /// Starts a task for each connection that `serve` has accepted, and returns their clients.
     fn spawn_accepted(&self) -> Vec<Rc<Client>>;
@@ -42,75 +44,79 @@ pub(crate) trait Sockets {
 
 /// Runs scripts, and serves clients during long ones.
 pub(crate) struct Scripts {
-    sandbox: LuaSurroundings,
-    busy: Busy,
+    sandbox: LuaSandbox,
+    busy: BusyState,
 }
 
-/// The state of the monitor that outlives a script.
-struct Busy {
+/// The part of the monitor's state that outlives a script.
+struct BusyState {
     node_id: u64,
-    /// The replica is borrowed during a script, so this is a handle of its own.
+    /// A separate handle, because the replica is borrowed during a script.
     status: Arc<Status>,
     sockets: Option<Rc<dyn Sockets>>,
-    /// Set from the first time that the sockets were served until [`Scripts::end_busy`].
-    counts: Option<Counts>,
+    /// Set when the sockets are first served, and cleared by [`Scripts::end_busy`].
+    counts: Option<BusyStats>,
 }
 
 impl Scripts {
     pub(crate) fn new(node_id: u64, status: Arc<Status>) -> Self {
         Self {
-            sandbox: LuaSurroundings::new(),
-            busy: Busy { node_id, status, sockets: None, counts: None },
+            sandbox: LuaSandbox::new(),
+            busy: BusyState { node_id, status, sockets: None, counts: None },
         }
     }
 
-    pub(crate) const fn sandbox(&self) -> &LuaSurroundings {
+    pub(crate) const fn sandbox(&self) -> &LuaSandbox {
         &self.sandbox
     }
 
-    /// Serves these sockets during long scripts.
-    pub(crate) fn serve(&mut self, sockets: Rc<dyn Sockets>) {
+    /// Sets the sockets to serve during long-running scripts.
+    pub(crate) fn set_sockets(&mut self, sockets: Rc<dyn Sockets>) {
         self.busy.sockets = Some(sockets);
     }
 
-    /// The surroundings in which the state machine runs scripts. Call [`Self::end_busy`] after using them.
-    pub(crate) const fn monitored<'a>(&'a mut self, node: NodeParts<'a>) -> Monitored<'a> {
-        Monitored {
+    /// Returns the sandbox in which the state machine runs scripts. Call [`Self::end_busy`] after
+    /// using it.
+    pub(crate) const fn monitored<'a>(&'a mut self, node: NodeParts<'a>) -> MonitoredSandbox<'a> {
+        MonitoredSandbox {
             lua: &mut self.sandbox,
-            monitor: Monitor { busy: &mut self.busy, node, timer: None, kill_error: None },
+            monitor: BusyMonitor { busy: &mut self.busy, node, timer: None, kill_error: None },
         }
     }
 
-    /// Takes over the connections and the statistics from the time in which scripts blocked the event loop.
+    /// Registers the connections and merges the statistics that were collected while scripts
+    /// blocked the event loop.
     #[inline]
     pub(crate) fn end_busy(&mut self, front: &mut Frontend) {
         if let Some(counts) = self.busy.counts.take() {
-            self.take_over(front, counts);
+            self.merge_busy_state(front, counts);
         }
     }
 
     #[cold]
-    fn take_over(&self, front: &mut Frontend, counts: Counts) {
-        let sockets = self.busy.sockets.as_ref().expect("only serving sockets produces counts");
+    fn merge_busy_state(&self, front: &mut Frontend, counts: BusyStats) {
+        let sockets =
+            self.busy.sockets.as_ref().expect("the sockets are set if there are busy statistics");
         sockets.spawn_accepted().into_iter().for_each(|client| front.clients.insert(client));
         let counters = &mut front.stats.counters;
         counters.add(Counter::ConnectionsReceived, counts.connections);
         counters.add(Counter::ConnectionsRejected, counts.rejected_connections);
         counters.add(Counter::CommandsReceived, counts.commands);
         for ((command, code), count) in counts.errors {
-            let error = ReplyError::made(code);
-            (0..count).for_each(|_| front.stats.activity.refuse(command, &error));
+            let error = ReplyError::new(code);
+            (0..count).for_each(|_| front.stats.activity.record_rejection(command, &error));
         }
     }
 }
 
-/// Statistics that are added to the node's once the script has released them.
+/// Statistics collected during a script. They are added to the node's statistics when the script
+/// ends.
 #[derive(Default)]
-struct Counts {
+struct BusyStats {
     connections: u64,
     rejected_connections: u64,
     commands: u64,
-    /// Error replies, by the name of the rejected command and the first word of the error.
+    /// The number of error replies, keyed by `(command name, error code)`.
     errors: BTreeMap<(Option<&'static str>, Vec<u8>), u64>,
 }
 
@@ -120,9 +126,11 @@ pub(crate) struct NodeParts<'a> {
     pub(crate) lifecycle: &'a Lifecycle,
     pub(crate) clients: &'a Clients,
     pub(crate) acl_log: &'a mut AclLog,
-    /// The digest of the ACL users when the event loop last disconnected the clients that had lost their permissions.
+    /// The digest of the ACL users at the time the event loop last checked for clients that had
+    /// lost their permissions.
     pub(crate) users_digest: u128,
-    /// The client whose read-only script runs outside the log; `None` while log entries are applied.
+    /// The client whose read-only script is running outside the log. `None` while log entries are
+    /// being applied.
     pub(crate) reading_client: Option<u64>,
 }
 
@@ -133,19 +141,19 @@ impl NodeParts<'_> {
 }
 
 /// The Lua engine, with a monitor that serves clients during long scripts.
-pub(crate) struct Monitored<'a> {
-    lua: &'a mut LuaSurroundings,
-    monitor: Monitor<'a>,
+pub(crate) struct MonitoredSandbox<'a> {
+    lua: &'a mut LuaSandbox,
+    monitor: BusyMonitor<'a>,
 }
 
-impl Monitored<'_> {
-    /// The error with which a read-only script was killed, if it was.
+impl MonitoredSandbox<'_> {
+    /// Returns the error for a read-only script that was killed, or `None` if it was not killed.
     pub(crate) fn into_kill_error(self) -> Option<ReplyError> {
         self.monitor.kill_error
     }
 }
 
-impl Surroundings for Monitored<'_> {
+impl Sandbox for MonitoredSandbox<'_> {
     fn contain(
         &mut self,
         work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor),
@@ -155,22 +163,23 @@ impl Surroundings for Monitored<'_> {
     }
 }
 
-struct Monitor<'a> {
-    busy: &'a mut Busy,
+struct BusyMonitor<'a> {
+    busy: &'a mut BusyState,
 
     node: NodeParts<'a>,
-    /// Starts at the first metering point of a command, so that short scripts do not read the clock.
-    timer: Option<Timer>,
+    /// Started at a command's first metering point, so that short scripts do not read the clock.
+    timer: Option<ScriptTimer>,
     kill_error: Option<ReplyError>,
 }
 
-struct Timer {
+struct ScriptTimer {
     started: Duration,
-    /// When the sockets are served next; `None` until the threshold has passed.
+    /// The time of the next pass over the sockets. `None` until the script has exceeded the
+    /// threshold.
     next_service: Option<Duration>,
 }
 
-impl ScriptMonitor for Monitor<'_> {
+impl ScriptMonitor for BusyMonitor<'_> {
     fn poll(&mut self, script: &RunningScript<'_>) -> Result<(), ReplyError> {
         if self.node.is_killable() && self.node.env.process().is_stop_requested() {
             self.kill_error = Some(errors::shutting_down());
@@ -182,10 +191,10 @@ impl ScriptMonitor for Monitor<'_> {
     }
 }
 
-impl Monitor<'_> {
+impl BusyMonitor<'_> {
     fn serve_if_due(&mut self, script: &RunningScript<'_>) {
         let (now, threshold) = (self.node.env.now(), self.node.env.config().busy_reply_threshold);
-        let timer = self.timer.get_or_insert(Timer { started: now, next_service: None });
+        let timer = self.timer.get_or_insert(ScriptTimer { started: now, next_service: None });
         let elapsed = now.saturating_sub(timer.started);
         let is_due = timer.next_service.map_or(elapsed >= threshold, |next| now >= next);
         let Some(sockets) = self.busy.sockets.as_ref().filter(|_| is_due && !threshold.is_zero())
@@ -203,7 +212,8 @@ impl Monitor<'_> {
             elapsed,
             (self.busy.node_id, &self.busy.status),
         );
-        // A panic that reached the script would roll it back on this replica alone.
+        // If a panic propagated into the script, the script would be rolled back on this replica
+        // only.
         let has_panicked =
             catch_unwind(AssertUnwindSafe(|| sockets.serve(&mut responder))).is_err();
         let has_killed = responder.has_killed();
@@ -211,7 +221,7 @@ impl Monitor<'_> {
         let slice = SCRIPT_SLICE_MIN.max(after.saturating_sub(now) * SCRIPT_SLICE_FACTOR);
         timer.next_service = Some(if has_panicked { Duration::MAX } else { after + slice });
         if has_killed {
-            tracing::warn!("a client has killed the script");
+            tracing::warn!("the script was killed by a client");
             self.kill_error = Some(errors::SCRIPT_KILLED);
         }
     }
@@ -219,7 +229,7 @@ impl Monitor<'_> {
 
 fn log_slow_script(script: &RunningScript<'_>, is_killable: bool, elapsed: Duration) {
     let remedy = match (is_killable, script.is_function()) {
-        (false, _) => "It is in the log and cannot be killed; script-instructions-max will end it",
+        (false, _) => "It is in the log and cannot be killed; it stops at script-instructions-max",
         (true, true) => "FUNCTION KILL stops it",
         (true, false) => "SCRIPT KILL stops it",
     };

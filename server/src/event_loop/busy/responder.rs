@@ -1,31 +1,34 @@
-//! Answers commands while a script is running: the few that Redis allows then, and `BUSY` to all others.
+//! Answers commands while a script is running. The few commands that Redis allows during a script
+//! are executed, and all others get a `BUSY` error.
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::acl::{Context, DEFAULT, Denied, Users};
+use steadfast_core::acl::{AclContext, DEFAULT, DenialReason, Users};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::spec::Flags;
-use steadfast_core::state::pubsub::{Counts as Subscriptions, Subscriber};
+use steadfast_core::state::pubsub::{Subscriber, SubscriptionCounts as Subscriptions};
 use steadfast_core::txn::RunningScript;
 use steadfast_replication::api::Status;
 
-use super::{Counts, NodeParts};
-use crate::client::session::{Ends, Session, Usage};
+use super::{BusyStats, NodeParts};
+use crate::client::session::{BufferUsage, Endpoints, Session};
 use crate::client::{Client, ReplyTo};
-use crate::commands::{Found, Login, authenticate, find, is_open, known_name, say_hello};
+use crate::commands::{
+    AuthContext, ResolvedCommand, allows_unauthenticated, authenticate, find, known_name, run_hello,
+};
 use crate::config::Config;
 use crate::errors;
 use crate::event_loop::dispatch::{is_exec, is_http};
 use crate::frontend::Admission;
 use crate::resp::Protocol;
-use crate::stats::acl_log::{Reason, Refused};
+use crate::stats::acl_log::{AclLogEvent, AclLogReason};
 
 type Result<T> = std::result::Result<T, ReplyError>;
 
-/// What a command that was not rejected leads to.
+/// The outcome of a command that was not rejected.
 enum Action<'a> {
     Reply(Reply<'a>),
     Close(Option<Reply<'a>>),
@@ -34,7 +37,7 @@ enum Action<'a> {
 /// Answers commands during one pass over the sockets.
 pub(crate) struct Responder<'a, 'n> {
     node: &'a mut NodeParts<'n>,
-    counts: &'a mut Counts,
+    counts: &'a mut BusyStats,
     node_id: u64,
     status: &'a Status,
     script: RunningScript<'a>,
@@ -47,7 +50,7 @@ pub(crate) struct Responder<'a, 'n> {
 impl<'a, 'n> Responder<'a, 'n> {
     pub(super) fn new(
         node: &'a mut NodeParts<'n>,
-        counts: &'a mut Counts,
+        counts: &'a mut BusyStats,
         script: RunningScript<'a>,
         elapsed: Duration,
         (node_id, status): (u64, &'a Status),
@@ -71,42 +74,45 @@ impl<'a, 'n> Responder<'a, 'n> {
         self.has_killed
     }
 
-    /// Creates the client of a new connection. `accepted` is the number of open connections that the event loop does not know yet.
+    /// Creates the client for a new connection. `accepted` is the number of open connections not
+    /// yet registered with the event loop.
     ///
     /// # Errors
-    /// The reply that the connection gets before it is closed.
-    pub(crate) fn admit(&mut self, ends: Ends, accepted: usize) -> Result<Rc<Client>> {
+    /// Returns the error reply to send before closing the connection.
+    pub(crate) fn admit(&mut self, endpoints: Endpoints, accepted: usize) -> Result<Rc<Client>> {
         let admission = Admission {
             config: self.node.env.config(),
             clients: self.node.clients,
             unregistered: accepted,
             is_closing: self.node.lifecycle.is_closing(),
-            is_open: is_open(self),
+            is_open: allows_unauthenticated(self),
             loading: self.check_serving().err(),
             wall_ms: self.wall_ms,
             log_time: self.log_time(),
         };
-        let admitted = admission.admit(ends);
+        let admitted = admission.admit(endpoints);
         self.counts.connections += 1;
         self.counts.rejected_connections += u64::from(Admission::is_rejected(&admitted));
         admitted
     }
 
-    /// Whether the connection of this client may be read and written now.
+    /// Whether this client's socket may be read and written now.
     pub(crate) fn may_serve(&self, client: &Client) -> bool {
-        let has_sent_the_script = self.node.reading_client == Some(client.id);
-        // The event loop has yet to disconnect subscribers that lost a permission, and to discard their messages.
+        let is_script_caller = self.node.reading_client == Some(client.id);
+        // The event loop has not yet disconnected subscribers that lost a permission, so their
+        // pending messages must not be sent.
         let may_be_revoked =
             client.is_subscriber() && self.script.users().digest() != self.node.users_digest;
-        !has_sent_the_script && !may_be_revoked && !client.is_dumping()
+        !is_script_caller && !may_be_revoked && !client.is_dumping()
     }
 
     /// Whether the client is known to need a password.
     pub(crate) fn must_authenticate(&self, session: &Session) -> bool {
-        self.node.lifecycle.is_serving() && !session.authenticated && !is_open(self)
+        self.node.lifecycle.is_serving() && !session.authenticated && !allows_unauthenticated(self)
     }
 
-    /// Rejects the reads at the head of a client's reply queue, which wait for the state machine.
+    /// Rejects the reads at the head of a client's reply queue, because they need the state
+    /// machine.
     pub(crate) fn reject_waiting_reads(&mut self, client: &Rc<Client>) {
         loop {
             let Some(ticket) = client.replies.borrow().head_read_ticket() else { return };
@@ -116,7 +122,8 @@ impl<'a, 'n> Responder<'a, 'n> {
         }
     }
 
-    /// Rejects a request that is too large to be buffered now. `name` is its command, if that has arrived.
+    /// Rejects a request that is too large to buffer now. `name` is the command name, if it has
+    /// been received.
     pub(crate) fn reject_large(&mut self, client: &Client, name: &[u8]) {
         let real = self.node.env.config().real_name(name);
         let mut session = client.session.borrow_mut();
@@ -124,10 +131,10 @@ impl<'a, 'n> Responder<'a, 'n> {
         let error = if self.must_authenticate(&session) { errors::no_auth() } else { self.busy() };
         let error = self.reject(&mut session, &[real.as_deref().unwrap_or(name)], error);
         drop(session);
-        answer(client, &Reply::Error(error));
+        send_reply(client, &Reply::Error(error));
     }
 
-    /// Answers one command of a client that is owed no other reply.
+    /// Runs one command of a client that has no pending replies.
     pub(crate) fn run(&mut self, client: &Client, argv: &[&[u8]]) {
         let Some((name, arguments)) = argv.split_first() else { return };
         let real = self.node.env.config().real_name(name);
@@ -156,7 +163,7 @@ impl<'a, 'n> Responder<'a, 'n> {
         };
         drop(session);
         if let Some(reply) = reply {
-            answer(client, &reply);
+            send_reply(client, &reply);
         }
         if closes {
             client.replies.borrow_mut().close_after_replies();
@@ -169,37 +176,48 @@ impl<'a, 'n> Responder<'a, 'n> {
         !session.events.counts().is_empty() || self.script.has_subscriptions(client)
     }
 
-    fn check_permission(&mut self, session: &Session, found: Found, argv: &[&[u8]]) -> Result<()> {
+    fn check_permission(
+        &mut self,
+        session: &Session,
+        found: ResolvedCommand,
+        argv: &[&[u8]],
+    ) -> Result<()> {
         if found.flags().contains(Flags::NO_AUTH) {
             return Ok(());
         }
-        // Without MULTI, the commands that follow it would run one by one once the node serves.
+        // MULTI is accepted during startup. If it were rejected, the commands after it could run
+        // non-atomically once the node starts serving.
         if !matches!(found.name(), "MULTI" | "DISCARD") {
             self.check_serving()?;
         }
         if self.must_authenticate(session) {
             return Err(errors::no_auth());
         }
-        let (name, asked) = (session.user.as_deref().unwrap_or(DEFAULT), found.asked(argv));
+        let (name, request) = (session.user.as_deref().unwrap_or(DEFAULT), found.acl_request(argv));
         let user = self.script.users().get(name);
-        let Err(denied) = user.map_or(Err(Denied::Command), |user| user.check(&asked)) else {
+        let Err(denied) = user.map_or(Err(DenialReason::Command), |user| user.check(&request))
+        else {
             return Ok(());
         };
         if denied.is_logged() {
-            let refused = Refused {
-                reason: Reason::Denied(denied),
-                context: if session.multi.is_some() { Context::Multi } else { Context::Toplevel },
-                object: asked.object(denied),
+            let denial = AclLogEvent {
+                reason: AclLogReason::Denied(denied),
+                context: if session.multi.is_some() {
+                    AclContext::Multi
+                } else {
+                    AclContext::Toplevel
+                },
+                object: request.object(denied),
                 user: name.to_vec(),
                 client: self.describe(session),
             };
-            self.node.acl_log.note(
-                refused,
+            self.node.acl_log.record(
+                denial,
                 self.log_time_ms,
                 self.node.env.config().acllog_max_len,
             );
         }
-        Err(asked.refusal(name, denied))
+        Err(request.error(name, denied))
     }
 
     /// Runs a command that is allowed during a script, and rejects any other.
@@ -210,12 +228,16 @@ impl<'a, 'n> Responder<'a, 'n> {
         name: &str,
         argv: &[&[u8]],
     ) -> Result<Action<'a>> {
-        // Subscriptions are part of the state, and the event loop owns the tables of monitors and tracking clients.
-        let can_reset = !is_subscriber && !session.monitors && session.tracking.is_none();
+        // Subscriptions are part of the state, and the event loop owns the tables of monitors and
+        // tracking clients.
+        let can_reset = !is_subscriber && !session.is_monitor && session.tracking.is_none();
         let reply = match name {
             "QUIT" => return Ok(Action::Close(Some(Reply::Ok))),
             "RESET" if can_reset => {
-                session.reset(self.node.lifecycle.is_serving() && is_open(self), self.log_time());
+                session.reset(
+                    self.node.lifecycle.is_serving() && allows_unauthenticated(self),
+                    self.log_time(),
+                );
                 Ok(Reply::status("RESET"))
             }
             _ if is_subscriber && session.protocol == Protocol::Resp2 => return Err(self.busy()),
@@ -223,7 +245,7 @@ impl<'a, 'n> Responder<'a, 'n> {
             "DISCARD" => Ok(session.discard()),
             _ if session.multi.is_some() => return Err(self.busy()),
             "AUTH" => authenticate(session, self, argv),
-            "HELLO" => say_hello(session, self, argv),
+            "HELLO" => run_hello(session, self, argv),
             "UNWATCH" => {
                 session.unwatch();
                 Ok(Reply::Ok)
@@ -253,15 +275,17 @@ impl<'a, 'n> Responder<'a, 'n> {
         Ok(Reply::Ok)
     }
 
-    /// Aborts the transaction that a rejected command belongs to, and returns the error for the client.
+    /// Aborts the transaction that a rejected command belongs to, and returns the error for the
+    /// client.
     fn reject(&mut self, session: &mut Session, argv: &[&[u8]], error: ReplyError) -> ReplyError {
         let error = if argv.first().is_some_and(is_exec) {
             session.discard();
             errors::exec_aborted_by(&error)
         } else {
             session.fail_multi();
-            // The rest of a pipeline may run after the script, and its EXEC must not run without the WATCH.
-            session.watch_refused |=
+            // The rest of the pipeline may run after the script has ended. Its EXEC must not
+            // succeed if the WATCH was rejected.
+            session.watch_failed |=
                 argv.first().is_some_and(|name| name.eq_ignore_ascii_case(b"WATCH"));
             error
         };
@@ -269,7 +293,7 @@ impl<'a, 'n> Responder<'a, 'n> {
         error
     }
 
-    /// The error for a command that cannot run now.
+    /// Returns the error for a command that cannot run now.
     fn busy(&self) -> ReplyError {
         let busy = if self.script.is_function() {
             errors::BUSY_WITH_FUNCTION
@@ -280,18 +304,21 @@ impl<'a, 'n> Responder<'a, 'n> {
     }
 
     fn count_error(&mut self, command: Option<&'static str>, error: &ReplyError) {
-        let code =
-            error.text().split(|byte| *byte == b' ').next().expect("a split yields one part");
+        let code = error
+            .text()
+            .split(|byte| *byte == b' ')
+            .next()
+            .expect("split yields at least one part");
         *self.counts.errors.entry((command, code.to_vec())).or_default() += 1;
     }
 
     /// Describes a client for the ACL log.
     fn describe(&self, session: &Session) -> String {
-        session.line(self.wall_ms, Subscriptions::default(), Usage::default())
+        session.client_list_line(self.wall_ms, Subscriptions::default(), BufferUsage::default())
     }
 }
 
-impl Login for Responder<'_, '_> {
+impl AuthContext for Responder<'_, '_> {
     fn config(&self) -> &Config {
         self.node.env.config()
     }
@@ -308,7 +335,7 @@ impl Login for Responder<'_, '_> {
         if self.node.lifecycle.is_serving() {
             Ok(())
         } else {
-            Err(errors::loading(&self.status.waiting()))
+            Err(errors::loading(&self.status.wait_reason()))
         }
     }
 
@@ -316,17 +343,18 @@ impl Login for Responder<'_, '_> {
         crate::info::topology::is_replica(self.node.env.config(), self.status, self.node_id)
     }
 
-    fn note_wrong_password(&mut self, session: &Session, user: &[u8]) {
+    fn record_auth_failure(&mut self, session: &Session, user: &[u8]) {
         let (client, now) = (self.describe(session), self.log_time_ms);
-        self.node.acl_log.note_wrong_password(self.node.env.config(), session, user, client, now);
+        self.node.acl_log.record_wrong_password(self.node.env.config(), session, user, client, now);
     }
 }
 
-fn answer(client: &Client, reply: &Reply<'_>) {
-    let protocol = client.session.borrow().answers_in();
+fn send_reply(client: &Client, reply: &Reply<'_>) {
+    let protocol = client.session.borrow().reply_protocol();
     let mut replies = client.replies.borrow_mut();
-    replies.answer(protocol, reply);
-    replies.take_error(); // it is in `Counts`, and the event loop would count it for the next command
+    replies.reply(protocol, reply);
+    // already counted in `BusyStats`; the event loop would attribute it to the next command
+    replies.take_error();
 }
 
 /// Whether this is a valid `SHUTDOWN NOSAVE`.

@@ -1,4 +1,5 @@
-//! Runs the client connections of a node, and serves them directly while a script blocks their tasks (`crate::event_loop::busy`).
+//! Runs the client connections of a node, and serves them directly while a script blocks their
+//! tasks (`crate::event_loop::busy`).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,10 +13,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::{spawn_local, yield_now};
 
 use super::input::{FREE_INPUT_BYTES, discard};
-use super::{Connection, READ_BYTES, Reader, encode_refusal, refuse, with_argv};
+use super::{
+    Connection, READ_BYTES, RequestReader, encode_rejection, reject_connection, with_argv,
+};
 use crate::client::Client;
-use crate::client::session::Ends;
-use crate::commands::Login;
+use crate::client::session::Endpoints;
+use crate::commands::AuthContext;
 use crate::event_loop::busy::{Responder, Sockets};
 use crate::event_loop::listeners::DirectListener;
 use crate::event_loop::{EventLoop, SharedEventLoop};
@@ -23,12 +26,12 @@ use crate::ports::Listeners;
 use crate::resp::{Decoded, command_name};
 use crate::stats::Traffic;
 
-/// The connections that one pass accepts from one listener.
+/// The maximum number of connections accepted from one listener in one pass.
 const ACCEPTS_MAX: usize = 256;
 
-/// A connection that its task shares with the set.
+/// A connection that is shared between its task and the connection set.
 type Shared<S> = RefCell<Connection<S>>;
-/// Connections by the ID of their client.
+/// Connections, keyed by client ID.
 type ById<S> = BTreeMap<u64, Weak<Shared<S>>>;
 
 /// The listeners and client connections of a node.
@@ -39,7 +42,8 @@ pub(crate) struct ConnectionSet<N: Listeners> {
     listeners: RefCell<Vec<Weak<DirectListener<N::Stream>>>>,
     /// The connections that have a task.
     spawned: Rc<RefCell<ById<N::Stream>>>,
-    /// The connections that were accepted during a script. They get a task when it has ended.
+    /// The connections that were accepted during a script. Their tasks are spawned when the script
+    /// has ended.
     accepted: RefCell<Vec<Connection<N::Stream>>>,
 }
 
@@ -50,21 +54,29 @@ impl<N: Listeners> ConnectionSet<N> {
         Self { net, event_loop: Rc::downgrade(event_loop), traffic, listeners, spawned, accepted }
     }
 
-    /// Accepts from `listener` during scripts, until its owner drops it.
+    /// Registers a listener to accept connections from during scripts. It stays registered until
+    /// its owner drops it.
     pub(crate) fn add_listener(&self, listener: &Rc<DirectListener<N::Stream>>) {
         let mut listeners = self.listeners.borrow_mut();
         listeners.retain(|listener| listener.strong_count() > 0);
         listeners.push(Rc::downgrade(listener));
     }
 
-    /// Admits or rejects a new connection. That is not left to its task, because a script may start before the task does.
-    pub(crate) fn add(&self, event_loop: &SharedEventLoop, stream: N::Stream, ends: Ends) {
-        let speaks_tls = ends.speaks_tls;
-        let admitted = event_loop.borrow_mut().admit(ends);
+    /// Admits or rejects a new connection. This cannot be left to the connection's task, because a
+    /// script may start before the task does.
+    pub(crate) fn add(
+        &self,
+        event_loop: &SharedEventLoop,
+        stream: N::Stream,
+        endpoints: Endpoints,
+    ) {
+        let speaks_tls = endpoints.is_tls;
+        let admitted = event_loop.borrow_mut().admit(endpoints);
         match admitted {
             Ok(client) => self.spawn(Connection::new(Rc::clone(event_loop), stream, client)),
-            Err(_) if speaks_tls => {} // there is no capacity for the handshake that a reply needs
-            Err(error) => drop(spawn_local(async move { refuse(stream, &error).await })),
+            // a reply would need a TLS handshake, which the node has no capacity for
+            Err(_) if speaks_tls => {}
+            Err(error) => drop(spawn_local(async move { reject_connection(stream, &error).await })),
         }
     }
 
@@ -74,7 +86,8 @@ impl<N: Listeners> ConnectionSet<N> {
         spawned.borrow_mut().insert(id, Rc::downgrade(&connection));
         drop(spawn_local(async move {
             while poll_fn(|context| connection.borrow_mut().poll(context)).await.is_continue() {
-                yield_now().await; // a task that woke itself would run again before any socket is polled
+                // a task that woke itself would run again before any socket is polled
+                yield_now().await;
             }
             spawned.borrow_mut().remove(&id);
         }));
@@ -86,9 +99,9 @@ impl<N: Listeners> ConnectionSet<N> {
         for listener in self.listeners.borrow().iter().filter_map(Weak::upgrade) {
             let (kind, accept) = &*listener;
             for (mut stream, address) in (0..ACCEPTS_MAX).map_while(|_| accept().ok()) {
-                let ends = kind.prepare(&self.net, &stream, address, responder.config());
-                let speaks_tls = ends.speaks_tls;
-                match responder.admit(ends, accepted.len()) {
+                let endpoints = kind.prepare(&self.net, &stream, address, responder.config());
+                let speaks_tls = endpoints.is_tls;
+                match responder.admit(endpoints, accepted.len()) {
                     Ok(client) => {
                         let (event_loop, traffic) =
                             (Rc::clone(&event_loop), Rc::clone(&self.traffic));
@@ -96,7 +109,7 @@ impl<N: Listeners> ConnectionSet<N> {
                             .push(Connection::with_traffic(event_loop, stream, client, traffic));
                     }
                     Err(_) if speaks_tls => {}
-                    Err(error) => drop(self.net.write_now(&mut stream, &encode_refusal(&error))),
+                    Err(error) => drop(self.net.write_now(&mut stream, &encode_rejection(&error))),
                 }
             }
         }
@@ -107,13 +120,14 @@ impl<N: Listeners> Sockets for ConnectionSet<N> {
     fn serve(&self, responder: &mut Responder<'_, '_>) {
         let mut spare = None;
         for connection in self.spawned.borrow().values().filter_map(Weak::upgrade) {
-            // A connection is borrowed if the script runs in its task.
+            // A connection is already borrowed if the script is running in its task.
             if let Ok(mut connection) = connection.try_borrow_mut() {
                 connection.serve_now(&self.net, responder, &mut spare);
             }
         }
         self.accept_now(responder);
-        // Closed connections must not add up to `maxclients`, and lock out the client that could kill the script.
+        // Closed connections must not count toward `maxclients`, or they could lock out the client
+        // that would kill the script.
         self.accepted.borrow_mut().retain_mut(|connection| {
             let has_ended = connection.serve_now(&self.net, responder, &mut spare);
             if has_ended {
@@ -134,12 +148,13 @@ impl<N: Listeners> Sockets for ConnectionSet<N> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    /// Answers the commands that have arrived, without the event loop and without waiting. Returns whether the connection has ended.
+    /// Answers the commands that have arrived, without using the event loop and without blocking.
+    /// Returns true if the connection has ended.
     fn serve_now(
         &mut self,
         net: &impl Listeners<Stream = S>,
         responder: &mut Responder<'_, '_>,
-        spare: &mut Option<Box<Reader>>,
+        spare: &mut Option<Box<RequestReader>>,
     ) -> bool {
         if responder.has_killed() || !responder.may_serve(&self.client) {
             return false;
@@ -150,42 +165,44 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if served.is_err() {
             replies.abandon();
         }
-        replies.wake(); // the task continues from here when the script has ended
+        replies.wake(); // the task takes over when the script has ended
         let is_done = replies.is_closing() || self.ended && self.reader.is_none();
         let has_ended =
             replies.is_abandoned() || is_done && replies.is_empty() && replies.unsent() == 0;
         if has_ended {
-            // Only the task can close the socket, but the client need not wait for that.
+            // Only the task can close the socket. Shut it down now, so that the client does not
+            // have to wait.
             let context = &mut Context::from_waker(Waker::noop());
             let _ = Pin::new(&mut self.stream).poll_shutdown(context);
         }
         has_ended
     }
 
-    /// Reads once and answers all complete commands, if the client can get their replies now.
+    /// Reads from the socket once and answers all complete commands, provided that the replies can
+    /// be sent now.
     fn answer_input(
         &mut self,
         net: &impl Listeners<Stream = S>,
         responder: &mut Responder<'_, '_>,
-        spare: &mut Option<Box<Reader>>,
+        spare: &mut Option<Box<RequestReader>>,
     ) -> io::Result<()> {
         let client = &*self.client;
-        if !takes_commands(client, responder) {
+        if !accepts_commands(client, responder) {
             return Ok(());
         }
         let reader = self.reader.take().or_else(|| spare.take());
         let mut reader =
-            reader.unwrap_or_else(|| Box::new(Reader::new(responder.config().limits())));
-        if let Some(request) = self.put_off.take() {
+            reader.unwrap_or_else(|| Box::new(RequestReader::new(responder.config().limits())));
+        if let Some(request) = self.deferred.take() {
             reader.push(request.bytes());
         }
-        let is_plentiful = client.account.budget().is_plentiful();
-        let bytes_max = if is_plentiful { READ_BYTES } else { FREE_INPUT_BYTES };
+        let has_free_memory = client.account.budget().is_half_free();
+        let bytes_max = if has_free_memory { READ_BYTES } else { FREE_INPUT_BYTES };
         answer_commands(client, &mut reader, responder, bytes_max);
-        if !self.ended && takes_commands(client, responder) {
-            let room = reader.room();
-            let length = room.len().min(bytes_max);
-            match net.read_now(&mut self.stream, &mut room[..length]) {
+        if !self.ended && accepts_commands(client, responder) {
+            let free_space = reader.spare_capacity();
+            let length = free_space.len().min(bytes_max);
+            match net.read_now(&mut self.stream, &mut free_space[..length]) {
                 Ok(0) => self.ended = true,
                 Ok(bytes) => {
                     reader.filled += bytes;
@@ -197,7 +214,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
         }
         // A request that the client has left incomplete will never run.
-        if reader.is_empty() || self.ended && takes_commands(client, responder) {
+        if reader.is_empty() || self.ended && accepts_commands(client, responder) {
             client.account.release_input(0);
             if reader.is_empty() {
                 reader.trim();
@@ -226,33 +243,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
         }
-        replies.forget_sent();
+        replies.discard_sent();
         replies.release_buffers();
         Ok(())
     }
 }
 
-/// Whether the client's next command is answered now. Behind a reply that is still owed, `BUSY` could not be sent before the script has
-/// ended, and by then the command can run.
-fn takes_commands(client: &Client, responder: &Responder<'_, '_>) -> bool {
+/// Whether the client's next command can be answered now. If an earlier reply is pending, `BUSY`
+/// could not be sent until the script ends, and by then the command can run.
+fn accepts_commands(client: &Client, responder: &Responder<'_, '_>) -> bool {
     let must_authenticate = responder.must_authenticate(&client.session.borrow());
     let mut replies = client.replies.borrow_mut();
-    !responder.has_killed() && replies.is_empty() && replies.is_open_to(must_authenticate)
+    !responder.has_killed() && replies.is_empty() && replies.can_run_command_as(must_authenticate)
 }
 
-/// Answers the complete commands in `reader`. An incomplete one is rejected and skipped once it is longer than `bytes_max`.
+/// Answers the complete commands in `reader`. An incomplete command is rejected and skipped once it
+/// exceeds `bytes_max`.
 fn answer_commands(
     client: &Client,
-    reader: &mut Reader,
+    reader: &mut RequestReader,
     responder: &mut Responder<'_, '_>,
     bytes_max: usize,
 ) {
-    while takes_commands(client, responder) {
+    while accepts_commands(client, responder) {
         if reader.discard.is_some() && !discard(client, reader) || reader.start == reader.filled {
             return;
         }
         let must_authenticate = responder.must_authenticate(&client.session.borrow());
-        reader.decoder.limit(responder.config().limits(), must_authenticate);
+        reader.decoder.set_limits(responder.config().limits(), must_authenticate);
         let input = &reader.input[reader.start..reader.filled];
         match reader.decoder.decode(input) {
             Decoded::Command { consumed } => {
@@ -266,7 +284,7 @@ fn answer_commands(
                 responder.reject_large(client, name.get(..FREE_INPUT_BYTES).unwrap_or(name));
                 reader.begin_discard();
             }
-            Decoded::Error(error) => client.close_with(error),
+            Decoded::Error(error) => client.close_with_error(error),
         }
     }
 }

@@ -1,8 +1,12 @@
-//! One connection: bytes in, commands to the event loop, replies out. One task a connection, and one poll function:
-//! run what has arrived, let the other connections of this turn do the same, write what may leave, read more. Nothing is
-//! buffered without end: while output or the reply queue is full, or a command stalls the connection, input is left in the
-//! socket, unless its client may be unable to read before it has sent everything (`input`).
-//! A connection that waits with nothing unread has no input buffer: all connections of the thread pass one on.
+//! A client connection: decodes commands, passes them to the event loop, and writes the replies.
+//!
+//! Each connection has one task and one poll function. It runs the commands that have arrived, lets
+//! the other ready connections do the same, writes its output, and reads more.
+//!
+//! All buffers are bounded. Input stays in the socket while the output buffer or the reply queue is
+//! full, or while a command stalls the connection. The exception is a client that may not read its
+//! replies until it has sent its whole pipeline (see `input.rs`). Idle connections have no input
+//! buffer of their own, and share one spare buffer.
 
 mod busy;
 mod input;
@@ -15,7 +19,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::prefetch::PREFETCHED_KEYS_MAX;
@@ -24,51 +28,53 @@ use tokio::task::yield_now;
 
 pub(super) use busy::ConnectionSet;
 
-use input::{Reading, discard, lend_reader, refuse_request};
-use reader::Reader;
+use input::{ReadReason, acquire_reader, discard, reject_request};
+use reader::RequestReader;
 
-use super::prefetch::{Lookahead, PutOff, reads_key};
+use super::prefetch::{DeferredRead, PrefetchBatch, reads_key};
 use super::{EventLoop, SharedEventLoop};
 use crate::client::session::REPLY_BLOCK_BYTES;
 use crate::client::{Client, READ_BYTES};
 use crate::errors;
-use crate::resp::{Decoded, Decoder, Limits, TOO_LARGE, likely_keys};
+use crate::resp::{Decoded, Decoder, RequestLimits, TOO_LARGE, likely_keys};
 use crate::stats::Traffic;
 
-/// Output up to this length waits for the end of the turn.
+/// Output up to this many bytes is held until the end of the iteration.
 const OUTPUT_BYTES_HELD: usize = 16 * 1024;
-/// How often output goes behind all other tasks that are ready, if a write is under way whose reply may leave with it: a node on its own
-/// has written it by then, unless the disk is slow.
+/// The maximum number of times that output is held back so that the reply to an in-flight write can
+/// be sent with it. On a single node the write is durable by then, unless the disk is slow.
 const HOLDS_MAX: u32 = 8;
-/// Arguments of a command that are looked at without allocating.
+/// The number of arguments that a command can have without a heap allocation.
 const ARGUMENTS_INLINE: usize = 8;
 
-/// What all connections of the event loop share.
+/// State shared by all connections of the event loop.
 #[derive(Default)]
 pub(super) struct Buffers {
-    /// The input buffer of all connections that have nothing unread.
-    spare_reader: Option<Box<Reader>>,
-    lookahead: Lookahead,
+    /// The input buffer shared by all connections that have no unread input.
+    spare_reader: Option<Box<RequestReader>>,
+    lookahead: PrefetchBatch,
     is_output_held: bool,
 }
 
 impl Buffers {
-    /// The keys to prefetch for the reads that were put off.
-    pub(super) const fn lookahead(&mut self) -> &mut Lookahead {
+    /// Returns the keys to prefetch for deferred reads.
+    pub(super) const fn lookahead(&mut self) -> &mut PrefetchBatch {
         &mut self.lookahead
     }
 
-    /// Whether a connection holds replies back for a write that is not proposed yet. That write must not wait for others.
+    /// Whether a connection is holding back replies while it waits for a write that has not been
+    /// proposed yet. Such a write must not be delayed for batching.
     pub(super) const fn is_output_held(&self) -> bool {
         self.is_output_held
     }
 
-    pub(super) const fn note_flush(&mut self) {
+    pub(super) const fn record_flush(&mut self) {
         self.is_output_held = false;
     }
 }
 
-/// Serves the connection of an internal client to its end. Other connections run in a [`ConnectionSet`].
+/// Serves an internal client's connection until it closes. Other connections run in a
+/// [`ConnectionSet`].
 pub(crate) async fn serve_client<S: AsyncRead + AsyncWrite + Unpin>(
     event_loop: SharedEventLoop,
     stream: S,
@@ -76,20 +82,20 @@ pub(crate) async fn serve_client<S: AsyncRead + AsyncWrite + Unpin>(
 ) {
     let mut connection = Connection::new(event_loop, stream, client);
     while poll_fn(|context| connection.poll(context)).await.is_continue() {
-        yield_now().await; // a task that woke itself would run again before any socket is looked at
+        yield_now().await; // a task that woke itself would run again before any socket is polled
     }
 }
 
-/// Tells a client that is not taken on why, as Redis does.
-async fn refuse<S: AsyncWrite + Unpin>(mut stream: S, refusal: &ReplyError) {
+/// Sends the error to a rejected client and closes the connection, as Redis does.
+async fn reject_connection<S: AsyncWrite + Unpin>(mut stream: S, error: &ReplyError) {
     use tokio::io::AsyncWriteExt;
-    // It may be gone already; there is nobody else to tell.
-    let _ = stream.write_all(&encode_refusal(refusal)).await;
+    // Errors are ignored, because the client may have disconnected already.
+    let _ = stream.write_all(&encode_rejection(error)).await;
     let _ = stream.shutdown().await;
 }
 
-fn encode_refusal(refusal: &ReplyError) -> Vec<u8> {
-    [b"-", refusal.text(), b"\r\n"].concat()
+fn encode_rejection(error: &ReplyError) -> Vec<u8> {
+    [b"-", error.text(), b"\r\n"].concat()
 }
 
 struct Connection<S> {
@@ -97,13 +103,14 @@ struct Connection<S> {
     client: Rc<Client>,
     stream: S,
     traffic: Rc<Traffic>,
-    /// Input that has not been run; none while there is none.
-    reader: Option<Box<Reader>>,
-    /// Or a read that waits for those of other connections.
-    put_off: Option<PutOff>,
-    /// How often the present output was held.
+    /// Input that has not been run yet, if there is any.
+    reader: Option<Box<RequestReader>>,
+    /// A read that is deferred so that its key can be prefetched together with those of other
+    /// connections.
+    deferred: Option<DeferredRead>,
+    /// How many times the current output has been held back.
     holds: u32,
-    /// The peer sends nothing more.
+    /// Whether the peer has closed its sending side.
     ended: bool,
 }
 
@@ -126,15 +133,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             stream,
             traffic,
             reader: None,
-            put_off: None,
+            deferred: None,
             holds: 0,
             ended: false,
         }
     }
 
-    /// Breaks when the connection ends, and continues when all others are to have their turn first.
+    /// Returns `Break` when the connection ends, and `Continue` when the task should yield to all
+    /// other tasks.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
-        self.client.replies.borrow_mut().sleep(context.waker());
+        self.client.replies.borrow_mut().register_waker(context.waker());
         self.client.account.begin_poll();
         let is_dump = self.client.is_dumping();
         let polled = if is_dump { self.send_dump(context) } else { self.poll_commands(context) };
@@ -144,59 +152,63 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     fn poll_commands(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         loop {
-            let has_waited = self.take_up();
-            let fresh = !has_waited && self.client.replies.borrow().output_bytes() == 0;
-            let held_up = self.run_commands();
-            if self.is_overrun() {
-                return Poll::Ready(Break(())); // its client does not take its replies, or has missed some: nothing more is sent
+            let was_deferred = self.resume_deferred();
+            let fresh = !was_deferred && self.client.replies.borrow().output_bytes() == 0;
+            let is_stalled = self.run_commands();
+            if self.exceeds_output_limit() {
+                // the client is not reading its replies, or has missed messages
+                return Poll::Ready(Break(()));
             }
             if self.hold_output(context, fresh) {
-                self.rest();
+                self.release_reader();
                 return Poll::Pending;
             }
             if self.write(context).is_err() {
                 return Poll::Ready(Break(()));
             }
-            let resumes = self.client.replies.borrow_mut().resumes();
+            let resumes = self.client.replies.borrow_mut().try_resume_reads();
             if resumes {
                 self.event_loop.borrow_mut().run_reads(&self.client);
                 continue;
             }
             let replies = self.client.replies.borrow();
-            let (open, drained, owed) =
-                (replies.is_open(), replies.output_bytes() == 0, !replies.is_empty());
+            let (open, drained, has_pending) =
+                (replies.can_run_command(), replies.output_bytes() == 0, !replies.is_empty());
             let (closing, waits_for_client) = (replies.is_closing(), replies.waits_for_client());
             drop(replies);
-            if held_up && open {
-                continue; // output has left: commands that wait in the buffer can run
+            if is_stalled && open {
+                continue; // output was sent, so buffered commands can run
             }
-            if (closing || self.ended && !held_up) && !owed && drained {
+            if (closing || self.ended && !is_stalled) && !has_pending && drained {
                 return Poll::Ready(Break(()));
             }
-            let held_back = self.client.block_state.is_paused();
-            let waits = owed && self.client.block_state.may_take_long();
-            if held_back || waits {
-                match self.read_waiting(context) {
+            let is_paused = self.client.block_state.is_paused();
+            let may_block = has_pending && self.client.block_state.may_block();
+            if is_paused || may_block {
+                match self.read_while_blocked(context) {
                     Poll::Ready(Ok(true)) => continue,
                     Poll::Ready(Ok(false)) => self.ended = true,
                     Poll::Ready(Err(_)) => return Poll::Ready(Break(())),
                     Poll::Pending => {}
                 }
-                let has_all = held_back && !owed && drained;
-                if self.ended && (has_all || self.client.block_state.is_blocked()) {
-                    return Poll::Ready(Break(())); // nobody would hear what it gets
+                let has_all_replies = is_paused && !has_pending && drained;
+                if self.ended && (has_all_replies || self.client.block_state.is_blocked()) {
+                    return Poll::Ready(Break(())); // no client is left to receive the reply
                 }
             }
             if !open && !waits_for_client || self.ended {
-                self.rest();
-                return Poll::Pending; // output that can leave, or a reply that fills a slot, wakes this task
+                self.release_reader();
+                // this task is woken when the socket is writable or a reply slot is filled
+                return Poll::Pending;
             }
-            let is_idle =
-                !owed && drained && self.reader.as_ref().is_none_or(|reader| reader.is_empty());
-            match self
-                .read(context, if open { Reading::NextRequest } else { Reading::RestOfPipeline })
-            {
-                Poll::Ready(Ok(true)) if is_idle && self.put_off() => {
+            let is_idle = !has_pending
+                && drained
+                && self.reader.as_ref().is_none_or(|reader| reader.is_empty());
+            match self.read(
+                context,
+                if open { ReadReason::NextRequest } else { ReadReason::RestOfPipeline },
+            ) {
+                Poll::Ready(Ok(true)) if is_idle && self.try_defer_input() => {
                     context.waker().wake_by_ref();
                     return Poll::Pending;
                 }
@@ -204,17 +216,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 Poll::Ready(Ok(false)) => self.ended = true,
                 Poll::Ready(Err(_)) => return Poll::Ready(Break(())),
                 Poll::Pending => {
-                    self.rest();
+                    self.release_reader();
                     return Poll::Pending;
                 }
             }
         }
     }
 
-    /// Whether the connection must close instead of sending its output. As in Redis, the hard limit is checked before any of the
-    /// output is sent, unless it fits into the fixed reply buffer.
+    /// Whether the connection must close instead of sending its output. As in Redis, the hard limit
+    /// is checked before any output is sent, unless the output fits in the fixed reply buffer.
     #[inline]
-    fn is_overrun(&self) -> bool {
+    fn exceeds_output_limit(&self) -> bool {
         if self.client.replies.borrow().unsent() > REPLY_BLOCK_BYTES {
             let event_loop = self.event_loop.borrow();
             event_loop.front.enforce_hard_limit(event_loop.machine(), &self.client);
@@ -222,7 +234,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.client.replies.borrow().is_abandoned()
     }
 
-    /// Sends the state instead of replies, a piece when the one before has left, and then ends the connection.
+    /// Sends the dump in place of replies, one chunk at a time, and then closes the connection.
     fn send_dump(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         if self.client.replies.borrow().is_abandoned() || self.write(context).is_err() {
             return Poll::Ready(Break(()));
@@ -231,36 +243,38 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Poll::Ready(Continue(()))
     }
 
-    /// Bytes of input that have not been run.
+    /// Returns the size of the unprocessed input, in bytes.
     fn unread(&self) -> usize {
         self.reader.as_ref().map_or(0, |reader| reader.usage().0)
     }
 
-    /// Puts off input that the decoder has not seen, if that is worth it (`event_loop/prefetch.rs`); whether it is.
-    fn put_off(&mut self) -> bool {
+    /// Defers input that has not been decoded yet, if prefetching is worthwhile
+    /// (`event_loop/prefetch.rs`). Returns whether it was deferred.
+    fn try_defer_input(&mut self) -> bool {
         let Some(reader) = &mut self.reader else { return false };
-        self.put_off = self.event_loop.borrow_mut().put_off(&self.client, reader.unread());
-        if self.put_off.is_some() {
+        self.deferred = self.event_loop.borrow_mut().try_defer_read(&self.client, reader.unread());
+        if self.deferred.is_some() {
             reader.start = reader.filled;
-            self.rest();
+            self.release_reader();
         }
-        self.put_off.is_some()
+        self.deferred.is_some()
     }
 
-    /// What was put off is input again; whether there was any.
-    fn take_up(&mut self) -> bool {
-        let Some(request) = &self.put_off else { return false };
+    /// Moves the deferred request back into the input buffer. Returns whether there was one.
+    fn resume_deferred(&mut self) -> bool {
+        let Some(request) = &self.deferred else { return false };
         {
             let EventLoop { buffers, replica, .. } = &mut *self.event_loop.borrow_mut();
             buffers.lookahead.prefetch(replica.machine());
         }
-        let reader = self.reader.get_or_insert_with(|| lend_reader(&self.event_loop));
+        let reader = self.reader.get_or_insert_with(|| acquire_reader(&self.event_loop));
         reader.push(request.bytes());
-        self.put_off = None;
+        self.deferred = None;
         true
     }
 
-    /// Runs the complete commands in the input. Returns whether one had to wait because the reply queue takes no more.
+    /// Runs the complete commands in the input. Returns true if a command had to wait because the
+    /// reply queue is full or stalled.
     fn run_commands(&mut self) -> bool {
         let client = &self.client;
         let Some(reader) = self.reader.as_mut().filter(|reader| reader.start < reader.filled)
@@ -269,32 +283,33 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         };
         let mut event_loop = self.event_loop.borrow_mut();
         event_loop.begin_commands();
-        client.replies.borrow_mut().note_backlog(reader.usage().0);
+        client.replies.borrow_mut().record_backlog(reader.usage().0);
         let mut count = 0_usize;
-        let held_up = loop {
+        let is_stalled = loop {
             if reader.discard.is_some() && !discard(client, reader) || reader.start == reader.filled
             {
                 break false;
             }
-            // Each time: the command before may have been AUTH, and CONFIG SET reaches open connections.
-            let stranger = event_loop.is_stranger(client);
-            if !client.replies.borrow_mut().is_open_to(stranger) {
+            // Checked for each command, because the previous one may have been AUTH, and CONFIG SET
+            // affects open connections.
+            let is_unauthenticated = event_loop.is_unauthenticated(client);
+            if !client.replies.borrow_mut().can_run_command_as(is_unauthenticated) {
                 break true;
             }
             let rest = &reader.input[reader.start..reader.filled];
-            match decode(&event_loop, &mut reader.decoder, rest, stranger) {
+            match decode(&event_loop, &mut reader.decoder, rest, is_unauthenticated) {
                 Decoded::NeedMore => break false,
                 Decoded::Command { consumed } => {
                     let is_large = consumed > READ_BYTES;
                     if is_large && !reserve_copy(client, reader, consumed) {
-                        refuse_request(&mut event_loop, client, reader);
+                        reject_request(&mut event_loop, client, reader);
                         continue;
                     }
                     let source = reader.decoder.unquoted().unwrap_or(rest);
                     let ran = with_argv(source, reader.decoder.argv(), |argv| {
-                        let leads_others =
+                        let starts_batch =
                             count.is_multiple_of(PREFETCHED_KEYS_MAX) && consumed < rest.len();
-                        if leads_others && !stranger && reads_key(argv) {
+                        if starts_batch && !is_unauthenticated && reads_key(argv) {
                             let db = client.session.borrow().db;
                             event_loop.machine().prefetch(likely_keys(rest).map(|key| (db, key)));
                         }
@@ -302,7 +317,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                         run_unless_held(&mut event_loop, client, argv, input_bytes)
                     });
                     if !ran {
-                        break true; // it is decoded again
+                        break true; // the command will be decoded again
                     }
                     if is_large {
                         reader.decoder.trim();
@@ -311,28 +326,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                     count += 1;
                 }
                 Decoded::Error(error) if error == errors::NO_MEMORY_FOR_REQUEST => {
-                    refuse_request(&mut event_loop, client, reader);
+                    reject_request(&mut event_loop, client, reader);
                 }
-                Decoded::Error(error) => client.close_with(error),
+                Decoded::Error(error) => client.close_with_error(error),
             }
         };
-        client.end_turn();
+        client.clear_quota();
         event_loop.budget().set_queue_bytes(event_loop.replica.proposals().memory_bytes());
         if count > 0 && client.account.input() > 0 {
             reader.release();
             client.account.release_input(reader.held_bytes());
         }
-        held_up
+        is_stalled
     }
 
-    /// Puts this task behind all others that are ready before it writes its first output: so the replies of a turn leave
-    /// together. One by one, each would find its client asleep, and waking it costs more than the command did. Where reads and writes were
-    /// sent at once, what the reads answered waits a little longer for the rest.
+    /// Yields to all other ready tasks before the first socket write, so that the replies of one
+    /// iteration are sent together. Returns true if the output is held back.
+    ///
+    /// If replies were sent one at a time, each would have to wake a sleeping client, which costs
+    /// more than the command itself. If a pipeline mixes reads and writes, the read replies are
+    /// held a little longer so that they can be sent with the write replies.
     fn hold_output(&mut self, context: &Context<'_>, fresh: bool) -> bool {
         let replies = self.client.replies.borrow();
-        let may_take_long = self.client.block_state.may_take_long();
-        let awaits_more =
-            !replies.is_empty() && !may_take_long && self.event_loop.borrow().replica.is_alone();
+        let may_take_long = self.client.block_state.may_block();
+        let awaits_more = !replies.is_empty()
+            && !may_take_long
+            && self.event_loop.borrow().replica.is_sole_voter();
         let held = (1..=OUTPUT_BYTES_HELD).contains(&replies.output_bytes())
             && (fresh || awaits_more && (1..HOLDS_MAX).contains(&self.holds));
         if held && fresh && awaits_more {
@@ -358,7 +377,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 Poll::Pending => break,
             }
         }
-        replies.forget_sent();
+        replies.discard_sent();
         replies.release_buffers();
         Ok(())
     }
@@ -366,21 +385,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
 impl<S> Drop for Connection<S> {
     fn drop(&mut self) {
-        self.client.mark_gone();
+        self.client.mark_closed();
         if self.reader.as_ref().is_some_and(|reader| reader.start < reader.filled) {
-            coverage::reached(Mark::RequestCutShort);
+            coverage::reached(Mark::RequestTruncated);
         }
-        // A host that is torn down may drop its tasks while the event loop is in use; the event loop is then going as well.
+        // When a simulated host is torn down, its tasks may be dropped while the event loop is
+        // borrowed. No cleanup is needed then, because the event loop is dropped too.
         if let Ok(mut event_loop) = self.event_loop.try_borrow_mut() {
-            event_loop.front.dismiss(self.client.id);
-            if let Some(reader) = self.reader.take_if(|_| is_planted(Canary::InputLeaks)) {
+            event_loop.front.remove_client(self.client.id);
+            if let Some(reader) = self.reader.take_if(|_| is_injected(Canary::InputLeaks)) {
                 event_loop.buffers.spare_reader = Some(reader);
             }
         }
     }
 }
 
-/// Decodes the next command within the limits that hold for its client. The error for a request that is too large names the limit.
+/// Decodes the next command within the limits that apply to its client. The error for an oversized
+/// request depends on the limit that it exceeded.
 #[inline]
 fn decode(
     event_loop: &EventLoop,
@@ -390,9 +411,10 @@ fn decode(
 ) -> Decoded {
     let is_early = is_unauthenticated && !event_loop.front.lifecycle.is_serving();
     let (limits, usable) =
-        (event_loop.limits_of(is_unauthenticated), event_loop.budget().attainable());
+        (event_loop.request_limits(is_unauthenticated), event_loop.budget().usable_with_eviction());
     let request_bytes_max = limits.request_bytes_max.min(usable);
-    decoder.limit(Limits { request_bytes_max, ..limits }, is_unauthenticated && !is_early);
+    decoder
+        .set_limits(RequestLimits { request_bytes_max, ..limits }, is_unauthenticated && !is_early);
     match decoder.decode(input) {
         Decoded::Error(error) if error == TOO_LARGE && is_early => {
             Decoded::Error(event_loop.replica.loading_error(&event_loop.front.lifecycle))
@@ -404,10 +426,11 @@ fn decode(
     }
 }
 
-/// Charges the copy that is made of a large request when it runs. Returns false if the copy does not fit. Most of it was already
-/// reserved, unless the request was read while earlier ones waited.
+/// Charges the memory for the copy that is made when a large request runs. Returns false if the
+/// copy does not fit. Most of this memory is already reserved, unless the request was read while
+/// earlier requests were waiting.
 #[cold]
-fn reserve_copy(client: &Client, reader: &Reader, request_bytes: usize) -> bool {
+fn reserve_copy(client: &Client, reader: &RequestReader, request_bytes: usize) -> bool {
     let total = reader.held_bytes() + request_bytes;
     let extra = total.saturating_sub(client.account.input());
     let fits = extra <= READ_BYTES || client.account.claim(extra);
@@ -417,8 +440,9 @@ fn reserve_copy(client: &Client, reader: &Reader, request_bytes: usize) -> bool 
     fits
 }
 
-/// Runs a command, unless it has to wait. Returns whether it ran. If `input_bytes` is given, the charge for input is first lowered to
-/// it, so that the command can use the memory that was reserved for its copy.
+/// Runs a command unless it has to wait. Returns true if the command ran. If `input_bytes` is
+/// given, the input charge is first lowered to that value, so that the command can use the memory
+/// that was reserved for its copy.
 #[inline]
 fn run_unless_held(
     event_loop: &mut EventLoop,
@@ -429,17 +453,17 @@ fn run_unless_held(
     let real = argv.first().and_then(|name| event_loop.real_name(client, name));
     let renamed = real.as_ref().map(|real| [&[&**real], &argv[1..]].concat());
     let argv = renamed.as_deref().unwrap_or(argv);
-    let is_paused = event_loop.holds_back(client, argv);
+    let is_paused = event_loop.is_command_paused(client, argv);
     if is_paused {
         client.block_state.pause();
     } else {
         client.block_state.resume();
     }
-    if is_paused || client.awaits_replies(argv) {
+    if is_paused || client.must_wait_for_replies(argv) {
         client.replies.borrow_mut().stall();
         return false;
     }
-    if event_loop.parks(client, argv) {
+    if event_loop.park_if_full(client, argv) {
         return false;
     }
     if let Some(bytes) = input_bytes {
@@ -449,17 +473,17 @@ fn run_unless_held(
     true
 }
 
-/// Calls `work` with the words of a command, without allocating for a short one.
-fn with_argv<T>(input: &[u8], words: &[Range<usize>], work: impl FnOnce(&[&[u8]]) -> T) -> T {
-    let word = |range: &Range<usize>| &input[range.clone()];
-    if words.len() <= ARGUMENTS_INLINE {
+/// Calls `work` with a command's argv. Does not allocate for short commands.
+fn with_argv<T>(input: &[u8], ranges: &[Range<usize>], work: impl FnOnce(&[&[u8]]) -> T) -> T {
+    let arg = |range: &Range<usize>| &input[range.clone()];
+    if ranges.len() <= ARGUMENTS_INLINE {
         let mut inline: [&[u8]; ARGUMENTS_INLINE] = [&[]; ARGUMENTS_INLINE];
-        for (slot, range) in inline.iter_mut().zip(words) {
-            *slot = word(range);
+        for (slot, range) in inline.iter_mut().zip(ranges) {
+            *slot = arg(range);
         }
-        work(&inline[..words.len()])
+        work(&inline[..ranges.len()])
     } else {
-        work(&words.iter().map(word).collect::<Vec<_>>())
+        work(&ranges.iter().map(arg).collect::<Vec<_>>())
     }
 }
 
@@ -475,44 +499,45 @@ mod tests {
     use steadfast_core::base::stamp::{Stamp, UnixMillis};
     use steadfast_core::entry;
 
-    use steadfast_replication::api::{Outlet, Status};
-    use steadfast_replication::types::Committed;
+    use steadfast_replication::api::{DriverEvent, Status};
+    use steadfast_replication::types::CommittedEntry;
     use tokio::io::{DuplexStream, ReadBuf, duplex};
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::client::session::Ends;
+    use crate::client::session::Endpoints;
     use crate::config::Config;
     use crate::env::Env;
     use crate::event_loop::group_commit;
     use crate::event_loop::prefetch::KEYS_MIN;
     use crate::os::SystemClock;
-    use crate::replica::{Origin, Raft};
+    use crate::replica::{Origin, RaftHandle};
     use crate::resp::Protocol;
 
     type Shared = SharedEventLoop;
 
     fn new_event_loop() -> Shared {
-        let (intake, _) = mpsc::channel(1);
+        let (requests, _) = mpsc::channel(1);
         let origin = Origin { node: 1, incarnation: 1 };
         let (config, status) = (Config::default(), Arc::new(Status::default()));
         let env = Env::new(config, SystemClock, Rc::new(()));
-        let raft = Raft::new(&env, status, intake, origin);
+        let raft = RaftHandle::new(&env, status, requests, origin);
         let mut event_loop = EventLoop::new(env, raft, Rc::new(()), None);
-        event_loop.front.lifecycle.finish_start(); // before that nobody may send much
+        // only small requests are accepted during startup
+        event_loop.front.lifecycle.finish_start();
         Rc::new(RefCell::new(event_loop))
     }
 
-    /// A connection, and its client's end.
+    /// Returns a connection and the client's end of its stream.
     fn connect(event_loop: &Shared) -> (Connection<DuplexStream>, DuplexStream) {
         let client = SocketAddr::from(([127, 0, 0, 1], 1)).into();
-        let ends = Ends { client, own: None, at_sentinel: false, speaks_tls: false };
-        let client = event_loop.borrow_mut().admit(ends).expect("there is room");
+        let endpoints = Endpoints { client, local: None, is_sentinel_port: false, is_tls: false };
+        let client = event_loop.borrow_mut().admit(endpoints).expect("the client is admitted");
         let (stream, peer) = duplex(1 << 20);
         (Connection::new(Rc::clone(event_loop), stream, client), peer)
     }
 
-    /// Whether the task asked to run again.
+    /// Records whether the task was woken.
     struct Woken(AtomicBool);
 
     impl Wake for Woken {
@@ -521,8 +546,8 @@ mod tests {
         }
     }
 
-    /// Sends bytes, lets the connection run, and answers what came back.
-    fn say(
+    /// Sends `bytes`, polls the connection until it is idle, and returns its output.
+    fn exchange(
         (connection, peer): &mut (Connection<DuplexStream>, DuplexStream),
         bytes: &[u8],
     ) -> String {
@@ -532,17 +557,19 @@ mod tests {
         let written = Pin::new(&mut *peer).poll_write(context, bytes);
         assert!(matches!(written, Poll::Ready(Ok(length)) if length == bytes.len()));
         while woken.0.swap(false, Ordering::Relaxed) {
-            assert!(connection.poll(context).is_pending()); // what it answers waits for the end of the turn
+            // replies are held until the end of the iteration
+            assert!(connection.poll(context).is_pending());
         }
-        let mut answer = vec![0; 1 << 20];
-        let mut buffer = ReadBuf::new(&mut answer);
+        let mut reply = vec![0; 1 << 20];
+        let mut buffer = ReadBuf::new(&mut reply);
         let _ = Pin::new(peer).poll_read(context, &mut buffer);
         String::from_utf8_lossy(buffer.filled()).into_owned()
     }
 
-    /// What a write answers leaves with what the reads before it did, if it comes soon: nobody waits long for it.
+    /// A write's reply is sent with the replies to earlier reads if it arrives soon. The wait is
+    /// bounded.
     #[test]
-    fn replies_to_reads_and_writes_leave_together() {
+    fn read_and_write_replies_are_sent_together() {
         for (filled_at, expected) in [(3, ":1\r\n+OK\r\n"), (HOLDS_MAX + 1, ":1\r\n")] {
             let event_loop = new_event_loop();
             event_loop.borrow().replica.status().set_sole_voter(true);
@@ -550,10 +577,10 @@ mod tests {
             let context = &mut Context::from_waker(Waker::noop());
             let bytes = b"CLIENT ID\r\nSET key value\r\n";
             assert!(Pin::new(&mut peer).poll_write(context, bytes).is_ready());
-            let (mut answer, mut polls) = ([0; 64], 0);
-            let mut buffer = ReadBuf::new(&mut answer);
+            let (mut reply, mut polls) = ([0; 64], 0);
+            let mut buffer = ReadBuf::new(&mut reply);
             while Pin::new(&mut peer).poll_read(context, &mut buffer).is_pending() {
-                assert!(polls <= HOLDS_MAX, "it waits too long");
+                assert!(polls <= HOLDS_MAX, "the output is held too long");
                 if polls == filled_at {
                     connection.client.replies.borrow_mut().fill_last(&Reply::Ok);
                 }
@@ -564,7 +591,8 @@ mod tests {
         }
     }
 
-    /// An event loop with enough keys for reads to be put off: each holds its name.
+    /// Returns an event loop with enough keys for reads to be deferred. Each key's value is its
+    /// name.
     fn event_loop_with_keys() -> Shared {
         let (event_loop, mut batch) = (new_event_loop(), Vec::new());
         for key in (1000..).take(KEYS_MIN).map(|key| key.to_string().into_bytes()) {
@@ -572,18 +600,19 @@ mod tests {
         }
         let ops = [
             entry::encode_register(2, 1, ""),
-            entry::encode_parcel(2, 1, 1, entry::Part::Whole, &batch),
+            entry::encode_proposal(2, 1, 1, entry::BatchPart::Whole, &batch),
         ];
         let entry = entry::encode_entry(Stamp::default(), ops.iter().map(Vec::as_slice));
-        let entries = vec![Committed { index: 1, term: 1, payload: entry.into() }];
-        event_loop.borrow_mut().handle_event(Outlet::Apply { entries });
+        let entries = vec![CommittedEntry { index: 1, term: 1, payload: entry.into() }];
+        event_loop.borrow_mut().handle_event(DriverEvent::Apply { entries });
         event_loop.borrow().replica.status().set_sole_voter(true);
         event_loop
     }
 
-    /// Each gets its own answer, in front of that to what came meanwhile, and holds no input buffer until then.
+    /// Each deferred read is answered before later requests, and holds no input buffer while it
+    /// waits.
     #[test]
-    fn reads_that_are_put_off_keep_their_order() {
+    fn deferred_reads_keep_their_order() {
         let (event_loop, context) =
             (event_loop_with_keys(), &mut Context::from_waker(Waker::noop()));
         let get = |key: usize| format!("*2\r\n$3\r\nGET\r\n$4\r\n{key}\r\n");
@@ -591,108 +620,114 @@ mod tests {
         for (key, (connection, peer)) in &mut all {
             assert!(Pin::new(peer).poll_write(context, get(*key).as_bytes()).is_ready());
             assert!(connection.poll(context).is_pending());
-            assert!(connection.put_off.is_some() && connection.reader.is_none());
+            assert!(connection.deferred.is_some() && connection.reader.is_none());
         }
-        for (key, one) in &mut all {
-            assert_eq!(say(one, get(2000).as_bytes()), format!("$4\r\n{key}\r\n$4\r\n2000\r\n"));
-            // One that has come in pieces stays with the decoder that has begun it.
+        for (key, conn) in &mut all {
+            assert_eq!(
+                exchange(conn, get(2000).as_bytes()),
+                format!("$4\r\n{key}\r\n$4\r\n2000\r\n")
+            );
+            // A request that arrives in chunks stays with the decoder that started it.
             let request = get(*key);
             let (front, back) = request.as_bytes().split_at(*key % request.len());
-            assert_eq!(say(one, front) + &say(one, back), format!("$4\r\n{key}\r\n"));
+            assert_eq!(exchange(conn, front) + &exchange(conn, back), format!("$4\r\n{key}\r\n"));
         }
     }
 
-    /// A write that would change nothing is answered at once, but not beside another one of any connection, nor where the log has an entry
-    /// that is not applied: either may make the key that it is to delete.
+    /// A no-op write is answered immediately, unless some connection has a pending write or the log
+    /// has an unapplied entry. Either could create the key that the DEL targets.
     #[test]
-    fn no_ops_overtake_nothing() {
+    fn no_op_write_does_not_overtake_pending_writes() {
         for is_in_log in [false, true] {
             let event_loop = new_event_loop();
             event_loop.borrow().replica.status().set_sole_voter(true);
-            let (mut one, mut other) = (connect(&event_loop), connect(&event_loop));
-            assert_eq!(say(&mut other, b"DEL key\r\n"), ":0\r\n");
+            let (mut conn, mut other) = (connect(&event_loop), connect(&event_loop));
+            assert_eq!(exchange(&mut other, b"DEL key\r\n"), ":0\r\n");
             if is_in_log {
                 event_loop.borrow().replica.status().set_last_index(1);
             } else {
-                say(&mut one, b"SET key value\r\n");
+                exchange(&mut conn, b"SET key value\r\n");
             }
-            drop(one);
-            assert_eq!(say(&mut other, b"DEL key\r\n"), "");
+            drop(conn);
+            assert_eq!(exchange(&mut other, b"DEL key\r\n"), "");
         }
     }
 
-    /// Messages come as HELLO says behind its reply, and not before.
+    /// The protocol changes at the HELLO reply, and not before.
     #[test]
-    fn hello_waits_for_the_replies_before_it() {
+    fn hello_waits_for_earlier_replies() {
         let event_loop = new_event_loop();
         event_loop.borrow().replica.status().set_sole_voter(true);
-        let mut one = connect(&event_loop);
-        assert_eq!(say(&mut one, b"SET key value\r\nHELLO 3\r\n"), "");
-        assert_eq!(one.0.client.session.borrow().protocol, Protocol::Resp2);
-        one.0.client.replies.borrow_mut().fill_last(&Reply::Ok);
-        assert!(say(&mut one, b"").starts_with("+OK\r\n%7\r\n"));
-        assert_eq!(one.0.client.session.borrow().protocol, Protocol::Resp3);
+        let mut conn = connect(&event_loop);
+        assert_eq!(exchange(&mut conn, b"SET key value\r\nHELLO 3\r\n"), "");
+        assert_eq!(conn.0.client.session.borrow().protocol, Protocol::Resp2);
+        conn.0.client.replies.borrow_mut().fill_last(&Reply::Ok);
+        assert!(exchange(&mut conn, b"").starts_with("+OK\r\n%7\r\n"));
+        assert_eq!(conn.0.client.session.borrow().protocol, Protocol::Resp3);
     }
 
-    /// One buffer serves all connections that have run what they read; a half request keeps its own until it is whole, and a
-    /// huge one leaves no huge buffer behind.
+    /// Idle connections share one buffer. A partial request keeps its buffer until it is complete,
+    /// and the buffer shrinks after a huge request.
     #[test]
     fn idle_connections_have_no_input_buffer() {
         let event_loop = new_event_loop();
-        let (mut one, mut other) = (connect(&event_loop), connect(&event_loop));
+        let (mut conn, mut other) = (connect(&event_loop), connect(&event_loop));
         let spare = || {
             event_loop.borrow().buffers.spare_reader.as_ref().map(|reader| reader.input.as_ptr())
         };
-        assert_eq!(say(&mut one, b"CLIENT ID\r\n"), ":1\r\n");
+        assert_eq!(exchange(&mut conn, b"CLIENT ID\r\n"), ":1\r\n");
         let first = spare();
-        assert!(one.0.reader.is_none() && first.is_some());
-        assert_eq!(say(&mut other, b"CLIENT ID\r\n"), ":2\r\n");
-        assert_eq!(spare(), first, "it is the same one");
+        assert!(conn.0.reader.is_none() && first.is_some());
+        assert_eq!(exchange(&mut other, b"CLIENT ID\r\n"), ":2\r\n");
+        assert_eq!(spare(), first, "the buffer is reused");
 
-        assert_eq!(say(&mut one, b"CLIENT ID\r\n*2\r\n$6\r\nCLI"), ":1\r\n");
-        assert!(one.0.reader.is_some() && spare().is_none());
-        assert_eq!(say(&mut other, b"CLIENT ID\r\n"), ":2\r\n");
-        assert_eq!(say(&mut one, b"ENT\r\n$2\r\nID\r\n"), ":1\r\n");
-        assert!(one.0.reader.is_none() && other.0.reader.is_none());
+        assert_eq!(exchange(&mut conn, b"CLIENT ID\r\n*2\r\n$6\r\nCLI"), ":1\r\n");
+        assert!(conn.0.reader.is_some() && spare().is_none());
+        assert_eq!(exchange(&mut other, b"CLIENT ID\r\n"), ":2\r\n");
+        assert_eq!(exchange(&mut conn, b"ENT\r\n$2\r\nID\r\n"), ":1\r\n");
+        assert!(conn.0.reader.is_none() && other.0.reader.is_none());
 
         let huge = [
             &b"CLIENT ID\r\n*9000\r\n"[..],
             &b"$30\r\n012345678901234567890123456789\r\n".repeat(9000),
         ]
         .concat();
-        assert!(say(&mut one, &huge).starts_with(":1\r\n-ERR unknown command"));
+        assert!(exchange(&mut conn, &huge).starts_with(":1\r\n-ERR unknown command"));
         let event_loop = event_loop.borrow();
-        let reader = event_loop.buffers.spare_reader.as_ref().expect("it was passed on");
+        let reader = event_loop.buffers.spare_reader.as_ref().expect("the reader was released");
         assert!(reader.input.capacity() <= 2 * READ_BYTES, "{}", reader.input.capacity());
-        assert!(reader.decoder.words_capacity() < 9000);
+        assert!(reader.decoder.args_capacity() < 9000);
     }
 
-    /// Writes that come turn after turn share a parcel, but not without end; one that comes alone waits for a single turn.
+    /// Writes from consecutive iterations share a proposal, up to a limit. A lone write waits for
+    /// one iteration.
     #[tokio::test]
-    async fn writes_gather_while_more_come() {
-        for (writes, turns) in [(1, 1), (3, 3), (100, group_commit::GATHERING_TURNS_MAX)] {
+    async fn writes_are_batched_while_more_arrive() {
+        for (writes, iterations) in [(1, 1), (3, 3), (100, group_commit::BATCH_ITERATIONS_MAX)] {
             let event_loop = new_event_loop();
-            let (mut one, _other) = (connect(&event_loop), connect(&event_loop));
-            let mut gathering =
-                std::pin::pin!(group_commit::gather(&event_loop, std::time::Duration::MAX));
-            let ended = (0..100).find(|turn| {
-                if *turn < writes {
-                    say(&mut one, b"SET key value\r\n");
+            let (mut conn, _other) = (connect(&event_loop), connect(&event_loop));
+            let mut batching =
+                std::pin::pin!(group_commit::collect_batch(&event_loop, std::time::Duration::MAX));
+            let ended = (0..100).find(|iteration| {
+                if *iteration < writes {
+                    exchange(&mut conn, b"SET key value\r\n");
                 }
-                gathering.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
+                batching.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
             });
-            assert_eq!(ended, Some(turns));
+            assert_eq!(ended, Some(iterations));
         }
     }
 
-    /// Replies that are held for a write would leave without it if that waited for another turn.
+    /// If the write waited for another iteration, the held replies would be sent without the
+    /// write's reply.
     #[tokio::test]
-    async fn nothing_gathers_while_output_is_held() {
+    async fn batching_stops_while_output_is_held() {
         let event_loop = new_event_loop();
         event_loop.borrow().replica.status().set_sole_voter(true);
-        let (mut one, _other) = (connect(&event_loop), connect(&event_loop));
-        say(&mut one, b"CLIENT ID\r\nSET key value\r\n");
-        let gathering = std::pin::pin!(group_commit::gather(&event_loop, std::time::Duration::MAX));
-        assert!(gathering.poll(&mut Context::from_waker(Waker::noop())).is_ready());
+        let (mut conn, _other) = (connect(&event_loop), connect(&event_loop));
+        exchange(&mut conn, b"CLIENT ID\r\nSET key value\r\n");
+        let batching =
+            std::pin::pin!(group_commit::collect_batch(&event_loop, std::time::Duration::MAX));
+        assert!(batching.poll(&mut Context::from_waker(Waker::noop())).is_ready());
     }
 }

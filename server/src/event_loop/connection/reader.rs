@@ -1,27 +1,28 @@
-//! A connection's input buffer, and what it costs in the memory budget.
+//! A connection's input buffer and its memory accounting.
 
 use tokio::io::ReadBuf;
 
 use crate::client::READ_BYTES;
-use crate::resp::{Decoder, Discard, Limits};
+use crate::resp::{Decoder, Discard, RequestLimits};
 
-/// The memory of a parsed argument: its range in the decoder, and its slice in the argument vector.
+/// The memory used by a parsed argument: its range in the decoder, and its slice in the argument
+/// vector.
 const ARGUMENT_BYTES: usize = 32;
 
-/// What input is read into and decoded with. Once all of it has been run nothing in it belongs to the connection.
+/// An input buffer and its decoder. Once all input has been run, another connection can reuse it.
 #[derive(Debug)]
-pub(super) struct Reader {
+pub(super) struct RequestReader {
     pub(super) decoder: Decoder,
-    /// What has been read and not yet run stands from `start` to `filled`.
+    /// `input[start..filled]` has been read but not yet run.
     pub(super) input: Vec<u8>,
     pub(super) start: usize,
     pub(super) filled: usize,
-    /// Set while the rest of a refused request is skipped.
+    /// Set while the rest of a rejected request is being skipped.
     pub(super) discard: Option<Discard>,
 }
 
-impl Reader {
-    pub(super) fn new(limits: Limits) -> Self {
+impl RequestReader {
+    pub(super) fn new(limits: RequestLimits) -> Self {
         Self {
             decoder: Decoder::new(limits),
             input: Vec::new(),
@@ -31,7 +32,7 @@ impl Reader {
         }
     }
 
-    /// The input that has not been run.
+    /// Returns the unprocessed input.
     pub(super) fn unread(&self) -> &[u8] {
         &self.input[self.start..self.filled]
     }
@@ -41,15 +42,16 @@ impl Reader {
         self.start == self.filled && self.discard.is_none()
     }
 
-    /// Makes room for one read. A header may announce half a gigabyte: room is made for it as it arrives.
-    pub(super) fn room(&mut self) -> &mut [u8] {
+    /// Returns free space for one read. A header may announce half a gigabyte, so the buffer grows
+    /// only as the data arrives.
+    pub(super) fn spare_capacity(&mut self) -> &mut [u8] {
         if self.start > 0 && self.is_worth_compacting() {
             self.compact();
         }
         let unread = self.filled - self.start;
-        let room = self.decoder.wanted_bytes(unread).min(unread).max(READ_BYTES);
-        if self.input.len() < self.filled + room.div_ceil(2) {
-            self.input.resize(self.filled + room, 0);
+        let spare_capacity = self.decoder.missing_bytes(unread).min(unread).max(READ_BYTES);
+        if self.input.len() < self.filled + spare_capacity.div_ceil(2) {
+            self.input.resize(self.filled + spare_capacity, 0);
         }
         &mut self.input[self.filled..]
     }
@@ -57,25 +59,26 @@ impl Reader {
     /// Appends a short request that was read earlier.
     #[inline]
     pub(super) fn push(&mut self, request: &[u8]) {
-        ReadBuf::new(self.room()).put_slice(request);
+        ReadBuf::new(self.spare_capacity()).put_slice(request);
         self.filled += request.len();
     }
 
-    /// Bytes that have not been run, and the room behind them.
+    /// Returns the number of unread bytes and the free space after them.
     pub(super) fn usage(&self) -> (usize, usize) {
         (self.filled - self.start, self.input.len() - self.filled)
     }
 
-    /// The memory that is allocated for the buffer and the parsed arguments.
+    /// Returns the memory allocated for the buffer and the parsed arguments.
     pub(super) fn held_bytes(&self) -> usize {
         self.input.len() + self.argument_bytes()
     }
 
-    /// The memory that is needed after one more read. If `is_one_request`, the input is an incomplete request: then this includes all
-    /// of its announced bytes, and its copy for the log.
+    /// Returns the memory that will be needed after one more read. Set `is_one_request` if the
+    /// input is a single incomplete request. The result then includes the request's full announced
+    /// size, plus its copy for the log.
     pub(super) fn needed_bytes(&self, is_one_request: bool) -> usize {
         let unread = self.filled - self.start;
-        let known = unread + self.decoder.wanted_bytes(unread);
+        let known = unread + self.decoder.missing_bytes(unread);
         let consumed = if self.is_worth_compacting() { 0 } else { self.start };
         let buffer = self.input.len().max(consumed + known + READ_BYTES);
         buffer + self.argument_bytes() + if is_one_request { known } else { 0 }
@@ -87,7 +90,7 @@ impl Reader {
         self.discard = Some(Discard::default());
     }
 
-    /// Frees the memory of requests that have been run, if that is most of the buffer.
+    /// Shrinks the buffer if most of it is taken up by requests that have already run.
     pub(super) fn release(&mut self) {
         if self.input.len() > 2 * READ_BYTES && self.filled - self.start < self.input.len() / 4 {
             self.shrink_to(READ_BYTES);
@@ -101,7 +104,8 @@ impl Reader {
         self.input.shrink_to_fit();
     }
 
-    /// All has been run: a huge request leaves no huge buffers behind.
+    /// Resets the reader after all input has been run, and shrinks the buffers that a huge request
+    /// left behind.
     pub(super) fn trim(&mut self) {
         (self.start, self.filled) = (0, 0);
         self.release();
@@ -112,7 +116,8 @@ impl Reader {
         self.decoder.argv().len() * ARGUMENT_BYTES
     }
 
-    /// Moving a long backlog before each read would take quadratic time.
+    /// Returns true if the unread input is small enough to move. Moving a long backlog before each
+    /// read would take quadratic time.
     fn is_worth_compacting(&self) -> bool {
         self.filled - self.start <= READ_BYTES.max(4 * self.start)
     }

@@ -1,5 +1,5 @@
-//! Where clients come in: TCP ports, one for TLS, a Unix socket. What they are the network knows (`Listeners`); the connections that come
-//! by them are served alike.
+//! Client listeners: TCP ports, a TLS port and a Unix socket. They are created through the
+//! `Listeners` trait, and all their connections are served the same way.
 
 mod set;
 
@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_replication::ports::Net;
 use tokio::time::sleep;
 
@@ -16,66 +16,67 @@ pub(crate) use self::set::spawn;
 
 use super::SharedEventLoop;
 use super::connection::ConnectionSet;
-use crate::client::session::{Address, Ends};
+use crate::client::session::{Address, Endpoints};
 use crate::config::{Config, address};
 use crate::errors::RunError;
 use crate::ports::{Acceptor, Listeners};
 
-/// Pause after `accept` failed (no file descriptors), so that the loop does not spin.
+/// The pause after a failed `accept` (for example, out of file descriptors), so that the loop does
+/// not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The system has no IPv6 (EAFNOSUPPORT).
-const NO_SUCH_FAMILY: i32 = 97;
+/// The error code on a system without IPv6.
+const EAFNOSUPPORT: i32 = 97;
 
-/// What a script that blocks the event loop needs in order to accept from a listener.
+/// A handle for accepting from a listener while a script blocks the event loop.
 pub(crate) type DirectListener<S> = (ListenerKind, Acceptor<S>);
 
-/// One place at which clients are waited for.
-pub(crate) struct Entrance<L> {
+/// A socket that listens for clients.
+pub(crate) struct BoundListener<L> {
     listener: L,
     kind: ListenerKind,
     /// `None` for the Unix socket.
     endpoint: Option<Endpoint>,
 }
 
-/// A TCP address at which the settings make a node listen.
+/// A configured TCP address to listen on.
 #[derive(Clone, PartialEq, Eq)]
 struct Endpoint {
     host: String,
     port: u16,
-    /// Whether this machine may lack the host.
+    /// Whether to skip the address if it is not available on this machine.
     is_optional: bool,
     kind: ListenerKind,
 }
 
 impl Endpoint {
     fn all(config: &Config) -> Vec<Self> {
-        // Where there is no plain port the sentinel's is none either.
+        // Without a plain-text port, the Sentinel port uses TLS too.
         let only_tls = config.port == 0 && config.tls.port > 0;
         let ports = [
             (config.port, false, false),
             (config.tls.port, false, true),
             (config.sentinel_port, true, only_tls),
         ];
-        let at_each_host = |(port, at_sentinel, speaks_tls)| {
+        let at_each_host = |(port, at_sentinel, is_tls)| {
             config.hosts().map(move |(host, is_optional)| {
-                let kind = ListenerKind { at_sentinel, speaks_tls, path: None };
+                let kind = ListenerKind { at_sentinel, is_tls, path: None };
                 Self { host: host.to_owned(), port, is_optional, kind }
             })
         };
         ports.into_iter().filter(|(port, ..)| *port > 0).flat_map(at_each_host).collect()
     }
 
-    fn with<L>(&self, listener: L) -> Entrance<L> {
-        Entrance { listener, kind: self.kind.clone(), endpoint: Some(self.clone()) }
+    fn with_listener<L>(&self, listener: L) -> BoundListener<L> {
+        BoundListener { listener, kind: self.kind.clone(), endpoint: Some(self.clone()) }
     }
 }
 
-/// What all connections of one listener have in common.
+/// The properties shared by all connections of one listener.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct ListenerKind {
     at_sentinel: bool,
-    speaks_tls: bool,
-    /// Of a Unix socket.
+    is_tls: bool,
+    /// The path, for a Unix socket.
     path: Option<Rc<str>>,
 }
 
@@ -87,37 +88,38 @@ impl ListenerKind {
         stream: &N::Stream,
         address: SocketAddr,
         config: &Config,
-    ) -> Ends {
+    ) -> Endpoints {
         if let Err(error) = net.keep_alive(stream, config.tcp_keepalive) {
-            tracing::warn!("cannot set tcp-keepalive of a connection: {error}");
+            tracing::warn!("failed to set tcp-keepalive on a connection: {error}");
         }
-        let (client, own) = match &self.path {
+        let (client, local) = match &self.path {
             Some(path) => {
-                let socket = Address::File(Rc::clone(path));
+                let socket = Address::Unix(Rc::clone(path));
                 (socket.clone(), Some(socket))
             }
-            None => (address.into(), net.own_address(stream).map(Address::from)),
+            None => (address.into(), net.local_address(stream).map(Address::from)),
         };
-        Ends { client, own, at_sentinel: self.at_sentinel, speaks_tls: self.speaks_tls }
+        Endpoints { client, local, is_sentinel_port: self.at_sentinel, is_tls: self.is_tls }
     }
 }
 
-/// Listens wherever the settings say.
+/// Opens all configured client listeners.
 ///
 /// # Errors
-/// `RunError::Bind`, for the first place that can't be had.
+/// `RunError::Bind` for the first address that cannot be bound.
 pub(crate) async fn open<N: Listeners>(
     net: &N,
     config: &Config,
-) -> Result<Vec<Entrance<N::Listener>>, RunError> {
-    let mut entrances = Vec::new();
+) -> Result<Vec<BoundListener<N::Listener>>, RunError> {
+    let mut bound_listeners = Vec::new();
     for endpoint in Endpoint::all(config) {
-        let (port, speaks_tls) = (endpoint.port, endpoint.kind.speaks_tls);
+        let (port, is_tls) = (endpoint.port, endpoint.kind.is_tls);
         let hosts = std::iter::once((endpoint.host.as_str(), endpoint.is_optional));
         let bound = bind(hosts, port, "--port, --tls-port or --bind", async |host: &str| {
-            if speaks_tls { net.bind_tls(host, port).await } else { net.bind(host, port).await }
+            if is_tls { net.bind_tls(host, port).await } else { net.bind(host, port).await }
         });
-        entrances.extend(bound.await?.into_iter().map(|listener| endpoint.with(listener)));
+        bound_listeners
+            .extend(bound.await?.into_iter().map(|listener| endpoint.with_listener(listener)));
     }
     if !config.unixsocket.is_empty() {
         let path: Rc<str> = config.unixsocket.as_str().into();
@@ -127,16 +129,17 @@ pub(crate) async fn open<N: Listeners>(
             settings: "--unixsocket",
             source,
         })?;
-        let kind = ListenerKind { at_sentinel: false, speaks_tls: false, path: Some(path) };
-        entrances.push(Entrance { listener, kind, endpoint: None });
+        let kind = ListenerKind { at_sentinel: false, is_tls: false, path: Some(path) };
+        bound_listeners.push(BoundListener { listener, kind, endpoint: None });
     }
-    Ok(entrances)
+    Ok(bound_listeners)
 }
 
-/// Listens at each of these hosts; but for those that may be missing, and are. `settings` are those that say where.
+/// Listens on each host, and skips optional hosts that are not available on this machine.
+/// `settings` names the options to mention in an error.
 ///
 /// # Errors
-/// `RunError::Bind`, for the first one that can't be had.
+/// `RunError::Bind` for the first address that cannot be bound.
 pub(crate) async fn bind<'a, L>(
     hosts: impl Iterator<Item = (&'a str, bool)>,
     port: u16,
@@ -144,10 +147,10 @@ pub(crate) async fn bind<'a, L>(
     listen: impl AsyncFn(&str) -> io::Result<L>,
 ) -> Result<Vec<L>, RunError> {
     let mut listeners = Vec::new();
-    for (host, may_lack) in hosts {
+    for (host, is_optional) in hosts {
         match listen(host).await {
             Ok(listener) => listeners.push(listener),
-            Err(error) if may_lack && is_missing(&error) => {}
+            Err(error) if is_optional && is_address_unavailable(&error) => {}
             Err(source) => {
                 return Err(RunError::Bind { address: address(host, port), settings, source });
             }
@@ -156,33 +159,38 @@ pub(crate) async fn bind<'a, L>(
     Ok(listeners)
 }
 
-/// Whether this machine does not have an address, or none of its kind.
-fn is_missing(error: &io::Error) -> bool {
+/// Whether the error means that this machine lacks the address or its address family.
+fn is_address_unavailable(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::AddrNotAvailable | io::ErrorKind::Unsupported)
-        || error.raw_os_error() == Some(NO_SUCH_FAMILY)
+        || error.raw_os_error() == Some(EAFNOSUPPORT)
 }
 
-/// Serves whoever comes.
+/// Accepts connections from a listener in a loop.
 async fn accept<N: Listeners>(
     event_loop: SharedEventLoop,
     net: N,
     connections: Rc<ConnectionSet<N>>,
-    mut entrance: Entrance<N::Listener>,
+    mut bound_listener: BoundListener<N::Listener>,
     _direct: Rc<DirectListener<N::Stream>>,
 ) {
     loop {
-        match net.accept(&mut entrance.listener).await {
+        match net.accept(&mut bound_listener.listener).await {
             Ok((stream, address)) => {
-                if is_planted(Canary::AcceptEnds) && event_loop.borrow().front.clients.count() > 100
+                if is_injected(Canary::ListenerClosed)
+                    && event_loop.borrow().front.clients.count() > 100
                 {
                     return;
                 }
-                let ends =
-                    entrance.kind.prepare(&net, &stream, address, event_loop.borrow().config());
-                connections.add(&event_loop, stream, ends);
+                let endpoints = bound_listener.kind.prepare(
+                    &net,
+                    &stream,
+                    address,
+                    event_loop.borrow().config(),
+                );
+                connections.add(&event_loop, stream, endpoints);
             }
             Err(error) => {
-                tracing::warn!("cannot accept a connection: {error}; trying again");
+                tracing::warn!("failed to accept a connection, retrying: {error}");
                 sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -1,4 +1,5 @@
-//! The open client listeners of a node, and how CONFIG SET changes their addresses and certificates.
+//! Manages a node's open client listeners, and applies address and certificate changes from CONFIG
+//! SET.
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
@@ -9,17 +10,17 @@ use std::task::Poll;
 
 use tokio::task::{AbortHandle, JoinSet, spawn_local};
 
-use super::{Endpoint, Entrance, accept, is_missing};
+use super::{BoundListener, Endpoint, accept, is_address_unavailable};
 use crate::config::{Config, address};
 use crate::event_loop::connection::ConnectionSet;
 use crate::event_loop::{EventLoop, SharedEventLoop};
-use crate::ports::{ListenError, Listeners, Reconfigure, Renewal};
+use crate::ports::{ListenError, Listeners, Reconfigure, TlsActivation};
 
 fn bind_error(before: &Config, endpoint: &Endpoint, source: io::Error) -> ListenError {
     let is_new_host = before.hosts().all(|(host, _)| host != endpoint.host);
     let setting = if is_new_host || endpoint.kind.at_sentinel {
         "bind"
-    } else if endpoint.kind.speaks_tls {
+    } else if endpoint.kind.is_tls {
         "tls-port"
     } else {
         "port"
@@ -38,7 +39,8 @@ struct OpenListener {
 }
 
 impl OpenListener {
-    /// Frees the address at once. An aborted task alone would hold it until the event loop runs again.
+    /// Closes the listener and frees its address immediately. Only aborting the task would keep the
+    /// address bound until the event loop runs again.
     fn close(self) {
         drop(self.accept_loop.upgrade().and_then(|accept_loop| accept_loop.take()));
         self.task.abort();
@@ -52,36 +54,48 @@ struct ListenerSet<N: Listeners> {
     open: Vec<OpenListener>,
 }
 
-/// Starts a task for each listener. Lets the event loop change the listeners, and serve them and their connections during long scripts.
+/// Starts a task for each listener. Also registers the listeners with the event loop, so that it
+/// can reconfigure them and serve clients during long-running scripts.
 pub(crate) fn spawn<N: Listeners>(
     tasks: &mut JoinSet<()>,
     event_loop: &SharedEventLoop,
     net: &N,
-    entrances: Vec<Entrance<N::Listener>>,
+    bound_listeners: Vec<BoundListener<N::Listener>>,
 ) {
     let connections = Rc::new(ConnectionSet::new(net.clone(), event_loop));
-    event_loop.borrow_mut().scripts.serve(connections.clone());
+    event_loop.borrow_mut().scripts.set_sockets(connections.clone());
     let mut set = ListenerSet {
         net: net.clone(),
         event_loop: Rc::downgrade(event_loop),
         connections,
         open: Vec::new(),
     };
-    for entrance in entrances {
-        set.start(entrance, Some(&mut *tasks));
+    for bound_listener in bound_listeners {
+        set.start(bound_listener, Some(&mut *tasks));
     }
     event_loop.borrow_mut().listeners = Box::new(set);
 }
 
 impl<N: Listeners> ListenerSet<N> {
-    /// Accepts from a listener in a new task, which joins `tasks` if they are given.
-    fn start(&mut self, entrance: Entrance<N::Listener>, tasks: Option<&mut JoinSet<()>>) {
+    /// Spawns a task that accepts connections from a listener. The task is added to `tasks`, if
+    /// given.
+    fn start(
+        &mut self,
+        bound_listener: BoundListener<N::Listener>,
+        tasks: Option<&mut JoinSet<()>>,
+    ) {
         let Some(event_loop) = self.event_loop.upgrade() else { return };
-        let direct = Rc::new((entrance.kind.clone(), self.net.acceptor(&entrance.listener)));
+        let direct =
+            Rc::new((bound_listener.kind.clone(), self.net.acceptor(&bound_listener.listener)));
         self.connections.add_listener(&direct);
-        let endpoint = entrance.endpoint.clone();
-        let future =
-            accept(event_loop, self.net.clone(), Rc::clone(&self.connections), entrance, direct);
+        let endpoint = bound_listener.endpoint.clone();
+        let future = accept(
+            event_loop,
+            self.net.clone(),
+            Rc::clone(&self.connections),
+            bound_listener,
+            direct,
+        );
         let owned: Rc<AcceptLoop> = Rc::new(RefCell::new(Some(Box::pin(future))));
         let accept_loop = Rc::downgrade(&owned);
         let run = poll_fn(move |context| {
@@ -98,50 +112,60 @@ impl<N: Listeners> ListenerSet<N> {
         self.open.iter().any(|open| open.endpoint == *endpoint)
     }
 
-    fn close(&mut self, is_due: impl Fn(&Endpoint) -> bool) {
-        self.open.extract_if(.., |open| is_due(&open.endpoint)).for_each(OpenListener::close);
+    fn close(&mut self, should_close: impl Fn(&Endpoint) -> bool) {
+        self.open.extract_if(.., |open| should_close(&open.endpoint)).for_each(OpenListener::close);
     }
 
-    /// Returns `None` for an optional host that this machine lacks.
+    /// Binds an endpoint. Returns `None` for an optional host that is not available on this
+    /// machine.
     fn bind(&self, endpoint: &Endpoint) -> io::Result<Option<N::Listener>> {
-        match self.net.bind_now(&endpoint.host, endpoint.port, endpoint.kind.speaks_tls) {
-            Err(error) if endpoint.is_optional && is_missing(&error) => Ok(None),
+        match self.net.bind_now(&endpoint.host, endpoint.port, endpoint.kind.is_tls) {
+            Err(error) if endpoint.is_optional && is_address_unavailable(&error) => Ok(None),
             bound => bound.map(Some),
         }
     }
 
-    /// Opens the listeners that `after` adds, and then closes those that it removes. A listener that holds the port of a new one is closed
-    /// first, because `*` and a single address cannot share a port.
+    /// Opens the listeners that `after` adds, and then closes those that it removes. If an old
+    /// listener holds the port of a new one, it is closed first, because `*` and a specific address
+    /// cannot share a port.
     fn switch(&mut self, before: &Config, after: &Config) -> Result<(), ListenError> {
-        let wanted = Endpoint::all(after);
-        for endpoint in &wanted {
+        let configured = Endpoint::all(after);
+        for endpoint in &configured {
             if self.is_open(endpoint) {
                 continue;
             }
             let mut bound = self.bind(endpoint);
             if bound.as_ref().is_err_and(is_in_use) {
-                self.close(|old| old.port == endpoint.port && !wanted.contains(old));
+                self.close(|old| old.port == endpoint.port && !configured.contains(old));
                 bound = self.bind(endpoint);
             }
-            if let Some(listener) = bound.map_err(|why| bind_error(before, endpoint, why))? {
-                self.start(endpoint.with(listener), None);
+            if let Some(listener) = bound.map_err(|error| bind_error(before, endpoint, error))? {
+                self.start(endpoint.with_listener(listener), None);
             }
         }
-        self.close(|old| !wanted.contains(old));
+        self.close(|old| !configured.contains(old));
         Ok(())
     }
 
-    /// Reads changed certificates, and tries each new address without touching the open listeners.
-    fn prepare(&self, before: &Config, after: &Config) -> Result<Option<Renewal>, ListenError> {
-        let renewal = (after.tls != before.tls).then(|| self.net.read_tls(&after.tls));
-        let renewal = renewal.transpose().map_err(ListenError::Tls)?;
-        let (old, wanted) = (Endpoint::all(before), Endpoint::all(after));
+    /// Reads the certificates if they changed, and test-binds each new address without touching the
+    /// open listeners.
+    fn prepare(
+        &self,
+        before: &Config,
+        after: &Config,
+    ) -> Result<Option<TlsActivation>, ListenError> {
+        let activation = (after.tls != before.tls).then(|| self.net.read_tls(&after.tls));
+        let tls_activation = activation.transpose().map_err(ListenError::Tls)?;
+        let (old, configured) = (Endpoint::all(before), Endpoint::all(after));
         let will_be_freed = |port| {
-            self.open.iter().any(|it| it.endpoint.port == port && !wanted.contains(&it.endpoint))
+            self.open
+                .iter()
+                .any(|it| it.endpoint.port == port && !configured.contains(&it.endpoint))
         };
-        // The trial listeners stay open until the end, so that two new addresses that collide are noticed.
+        // The trial listeners stay open until the end, so that conflicts between two new addresses
+        // are detected.
         let mut trials = Vec::new();
-        for endpoint in wanted.iter().filter(|it| !old.contains(it) && !self.is_open(it)) {
+        for endpoint in configured.iter().filter(|it| !old.contains(it) && !self.is_open(it)) {
             match self.bind(endpoint) {
                 Ok(listener) => trials.push(listener),
                 Err(error) if is_in_use(&error) && will_be_freed(endpoint.port) => {}
@@ -149,7 +173,7 @@ impl<N: Listeners> ListenerSet<N> {
             }
         }
         drop(trials);
-        Ok(renewal)
+        Ok(tls_activation)
     }
 }
 
@@ -159,18 +183,20 @@ impl<N: Listeners> Reconfigure for ListenerSet<N> {
     }
 
     fn apply(&mut self, before: &Config, after: &Config) -> Result<(), ListenError> {
-        let renewal = self.prepare(before, after)?;
+        let activation = self.prepare(before, after)?;
         if Endpoint::all(before) != Endpoint::all(after) {
             if let Err(error) = self.switch(before, after) {
-                if let Err(lost) = self.switch(after, before) {
-                    tracing::error!("{lost}, where this node listened before. Restart the node");
+                if let Err(rollback_error) = self.switch(after, before) {
+                    tracing::error!(
+                        "failed to reopen a previous listener: {rollback_error}. Restart the node"
+                    );
                 }
                 return Err(error);
             }
             tracing::info!("listening for clients on {}", after.describe_listeners());
         }
-        if let Some(renew) = renewal {
-            renew();
+        if let Some(activate) = activation {
+            activate();
         }
         Ok(())
     }

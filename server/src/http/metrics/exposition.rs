@@ -1,120 +1,129 @@
-//! The text formats of Prometheus (0.0.4) and OpenMetrics (1.0.0), which differ in a few words. Knows no metric by name.
+//! The text formats of Prometheus (0.0.4) and OpenMetrics (1.0.0), which differ only slightly. This
+//! module defines no metrics.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use steadfast_replication::histogram::{BOUNDS_US, Durations};
+use steadfast_replication::histogram::{BOUNDS_US, LatencyHistogram};
 
-/// What a metric is.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// It goes up and down.
+pub(super) enum MetricType {
+    /// A value that can go up and down.
     Gauge,
-    /// It goes up, until the node starts again.
+    /// A value that only increases until the node restarts.
     Counter,
-    /// Counts in buckets.
+    /// Observations counted in buckets.
     Histogram,
 }
 
-/// Which of the two.
+/// The text format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::http) enum Format {
+pub(in crate::http) enum ExpositionFormat {
     Prometheus,
     OpenMetrics,
 }
 
-/// Metrics by name, each with all its series: they have to stand together.
+/// Metrics by name. Both formats require all series of a metric to be adjacent.
 #[derive(Default)]
-pub(in crate::http) struct Families(BTreeMap<&'static str, Family>);
+pub(in crate::http) struct MetricFamilies(BTreeMap<&'static str, MetricFamily>);
 
-struct Family {
-    kind: Kind,
+struct MetricFamily {
+    kind: MetricType,
     help: String,
-    /// What stands behind the name, each a line.
+    /// One line per series, without the leading metric name.
     series: Vec<String>,
 }
 
-impl Families {
-    /// Adds a series of a metric. `help` counts when the metric is new.
-    pub(super) fn put(
+impl MetricFamilies {
+    /// Adds a series to a metric. `help` is used only for the metric's first series.
+    pub(super) fn add(
         &mut self,
         name: &'static str,
-        kind: Kind,
+        kind: MetricType,
         help: &str,
         labels: &[(&str, &str)],
         value: f64,
     ) {
-        let line = format!("{} {}", in_braces(labels), shown(value));
+        let line = format!("{} {}", format_labels(labels), format_value(value));
         self.family(name, kind, help).series.push(line);
     }
 
-    /// A gauge without labels.
+    /// Adds a gauge without labels.
     pub(in crate::http) fn gauge(&mut self, name: &'static str, help: &str, value: f64) {
-        self.put(name, Kind::Gauge, help, &[], value);
+        self.add(name, MetricType::Gauge, help, &[], value);
     }
 
-    /// A counter without labels.
+    /// Adds a counter without labels.
     pub(super) fn counter(&mut self, name: &'static str, help: &str, value: f64) {
-        self.put(name, Kind::Counter, help, &[], value);
+        self.add(name, MetricType::Counter, help, &[], value);
     }
 
-    /// A histogram, in seconds.
-    pub(super) fn histogram(&mut self, name: &'static str, help: &str, durations: &Durations) {
+    /// Adds a histogram of durations, in seconds.
+    pub(super) fn histogram(
+        &mut self,
+        name: &'static str,
+        help: &str,
+        durations: &LatencyHistogram,
+    ) {
         let counts = durations.counts();
         let bounds = BOUNDS_US.iter().map(|micros| format!("{:?}", *micros as f64 / 1e6));
         let mut sum = 0;
         let mut series: Vec<String> = Vec::new();
         for (bound, count) in bounds.chain(["+Inf".to_owned()]).zip(counts) {
             sum += count;
-            series.push(format!("_bucket{} {sum}", in_braces(&[("le", &bound)])));
+            series.push(format!("_bucket{} {sum}", format_labels(&[("le", &bound)])));
         }
         series.push(format!("_count {sum}"));
-        series.push(format!("_sum {}", shown(durations.sum().as_secs_f64())));
-        self.family(name, Kind::Histogram, help).series = series;
+        series.push(format!("_sum {}", format_value(durations.sum().as_secs_f64())));
+        self.family(name, MetricType::Histogram, help).series = series;
     }
 
-    fn family(&mut self, name: &'static str, kind: Kind, help: &str) -> &mut Family {
-        let new = || Family { kind, help: help.to_owned(), series: Vec::new() };
+    fn family(&mut self, name: &'static str, kind: MetricType, help: &str) -> &mut MetricFamily {
+        let new = || MetricFamily { kind, help: help.to_owned(), series: Vec::new() };
         self.0.entry(name).or_insert_with(new)
     }
 
-    /// All of them as text.
-    pub(in crate::http) fn write(&self, format: Format) -> String {
+    /// Returns all metrics as text.
+    pub(in crate::http) fn write(&self, format: ExpositionFormat) -> String {
         let mut out = String::new();
         for (name, family) in &self.0 {
-            let (told, kind) = match (format, family.kind) {
-                (_, Kind::Gauge) => (*name, "gauge"),
-                (_, Kind::Histogram) => (*name, "histogram"),
-                (Format::Prometheus, Kind::Counter) => (*name, "counter"),
-                // There a counter's name has the ending by rule, and is told without it.
-                (Format::OpenMetrics, Kind::Counter) => match name.strip_suffix("_total") {
-                    Some(stem) => (stem, "counter"),
-                    None => (*name, "unknown"),
-                },
+            let (family_name, kind) = match (format, family.kind) {
+                (_, MetricType::Gauge) => (*name, "gauge"),
+                (_, MetricType::Histogram) => (*name, "histogram"),
+                (ExpositionFormat::Prometheus, MetricType::Counter) => (*name, "counter"),
+                // OpenMetrics requires the suffix `_total` on a counter's samples, and omits it
+                // from the family name.
+                (ExpositionFormat::OpenMetrics, MetricType::Counter) => {
+                    match name.strip_suffix("_total") {
+                        Some(stem) => (stem, "counter"),
+                        None => (*name, "unknown"),
+                    }
+                }
             };
-            let help = escaped(&family.help);
-            let written = writeln!(out, "# HELP {told} {help}\n# TYPE {told} {kind}");
+            let help = escape(&family.help);
+            let written = writeln!(out, "# HELP {family_name} {help}\n# TYPE {family_name} {kind}");
             written.expect("writing to a string does not fail");
             family.series.iter().for_each(|line| out.extend([name, line.as_str(), "\n"]));
         }
-        if format == Format::OpenMetrics {
+        if format == ExpositionFormat::OpenMetrics {
             out.push_str("# EOF\n");
         }
         out
     }
 }
 
-fn in_braces(labels: &[(&str, &str)]) -> String {
-    let one = |(name, value): &(&str, &str)| format!("{name}=\"{}\"", escaped(value));
-    let all: Vec<String> = labels.iter().map(one).collect();
+fn format_labels(labels: &[(&str, &str)]) -> String {
+    let format_label = |(name, value): &(&str, &str)| format!("{name}=\"{}\"", escape(value));
+    let all: Vec<String> = labels.iter().map(format_label).collect();
     if all.is_empty() { String::new() } else { format!("{{{}}}", all.join(",")) }
 }
 
-fn escaped(text: &str) -> String {
+fn escape(text: &str) -> String {
     text.replace('\\', "\\\\").replace('\n', "\\n").replace('"', "\\\"")
 }
 
-fn shown(value: f64) -> String {
+fn format_value(value: f64) -> String {
     if value.is_infinite() {
         return if value > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
     }
@@ -126,32 +135,30 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// Both formats, to the letter.
     #[test]
-    fn two_formats() {
-        let mut families = Families::default();
-        families.put("b_total", Kind::Counter, "calls", &[("cmd", "get")], 3.0);
+    fn output_matches_both_formats() {
+        let mut families = MetricFamilies::default();
+        families.add("b_total", MetricType::Counter, "calls", &[("cmd", "get")], 3.0);
         families.gauge("a", "a \"b\"\\\n", f64::INFINITY);
-        families.put("b_total", Kind::Counter, "", &[("cmd", "x\"y")], 0.5);
+        families.add("b_total", MetricType::Counter, "", &[("cmd", "x\"y")], 0.5);
         families.counter("c", "no ending", 1e15);
         let text = "# HELP a a \\\"b\\\"\\\\\\n\n# TYPE a gauge\na +Inf\n\
             # HELP b_total calls\n# TYPE b_total counter\nb_total{cmd=\"get\"} 3\nb_total{cmd=\"x\\\"y\"} 0.5\n\
             # HELP c no ending\n# TYPE c counter\nc 1000000000000000\n";
-        assert_eq!(families.write(Format::Prometheus), text);
+        assert_eq!(families.write(ExpositionFormat::Prometheus), text);
         let open = text.replace("HELP b_total", "HELP b").replace("TYPE b_total", "TYPE b");
         let open = open.replace("TYPE c counter", "TYPE c unknown") + "# EOF\n";
-        assert_eq!(families.write(Format::OpenMetrics), open);
+        assert_eq!(families.write(ExpositionFormat::OpenMetrics), open);
     }
 
-    /// Buckets hold all that took no longer than their bound.
     #[test]
-    fn histograms_add_up() {
-        let (mut families, durations) = (Families::default(), Durations::default());
+    fn histogram_buckets_are_cumulative() {
+        let (mut families, durations) = (MetricFamilies::default(), LatencyHistogram::default());
         for millis in [1, 1, 1_000, 60_000] {
             durations.record(Duration::from_millis(millis));
         }
         families.histogram("t_seconds", "time", &durations);
-        let text = families.write(Format::Prometheus);
+        let text = families.write(ExpositionFormat::Prometheus);
         for line in [
             "t_seconds_bucket{le=\"0.0001\"} 0\n",
             "t_seconds_bucket{le=\"0.001\"} 2\n",

@@ -1,8 +1,12 @@
-//! How a node is, for whoever watches it from outside of the protocol. `http` answers by HTTP on a thread of its own and asks the event
-//! loop, which answers between two of its turns: a long script holds up nobody who asks, and shows. What replication publishes is read
-//! without it.
+//! Metrics and health checks for external monitoring.
 //!
-//! `exposition` writes the text format, `redis` makes metrics of what INFO tells, `raft` those that no Redis has.
+//! The `http` module serves them from its own thread. For each scrape it requests a report from the
+//! event loop, which responds between iterations. The replication status is read directly, without
+//! involving the event loop. A long-running script therefore shows up in the metrics but does not
+//! block the scrape.
+//!
+//! `exposition` writes the text format, `redis` converts INFO fields to metrics, and `raft` defines
+//! the metrics that are specific to Steadfast.
 
 pub(super) mod exposition;
 pub(super) mod raft;
@@ -19,60 +23,64 @@ use crate::event_loop::SharedEventLoop;
 use crate::info::{self, NodeView};
 use crate::stats::Counter;
 
-/// Asked by the port: where the answer goes.
-pub struct Question(pub(super) oneshot::Sender<Report>);
+/// A request from the HTTP thread for a report. It holds the channel for the response.
+pub struct ReportRequest(pub(super) oneshot::Sender<NodeReport>);
 
-/// What the event loop says of itself.
-pub(super) struct Report {
+/// The state of the node, as reported by the event loop.
+pub(super) struct NodeReport {
     /// This node's id.
     pub(super) node: u64,
-    /// All of INFO.
+    /// All sections of INFO.
     pub(super) info: String,
-    /// Whether clients' commands are taken now, or why not.
+    /// `Ok` if the node is serving clients. Otherwise, the reason it is not.
     pub(super) ready: Result<(), NotReady>,
-    /// When the node began, in wall-clock milliseconds.
+    /// The node's start time, in Unix milliseconds.
     started_ms: u64,
     applied_index: u64,
-    /// Requests that were answered: surely not applied, and nobody knows.
-    refused: u64,
+    /// Number of requests that were rejected and not applied. `unknown` counts those with an
+    /// unknown outcome.
+    rejected: u64,
     unknown: u64,
-    /// Requests that wait until they can be handed over.
+    /// Number of requests that are waiting to be proposed.
     waiting: usize,
     waiting_bytes: usize,
-    /// Parcels handed over and not yet applied.
-    underway: usize,
+    /// Number of proposals that have been submitted but not yet applied.
+    proposals_in_flight: usize,
     pub(super) status: Arc<Status>,
 }
 
-/// Answers what the port asks, for as long as there is one.
-pub(crate) async fn answer(event_loop: SharedEventLoop, mut questions: mpsc::Receiver<Question>) {
-    while let Some(Question(asker)) = questions.recv().await {
-        // Whoever asked while a long command ran has given up by now.
-        if !asker.is_closed() {
-            let _ = asker.send(report(event_loop.borrow().view()));
+/// Responds to report requests until the HTTP thread closes the channel.
+pub(crate) async fn serve_reports(
+    event_loop: SharedEventLoop,
+    mut requests: mpsc::Receiver<ReportRequest>,
+) {
+    while let Some(ReportRequest(sender)) = requests.recv().await {
+        // Skip requests that timed out while a long command was running.
+        if !sender.is_closed() {
+            let _ = sender.send(report(event_loop.borrow().view()));
         }
     }
 }
 
-fn report(node: NodeView<'_>) -> Report {
-    Report {
+fn report(node: NodeView<'_>) -> NodeReport {
+    NodeReport {
         node: node.replica.node_id(),
         info: info::sections(node, None, &[b"everything"]),
         ready: check_ready(node),
         started_ms: node.front.stats.samples().started_ms,
         applied_index: node.replica.machine().applied_index(),
-        refused: node.front.stats.counters.get(Counter::Refused),
+        rejected: node.front.stats.counters.get(Counter::Refused),
         unknown: node.front.stats.counters.get(Counter::UnknownOutcomes),
         waiting: node.replica.proposals().waiting_count(),
         waiting_bytes: node.replica.proposals().waiting_bytes(),
-        underway: node.replica.proposals().parcels_inflight(),
+        proposals_in_flight: node.replica.proposals().proposals_inflight(),
         status: node.replica.shared_status(),
     }
 }
 
-/// Checks that a client which connects now can read and write.
+/// Checks whether a newly connected client would be able to read and write.
 fn check_ready(node: NodeView<'_>) -> Result<(), NotReady> {
-    let (lifecycle, waiting) = (&node.front.lifecycle, node.status().waiting());
+    let (lifecycle, waiting) = (&node.front.lifecycle, node.status().wait_reason());
     Err(match node.replica.health() {
         _ if lifecycle.is_closing() => NotReady::ShuttingDown,
         StateHealth::Diverged => NotReady::Diverged,

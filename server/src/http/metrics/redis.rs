@@ -1,17 +1,19 @@
-//! Metrics out of INFO's lines, under the names that redis_exporter gives them (<https://github.com/oliver006/redis_exporter>), so that
-//! dashboards and alerts made for Redis work. A new field of INFO needs one row here.
+//! Converts INFO fields to metrics with the names that redis_exporter uses
+//! (<https://github.com/oliver006/redis_exporter>), so that existing Redis dashboards and alerts
+//! work. To export a new INFO field, add a row here.
 
 use std::collections::BTreeMap;
 
-use super::exposition::Families;
-use super::exposition::Kind::{self, Counter, Gauge};
+use super::exposition::MetricFamilies;
+use super::exposition::MetricType::{self, Counter, Gauge};
 
-/// A field, its metric, and what one of it is in the metric's unit.
-type Row = (&'static str, &'static str, Kind, f64);
+/// `(INFO field, metric name, metric type, scale)`. The field's value is multiplied by `scale` to
+/// convert it to the metric's unit.
+type MetricMapping = (&'static str, &'static str, MetricType, f64);
 
 const MICROSECOND: f64 = 1e-6;
 
-const FIELDS: &[Row] = &[
+const FIELDS: &[MetricMapping] = &[
     // ---- Server ----
     ("uptime_in_seconds", "redis_uptime_in_seconds", Gauge, 1.0),
     ("process_id", "redis_process_id", Gauge, 1.0),
@@ -50,9 +52,9 @@ const FIELDS: &[Row] = &[
     ("total_system_memory", "redis_total_system_memory_bytes", Gauge, 1.0),
     ("maxmemory", "redis_memory_max_bytes", Gauge, 1.0),
     ("maxmemory", "redis_config_maxmemory", Gauge, 1.0),
-    ("maxmemory_effective", "steadfast_memory_data_max_bytes", Gauge, 1.0),
+    ("maxmemory_effective", "steadfast_memory_data_limit_bytes", Gauge, 1.0),
     ("evict_protection_lifted", "steadfast_evict_protection_lifted", Gauge, 1.0),
-    ("evict_protection_refusing", "steadfast_evict_protection_refusing", Gauge, 1.0),
+    ("evict_protection_refusing", "steadfast_evict_protection_rejecting_writes", Gauge, 1.0),
     ("used_memory_lock_like", "steadfast_memory_lock_like_bytes", Gauge, 1.0),
     ("allocator_active", "redis_allocator_active_bytes", Gauge, 1.0),
     ("allocator_allocated", "redis_allocator_allocated_bytes", Gauge, 1.0),
@@ -108,9 +110,14 @@ const FIELDS: &[Row] = &[
     ("expired_stale_perc", "redis_expired_stale_percentage", Gauge, 1.0),
     ("expired_time_cap_reached_count", "redis_expired_time_cap_reached_total", Counter, 1.0),
     ("evicted_keys", "redis_evicted_keys_total", Counter, 1.0),
-    ("refused_out_of_memory", "steadfast_requests_refused_out_of_memory_total", Counter, 1.0),
+    ("refused_out_of_memory", "steadfast_requests_rejected_oom_total", Counter, 1.0),
     ("evicted_lock_like_keys", "steadfast_evicted_lock_like_keys_total", Counter, 1.0),
-    ("refused_by_evict_protection", "steadfast_requests_refused_protected_total", Counter, 1.0),
+    (
+        "refused_by_evict_protection",
+        "steadfast_requests_rejected_evict_protection_total",
+        Counter,
+        1.0,
+    ),
     ("evicted_clients", "redis_evicted_clients_total", Counter, 1.0),
     ("evicted_scripts", "redis_evicted_scripts_total", Counter, 1.0),
     ("total_eviction_exceeded_time", "redis_eviction_exceeded_time_ms_total", Counter, 1.0),
@@ -146,8 +153,8 @@ const FIELDS: &[Row] = &[
     ("acl_access_denied_cmd", "redis_acl_access_denied_cmd_total", Counter, 1.0),
     ("acl_access_denied_key", "redis_acl_access_denied_key_total", Counter, 1.0),
     ("acl_access_denied_channel", "redis_acl_access_denied_channel_total", Counter, 1.0),
-    ("requests_too_late", "steadfast_requests_too_late_total", Counter, 1.0),
-    ("contained_panics", "steadfast_contained_panics_total", Counter, 1.0),
+    ("requests_too_late", "steadfast_requests_deadline_exceeded_total", Counter, 1.0),
+    ("contained_panics", "steadfast_command_panics_total", Counter, 1.0),
     ("scrub_rounds", "steadfast_memory_scrub_rounds_total", Counter, 1.0),
     // ---- Replication and Cluster ----
     ("connected_slaves", "redis_connected_slaves", Gauge, 1.0),
@@ -168,20 +175,20 @@ const FIELDS: &[Row] = &[
     ("used_cpu_user_main_thread", "redis_cpu_user_main_thread_seconds_total", Counter, 1.0),
 ];
 
-/// Fields that there are many of, such as `db0:keys=1,expires=0`: how their names begin, the label that tells them apart, and what of the
-/// name is its value.
-struct Group {
-    begins: &'static str,
+/// A family of INFO fields with a common prefix, such as `db0:keys=1,expires=0`. The field name,
+/// with or without the prefix, becomes the value of `label`.
+struct FieldGroup {
+    prefix: &'static str,
     label: &'static str,
-    whole_name: bool,
-    parts: &'static [Row],
+    label_includes_prefix: bool,
+    parts: &'static [MetricMapping],
 }
 
-const GROUPS: &[Group] = &[
-    Group {
-        begins: "cmdstat_",
+const GROUPS: &[FieldGroup] = &[
+    FieldGroup {
+        prefix: "cmdstat_",
         label: "cmd",
-        whole_name: false,
+        label_includes_prefix: false,
         parts: &[
             ("calls", "redis_commands_total", Counter, 1.0),
             ("usec", "redis_commands_duration_seconds_total", Counter, MICROSECOND),
@@ -189,16 +196,16 @@ const GROUPS: &[Group] = &[
             ("failed_calls", "redis_commands_failed_calls_total", Counter, 1.0),
         ],
     },
-    Group {
-        begins: "errorstat_",
+    FieldGroup {
+        prefix: "errorstat_",
         label: "err",
-        whole_name: false,
+        label_includes_prefix: false,
         parts: &[("count", "redis_errors_total", Counter, 1.0)],
     },
-    Group {
-        begins: "db",
+    FieldGroup {
+        prefix: "db",
         label: "db",
-        whole_name: true,
+        label_includes_prefix: true,
         parts: &[
             ("keys", "redis_db_keys", Gauge, 1.0),
             ("expires", "redis_db_keys_expiring", Gauge, 1.0),
@@ -208,8 +215,8 @@ const GROUPS: &[Group] = &[
     },
 ];
 
-/// What redis_exporter tells in the labels of `redis_instance_info`.
-const INSTANCE: [&str; 10] = [
+/// The labels that redis_exporter puts on `redis_instance_info`.
+const INSTANCE_LABELS: [&str; 10] = [
     "role",
     "redis_version",
     "redis_build_id",
@@ -222,57 +229,57 @@ const INSTANCE: [&str; 10] = [
     "master_replid",
 ];
 
-/// Adds what INFO tells.
-pub(in crate::http) fn add(families: &mut Families, info: &str) {
+/// Parses an INFO reply and adds the corresponding metrics.
+pub(in crate::http) fn add(families: &mut MetricFamilies, info: &str) {
     let lines: BTreeMap<&str, &str> =
         info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
     for (field, name, kind, scale) in FIELDS {
-        if let Some(value) = lines.get(field).and_then(|value| number(value)) {
-            families.put(name, *kind, &format!("{field} of INFO"), &[], value * scale);
+        if let Some(value) = lines.get(field).and_then(|value| parse_value(value)) {
+            families.add(name, *kind, &format!("INFO field {field}"), &[], value * scale);
         }
     }
-    for Group { begins, label, whole_name, parts } in GROUPS {
+    for FieldGroup { prefix, label, label_includes_prefix, parts } in GROUPS {
         for (field, value) in &lines {
-            let Some(own) = field.strip_prefix(begins) else { continue };
-            let told_by = if *whole_name { field } else { own };
-            let told: BTreeMap<&str, &str> =
+            let Some(suffix) = field.strip_prefix(prefix) else { continue };
+            let label_value = if *label_includes_prefix { field } else { suffix };
+            let values: BTreeMap<&str, &str> =
                 value.split(',').filter_map(|part| part.split_once('=')).collect();
             for (part, name, kind, scale) in *parts {
-                if let Some(value) = told.get(part).and_then(|value| number(value)) {
-                    let help = format!("{part} in the lines {begins}... of INFO");
-                    families.put(name, *kind, &help, &[(label, told_by)], value * scale);
+                if let Some(value) = values.get(part).and_then(|value| parse_value(value)) {
+                    let help = format!("Value of {part} in the INFO fields {prefix}*");
+                    families.add(name, *kind, &help, &[(label, label_value)], value * scale);
                 }
             }
         }
     }
-    let labels = INSTANCE.map(|name| (name, lines.get(name).copied().unwrap_or_default()));
-    families.put("redis_instance_info", Gauge, "What this server is", &labels, 1.0);
+    let labels = INSTANCE_LABELS.map(|name| (name, lines.get(name).copied().unwrap_or_default()));
+    families.add("redis_instance_info", Gauge, "Information about this server", &labels, 1.0);
 }
 
-fn number(value: &str) -> Option<f64> {
+fn parse_value(value: &str) -> Option<f64> {
     match value {
         "ok" => Some(1.0),
         "err" | "fail" => Some(0.0),
-        number => number.parse().ok().filter(|number: &f64| number.is_finite()),
+        text => text.parse().ok().filter(|number: &f64| number.is_finite()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::exposition::Format;
+    use super::super::exposition::ExpositionFormat;
     use super::*;
 
-    /// Lines of each kind become what redis_exporter makes of them; others are left alone.
+    /// Each kind of line is converted as redis_exporter does, and unknown lines are ignored.
     #[test]
-    fn lines_become_metrics() {
+    fn info_lines_become_metrics() {
         let info = "# Server\r\nredis_version:7.4.1\r\nused_memory:1024\r\nused_memory_human:1K\r\n\
             aof_last_write_status:ok\r\nmaxclients:5\r\n# Commandstats\r\n\
             cmdstat_get:calls=21,usec=1500000,usec_per_call=8.33,rejected_calls=1,failed_calls=0\r\n\
             cmdstat_config|get:calls=2,usec=0,usec_per_call=0.00\r\nerrorstat_ERR:count=4\r\n\
             db0:keys=3,expires=1,avg_ttl=2500,subexpiry=0\r\ndb15:keys=1,expires=0\r\n";
-        let mut families = Families::default();
+        let mut families = MetricFamilies::default();
         add(&mut families, info);
-        let text = families.write(Format::Prometheus);
+        let text = families.write(ExpositionFormat::Prometheus);
         for line in [
             "redis_memory_used_bytes 1024",
             "redis_aof_last_write_status 1",
@@ -287,15 +294,15 @@ mod tests {
             "redis_db_keys{db=\"db15\"} 1",
             "redis_db_avg_ttl_seconds{db=\"db0\"} 2.5",
         ] {
-            assert!(text.lines().any(|own| own == line), "{line} is not in\n{text}");
+            assert!(text.lines().any(|actual| actual == line), "{line} is not in\n{text}");
         }
         assert!(text.contains("redis_instance_info{role=\"\",redis_version=\"7.4.1\","), "{text}");
         assert!(!text.contains("1K"), "{text}");
     }
 
-    /// No metric has two rows: it would have one series twice.
+    /// A duplicate name would produce a duplicate series.
     #[test]
-    fn names_are_given_once() {
+    fn metric_names_are_unique() {
         let parts = GROUPS.iter().flat_map(|group| group.parts);
         let mut names: Vec<&str> = FIELDS.iter().chain(parts).map(|row| row.1).collect();
         let all = names.len();

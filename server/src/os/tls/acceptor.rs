@@ -1,5 +1,6 @@
-//! TLS handshakes with clients, on a thread of their own: a signature takes as long as a thousand commands. What goes wrong is said in the
-//! log, so that whoever runs the server understands it, and at a bounded rate: anybody can do wrong.
+//! TLS handshakes with clients. They run on a separate thread, because one signature costs as much
+//! as a thousand commands. Failures are logged with an explanation for the operator. The logging is
+//! rate-limited, because any client can cause a failure.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,75 +17,83 @@ use tokio_rustls::server::TlsStream;
 
 use crate::os::clock::SystemClock;
 
-/// How long a client may take. It counts against `maxclients` meanwhile.
-pub(in crate::os) const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
-/// Lines of the log in a minute at the most.
-const LINES_MAX: u32 = 10;
+/// Time limit for a handshake. The connection counts against `maxclients` during the handshake.
+pub(in crate::os) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+const WARNINGS_PER_MINUTE: u32 = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// One that is to be done.
-pub(in crate::os) struct Handshake {
+/// A connection that is waiting for its handshake.
+pub(in crate::os) struct HandshakeJob {
     pub(in crate::os) acceptor: TlsAcceptor,
     pub(in crate::os) stream: TcpStream,
     pub(in crate::os) address: SocketAddr,
-    /// How long it may take.
-    pub(in crate::os) patience: Duration,
-    /// Who waits for it.
-    pub(in crate::os) shaken: oneshot::Sender<io::Result<TlsStream<TcpStream>>>,
+    pub(in crate::os) time_limit: Duration,
+    /// Returns the result to the connection's task.
+    pub(in crate::os) result_sender: oneshot::Sender<io::Result<TlsStream<TcpStream>>>,
 }
 
-impl Handshake {
-    /// Does it, unless nobody waits for it any more.
-    pub(super) async fn shake(self) {
-        let Self { acceptor, stream, address, patience, mut shaken } = self;
+impl HandshakeJob {
+    /// Performs the handshake. Stops early if the connection's task is gone.
+    pub(super) async fn run(self) {
+        let Self { acceptor, stream, address, time_limit, mut result_sender } = self;
         let handshake = async {
-            // This thread polls the socket meanwhile, so that a client can connect while a script blocks the event loop.
+            // Move the socket to this thread's runtime, so that a client can connect while a script
+            // blocks the event loop.
             acceptor.accept(TcpStream::from_std(stream.into_std()?)?).await
         };
-        let ended = tokio::select! {
-            biased; // either will do
-            () = shaken.closed() => return,
-            ended = timeout(patience, handshake) => ended,
+        let result = tokio::select! {
+            biased; // the order does not matter
+            () = result_sender.closed() => return,
+            outcome = timeout(time_limit, handshake) => outcome,
         };
-        let ended = ended.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        if let Err(why) = &ended
-            && let Some(why) = explained(why)
+        let outcome = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        if let Err(reason) = &outcome
+            && let Some(description) = describe_error(reason)
         {
-            complain(&format!("no TLS with a client at {address}: {why}"));
+            warn_rate_limited(&format!(
+                "TLS handshake with the client at {address} failed: {description}"
+            ));
         }
-        let _ = shaken.send(ended); // it may have gone meanwhile
+        let _ = result_sender.send(outcome); // the connection may have been closed
     }
 }
 
-/// What went wrong, for people; none if a connection has only ended, as those of probes do.
-fn explained(error: &io::Error) -> Option<String> {
-    let found = error.get_ref().and_then(|source| source.downcast_ref::<Error>());
-    let text = match found {
+/// Returns a human-readable description of a handshake error, or `None` if the client simply closed
+/// the connection, as health checks do.
+fn describe_error(error: &io::Error) -> Option<String> {
+    let tls_error = error.get_ref().and_then(|source| source.downcast_ref::<Error>());
+    let text = match tls_error {
         None if error.kind() == io::ErrorKind::TimedOut => {
             "it did not finish the handshake in time"
         }
         None => return None,
         Some(Error::InvalidMessage(_)) => {
-            "what it sends is no TLS. Does it mean the port without (--port), or lack an option such as --tls?"
+            "it did not send TLS data. It may need the plain port (--port), or an option such as \
+             --tls"
         }
         Some(Error::NoCertificatesPresented) => {
-            "it has shown no certificate, and --tls-auth-clients wants one (`no` and `optional` do not)"
+            "it sent no certificate, but --tls-auth-clients requires one (`no` and `optional` do \
+             not)"
         }
-        Some(Error::InvalidCertificate(wrong)) => return Some(of_certificate(wrong)),
+        Some(Error::InvalidCertificate(certificate_error)) => {
+            return Some(describe_certificate_error(certificate_error));
+        }
         Some(Error::PeerIncompatible(
             PeerIncompatible::Tls12NotOffered
             | PeerIncompatible::Tls12NotOfferedOrEnabled
             | PeerIncompatible::SupportedVersionsExtensionRequired
             | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig,
         )) => {
-            "it speaks no version of TLS that is allowed here (--tls-protocols; there is none before TLSv1.2)"
+            "it supports none of the allowed TLS versions (--tls-protocols; the minimum is \
+             TLSv1.2)"
         }
         Some(Error::AlertReceived(AlertDescription::UnknownCA)) => {
-            "it does not know the authority that has made this node's certificate (--tls-cert-file): give the client that one's"
+            "it does not trust the CA that issued this node's certificate (--tls-cert-file): give \
+             the client that CA's certificate"
         }
         Some(Error::AlertReceived(alert)) => {
             return Some(format!(
-                "it has refused this node's certificate, or what was offered ({alert:?})"
+                "it rejected this node's certificate or TLS parameters ({alert:?})"
             ));
         }
         Some(other) => return Some(other.to_string()),
@@ -92,40 +101,41 @@ fn explained(error: &io::Error) -> Option<String> {
     Some(text.to_owned())
 }
 
-fn of_certificate(wrong: &CertificateError) -> String {
-    let text = match wrong {
+fn describe_certificate_error(certificate_error: &CertificateError) -> String {
+    let text = match certificate_error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "its certificate is of no authority that is trusted here (--tls-ca-cert-file, --tls-ca-cert-dir)"
+            "its certificate was not issued by a trusted CA (--tls-ca-cert-file, \
+             --tls-ca-cert-dir)"
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "its certificate has ended"
+            "its certificate has expired"
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "its certificate does not count yet: compare the clocks"
+            "its certificate is not valid yet: compare the clocks"
         }
-        other => return format!("its certificate is not taken: {other}"),
+        other => return format!("its certificate was rejected: {other}"),
     };
     text.to_owned()
 }
 
-/// Says it in the log, or counts it.
-fn complain(text: &str) {
-    /// Since when lines are counted, how many there were, and how many there would have been.
-    static SAID: Mutex<(Duration, u32, u32)> = Mutex::new((Duration::ZERO, 0, 0));
+/// Logs a warning, or only counts it if the rate limit is exceeded.
+fn warn_rate_limited(text: &str) {
+    /// The start of the current window, and the numbers of logged and suppressed warnings.
+    static RATE_LIMIT: Mutex<(Duration, u32, u32)> = Mutex::new((Duration::ZERO, 0, 0));
     let now = SystemClock.monotonic();
-    let mut said = SAID.lock().expect("nobody panics who holds it");
-    let (since, lines, left_out) = &mut *said;
+    let mut state = RATE_LIMIT.lock().expect("the lock is not poisoned");
+    let (since, lines, suppressed) = &mut *state;
     if now >= *since + MINUTE {
-        if *left_out > 0 {
-            tracing::warn!("no TLS with {left_out} more connections of clients until now");
+        if *suppressed > 0 {
+            tracing::warn!("{suppressed} more client TLS handshakes failed and were not logged");
         }
-        (*since, *lines, *left_out) = (now, 0, 0);
+        (*since, *lines, *suppressed) = (now, 0, 0);
     }
-    if *lines < LINES_MAX {
+    if *lines < WARNINGS_PER_MINUTE {
         *lines += 1;
         tracing::warn!("{text}");
     } else {
-        *left_out += 1;
+        *suppressed += 1;
     }
 }
 
@@ -140,26 +150,28 @@ mod tests {
 
     use super::*;
 
-    /// Who connects and says nothing is cut off.
     #[test]
-    fn silence_has_an_end() {
+    fn silent_client_times_out() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.expect("the system has room").block_on(async {
-            let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a port");
-            let client = TcpStream::connect(listener.local_addr().expect("it is bound")).await;
-            let (stream, address) = listener.accept().await.expect("one has connected");
+        runtime.expect("the runtime starts").block_on(async {
+            let listener =
+                TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
+            let client =
+                TcpStream::connect(listener.local_addr().expect("the listener is bound")).await;
+            let (stream, address) = listener.accept().await.expect("a client has connected");
             let config = ServerConfig::builder_with_provider(ring::default_provider().into())
                 .with_safe_default_protocol_versions()
-                .expect("there are some")
+                .expect("the default versions are supported")
                 .with_no_client_auth()
                 .with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
             let acceptor = Arc::new(config).into();
-            let (shaken, waits) = oneshot::channel();
-            let patience = Duration::from_millis(1);
-            Handshake { acceptor, stream, address, patience, shaken }.shake().await;
-            let ended = waits.await.expect("it is told").expect_err("nobody has shaken hands");
-            assert_eq!(ended.kind(), io::ErrorKind::TimedOut);
-            assert!(explained(&ended).is_some_and(|why| why.contains("in time")));
+            let (result_sender, receiver) = oneshot::channel();
+            let time_limit = Duration::from_millis(1);
+            HandshakeJob { acceptor, stream, address, time_limit, result_sender }.run().await;
+            let result =
+                receiver.await.expect("the result is sent").expect_err("the handshake times out");
+            assert_eq!(result.kind(), io::ErrorKind::TimedOut);
+            assert!(describe_error(&result).is_some_and(|reason| reason.contains("in time")));
             drop(client);
         });
     }

@@ -1,11 +1,11 @@
-//! Certificates and keys, as they lie on the disk: read at the start, when CONFIG SET says so, and by themselves when the files have
-//! changed. What was read holds for new connections. Files that can't be used leave in force what was read before.
+//! Loads certificates and keys: at startup, after `CONFIG SET`, and automatically when the files
+//! change. Reloads affect new connections only. If the new files are unusable, the previous
+//! certificates stay in use.
 //!
-//! A thread of its own looks at the files, and shakes hands with clients (`acceptor.rs`): a signature takes about as long as a thousand
-//! commands.
+//! A dedicated thread polls the files and performs client handshakes (`acceptor.rs`).
 //!
-//! `rustls` does it: a TLS that is safe by its defaults, kept up and audited. Of its two cryptographic backends `ring` is used, which
-//! needs nothing to be built with that Lua does not need as well.
+//! TLS is provided by `rustls`, which is maintained, audited and safe by default. Its `ring`
+//! backend needs no build tools beyond those that Lua needs.
 
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
@@ -27,145 +27,154 @@ use tokio_rustls::rustls::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::acceptor::Handshake;
-use super::verifier::ClientCertificates;
+use super::acceptor::HandshakeJob;
+use super::verifier::LenientClientVerifier;
 use crate::config::{AuthClients, TlsError, TlsSettings};
 
-/// How often files are looked at. What has changed is read once it was the same at two looks: a certificate may be there, and its key not.
-const LOOK: Duration = Duration::from_secs(2);
+/// How often the files are polled. A change is loaded only once two consecutive polls see the same
+/// files, because a certificate may be replaced before its key.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// See the file's head. All that are cloned from one go by the same.
+/// The node's current TLS configuration. Clones share the same state.
 #[derive(Clone)]
 pub struct Credentials {
-    held: Arc<Mutex<Held>>,
-    pub(in crate::os) handshakes: mpsc::UnboundedSender<Handshake>,
+    loaded: Arc<Mutex<LoadedTls>>,
+    pub(in crate::os) handshakes: mpsc::UnboundedSender<HandshakeJob>,
 }
 
 #[derive(Default)]
-struct Held {
+struct LoadedTls {
     settings: TlsSettings,
-    tls: Tls,
-    /// The files as they were when they were last read, or could not be.
-    files: Vec<Option<Stamp>>,
+    tls: TlsContexts,
+    /// The versions of the files at the last load attempt.
+    files: Vec<Option<FileVersion>>,
 }
 
-/// What is in force; none where nobody speaks TLS.
+/// The active TLS contexts. A field is `None` if TLS is disabled for that kind of connection.
 #[derive(Clone, Default)]
-pub(in crate::os) struct Tls {
-    /// With clients.
+pub(in crate::os) struct TlsContexts {
+    /// For client connections.
     pub(in crate::os) clients: Option<TlsAcceptor>,
-    /// With other nodes: those that call, and those that are called.
-    pub(super) nodes: Option<(TlsAcceptor, TlsConnector)>,
+    /// For incoming and outgoing peer connections.
+    pub(super) peers: Option<(TlsAcceptor, TlsConnector)>,
 }
 
-/// What tells a file from its successor.
+/// File metadata that changes when the file is modified or replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Stamp {
+struct FileVersion {
     file: (u64, u64),
     bytes: u64,
     changed: (i64, i64),
 }
 
-impl From<Metadata> for Stamp {
-    fn from(of: Metadata) -> Self {
-        Self { file: (of.dev(), of.ino()), bytes: of.len(), changed: (of.ctime(), of.ctime_nsec()) }
+impl From<Metadata> for FileVersion {
+    fn from(metadata: Metadata) -> Self {
+        Self {
+            file: (metadata.dev(), metadata.ino()),
+            bytes: metadata.len(),
+            changed: (metadata.ctime(), metadata.ctime_nsec()),
+        }
     }
 }
 
 impl Credentials {
-    /// Reads what the settings name, if anybody speaks TLS.
+    /// Loads the configured files and starts the TLS thread, if TLS is enabled.
     ///
     /// # Errors
     /// A file or setting cannot be used, or the handshake thread cannot start.
     pub fn new(settings: &TlsSettings) -> Result<Self, TlsError> {
-        let (handshakes, asked) = mpsc::unbounded_channel();
-        let credentials = Self { held: Arc::default(), handshakes };
+        let (handshakes, jobs) = mpsc::unbounded_channel();
+        let credentials = Self { loaded: Arc::default(), handshakes };
         credentials.read(settings)?();
-        if settings.is_used() {
-            let held = Arc::clone(&credentials.held);
+        if settings.is_enabled() {
+            let loaded = Arc::clone(&credentials.loaded);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let began = runtime.and_then(|runtime| {
-                let tend = move || runtime.block_on(tend(&held, asked));
-                std::thread::Builder::new().name("steadfast-tls".to_owned()).spawn(tend)
+            let spawned = runtime.and_then(|runtime| {
+                let run = move || runtime.block_on(run_tls_thread(&loaded, jobs));
+                std::thread::Builder::new().name("steadfast-tls".to_owned()).spawn(run)
             });
-            began.map_err(TlsError::Thread)?;
+            spawned.map_err(TlsError::Thread)?;
         }
         Ok(credentials)
     }
 
-    /// Reads what the settings name; what it answers puts that in force.
+    /// Loads the configured files and returns a closure that activates them.
     ///
     /// # Errors
-    /// As `new`.
+    /// A file or setting cannot be used.
     pub(crate) fn read(&self, settings: &TlsSettings) -> Result<Box<dyn FnOnce()>, TlsError> {
-        let (held, new) = (Arc::clone(&self.held), Held::read(settings)?);
-        Ok(Box::new(move || *lock(&held) = new))
+        let (loaded, new) = (Arc::clone(&self.loaded), LoadedTls::read(settings)?);
+        Ok(Box::new(move || *lock(&loaded) = new))
     }
 
-    /// What is in force.
-    pub(in crate::os) fn now(&self) -> Tls {
-        lock(&self.held).tls.clone()
+    /// Returns the active TLS contexts.
+    pub(in crate::os) fn current(&self) -> TlsContexts {
+        lock(&self.loaded).tls.clone()
     }
 }
 
-fn lock(held: &Mutex<Held>) -> MutexGuard<'_, Held> {
-    held.lock().expect("nobody panics who holds it")
+fn lock(loaded: &Mutex<LoadedTls>) -> MutexGuard<'_, LoadedTls> {
+    loaded.lock().expect("the lock is not poisoned")
 }
 
-/// Looks at files and shakes hands, until nobody asks any more.
-async fn tend(held: &Mutex<Held>, mut asked: mpsc::UnboundedReceiver<Handshake>) {
-    let (mut look, mut seen) = (interval(LOOK), None);
+/// Polls the files and runs handshakes until all `Credentials` are dropped.
+async fn run_tls_thread(
+    loaded: &Mutex<LoadedTls>,
+    mut jobs: mpsc::UnboundedReceiver<HandshakeJob>,
+) {
+    let (mut poll, mut seen) = (interval(POLL_INTERVAL), None);
     loop {
         tokio::select! {
-            biased; // clients without end must not keep it from looking
-            _ = look.tick() => look_at_files(held, &mut seen),
-            handshake = asked.recv() => match handshake {
-                Some(handshake) => drop(tokio::spawn(handshake.shake())),
+            biased; // a flood of handshakes must not starve the polling
+            _ = poll.tick() => reload_if_changed(loaded, &mut seen),
+            handshake = jobs.recv() => match handshake {
+                Some(handshake) => drop(tokio::spawn(handshake.run())),
                 None => return,
             },
         }
     }
 }
 
-/// Reads files that have changed, and are as they were at the last look, which is `seen`.
-fn look_at_files(held: &Mutex<Held>, seen: &mut Option<Vec<Option<Stamp>>>) {
+/// Reloads the files if they have changed and still match `seen`, the result of the previous poll.
+fn reload_if_changed(loaded: &Mutex<LoadedTls>, seen: &mut Option<Vec<Option<FileVersion>>>) {
     let (settings, read) = {
-        let held = lock(held);
-        (held.settings.clone(), held.files.clone())
+        let guard = lock(loaded);
+        (guard.settings.clone(), guard.files.clone())
     };
-    let now = stamps(&settings);
-    if now == read || seen.replace(now.clone()).as_ref() != Some(&now) {
+    let current = file_versions(&settings);
+    if current == read || seen.replace(current.clone()).as_ref() != Some(&current) {
         return;
     }
-    let new = Held::read(&settings);
-    let mut held = lock(held);
-    if held.settings != settings {
-        return; // CONFIG SET was faster
+    let new = LoadedTls::read(&settings);
+    let mut guard = lock(loaded);
+    if guard.settings != settings {
+        return; // `CONFIG SET` has replaced the settings in the meantime
     }
     match new {
         Ok(new) => {
-            *held = new;
-            tracing::info!("certificates have changed on the disk: new connections go by them");
+            *guard = new;
+            tracing::info!("reloaded the TLS certificates; new connections use them");
         }
-        Err(why) => {
-            held.files = now; // it is said once
+        Err(reason) => {
+            guard.files = current; // log the error only once
             tracing::error!(
-                "certificates have changed on the disk, and the old ones stay in force: {why}"
+                "failed to reload the changed TLS certificates, keeping the old ones: {reason}"
             );
         }
     }
 }
 
-/// The files that settings name, each as it is now.
-fn stamps(settings: &TlsSettings) -> Vec<Option<Stamp>> {
-    let TlsSettings { certificate, key, client_certificate, client_key, authority, .. } = settings;
-    let named = [certificate, key, client_certificate, client_key, authority];
-    let named = named.into_iter().filter(|path| !path.is_empty()).map(PathBuf::from);
-    let more = files_in(&settings.authorities).unwrap_or_default();
-    named.chain(more).map(|path| fs::metadata(path).ok().map(Stamp::from)).collect()
+/// Returns the current version of each configured file.
+fn file_versions(settings: &TlsSettings) -> Vec<Option<FileVersion>> {
+    let TlsSettings { certificate, key, client_certificate, client_key, ca_file, .. } = settings;
+    let paths = [certificate, key, client_certificate, client_key, ca_file];
+    let named = paths.into_iter().filter(|path| !path.is_empty()).map(PathBuf::from);
+    let ca_files = files_in(&settings.ca_dir).unwrap_or_default();
+    named.chain(ca_files).map(|path| fs::metadata(path).ok().map(FileVersion::from)).collect()
 }
 
-/// The files of a directory, in order; none if it is not named.
+/// Returns the files in a directory, sorted by path. Returns an empty list if `directory` is the
+/// empty string.
 fn files_in(directory: &str) -> std::io::Result<Vec<PathBuf>> {
     if directory.is_empty() {
         return Ok(Vec::new());
@@ -177,21 +186,20 @@ fn files_in(directory: &str) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// What is wrong with a file.
-fn unusable(
+fn file_error(
     flag: &'static str,
     path: &str,
-    why: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+    reason: impl Into<Box<dyn std::error::Error + Send + Sync>>,
 ) -> TlsError {
-    TlsError::File { flag, path: path.to_owned(), source: why.into() }
+    TlsError::File { flag, path: path.to_owned(), source: reason.into() }
 }
 
 fn certificates(flag: &'static str, path: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read = CertificateDer::pem_file_iter(path);
     let read = read.and_then(Iterator::collect::<Result<Vec<_>, _>>);
     match read {
-        Err(error) => Err(unusable(flag, path, error)),
-        Ok(none) if none.is_empty() => Err(unusable(flag, path, "there is no certificate in it")),
+        Err(error) => Err(file_error(flag, path, error)),
+        Ok(none) if none.is_empty() => Err(file_error(flag, path, "it contains no certificate")),
         Ok(some) => Ok(some),
     }
 }
@@ -203,93 +211,98 @@ fn is_encrypted(pem: &str) -> bool {
     pem.contains("BEGIN ENCRYPTED PRIVATE KEY") || pem.contains("Proc-Type: 4,ENCRYPTED")
 }
 
-/// A certificate with its key. `flags` say which files they are in.
-fn identity(
+/// Loads a certificate and its key. `flags` has the two option names, for error messages.
+fn load_identity(
     flags: [&'static str; 2],
     [certificate, key]: [&str; 2],
 ) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let chain = certificates(flags[0], certificate)?;
     if fs::read_to_string(key).is_ok_and(|text| is_encrypted(&text)) {
-        return Err(unusable(flags[1], key, ENCRYPTED_KEY));
+        return Err(file_error(flags[1], key, ENCRYPTED_KEY));
     }
-    let secret =
-        PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(flags[1], key, error))?;
-    let signs =
-        ring::sign::any_supported_type(&secret).map_err(|error| unusable(flags[1], key, error))?;
-    let certified = CertifiedKey::new(chain, signs);
+    let private_key =
+        PrivateKeyDer::from_pem_file(key).map_err(|error| file_error(flags[1], key, error))?;
+    let signing_key = ring::sign::any_supported_type(&private_key)
+        .map_err(|error| file_error(flags[1], key, error))?;
+    let certified = CertifiedKey::new(chain, signing_key);
     match certified.keys_match() {
         Err(Error::InconsistentKeys(_)) => {
-            Err(unusable(flags[1], key, format!("it is not the key of {certificate}")))
+            Err(file_error(flags[1], key, format!("it is not the key of {certificate}")))
         }
-        // Others may take what this library does not read: certificates of X.509's first version.
+        // rustls cannot parse X.509 v1 certificates, but the remote end may accept them.
         Ok(()) | Err(Error::InvalidCertificate(CertificateError::Other(_))) => {
             Ok(Arc::new(certified.into()))
         }
-        Err(error) => Err(unusable(flags[0], certificate, error)),
+        Err(error) => Err(file_error(flags[0], certificate, error)),
     }
 }
 
-/// The authorities that are trusted, and their certificates.
+/// The trusted CAs, as a root store and as raw certificates.
 type Authorities = (Arc<RootCertStore>, Vec<CertificateDer<'static>>);
 
 fn authorities(settings: &TlsSettings) -> Result<Authorities, TlsError> {
-    let TlsSettings { authority, authorities, .. } = settings;
+    let TlsSettings { ca_file, ca_dir, .. } = settings;
     let (mut roots, mut all) = (RootCertStore::empty(), Vec::new());
     let mut add = |flag, path: &str| -> Result<(), TlsError> {
         for root in certificates(flag, path)? {
-            roots.add(root.clone()).map_err(|error| unusable(flag, path, error))?;
+            roots.add(root.clone()).map_err(|error| file_error(flag, path, error))?;
             all.push(root);
         }
         Ok(())
     };
-    if !authority.is_empty() {
-        add("tls-ca-cert-file", authority)?;
+    if !ca_file.is_empty() {
+        add("tls-ca-cert-file", ca_file)?;
     }
     let flag = "tls-ca-cert-dir";
-    for path in files_in(authorities).map_err(|error| unusable(flag, authorities, error))? {
+    for path in files_in(ca_dir).map_err(|error| file_error(flag, ca_dir, error))? {
         add(flag, &path.to_string_lossy())?;
     }
     if roots.is_empty() {
-        return Err(unusable(flag, authorities, "there is no certificate in it"));
+        return Err(file_error(flag, ca_dir, "it contains no certificate"));
     }
     Ok((Arc::new(roots), all))
 }
 
-impl Held {
+impl LoadedTls {
     fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
-        let files = stamps(settings); // first: what changes while they are read is read again
+        // read the versions first, so that a change during loading triggers another load
+        let files = file_versions(settings);
         settings.validate()?;
-        let tls = if settings.is_used() { Tls::read(settings)? } else { Tls::default() };
+        let tls = if settings.is_enabled() {
+            TlsContexts::read(settings)?
+        } else {
+            TlsContexts::default()
+        };
         Ok(Self { settings: settings.clone(), tls, files })
     }
 }
 
-impl Tls {
+impl TlsContexts {
     fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
-        let own = [settings.certificate.as_str(), &settings.key];
-        let own = identity(["tls-cert-file", "tls-key-file"], own)?;
+        let server_identity = [settings.certificate.as_str(), &settings.key];
+        let identity = load_identity(["tls-cert-file", "tls-key-file"], server_identity)?;
         let mut tls = Self::default();
         if settings.port > 0 {
-            tls.clients = Some(with_clients(settings, Arc::clone(&own))?);
+            tls.clients = Some(client_acceptor(settings, Arc::clone(&identity))?);
         }
         if settings.cluster {
-            tls.nodes = Some(with_nodes(settings, own)?);
+            tls.peers = Some(peer_contexts(settings, identity)?);
         }
         Ok(tls)
     }
 }
 
-/// Sessions as clients keep them, under keys that live as long as this.
+/// Encrypts session tickets with keys that live as long as this value.
 #[derive(Debug)]
-struct Tickets(Arc<dyn ProducesTickets>);
+struct SessionTickets(Arc<dyn ProducesTickets>);
 
-impl Tickets {
+impl SessionTickets {
     fn new() -> Result<Self, GetRandomFailed> {
         ring::Ticketer::new().map(Self).map_err(|_| GetRandomFailed)
     }
 }
 
-impl ProducesTickets for Tickets {
+impl ProducesTickets for SessionTickets {
     fn enabled(&self) -> bool {
         self.0.enabled()
     }
@@ -307,11 +320,11 @@ impl ProducesTickets for Tickets {
     }
 }
 
-const VERSIONS: &str = "the backend knows the versions of TLS that are safe";
+const VERSIONS: &str = "the backend supports the default TLS versions";
 
-fn with_clients(
+fn client_acceptor(
     settings: &TlsSettings,
-    own: Arc<SingleCertAndKey>,
+    server_identity: Arc<SingleCertAndKey>,
 ) -> Result<TlsAcceptor, TlsError> {
     let provider = Arc::new(ring::default_provider());
     let versions: [(&str, &'static SupportedProtocolVersion); 2] =
@@ -330,17 +343,17 @@ fn with_clients(
             AuthClients::Optional => verifier.allow_unauthenticated(),
             AuthClients::Yes | AuthClients::No => verifier,
         };
-        let usual = verifier
+        let standard = verifier
             .build()
-            .map_err(|error| unusable("tls-ca-cert-file", &settings.authority, error))?;
-        builder.with_client_cert_verifier(Arc::new(ClientCertificates::new(usual, all)))
+            .map_err(|error| file_error("tls-ca-cert-file", &settings.ca_file, error))?;
+        builder.with_client_cert_verifier(Arc::new(LenientClientVerifier::new(standard, all)))
     };
-    let mut server = builder.with_cert_resolver(own);
-    server.ignore_client_order = settings.prefers_own_ciphers;
-    if settings.resumes && !settings.resumes_within.is_zero() {
-        // Keys make tickets for so long, and read them for twice that.
-        let seconds = u32::try_from(settings.resumes_within.as_secs() / 2).unwrap_or(u32::MAX);
-        let tickets = TicketRotator::new(seconds.max(1), || Ok(Box::new(Tickets::new()?)));
+    let mut server = builder.with_cert_resolver(server_identity);
+    server.ignore_client_order = settings.prefer_server_ciphers;
+    if settings.session_caching && !settings.session_timeout.is_zero() {
+        // Each key issues tickets for this period, and accepts them for twice as long.
+        let seconds = u32::try_from(settings.session_timeout.as_secs() / 2).unwrap_or(u32::MAX);
+        let tickets = TicketRotator::new(seconds.max(1), || Ok(Box::new(SessionTickets::new()?)));
         server.ticketer = Arc::new(tickets.map_err(TlsError::TicketKeys)?);
     } else {
         server.send_tls13_tickets = 0;
@@ -349,9 +362,9 @@ fn with_clients(
     Ok(Arc::new(server).into())
 }
 
-fn with_nodes(
+fn peer_contexts(
     settings: &TlsSettings,
-    own: Arc<SingleCertAndKey>,
+    server_identity: Arc<SingleCertAndKey>,
 ) -> Result<(TlsAcceptor, TlsConnector), TlsError> {
     let provider = Arc::new(ring::default_provider());
     let (roots, _) = authorities(settings)?;
@@ -359,22 +372,22 @@ fn with_nodes(
         WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
     let verifier = verifier.build();
     let verifier =
-        verifier.map_err(|error| unusable("tls-ca-cert-file", &settings.authority, error))?;
+        verifier.map_err(|error| file_error("tls-ca-cert-file", &settings.ca_file, error))?;
     let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .expect(VERSIONS)
         .with_client_cert_verifier(verifier)
-        .with_cert_resolver(Arc::clone(&own) as _);
-    let calls = [settings.client_certificate.as_str(), &settings.client_key];
-    let shown = if calls[0].is_empty() {
-        own
+        .with_cert_resolver(Arc::clone(&server_identity) as _);
+    let client_files = [settings.client_certificate.as_str(), &settings.client_key];
+    let client_identity = if client_files[0].is_empty() {
+        server_identity
     } else {
-        identity(["tls-client-cert-file", "tls-client-key-file"], calls)?
+        load_identity(["tls-client-cert-file", "tls-client-key-file"], client_files)?
     };
     let client = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect(VERSIONS)
         .with_root_certificates(roots)
-        .with_client_cert_resolver(shown);
+        .with_client_cert_resolver(client_identity);
     Ok((Arc::new(server).into(), Arc::new(client).into()))
 }

@@ -1,5 +1,5 @@
-//! What nodes speak to each other over: TCP, or TLS if they are told so. With TLS each side proves by a certificate of the cluster's
-//! own authority that it belongs to it; the one that is called, besides, that it is the host that was meant.
+//! Peer connections over TCP or TLS. With TLS, both sides present a certificate from the cluster's
+//! CA, and the listener's certificate must also match the dialled host.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -16,57 +16,61 @@ use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, TlsStream};
 use super::certificates::Credentials;
 use crate::os::net::{self, TokioNet};
 
-/// Bytes that a session takes before they are written: links are patient for a step, and this is one.
+/// The TLS send buffer limit. It is small because the link's timeout applies to flushing the whole
+/// buffer.
 const SESSION_BYTES_MAX: usize = 16 << 10;
 
-/// See the file's head.
+/// The network implementation for peer connections.
 #[derive(Clone, Default)]
 pub struct PeerNet {
     credentials: Option<Credentials>,
-    /// Where it calls from; wherever the system likes if nothing is said.
+    /// The source address of outgoing connections, or `None` to let the OS choose.
     source: Option<IpAddr>,
 }
 
 impl PeerNet {
-    /// Speaks TLS if the credentials are for that.
+    /// Creates the network. It uses TLS if the credentials enable it for peers.
     pub const fn new(credentials: Credentials, source: Option<IpAddr>) -> Self {
         Self { credentials: Some(credentials), source }
     }
 
-    /// What a new stream goes by.
+    /// Returns the TLS contexts for a new stream, if TLS is enabled.
     fn tls(&self) -> Option<(TlsAcceptor, TlsConnector)> {
-        self.credentials.as_ref()?.now().nodes
+        self.credentials.as_ref()?.current().peers
     }
 }
 
-/// A stream between nodes. One that was accepted shakes hands when it is first used, so that nobody else waits for it.
-pub struct PeerStream(State);
+/// A stream between nodes. An accepted stream performs its handshake on first use, so that it does
+/// not block the accept loop.
+pub struct PeerStream(PeerStreamState);
 
-enum State {
+enum PeerStreamState {
     Plain(TcpStream),
     Accepting(Box<Accept<TcpStream>>),
-    Secure(Box<TlsStream<TcpStream>>),
-    Refused,
+    Tls(Box<TlsStream<TcpStream>>),
+    Failed,
 }
 
-/// What every peer that can't be trusted is told apart by: it is no failure of the network.
-fn untrusted(why: impl std::fmt::Display) -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, format!("no TLS with it: {why}"))
+/// Returns a `PermissionDenied` error, which distinguishes an untrusted peer from a network
+/// failure.
+fn untrusted(reason: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS failed: {reason}"))
 }
 
-/// An error of the stream; what TLS finds wrong with the other end becomes `untrusted`, in words that are the same each time.
-fn told_apart(error: io::Error) -> io::Error {
+/// Maps TLS errors to `untrusted`. The texts omit timestamps, so that repeated warnings can be
+/// suppressed.
+fn classify_error(error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::InvalidData {
         return error;
     }
-    let found = error.get_ref().and_then(|source| source.downcast_ref::<rustls::Error>());
-    match found {
+    let tls_error = error.get_ref().and_then(|source| source.downcast_ref::<rustls::Error>());
+    match tls_error {
         Some(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => {
-            untrusted("its certificate has ended")
+            untrusted("its certificate has expired")
         }
         Some(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext {
             ..
-        })) => untrusted("its certificate does not count yet: compare the clocks"),
+        })) => untrusted("its certificate is not valid yet: compare the clocks"),
         _ => untrusted(error),
     }
 }
@@ -82,12 +86,12 @@ impl Net for PeerNet {
     async fn accept(&self, listener: &mut TcpListener) -> io::Result<(PeerStream, SocketAddr)> {
         let (stream, address) = TokioNet.accept(listener).await?;
         let state = match self.tls() {
-            None => State::Plain(stream),
-            Some((accepts, _)) => {
-                let bounded = |session: &mut ServerConnection| {
+            None => PeerStreamState::Plain(stream),
+            Some((acceptor, _)) => {
+                let limit_buffer = |session: &mut ServerConnection| {
                     session.set_buffer_limit(Some(SESSION_BYTES_MAX));
                 };
-                State::Accepting(Box::new(accepts.accept_with(stream, bounded)))
+                PeerStreamState::Accepting(Box::new(acceptor.accept_with(stream, limit_buffer)))
             }
         };
         Ok((PeerStream(state), address))
@@ -95,40 +99,44 @@ impl Net for PeerNet {
 
     async fn connect(&self, host: &str, port: u16) -> io::Result<PeerStream> {
         let stream = net::connect(host, port, self.source).await?;
-        let Some((_, connects)) = self.tls() else { return Ok(PeerStream(State::Plain(stream))) };
+        let Some((_, connector)) = self.tls() else {
+            return Ok(PeerStream(PeerStreamState::Plain(stream)));
+        };
         let name = ServerName::try_from(host.to_owned()).map_err(untrusted)?;
-        let bounded =
+        let limit_buffer =
             |session: &mut ClientConnection| session.set_buffer_limit(Some(SESSION_BYTES_MAX));
-        match connects.connect_with(name, stream, bounded).await {
-            Ok(stream) => Ok(PeerStream(State::Secure(Box::new(stream.into())))),
+        match connector.connect_with(name, stream, limit_buffer).await {
+            Ok(stream) => Ok(PeerStream(PeerStreamState::Tls(Box::new(stream.into())))),
             Err(error) => Err(match error.kind() {
                 io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-                    untrusted("it ended the stream; does it run with --tls-cluster yes?")
+                    untrusted("it closed the connection; does it run with --tls-cluster yes?")
                 }
-                _ => told_apart(error),
+                _ => classify_error(error),
             }),
         }
     }
 }
 
-/// What can be read and written.
+/// A readable and writable stream.
 trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Duplex for S {}
 
 impl PeerStream {
-    /// The stream to use, once hands have been shaken.
+    /// Drives the handshake, and returns the stream once it is complete.
     fn ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut dyn Duplex>> {
-        if let State::Accepting(accept) = &mut self.0 {
-            let shaken = ready!(Pin::new(&mut **accept).poll(context));
-            self.0 = State::Refused;
-            let stream = shaken.map_err(told_apart)?;
-            self.0 = State::Secure(Box::new(stream.into()));
+        if let PeerStreamState::Accepting(accept) = &mut self.0 {
+            let result = ready!(Pin::new(&mut **accept).poll(context));
+            self.0 = PeerStreamState::Failed;
+            let stream = result.map_err(classify_error)?;
+            self.0 = PeerStreamState::Tls(Box::new(stream.into()));
         }
         Poll::Ready(match &mut self.0 {
-            State::Plain(stream) => Ok(stream),
-            State::Secure(stream) => Ok(&mut **stream),
-            State::Accepting(_) | State::Refused => Err(io::ErrorKind::NotConnected.into()),
+            PeerStreamState::Plain(stream) => Ok(stream),
+            PeerStreamState::Tls(stream) => Ok(&mut **stream),
+            PeerStreamState::Accepting(_) | PeerStreamState::Failed => {
+                Err(io::ErrorKind::NotConnected.into())
+            }
         })
     }
 }
@@ -140,8 +148,8 @@ impl AsyncRead for PeerStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let stream = ready!(self.ready(context))?;
-        // Whether the other end takes a caller's certificate shows only here.
-        Pin::new(stream).poll_read(context, buffer).map_err(told_apart)
+        // A dialer finds out only on its first read that its certificate was rejected.
+        Pin::new(stream).poll_read(context, buffer).map_err(classify_error)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Writes the RDB file `dbfilename` from the bytes of a snapshot. This runs on a thread of its own, so it may block.
+//! Writes the RDB file `dbfilename` from the bytes of a snapshot. This runs on a dedicated thread,
+//! so it may block.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
@@ -10,24 +11,29 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::private_files::{create_private_directory, private_file};
-use crate::redis_format::{Converter, FileKind, FileStatus, Fingerprint, KnownFiles, Reads};
+use crate::redis_format::{
+    FileStatus, Fingerprint, KnownFiles, RdbCompatibility, RdbFileKind, SnapshotConverter,
+};
 
-/// The file is synced after this many bytes. That bounds its dirty pages, and how long it can delay a sync of the log.
+/// The file is synced each time this many bytes have been written. This limits the number of dirty
+/// pages, and therefore how long a save can delay a sync of the log.
 const SYNC_EVERY_BYTES: usize = 1 << 20;
 
-/// The data directory as the place of RDB files. Clones share it between the import at the start and the saves.
+/// The directory that holds RDB files. The initial import and all saves use clones of the same
+/// handle.
 #[derive(Debug, Clone)]
-pub struct RdbDirectory(Arc<Mutex<Directory>>);
+pub struct RdbDirectory(Arc<Mutex<DirectoryState>>);
 
 #[derive(Debug)]
-struct Directory {
+struct DirectoryState {
     known: KnownFiles,
-    /// The file that this process has saved last. With it a save reads no file, which would look like a backup in progress and keep old
-    /// segments from being deleted (`os/dir_watch.rs`).
+    /// The identity of the last file that this process saved. It lets the next save recognize the
+    /// file without reading it. A read would be mistaken for a backup in progress, and would keep
+    /// old segments from being deleted (`os/dir_watch.rs`).
     last_saved: Option<FileIdentity>,
 }
 
-/// Changes when a file is replaced or written to.
+/// Identifies one version of a file. The identity changes when the file is replaced or modified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct FileIdentity {
     inode: u64,
@@ -41,48 +47,53 @@ impl FileIdentity {
     }
 }
 
-/// What a save is to write.
+/// The parameters of a save.
 #[derive(Debug)]
 pub(super) struct SaveRequest {
     pub(super) name: String,
-    pub(super) reads: Reads,
-    /// The disk space that the log needs to keep taking writes. The save fails rather than use it.
+    pub(super) compatibility: RdbCompatibility,
+    /// The free disk space that the log needs to keep accepting writes. The save fails if free
+    /// space drops below this amount.
     pub(super) free_bytes_min: u64,
-    /// Whether an unknown file of this name stays in place. At a shutdown, it is probably a backup that the next start is meant to find.
+    /// If set, the save fails instead of replacing an unrecognized file with this name. At
+    /// shutdown, such a file is probably a backup that is meant to be loaded at the next startup.
     pub(super) keeps_unknown_file: bool,
 }
 
-/// Why no file was written. The previous file is unchanged. The texts are parts of a sentence.
+/// The reason that a save failed. The previous file is unchanged. The messages are embedded in a
+/// longer sentence.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SaveError {
-    #[error("its snapshot was abandoned each time")]
+    #[error("the snapshot was aborted on every attempt")]
     Interrupted,
-    #[error("this node can't take a snapshot of its state now")]
+    #[error("this node cannot take a snapshot at the moment")]
     NoSnapshot,
     #[error("this node has not caught up with the leader")]
     Lagging,
-    #[error("the thread that writes it has ended unexpectedly")]
+    #[error("the writer thread exited unexpectedly")]
     ThreadEnded,
     #[error("dbfilename is empty")]
     NoName,
-    #[error(
-        "something other than an RDB file has that name. Remove it, or choose another dbfilename"
-    )]
+    #[error("the path exists and is not an RDB file. Remove it, or choose another dbfilename")]
     NameInUse,
-    #[error("another file was put there while this node ran, and is left for the next start")]
+    #[error(
+        "another file was placed there while this node was running, and is kept for the next \
+         startup"
+    )]
     UnknownFile,
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
 impl RdbDirectory {
-    /// The data directory `dir`. `handle` is the open directory, or `None` on a node without persistence.
+    /// Creates a handle for the data directory `dir`. `handle` is the open directory, or `None` on
+    /// a node without persistence.
     pub fn new(dir: &str, handle: Option<File>) -> Self {
         let known = KnownFiles::read(Path::new(dir), handle);
-        Self(Arc::new(Mutex::new(Directory { known, last_saved: None })))
+        Self(Arc::new(Mutex::new(DirectoryState { known, last_saved: None })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Directory> {
+    fn lock(&self) -> MutexGuard<'_, DirectoryState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -91,7 +102,8 @@ impl RdbDirectory {
         work(&mut self.lock().known)
     }
 
-    /// Converts `snapshot` into a temporary file, and renames that when it is complete and durable.
+    /// Converts `snapshot` into a temporary file, and renames the file once it is complete and
+    /// durable.
     pub(super) fn save(
         &self,
         request: &SaveRequest,
@@ -100,12 +112,12 @@ impl RdbDirectory {
         let mut directory = self.lock();
         let dir = directory.known.dir().to_owned();
         directory.suffix_for_copy(request)?; // fails before any work is done
-        create_private_directory(&dir)?; // a node without persistence has created none
-        // A start removes files that end in `.part`.
+        create_private_directory(&dir)?; // a node without persistence has not created it
+        // Files that end in `.part` are removed at startup.
         let temporary = dir.join(format!("temp-{}.rdb.part", std::process::id()));
         let saved = write(&temporary, request, snapshot).and_then(|(fingerprint, identity)| {
             if let Some(suffix) = directory.suffix_for_copy(request)? {
-                keep_aside(&dir.join(&request.name), suffix)?;
+                preserve_file(&dir.join(&request.name), suffix)?;
             }
             directory.known.install(&temporary, &request.name, fingerprint)?;
             directory.last_saved = Some(identity);
@@ -118,8 +130,9 @@ impl RdbDirectory {
     }
 }
 
-impl Directory {
-    /// If the save would replace a file that this node has not written, returns the suffix of the name under which that file is kept.
+impl DirectoryState {
+    /// If the save would replace a file that this node did not write, returns the suffix under
+    /// which to preserve that file.
     fn suffix_for_copy(&self, request: &SaveRequest) -> Result<Option<&'static str>, SaveError> {
         let path = self.known.dir().join(&request.name);
         let existing = match fs::metadata(&path) {
@@ -137,9 +150,11 @@ impl Directory {
             None | Some(FileStatus::Replaced) if request.keeps_unknown_file => {
                 Err(SaveError::UnknownFile)
             }
-            Some(FileStatus::Saved) if self.known.is_own() => Ok(None),
-            // After a restart, a node without persistence does not recognize its own file, whose copy must not overwrite this one.
-            Some(status) if status != FileStatus::Replaced && !self.known.is_own() => {
+            Some(FileStatus::Saved) if self.known.is_writable() => Ok(None),
+            // After a restart, a node without persistence does not recognize the file it saved, and
+            // preserves it as `.replaced`. The current file gets a different suffix so that it is
+            // not overwritten then.
+            Some(status) if status != FileStatus::Replaced && !self.known.is_writable() => {
                 Ok(Some(".durable"))
             }
             _ => Ok(Some(".replaced")),
@@ -148,22 +163,24 @@ impl Directory {
 }
 
 fn has_rdb_magic(path: &Path) -> io::Result<bool> {
-    let mut head = Vec::new();
-    File::open(path)?.take(5).read_to_end(&mut head)?;
-    Ok(head == b"REDIS" || head == b"VALKE")
+    let mut magic = Vec::new();
+    File::open(path)?.take(5).read_to_end(&mut magic)?;
+    Ok(magic == b"REDIS" || magic == b"VALKE")
 }
 
-/// Gives a file a second name, under which it survives being replaced.
-fn keep_aside(path: &Path, suffix: &str) -> io::Result<()> {
-    let mut aside = path.as_os_str().to_owned();
-    aside.push(suffix);
-    let aside = PathBuf::from(aside);
-    let _ = fs::remove_file(&aside); // usually there is none
-    fs::hard_link(path, &aside).or_else(|_| fs::rename(path, &aside))?;
+/// Creates a hard link to a file under a second name, so that its contents survive when the file is
+/// replaced.
+fn preserve_file(path: &Path, suffix: &str) -> io::Result<()> {
+    let mut preserved = path.as_os_str().to_owned();
+    preserved.push(suffix);
+    let new_path = PathBuf::from(preserved);
+    let _ = fs::remove_file(&new_path); // the file usually does not exist
+    fs::hard_link(path, &new_path).or_else(|_| fs::rename(path, &new_path))?;
     tracing::warn!(
-        "this node has not written the present {}, so the save keeps it as {}. Delete that file if you do not need it",
+        "{} was not written by this node, so it was preserved as {}. Delete that file if you do \
+         not need it",
         path.display(),
-        aside.display()
+        new_path.display()
     );
     Ok(())
 }
@@ -173,12 +190,13 @@ fn write(
     request: &SaveRequest,
     mut snapshot: mpsc::Receiver<Bytes>,
 ) -> Result<(Fingerprint, FileIdentity), SaveError> {
-    let mut output = Output {
+    let mut output = SyncingWriter {
         file: private_file().create(true).truncate(true).open(path)?,
         unsynced: 0,
         free_bytes_min: request.free_bytes_min,
     };
-    let mut converter = Converter::new(FileKind::Save, request.reads, path.parent());
+    let mut converter =
+        SnapshotConverter::new(RdbFileKind::Save, request.compatibility, path.parent());
     while let Some(bytes) = snapshot.blocking_recv() {
         converter.feed(&bytes, &mut output)?;
     }
@@ -193,14 +211,14 @@ fn write(
     Ok((Fingerprint::new(written.len(), checksum), FileIdentity::of(&written)))
 }
 
-/// A file that is synced as it grows, and that leaves room on its disk.
-struct Output {
+/// A file that is synced as it grows, and fails writes when free disk space runs low.
+struct SyncingWriter {
     file: File,
     unsynced: usize,
     free_bytes_min: u64,
 }
 
-impl Write for Output {
+impl Write for SyncingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unsynced >= SYNC_EVERY_BYTES {
             self.flush()?;

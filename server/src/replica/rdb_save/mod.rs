@@ -1,7 +1,8 @@
-//! SAVE, BGSAVE, `save` rules, FLUSHALL and shutdowns: when a node writes the RDB file `dbfilename`, and what it reports about that.
+//! Schedules and reports saves of the RDB file `dbfilename` for SAVE, BGSAVE, `save` rules,
+//! FLUSHALL and shutdown.
 //!
-//! A save requests a snapshot, and gets a copy of the snapshot's bytes as they are encoded (`replica/snapshot/receivers.rs`). A thread
-//! converts them and writes the file (`file.rs`). See `docs/decisions/2026-12-26-dump-rdb-is-written-and-recognized.md`.
+//! A save requests a snapshot, and receives a copy of the snapshot's bytes as they are encoded
+//! (`replica/snapshot/receivers.rs`). A thread converts them and writes the file (`file.rs`).
 
 mod file;
 
@@ -11,7 +12,7 @@ use std::time::Duration;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::StateMachine;
-use steadfast_replication::api::Intake;
+use steadfast_replication::api::DriverRequest;
 use steadfast_replication::storage::LogConfig;
 
 pub use file::RdbDirectory;
@@ -25,16 +26,17 @@ use crate::errors;
 use crate::frontend::Frontend;
 use crate::lifecycle::FatalError;
 use crate::ports::StopCause;
-use crate::redis_format::Reads;
+use crate::redis_format::RdbCompatibility;
 
 /// After a failed save, the `save` rules wait this long, as in Redis.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The number of snapshots that one save tries. A node abandons at most two in a row to free memory.
+/// Maximum number of snapshot attempts for one save. A node aborts at most two snapshots in a row
+/// to free memory.
 const ATTEMPTS_MAX: u32 = 3;
-/// A save fails if no snapshot is in progress for this long, although it has requested one.
+/// A save fails if the snapshot that it requested has not started within this time.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A save that has failed.
+/// A save error with the path of the file.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write {path}: {source}")]
 struct FailedSave {
@@ -42,47 +44,54 @@ struct FailedSave {
     source: SaveError,
 }
 
-/// The save in progress, and the statistics of earlier ones.
+/// The save in progress, and statistics about earlier saves.
 #[derive(Debug)]
 pub struct RdbSaves {
     /// `None` in the simulator, where saves fail.
     directory: Option<RdbDirectory>,
-    current: Option<Save>,
+    current: Option<ActiveSave>,
     /// The number of saves that have begun.
-    begun: u64,
+    started_count: u64,
     /// The number of saves that have succeeded.
     succeeded: u64,
-    /// When the last save ended, on the monotonic clock, how long it took, and why it failed.
+    /// `(end time, duration, error)` of the last save. The end time is monotonic.
     last_attempt: Option<(Duration, Duration, Option<String>)>,
-    /// When the last save succeeded or the node started, on the monotonic clock and in milliseconds of Unix time.
+    /// The time of the last successful save or of startup, as monotonic time and as Unix
+    /// milliseconds.
     last_success: (Duration, u64),
-    /// [`StateMachine::changes`] of the state that was saved last. `None` until the node serves.
+    /// The value of [`StateMachine::changes`] at the last save. `None` until the node starts
+    /// serving.
     saved_changes: Option<u64>,
-    /// Whether the file may lack changes that were not counted, because they came before the start or with a leader's snapshot.
+    /// Set if the file may be missing changes that were not counted, because they were made before
+    /// startup or arrived in a snapshot from the leader.
     may_be_stale: bool,
-    /// [`StateMachine::flushes`] up to the last FLUSHALL that needs no further save.
+    /// The value of [`StateMachine::flushes`] when FLUSHALL was last handled. A higher value
+    /// triggers a save.
     handled_flushes: u64,
-    /// The numbers of keys that the start has loaded from Redis's files, and that had expired.
+    /// `(loaded, expired)`: how many keys were loaded from Redis files at startup, and how many
+    /// were skipped because they had expired.
     loaded_keys: (u64, u64),
-    /// Whether SHUTDOWN had the option SAVE or NOSAVE.
+    /// The option given to SHUTDOWN, if any: true for SAVE, false for NOSAVE.
     shutdown_option: Option<bool>,
     has_handled_shutdown: bool,
-    /// The failure of the final save of a node without persistence, until [`Self::advance`] stops the node with it.
+    /// Set if the final save failed on a node without persistence. [`Self::advance`] then stops the
+    /// node with this error.
     data_loss: Option<FailedSave>,
 }
 
 #[derive(Debug)]
-struct Save {
-    began: Duration,
+struct ActiveSave {
+    started_at: Duration,
     attempts: u32,
-    cause: Cause,
-    stage: Stage,
+    cause: SaveCause,
+    stage: SaveStage,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
+enum SaveCause {
     CommandOrRule,
-    /// Redis has finished this save when FLUSHALL replies, so a SAVE or BGSAVE must not be refused because of it, and is queued.
+    /// A save triggered by FLUSHALL. Redis completes this save before FLUSHALL replies, so a SAVE
+    /// or BGSAVE that arrives while it is running is queued instead of rejected.
     Flush {
         has_queued_save: bool,
     },
@@ -90,26 +99,28 @@ enum Cause {
 }
 
 #[derive(Debug)]
-enum Stage {
-    /// Waits until this node has applied all that any node had acknowledged when the save began. Without a leader it waits only until
-    /// `deadline`, so that the data of a cluster that has lost its quorum can be saved.
-    CatchingUp { target: Target, deadline: Duration },
-    /// Waits for the next snapshot to begin.
+enum SaveStage {
+    /// Waiting until this node has applied every write that was acknowledged before the save began.
+    /// Without a leader, the wait ends at `deadline`, so that a cluster that has lost its quorum
+    /// can still be saved.
+    CatchingUp { target: SaveTarget, deadline: Duration },
+    /// Waiting for the next snapshot to begin.
     AwaitingSnapshot { deadline: Duration },
-    /// The thread is writing the state that had this index and this count of changes.
+    /// The thread is writing the state at `index`, whose change counter is `changes`.
     Writing { index: u64, changes: u64, result: Receiver<Result<(), SaveError>> },
 }
 
 /// The log index that a save must include.
 #[derive(Debug, Clone, Copy)]
-enum Target {
+enum SaveTarget {
     Index(u64),
     /// The index that this read round will return.
     Round(u64),
 }
 
 impl RdbSaves {
-    /// No saves yet, on a node that started at these times.
+    /// Creates the initial state. `started` and `started_ms` are the node's start time, as
+    /// monotonic time and as Unix milliseconds.
     pub(crate) const fn new(
         directory: Option<RdbDirectory>,
         started: Duration,
@@ -118,7 +129,7 @@ impl RdbSaves {
         Self {
             directory,
             current: None,
-            begun: 0,
+            started_count: 0,
             succeeded: 0,
             last_attempt: None,
             last_success: (started, started_ms),
@@ -132,85 +143,91 @@ impl RdbSaves {
         }
     }
 
-    /// Counts changes from this state on, which the node has recovered at its start.
+    /// Starts counting changes from the state recovered at startup.
     pub(crate) fn start_counting(&mut self, state: &StateMachine) {
         self.saved_changes = Some(state.changes());
         self.handled_flushes = state.flushes();
         self.may_be_stale = state.changes() > 0 || self.may_be_stale;
     }
 
-    /// Counts changes from this state on, which the node has imported at its start.
-    pub(crate) fn note_import(&mut self, state: &StateMachine, loaded: u64, expired: u64) {
+    /// Starts counting changes from the state imported at startup.
+    pub(crate) fn record_import(&mut self, state: &StateMachine, loaded: u64, expired: u64) {
         (self.saved_changes, self.may_be_stale) = (Some(state.changes()), false);
         self.handled_flushes = state.flushes();
         self.loaded_keys = (loaded, expired);
     }
 
-    /// Records that a snapshot has replaced the state, and with it the counter of changes.
-    pub(crate) fn note_new_state(&mut self, state: &StateMachine) {
+    /// Records that a snapshot has replaced the state and its change counter.
+    pub(crate) fn record_new_state(&mut self, state: &StateMachine) {
         self.saved_changes = self.saved_changes.map(|_| state.changes());
         self.handled_flushes = state.flushes();
         self.may_be_stale = true;
-        if let Some(Save { stage: Stage::Writing { changes, .. }, .. }) = &mut self.current {
+        if let Some(ActiveSave { stage: SaveStage::Writing { changes, .. }, .. }) =
+            &mut self.current
+        {
             *changes = state.changes();
         }
     }
 
     /// Records the option of SHUTDOWN: true for SAVE, false for NOSAVE.
-    pub(crate) const fn note_shutdown_option(&mut self, saves: Option<bool>) {
+    pub(crate) const fn set_shutdown_option(&mut self, saves: Option<bool>) {
         self.shutdown_option = saves;
     }
 
-    /// CONFIG RESETSTAT.
+    /// Implements CONFIG RESETSTAT.
     pub(crate) const fn reset_statistics(&mut self) {
         self.succeeded = 0;
     }
 
-    /// When the save in progress began, on the monotonic clock.
-    pub fn began(&self) -> Option<Duration> {
-        self.current.as_ref().map(|save| save.began)
+    /// Returns the monotonic start time of the save in progress.
+    pub fn started_at(&self) -> Option<Duration> {
+        self.current.as_ref().map(|save| save.started_at)
     }
 
-    /// The number of successful saves.
+    /// Returns the number of successful saves.
     pub const fn count(&self) -> u64 {
         self.succeeded
     }
 
-    /// The Unix time, in seconds, of the last successful save or else of the start.
+    /// Returns the Unix time in seconds of the last successful save, or of startup if there was
+    /// none.
     pub const fn last_save_seconds(&self) -> u64 {
         self.last_success.1 / 1000
     }
 
-    /// How long the last save took.
+    /// Returns the duration of the last save.
     pub fn last_duration(&self) -> Option<Duration> {
-        self.last_attempt.as_ref().map(|(_, took, _)| *took)
+        self.last_attempt.as_ref().map(|(_, elapsed, _)| *elapsed)
     }
 
-    /// Why the last save failed.
+    /// Returns the error of the last save, if it failed.
     pub fn last_error(&self) -> Option<&str> {
         self.last_attempt.as_ref()?.2.as_deref()
     }
 
-    /// The number of changes to `state` since the last successful save or else since the start.
+    /// Returns the number of changes to `state` since the last successful save, or since startup if
+    /// there was none.
     pub fn unsaved_changes(&self, state: &StateMachine) -> u64 {
         self.saved_changes.map_or(0, |saved| state.changes().saturating_sub(saved))
     }
 
-    /// The numbers of keys that the start has loaded from Redis's files, and that had expired.
+    /// Returns `(loaded, expired)`: how many keys were loaded from Redis files at startup, and how
+    /// many were skipped because they had expired.
     pub const fn loaded_keys(&self) -> (u64, u64) {
         self.loaded_keys
     }
 
-    /// Whether a save waits for the next snapshot.
+    /// Returns true if a save is waiting for the next snapshot.
     pub(crate) const fn awaits_snapshot(&self) -> bool {
-        matches!(self.current, Some(Save { stage: Stage::AwaitingSnapshot { .. }, .. }))
+        matches!(self.current, Some(ActiveSave { stage: SaveStage::AwaitingSnapshot { .. }, .. }))
     }
 
-    /// The reply to the SAVE that began the save `number`. `None` while that save is in progress.
+    /// Returns the reply to the SAVE that started save `number`, or `None` while that save is in
+    /// progress.
     pub(crate) fn reply(&self, number: u64) -> Option<Reply<'static>> {
         let reply =
-            self.last_error().map_or(Reply::Ok, |why| Reply::Error(errors::save_failed(why)));
-        (self.current.is_none() || self.begun > number).then_some(reply)
+            self.last_error().map_or(Reply::Ok, |reason| Reply::Error(errors::save_failed(reason)));
+        (self.current.is_none() || self.started_count > number).then_some(reply)
     }
 
     fn is_due(&self, rules: &[SaveRule], state: &StateMachine, now: Duration) -> bool {
@@ -221,30 +238,31 @@ impl RdbSaves {
         !is_delayed && rules.iter().any(|rule| changes >= rule.changes && elapsed >= rule.after)
     }
 
-    /// Why a save is to begin now, if one is. As in Redis, FLUSHALL is saved at once if there is any rule.
+    /// Returns the cause if a save should start now. As in Redis, FLUSHALL triggers a save if any
+    /// rule is configured.
     fn take_cause(
         &mut self,
         rules: &[SaveRule],
         state: &StateMachine,
         now: Duration,
-    ) -> Option<Cause> {
+    ) -> Option<SaveCause> {
         let was_flushed =
             std::mem::replace(&mut self.handled_flushes, state.flushes()) < state.flushes();
         if was_flushed && !rules.is_empty() {
-            return Some(Cause::Flush { has_queued_save: false });
+            return Some(SaveCause::Flush { has_queued_save: false });
         }
-        self.is_due(rules, state, now).then_some(Cause::CommandOrRule)
+        self.is_due(rules, state, now).then_some(SaveCause::CommandOrRule)
     }
 
-    fn begin(&mut self, now: Duration, cause: Cause, stage: Stage) {
-        self.begun += 1;
-        self.current = Some(Save { began: now, attempts: 0, cause, stage });
+    fn begin(&mut self, now: Duration, cause: SaveCause, stage: SaveStage) {
+        self.started_count += 1;
+        self.current = Some(ActiveSave { started_at: now, attempts: 0, cause, stage });
     }
 
     /// Begins a save for SAVE or BGSAVE, and returns its number.
     ///
     /// # Errors
-    /// A save is in progress.
+    /// Fails if a save is already in progress.
     pub(crate) fn request(
         &mut self,
         replica: &mut Replica,
@@ -252,33 +270,34 @@ impl RdbSaves {
     ) -> Result<u64, ReplyError> {
         match self.current.as_mut().map(|save| &mut save.cause) {
             None => Ok(self.begin_requested_save(replica, front)),
-            Some(Cause::Flush { has_queued_save }) if !*has_queued_save => {
+            Some(SaveCause::Flush { has_queued_save }) if !*has_queued_save => {
                 *has_queued_save = true;
-                Ok(self.begun + 1)
+                Ok(self.started_count + 1)
             }
-            Some(_) => Err(errors::SAVING_ALREADY),
+            Some(_) => Err(errors::SAVE_IN_PROGRESS),
         }
     }
 
     fn begin_requested_save(&mut self, replica: &mut Replica, front: &Frontend) -> u64 {
         let index = replica.read_index(&front.env, Consistency::Linearizable);
-        let target =
-            index.map_or_else(|| Target::Round(replica.reads.request_round()), Target::Index);
-        let stage = Stage::CatchingUp { target, deadline: front.env.deadline() };
-        self.begin(front.env.now(), Cause::CommandOrRule, stage);
+        let target = index
+            .map_or_else(|| SaveTarget::Round(replica.reads.request_round()), SaveTarget::Index);
+        let stage = SaveStage::CatchingUp { target, deadline: front.env.deadline() };
+        self.begin(front.env.now(), SaveCause::CommandOrRule, stage);
         replica.begin_read_round();
         self.catch_up_for_save(replica, front, target, front.env.deadline());
-        self.begun
+        self.started_count
     }
 
-    /// Moves the save in progress on, or begins one if the `save` rules ask for it. Returns whether a save has ended.
+    /// Advances the save in progress, or starts one if a `save` rule is met. Returns true if a save
+    /// has finished.
     pub(crate) fn advance(
         &mut self,
         replica: &mut Replica,
         front: &mut Frontend,
         now: Duration,
     ) -> bool {
-        let ended = |saves: &Self| saves.begun - u64::from(saves.current.is_some());
+        let ended = |saves: &Self| saves.started_count - u64::from(saves.current.is_some());
         let before = ended(self);
         self.step(replica, front, now);
         if let Some(error) = self.data_loss.take() {
@@ -299,33 +318,34 @@ impl RdbSaves {
             return;
         };
         match save.stage {
-            Stage::CatchingUp { target, deadline } => {
+            SaveStage::CatchingUp { target, deadline } => {
                 self.catch_up_for_save(replica, front, target, deadline);
             }
-            Stage::AwaitingSnapshot { .. } if replica.snapshots.is_encoding() => {
+            SaveStage::AwaitingSnapshot { .. } if replica.snapshots.is_encoding() => {
                 self.await_snapshot(front);
             }
-            Stage::AwaitingSnapshot { deadline }
+            SaveStage::AwaitingSnapshot { deadline }
                 if now >= deadline || replica.check_health().is_err() =>
             {
                 self.end(replica, front, Err(SaveError::NoSnapshot));
             }
-            Stage::AwaitingSnapshot { .. } => {}
-            // The save includes the snapshot, so that a client which waits for one knows that the log has been cut short.
-            Stage::Writing { index, .. }
+            SaveStage::AwaitingSnapshot { .. } => {}
+            // The save ends only once the snapshot is stored, so that a client can rely on the log
+            // having been compacted.
+            SaveStage::Writing { index, .. }
                 if replica.status().snapshot_index() < index && replica.is_saving() => {}
-            Stage::Writing { .. } => self.take_save_result(replica, front),
+            SaveStage::Writing { .. } => self.take_save_result(replica, front),
         }
     }
 
-    /// Whether the state is complete and can be trusted.
+    /// Returns true if the state is complete and can be trusted.
     fn can_save(replica: &Replica, front: &Frontend) -> bool {
         front.lifecycle.is_serving() && !replica.is_restoring() && replica.check_health().is_ok()
     }
 
-    fn begin_automatic_save(&mut self, replica: &mut Replica, front: &Frontend, cause: Cause) {
+    fn begin_automatic_save(&mut self, replica: &mut Replica, front: &Frontend, cause: SaveCause) {
         let now = front.env.now();
-        let stage = Stage::AwaitingSnapshot { deadline: now + SNAPSHOT_WAIT_MAX };
+        let stage = SaveStage::AwaitingSnapshot { deadline: now + SNAPSHOT_WAIT_MAX };
         self.begin(now, cause, stage);
         replica.request_snapshot();
     }
@@ -334,28 +354,29 @@ impl RdbSaves {
         &mut self,
         replica: &mut Replica,
         front: &Frontend,
-        target: Target,
+        target: SaveTarget,
         deadline: Duration,
     ) {
         let index = match target {
-            Target::Index(index) => Some(index),
-            Target::Round(round) => replica.reads.index_of(round),
+            SaveTarget::Index(index) => Some(index),
+            SaveTarget::Round(round) => replica.reads.index_of(round),
         };
-        if index.is_none() || index > replica.readable() {
+        if index.is_none() || index > replica.readable_index() {
             let has_leader = replica.status().leader_id() != 0;
             if has_leader && replica.is_stalled(&front.env) {
                 return self.end(replica, front, Err(SaveError::Lagging));
             }
             if has_leader || front.env.now() < deadline {
-                // A later round may return a higher index, which a busy follower would never reach.
-                self.set_stage(Stage::CatchingUp {
-                    target: index.map_or(target, Target::Index),
+                // Keep the first index that was returned. Later rounds may return ever higher
+                // indexes, which a busy follower would never reach.
+                self.set_stage(SaveStage::CatchingUp {
+                    target: index.map_or(target, SaveTarget::Index),
                     deadline,
                 });
                 return;
             }
             tracing::warn!(
-                "this node knows no leader. It saves what it has, which may lack the latest writes"
+                "no leader is known; saving the local state, which may lack the latest writes"
             );
         }
         self.await_snapshot(front);
@@ -363,22 +384,25 @@ impl RdbSaves {
     }
 
     fn await_snapshot(&mut self, front: &Frontend) {
-        self.set_stage(Stage::AwaitingSnapshot { deadline: front.env.now() + SNAPSHOT_WAIT_MAX });
+        self.set_stage(SaveStage::AwaitingSnapshot {
+            deadline: front.env.now() + SNAPSHOT_WAIT_MAX,
+        });
     }
 
-    fn set_stage(&mut self, stage: Stage) {
+    fn set_stage(&mut self, stage: SaveStage) {
         if let Some(save) = &mut self.current {
             save.stage = stage;
         }
     }
 
-    /// Starts writing the file from the snapshot that has just begun, if a save waits for one.
+    /// If a save is waiting for a snapshot, starts writing the file from the snapshot that has just
+    /// begun.
     pub(crate) fn copy_snapshot_to_file(
         &mut self,
         replica: &mut Replica,
         front: &Frontend,
         index: u64,
-        reads: Reads,
+        compatibility: RdbCompatibility,
     ) {
         let awaits = self.awaits_snapshot();
         let Some(save) = self.current.as_mut().filter(|_| awaits) else { return };
@@ -387,16 +411,17 @@ impl RdbSaves {
             + replica.status().snapshot_bytes();
         let request = SaveRequest {
             name: front.env.config().persistence.rdb_name().to_owned(),
-            reads,
+            compatibility,
             free_bytes_min: if front.env.config().persistence.is_off() { 0 } else { log_bytes },
-            keeps_unknown_file: save.cause == Cause::Shutdown
+            keeps_unknown_file: save.cause == SaveCause::Shutdown
                 && !front.env.config().persistence.is_off(),
         };
         let (sender, result) = channel();
         save.attempts += 1;
-        save.stage = Stage::Writing { index, changes: replica.machine.changes(), result };
+        save.stage = SaveStage::Writing { index, changes: replica.machine.changes(), result };
         self.handled_flushes = replica.machine.flushes();
-        // Without a directory or a thread the sender is dropped, which fails the save.
+        // If there is no directory, or the thread cannot start, the sender is dropped and the save
+        // fails.
         let Some(directory) = self.directory.clone() else { return };
         let snapshot = replica.snapshots.copy_to_file();
         let write = move || drop(sender.send(directory.save(&request, snapshot)));
@@ -408,7 +433,8 @@ impl RdbSaves {
     }
 
     fn take_save_result(&mut self, replica: &mut Replica, front: &Frontend) {
-        let Some(Save { stage: Stage::Writing { result, .. }, attempts, .. }) = &self.current
+        let Some(ActiveSave { stage: SaveStage::Writing { result, .. }, attempts, .. }) =
+            &self.current
         else {
             return;
         };
@@ -426,40 +452,45 @@ impl RdbSaves {
 
     fn end(&mut self, replica: &mut Replica, front: &Frontend, result: Result<(), SaveError>) {
         let now = front.env.now();
-        let save = self.current.take().expect("only a save in progress ends");
+        let save = self.current.take().expect("a save is in progress");
         let path =
             format!("{}/{}", front.env.config().dir, front.env.config().persistence.rdb_name());
         let error = result.err().map(|source| FailedSave { path: path.clone(), source });
-        let has_queued_save = save.cause == Cause::Flush { has_queued_save: true };
+        let has_queued_save = save.cause == SaveCause::Flush { has_queued_save: true };
         if let Some(error) = &error {
             tracing::error!(
                 "{error}. The previous file, if any, and the node's data are unchanged"
             );
-        } else if let Stage::Writing { changes, .. } = save.stage {
-            tracing::info!("DB saved on disk: {path}"); // begins with Redis's words, which scripts wait for
+        } else if let SaveStage::Writing { changes, .. } = save.stage {
+            tracing::info!("DB saved on disk: {path}"); // scripts wait for this Redis log message
             (self.saved_changes, self.may_be_stale) = (Some(changes), false);
-            // A client that waits for LASTSAVE to change means the queued save.
+            // A client that polls LASTSAVE is waiting for the queued save, so LASTSAVE must not
+            // change yet.
             if !has_queued_save {
                 self.last_success = (now, front.env.wall_ms());
             }
             self.succeeded += 1;
         }
-        self.last_attempt =
-            Some((now, now.saturating_sub(save.began), error.as_ref().map(ToString::to_string)));
+        self.last_attempt = Some((
+            now,
+            now.saturating_sub(save.started_at),
+            error.as_ref().map(ToString::to_string),
+        ));
         if has_queued_save {
             self.begin_requested_save(replica, front);
         }
-        if save.cause == Cause::Shutdown && front.env.config().persistence.is_off() {
+        if save.cause == SaveCause::Shutdown && front.env.config().persistence.is_off() {
             self.data_loss = error;
         }
     }
 
-    /// Whether the shutdown must keep the log open for a save. Cancels the save in progress, and begins the final one if it is due.
+    /// Returns true if shutdown must keep the log open for a save. Cancels the save in progress,
+    /// and starts the final save if one is required.
     pub(crate) fn delays_shutdown(&mut self, replica: &mut Replica, front: &Frontend) -> bool {
         if self.has_handled_shutdown {
             return self.current.is_some();
         }
-        if let Some(Save { stage: Stage::Writing { result, .. }, .. }) = &self.current {
+        if let Some(ActiveSave { stage: SaveStage::Writing { result, .. }, .. }) = &self.current {
             replica.snapshots.cancel_file_copy();
             if matches!(result.try_recv(), Err(TryRecvError::Empty)) {
                 return true; // the thread is removing its temporary file
@@ -477,8 +508,9 @@ impl RdbSaves {
             return false;
         }
         tracing::info!("Saving the final RDB snapshot before exiting.");
-        replica.raft.send(Intake::HandOver { to: None }); // clients that follow the leader need not wait for the save
-        self.begin_automatic_save(replica, front, Cause::Shutdown);
+        // so that clients of the leader do not have to wait for the save
+        replica.raft.send(DriverRequest::TransferLeadership { to: None });
+        self.begin_automatic_save(replica, front, SaveCause::Shutdown);
         true
     }
 }

@@ -1,6 +1,11 @@
-//! When a read may run. A linearizable read needs the state to have reached a read index. A sole voter needs none, a leader under its lease
-//! takes its commit index, and otherwise a read round asks the quorum (`rounds.rs`). A read that meets a key which is due by the clock, but
-//! not yet by the log, waits for a tick, so that an expired key never comes back after a failover.
+//! Decides when a read may run.
+//!
+//! A linearizable read waits until the state has reached a read index. A sole voter needs no index,
+//! and a leader with a valid lease uses its commit index. Any other node gets an index from a
+//! quorum in a read round (`rounds.rs`).
+//!
+//! A read may find a key that is past its expiry time but has not been expired by the log yet. The
+//! read then waits for a tick, so that an expired key never reappears after a failover.
 
 mod rounds;
 
@@ -8,14 +13,14 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_replication::api::Intake;
+use steadfast_replication::api::DriverRequest;
 use steadfast_replication::types::Role;
 
-use rounds::Rounds;
+use rounds::ReadRounds;
 
 use super::Replica;
 use crate::client::session::Consistency;
@@ -25,128 +30,135 @@ use crate::errors;
 use crate::frontend::Frontend;
 use crate::stats::Counter;
 
-/// The reads that the cluster holds up.
-pub(super) struct Reads {
-    rounds: Rounds<ReplyTo>,
+/// Reads that are waiting for a read index or a tick.
+pub(super) struct PendingReads {
+    rounds: ReadRounds<ReplyTo>,
     /// The applied index at which a tick was last requested.
     tick_requested_at: Option<u64>,
     seed: Cell<u64>,
 }
 
-impl Reads {
+impl PendingReads {
     pub(super) const fn new() -> Self {
-        Self { rounds: Rounds::new(), tick_requested_at: None, seed: Cell::new(0) }
+        Self { rounds: ReadRounds::new(), tick_requested_at: None, seed: Cell::new(0) }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.rounds.is_empty()
     }
 
-    /// Requests a read round without a read, and returns its number for [`Self::index_of`].
+    /// Requests a read round even if no read is waiting, and returns its number for
+    /// [`Self::index_of`].
     pub(super) const fn request_round(&mut self) -> u64 {
         self.rounds.request()
     }
 
-    /// A read index that is valid for `round`, once that round has been answered.
+    /// Returns a read index that is valid for `round`, once that round has completed.
     pub(super) fn index_of(&self, round: u64) -> Option<u64> {
         self.rounds.index_of(round)
     }
 
     /// Lowers all deadlines to at most `deadline`.
-    pub(super) fn shorten(&mut self, deadline: Duration) {
-        self.rounds.shorten(deadline);
+    pub(super) fn cap_deadlines(&mut self, deadline: Duration) {
+        self.rounds.cap_deadlines(deadline);
     }
 
-    /// Answers the reads whose deadline is not after `until`.
-    pub(super) fn refuse_overdue(
+    /// Replies with an error to all reads whose deadline is at or before `until`.
+    pub(super) fn reject_overdue(
         &mut self,
         front: &mut Frontend,
         until: Duration,
-        refusal: &Reply<'_>,
+        error: &Reply<'_>,
     ) {
-        self.rounds.overdue(until, |to| refuse(front, &to, refusal));
+        self.rounds.overdue(until, |to| reject(front, &to, error));
     }
 }
 
-/// Answers a read with an error, unless it has run or went into the log.
-fn refuse(front: &mut Frontend, to: &ReplyTo, refusal: &Reply<'_>) {
+/// Replies to a read with an error, unless the read has already run or was logged.
+fn reject(front: &mut Frontend, to: &ReplyTo, error: &Reply<'_>) {
     if to.client.replies.borrow_mut().is_waiting_read(to.ticket) {
-        coverage::reached(Mark::ReadGivenUp);
+        coverage::reached(Mark::ReadAbandoned);
         front.stats.counters.add(Counter::Refused, 1);
-        to.send(&front.clients, refusal);
+        to.send(&front.clients, error);
     }
 }
 
 impl Replica {
-    /// The applied index at which a read that comes now may run without asking anybody; none if it needs a round. A node that
-    /// is the quorum alone acknowledges nothing that it has not applied. A leader under its lease knows what is committed, which
-    /// may be more than it has applied: another node may have acknowledged it already.
+    /// Returns the read index for a new read, or `None` if it needs a read round.
+    ///
+    /// A sole voter never acknowledges a write before applying it, so it does not need to wait for
+    /// any index. A leader with a valid lease uses its commit index rather than its applied index,
+    /// because another node may already have acknowledged a committed write.
     #[inline]
     pub(crate) fn read_index(&self, env: &Env, consistency: Consistency) -> Option<u64> {
-        let any = consistency == Consistency::Stale && !is_planted(Canary::StaleReadAsks)
+        let needs_no_index = consistency == Consistency::Stale
+            && !is_injected(Canary::StaleReadUsesIndex)
             || self.status().sole_voter()
-            || is_planted(Canary::ReadWithoutIndex);
-        if any {
+            || is_injected(Canary::ReadWithoutIndex);
+        if needs_no_index {
             return Some(0);
         }
         let index = self.status().lease_index(env.clock())?;
-        Some(if is_planted(Canary::LeaseReadsApplied) { 0 } else { index })
+        Some(if is_injected(Canary::LeaseReadsApplied) { 0 } else { index })
     }
 
-    /// The log time at which a read runs. A stale read sees the state as the last applied entry left it.
+    /// Returns the log time at which a read runs. A stale read uses the time of the last applied
+    /// entry.
     #[inline]
-    pub(crate) fn reading_time(&self, consistency: Consistency, now: Duration) -> UnixMillis {
+    pub(crate) fn read_time(&self, consistency: Consistency, now: Duration) -> UnixMillis {
         match consistency {
             Consistency::Linearizable => self.log_time_at(now),
             Consistency::Stale => self.machine.last_stamp().time,
         }
     }
 
-    /// A new seed for a read that makes a random choice.
+    /// Returns a new seed for a read that makes a random choice.
     #[inline]
     pub(crate) fn read_seed(&self) -> u64 {
         self.reads.seed.set(self.reads.seed.get().wrapping_add(0x9E37_79B9_7F4A_7C15));
         self.reads.seed.get()
     }
 
-    /// Makes a read wait until the state has reached `index`. Without an index, the read joins the next round.
+    /// Makes a read wait until the state has reached `index`. Without an index, the read joins the
+    /// next round.
     pub(crate) fn await_read_index(&mut self, env: &Env, index: Option<u64>, to: ReplyTo) {
         if let Some(index) = index {
-            if self.readable().is_none() {
+            if self.readable_index().is_none() {
                 coverage::reached(Mark::ReadAwaitedState);
             }
             self.reads.rounds.await_index(index, env.deadline(), to);
         } else {
             if self.status().role() == Role::Leader {
-                coverage::reached(Mark::LeaseOver);
+                coverage::reached(Mark::LeaseExpired);
             }
             self.reads.rounds.join(env.deadline(), to);
             env.request_flush();
         }
     }
 
-    /// Asks for the index of the reads that have joined the next round, if there are any.
+    /// Requests the read index for the next round, if any read has joined it.
     pub(crate) fn begin_read_round(&mut self) {
         if let Some(round) = self.reads.rounds.begin() {
-            self.raft.send(Intake::Read { round });
+            self.raft.send(DriverRequest::Read { round });
         }
     }
 
     /// Gives the reads of a round their read index.
     pub(crate) fn finish_read_round(&mut self, round: u64, index: u64) {
-        let index = if is_planted(Canary::ReadBeforeApplied) { 0 } else { index };
+        let index = if is_injected(Canary::ReadBeforeApplied) { 0 } else { index };
         self.reads.rounds.finish(round, index, |to| {
             to.client.replies.borrow_mut().confirm_read(to.ticket, index);
         });
     }
 
     /// Takes the next group of reads whose read index the state has reached.
-    pub(crate) fn take_reached_reads(&mut self) -> Option<impl Iterator<Item = ReplyTo> + use<>> {
-        let applied = self.readable()?;
-        self.reads.rounds.reached(applied)
+    pub(crate) fn take_ready_reads(&mut self) -> Option<impl Iterator<Item = ReplyTo> + use<>> {
+        let applied = self.readable_index()?;
+        self.reads.rounds.take_ready(applied)
     }
 
-    /// Makes the read at the head of a client's reply queue, which ran at `clock`, wait until log time has reached `stamp`.
+    /// Makes the read at the head of a client's reply queue wait until log time has reached
+    /// `stamp`. `clock` is the time at which the read ran.
     pub(crate) fn await_tick(
         &mut self,
         env: &Env,
@@ -155,34 +167,36 @@ impl Replica {
         clock: UnixMillis,
     ) {
         coverage::reached(Mark::ReadAwaitedTick);
-        let waits = client.replies.borrow_mut().await_stamp(stamp, clock, env.deadline());
-        if let Some((ticket, deadline)) = waits {
+        let new_wait = client.replies.borrow_mut().await_stamp(stamp, clock, env.deadline());
+        if let Some((ticket, deadline)) = new_wait {
             self.reads.rounds.await_stamp(stamp, deadline, ReplyTo::new(client, ticket));
         }
         self.request_tick();
     }
 
-    /// Takes the reads that need no further tick.
+    /// Takes the reads whose wait for a tick is over.
     pub(crate) fn take_ticked_reads(&mut self) -> impl Iterator<Item = ReplyTo> + use<> {
-        self.reads.rounds.stamped(self.machine.last_stamp().time, self.machine.next_deadline())
+        self.reads.rounds.take_ticked(self.machine.last_stamp().time, self.machine.next_deadline())
     }
 
-    /// Answers the reads that wait for a tick and are past their deadline.
+    /// Fails the reads that are still waiting for a tick at their deadline.
     pub(crate) fn time_out_tick_waits(&mut self, front: &mut Frontend, now: Duration) {
-        let refusal = Reply::Error(errors::read_timed_out());
-        self.reads.rounds.overdue_ticks(now, |to| refuse(front, &to, &refusal));
+        let error = Reply::Error(errors::read_timed_out());
+        self.reads.rounds.overdue_ticks(now, |to| reject(front, &to, &error));
     }
 
-    /// On the leader, requests an entry that advances log time, once per applied index.
+    /// On the leader, requests an entry that advances log time. Sends at most one request per
+    /// applied index.
     pub(crate) fn request_tick(&mut self) {
         let at = Some(self.machine.applied_index());
         if self.status().role() == Role::Leader && self.reads.tick_requested_at != at {
             self.reads.tick_requested_at = at;
-            self.raft.send(Intake::Tick);
+            self.raft.send(DriverRequest::Tick);
         }
     }
 
-    /// Requests a tick if a key is due by the clock, even if one was requested before: that one may have been lost with its leader.
+    /// Requests a tick if a key is due to expire. An earlier request may have been lost in a leader
+    /// change, so this always sends a new one.
     pub(crate) fn request_tick_if_due(&mut self, env: &Env) {
         if self.machine.next_deadline().is_some_and(|due| due <= self.log_time(env)) {
             self.reads.tick_requested_at = None;

@@ -1,93 +1,102 @@
-//! Reads that wait: for a read index, for the state to reach it, for a tick of the log. One round trip to the quorum serves
-//! all reads of a turn: those that come while a round is under way wait for the next one, because a round answers only for
-//! what was invoked before it began.
+//! Queues of reads that are waiting for a read index, for the state to reach that index, or for a
+//! tick.
 //!
-//! A read is kept here for as long as the cluster holds it up and no longer, with the time at which that has been enough.
-//! What holds it up afterwards is its own connection: an earlier request, which has a deadline, or output that is not taken.
+//! One round trip to the quorum serves all reads of an event loop iteration. Reads that arrive
+//! while a round is in flight wait for the next one, because a round is valid only for reads that
+//! were invoked before it began.
+//!
+//! A read stays in these queues, with a deadline, only while it is waiting for the cluster. After
+//! that, only its own connection can delay it, through unsent output or an earlier request that has
+//! its own deadline.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::stamp::UnixMillis;
 
-/// Reads with their deadlines, which rise: a later read never has an earlier one (see `shorten`).
-type Batch<R> = Vec<(Duration, R)>;
+/// Reads with their deadlines, in ascending order of deadline (see `cap_deadlines`).
+type ReadBatch<R> = Vec<(Duration, R)>;
 
-/// The reads that wait. `R` names one of them.
+/// The waiting reads. `R` identifies a read.
 #[derive(Debug)]
-pub(super) struct Rounds<R> {
+pub(super) struct ReadRounds<R> {
     round: u64,
-    /// Whether the next round is to begin even without a read.
+    /// Whether to start the next round even if no read has joined it.
     is_requested: bool,
-    /// The last round that was answered, and its index.
-    answered: (u64, u64),
-    gathering: Batch<R>,
-    underway: Option<Batch<R>>,
-    /// Reads whose index is known, by index, until the state is there.
-    confirmed: VecDeque<(u64, Batch<R>)>,
-    /// Reads that met a key which is due by the clock and not yet by the log: the stamp they need, and their deadline.
+    /// The last completed round and its read index.
+    last_completed: (u64, u64),
+    next_batch: ReadBatch<R>,
+    inflight: Option<ReadBatch<R>>,
+    /// Reads that are waiting for the state to reach their read index, sorted by index.
+    confirmed: VecDeque<(u64, ReadBatch<R>)>,
+    /// `(stamp, deadline, read)` for each read that is waiting for log time to reach `stamp`. These
+    /// reads found a key that is past its expiry time but has not been expired by the log yet.
     ticks: Vec<(UnixMillis, Duration, R)>,
 }
 
-impl<R> Rounds<R> {
+impl<R> ReadRounds<R> {
     pub(super) const fn new() -> Self {
         Self {
             round: 0,
             is_requested: false,
-            answered: (0, 0),
-            gathering: Vec::new(),
-            underway: None,
+            last_completed: (0, 0),
+            next_batch: Vec::new(),
+            inflight: None,
             confirmed: VecDeque::new(),
             ticks: Vec::new(),
         }
     }
 
-    /// Whether none waits.
+    /// Returns true if no read is waiting.
     pub(super) fn is_empty(&self) -> bool {
-        let asks = self.underway.is_some() || !self.gathering.is_empty();
-        !asks && self.confirmed.is_empty() && self.ticks.is_empty()
+        let needs_index = self.inflight.is_some() || !self.next_batch.is_empty();
+        !needs_index && self.confirmed.is_empty() && self.ticks.is_empty()
     }
 
-    /// A read that needs an index. It belongs to the next round, never to one that has begun.
+    /// Adds a read to the next round. A read must never join a round that has already begun.
     pub(super) fn join(&mut self, deadline: Duration, read: R) {
-        match &mut self.underway {
-            Some(underway) if is_planted(Canary::ReadJoinsRound) => underway.push((deadline, read)),
-            _ => self.gathering.push((deadline, read)),
+        match &mut self.inflight {
+            Some(inflight) if is_injected(Canary::ReadJoinsRound) => {
+                inflight.push((deadline, read))
+            }
+            _ => self.next_batch.push((deadline, read)),
         }
     }
 
-    /// Requests a round without a read, and returns its number for [`Self::index_of`].
+    /// Requests a round even if no read is waiting, and returns its number for [`Self::index_of`].
     pub(super) const fn request(&mut self) -> u64 {
         self.is_requested = true;
         self.round + 1
     }
 
-    /// A read index that is valid for `round`, once that round or a later one has been answered.
+    /// Returns a read index that is valid for `round`, once that round or a later one has
+    /// completed.
     pub(super) fn index_of(&self, round: u64) -> Option<u64> {
-        (self.answered.0 >= round).then_some(self.answered.1)
+        (self.last_completed.0 >= round).then_some(self.last_completed.1)
     }
 
-    /// Begins a round if one is wanted and none is under way; answers its number, which is never used again.
+    /// Starts a round if one is needed and none is in flight. Returns its number, which is never
+    /// reused.
     pub(super) fn begin(&mut self) -> Option<u64> {
-        if self.gathering.is_empty() && !self.is_requested || self.underway.is_some() {
+        if self.next_batch.is_empty() && !self.is_requested || self.inflight.is_some() {
             return None;
         }
         self.is_requested = false;
         self.round += 1;
-        self.underway = Some(std::mem::take(&mut self.gathering));
+        self.inflight = Some(std::mem::take(&mut self.next_batch));
         Some(self.round)
     }
 
-    /// `round` was answered with `index`: hands each of its reads to `confirm`, and keeps them until the state is there.
-    /// Does nothing if it is not the round under way.
+    /// Completes `round` with `index`. Passes each of its reads to `confirm`, and keeps the reads
+    /// until the state reaches `index`. Does nothing if `round` is not in flight.
     pub(super) fn finish(&mut self, round: u64, index: u64, confirm: impl FnMut(&R)) {
         if round != self.round {
             return;
         }
-        let Some(reads) = self.underway.take() else { return };
-        assert!(self.answered.0 < round, "each read round is answered once, in order");
-        self.answered = (round, index);
+        let Some(reads) = self.inflight.take() else { return };
+        assert!(self.last_completed.0 < round, "each read round is answered once, in order");
+        self.last_completed = (round, index);
         reads.iter().map(|(_, read)| read).for_each(confirm);
         let at = self.confirmed.partition_point(|(other, _)| *other <= index);
         self.confirmed.insert(at, (index, reads));
@@ -97,7 +106,7 @@ impl<R> Rounds<R> {
         );
     }
 
-    /// A read whose index is known from the beginning.
+    /// Adds a read whose index is already known.
     pub(super) fn await_index(&mut self, index: u64, deadline: Duration, read: R) {
         let at = self.confirmed.partition_point(|(other, _)| *other <= index);
         match at.checked_sub(1).and_then(|last| self.confirmed.get_mut(last)) {
@@ -106,54 +115,58 @@ impl<R> Rounds<R> {
         }
     }
 
-    /// The state is at `applied`: the next batch of reads that can run, if there is one.
-    pub(super) fn reached(&mut self, applied: u64) -> Option<impl Iterator<Item = R> + use<R>> {
-        self.confirmed.front().filter(|(wanted, _)| *wanted <= applied)?;
+    /// Takes the next batch of reads whose index is at most `applied`.
+    pub(super) fn take_ready(&mut self, applied: u64) -> Option<impl Iterator<Item = R> + use<R>> {
+        self.confirmed.front().filter(|(needed, _)| *needed <= applied)?;
         let (_, reads) = self.confirmed.pop_front()?;
         Some(reads.into_iter().map(|(_, read)| read))
     }
 
-    /// A read that needs the log's time to reach `stamp`.
+    /// Adds a read that waits for log time to reach `stamp`.
     pub(super) fn await_stamp(&mut self, stamp: UnixMillis, deadline: Duration, read: R) {
         self.ticks.push((stamp, deadline, read));
     }
 
-    /// The log's time has reached `stamp`, and the next deadline is `due`: the reads that have nothing to wait for any more. What they met
-    /// may have been deleted, or last longer now; then no tick comes for its sake.
-    pub(super) fn stamped(
+    /// Takes the reads that no longer need to wait for a tick. `stamp` is the current log time, and
+    /// `due` is the next expiry time.
+    ///
+    /// The key that a read found may have been deleted since, or had its TTL extended. No tick
+    /// would come for that key, so the read is released as well.
+    pub(super) fn take_ticked(
         &mut self,
         stamp: UnixMillis,
         due: Option<UnixMillis>,
     ) -> impl Iterator<Item = R> + use<R> {
-        let is_reached = |wanted| wanted <= stamp || due.is_none_or(|due| wanted < due);
-        let reached = self.ticks.extract_if(.., |(wanted, _, _)| is_reached(*wanted));
-        reached.map(|(_, _, read)| read).collect::<Vec<_>>().into_iter()
+        let is_reached = |needed| needed <= stamp || due.is_none_or(|due| needed < due);
+        let ready = self.ticks.extract_if(.., |(needed, _, _)| is_reached(*needed));
+        ready.map(|(_, _, read)| read).collect::<Vec<_>>().into_iter()
     }
 
-    /// Hands out the reads past their deadline. They may have gone into the log with a write meanwhile.
-    pub(super) fn overdue(&mut self, now: Duration, mut give_up: impl FnMut(R)) {
+    /// Removes the reads whose deadline has passed. Some of them may already have been logged
+    /// together with a write.
+    pub(super) fn overdue(&mut self, now: Duration, mut on_timeout: impl FnMut(R)) {
         let confirmed = self.confirmed.iter_mut().map(|(_, reads)| reads);
-        let batches = confirmed.chain(self.underway.as_mut()).chain([&mut self.gathering]);
+        let batches = confirmed.chain(self.inflight.as_mut()).chain([&mut self.next_batch]);
         for reads in batches {
             let due = reads.partition_point(|(deadline, _)| *deadline <= now);
-            reads.drain(..due).for_each(|(_, read)| give_up(read));
+            reads.drain(..due).for_each(|(_, read)| on_timeout(read));
         }
         self.confirmed.retain(|(_, reads)| !reads.is_empty());
-        self.overdue_ticks(now, give_up);
+        self.overdue_ticks(now, on_timeout);
     }
 
-    /// Hands out the reads that wait for a tick and are past their deadline.
-    pub(super) fn overdue_ticks(&mut self, now: Duration, mut give_up: impl FnMut(R)) {
+    /// Removes the reads that are still waiting for a tick at their deadline.
+    pub(super) fn overdue_ticks(&mut self, now: Duration, mut on_timeout: impl FnMut(R)) {
         let due = self.ticks.extract_if(.., |(_, deadline, _)| *deadline <= now);
-        due.for_each(|(_, _, read)| give_up(read));
+        due.for_each(|(_, _, read)| on_timeout(read));
     }
 
-    /// Requests may wait less long from now on: nobody who waits already waits beyond `deadline`.
-    pub(super) fn shorten(&mut self, deadline: Duration) {
+    /// Caps all deadlines at `deadline`. Called after the timeout has been shortened.
+    pub(super) fn cap_deadlines(&mut self, deadline: Duration) {
         let confirmed = self.confirmed.iter_mut().map(|(_, reads)| reads);
-        let batches = confirmed.chain(self.underway.as_mut()).chain([&mut self.gathering]);
-        batches.flatten().for_each(|(own, _)| *own = deadline.min(*own));
-        self.ticks.iter_mut().for_each(|(_, own, _)| *own = deadline.min(*own));
+        let batches = confirmed.chain(self.inflight.as_mut()).chain([&mut self.next_batch]);
+        batches.flatten().for_each(|(current, _)| *current = deadline.min(*current));
+        self.ticks.iter_mut().for_each(|(_, current, _)| *current = deadline.min(*current));
     }
 }
 
@@ -165,33 +178,32 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    type Reads = Rounds<&'static str>;
+    type TestRounds = ReadRounds<&'static str>;
 
-    fn finish(rounds: &mut Reads, round: u64, index: u64) -> Vec<&'static str> {
+    fn finish(rounds: &mut TestRounds, round: u64, index: u64) -> Vec<&'static str> {
         let mut reads = Vec::new();
         rounds.finish(round, index, |read| reads.push(*read));
         reads
     }
 
-    fn overdue(rounds: &mut Reads, seconds: u64) -> Vec<&'static str> {
+    fn overdue(rounds: &mut TestRounds, seconds: u64) -> Vec<&'static str> {
         let mut reads = Vec::new();
         rounds.overdue(at(seconds), |read| reads.push(read));
         reads
     }
 
-    fn reached(rounds: &mut Reads, applied: u64) -> Vec<&'static str> {
-        rounds.reached(applied).map_or_else(Vec::new, Iterator::collect)
+    fn reached(rounds: &mut TestRounds, applied: u64) -> Vec<&'static str> {
+        rounds.take_ready(applied).map_or_else(Vec::new, Iterator::collect)
     }
 
-    /// A read that comes while a round is under way must not be answered by it.
     #[test]
-    fn a_round_answers_only_for_what_came_before_it() {
-        let mut rounds = Rounds::new();
+    fn round_covers_only_reads_that_arrived_before_it() {
+        let mut rounds = ReadRounds::new();
         rounds.join(at(1), "early");
         assert_eq!(rounds.begin(), Some(1));
         rounds.join(at(2), "late");
         assert_eq!(rounds.begin(), None, "one round at a time");
-        assert_eq!(finish(&mut rounds, 7, 1), [""; 0], "an answer to another round is nobody's");
+        assert_eq!(finish(&mut rounds, 7, 1), [""; 0], "a response for another round is ignored");
         assert_eq!(finish(&mut rounds, 1, 5), ["early"]);
         assert_eq!(rounds.begin(), Some(2));
         assert_eq!(finish(&mut rounds, 2, 4), ["late"]);
@@ -201,10 +213,10 @@ mod tests {
         assert_eq!(reached(&mut rounds, 5), ["early"]);
     }
 
-    /// Whatever part of the cluster holds a read up, its deadline holds; nothing is kept of a read that can run.
+    /// A read can time out at every stage of its wait, but not once it is runnable.
     #[test]
     fn every_wait_has_a_deadline() {
-        let mut rounds = Rounds::new();
+        let mut rounds = ReadRounds::new();
         rounds.join(at(1), "ran");
         rounds.begin();
         finish(&mut rounds, 1, 1);
@@ -212,60 +224,58 @@ mod tests {
         rounds.join(at(1), "behind");
         rounds.begin();
         finish(&mut rounds, 2, 9);
-        rounds.join(at(2), "asking");
-        rounds.join(at(4), "asking too");
+        rounds.join(at(2), "in flight");
+        rounds.join(at(4), "also in flight");
         rounds.begin();
-        rounds.join(at(3), "gathering");
-        rounds.await_stamp(UnixMillis(7), at(2), "ticking");
+        rounds.join(at(3), "next round");
+        rounds.await_stamp(UnixMillis(7), at(2), "awaiting tick");
         assert_eq!(overdue(&mut rounds, 0), [""; 0]);
         assert_eq!(overdue(&mut rounds, 1), ["behind"]);
-        assert_eq!(overdue(&mut rounds, 2), ["asking", "ticking"]);
-        assert_eq!(overdue(&mut rounds, 3), ["gathering"]);
-        assert_eq!(finish(&mut rounds, 3, 9), ["asking too"]);
-        assert_eq!(overdue(&mut rounds, 9), ["asking too"]);
+        assert_eq!(overdue(&mut rounds, 2), ["in flight", "awaiting tick"]);
+        assert_eq!(overdue(&mut rounds, 3), ["next round"]);
+        assert_eq!(finish(&mut rounds, 3, 9), ["also in flight"]);
+        assert_eq!(overdue(&mut rounds, 9), ["also in flight"]);
         assert_eq!(overdue(&mut rounds, 9), [""; 0]);
     }
 
-    /// A read that needs a tick goes on at its stamp.
     #[test]
-    fn ticks_let_reads_go_on() {
-        let mut rounds = Rounds::new();
+    fn tick_releases_waiting_reads() {
+        let mut rounds = ReadRounds::new();
         for (stamp, read) in [(7, "seven"), (9, "nine"), (12, "twelve"), (15, "fifteen")] {
             rounds.await_stamp(UnixMillis(stamp), at(1), read);
         }
-        let mut stamped = |stamp, due: Option<u64>| {
-            rounds.stamped(UnixMillis(stamp), due.map(UnixMillis)).collect::<Vec<_>>()
+        let mut take_ticked = |stamp, due: Option<u64>| {
+            rounds.take_ticked(UnixMillis(stamp), due.map(UnixMillis)).collect::<Vec<_>>()
         };
-        assert_eq!(stamped(8, Some(9)), ["seven"]);
-        assert_eq!(stamped(8, Some(12)), ["nine"], "its deadline is gone");
-        assert_eq!(stamped(8, Some(12)), [""; 0]);
-        assert_eq!(stamped(8, None), ["twelve", "fifteen"], "nothing is due any more");
+        assert_eq!(take_ticked(8, Some(9)), ["seven"]);
+        assert_eq!(take_ticked(8, Some(12)), ["nine"], "the expiry that it waited for was removed");
+        assert_eq!(take_ticked(8, Some(12)), [""; 0]);
+        assert_eq!(take_ticked(8, None), ["twelve", "fifteen"], "no key is due to expire");
     }
 
-    /// A shorter time-out holds for those who wait already, and leaves no early deadline behind a late one.
+    /// Deadlines must stay in ascending order.
     #[test]
-    fn a_shorter_time_out_holds_at_once() {
-        let mut rounds = Rounds::new();
-        rounds.join(at(10), "under way");
+    fn shorter_timeout_applies_to_waiting_reads() {
+        let mut rounds = ReadRounds::new();
+        rounds.join(at(10), "in flight");
         rounds.begin();
         rounds.join(at(1), "sooner");
-        rounds.join(at(10), "gathering");
-        rounds.await_stamp(UnixMillis(7), at(10), "ticking");
-        rounds.shorten(at(2));
+        rounds.join(at(10), "next round");
+        rounds.await_stamp(UnixMillis(7), at(10), "awaiting tick");
+        rounds.cap_deadlines(at(2));
         rounds.join(at(3), "new");
         assert_eq!(overdue(&mut rounds, 1), ["sooner"]);
-        assert_eq!(overdue(&mut rounds, 2), ["under way", "gathering", "ticking"]);
+        assert_eq!(overdue(&mut rounds, 2), ["in flight", "next round", "awaiting tick"]);
         assert_eq!(overdue(&mut rounds, 3), ["new"]);
     }
 
-    /// A read whose index is known waits for that index only, beside those of rounds.
     #[test]
     fn known_indexes_need_no_round() {
-        let mut rounds = Rounds::new();
+        let mut rounds = ReadRounds::new();
         for (index, read) in [(7, "seven"), (5, "five"), (7, "seven too")] {
             rounds.await_index(index, at(index), read);
         }
-        assert_eq!(rounds.begin(), None, "nobody is to be asked");
+        assert_eq!(rounds.begin(), None, "no round is needed");
         assert_eq!(reached(&mut rounds, 4), [""; 0]);
         assert_eq!(reached(&mut rounds, 6), ["five"]);
         assert_eq!(overdue(&mut rounds, 6), [""; 0]);

@@ -1,16 +1,18 @@
-//! Further receivers of the bytes of the snapshot in progress: the thread that writes an RDB file, and, on a node without persistence,
-//! clients that have asked for a dump. The snapshot is encoded no faster than its slowest receiver takes it, which bounds their memory.
+//! Additional receivers of the snapshot in progress: the thread that writes an RDB file and, on a
+//! node without persistence, clients that requested a dump. The snapshot is encoded no faster than
+//! its slowest receiver reads it, which limits how much data is buffered.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_replication::storage::PIECES_MAX;
+use steadfast_replication::storage::CHUNKS_MAX;
 use tokio::sync::mpsc;
 
-/// How long clients' dumps may make writes wait, in total, during one snapshot.
+/// The total time that client dumps may delay writes during one snapshot.
 const WRITE_DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// The receivers. One whose channel closes before the last bytes knows that the snapshot is incomplete.
+/// The channels to the receivers. A channel that closes before the last bytes signals an incomplete
+/// snapshot.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotCopies {
     file: Option<mpsc::Sender<Bytes>>,
@@ -20,13 +22,13 @@ pub(super) struct SnapshotCopies {
 
 impl SnapshotCopies {
     pub(super) fn add_for_file(&mut self) -> mpsc::Receiver<Bytes> {
-        let (sender, receiver) = mpsc::channel(PIECES_MAX);
+        let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
         self.file = Some(sender);
         receiver
     }
 
     pub(super) fn add_for_client(&mut self) -> mpsc::Receiver<Bytes> {
-        let (sender, receiver) = mpsc::channel(PIECES_MAX);
+        let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
         self.clients.push(sender);
         receiver
     }
@@ -40,13 +42,14 @@ impl SnapshotCopies {
         *self = Self::default();
     }
 
-    /// Sends the next bytes to all receivers. One that is full is dropped, so wait for [`Self::full_receiver`] first.
+    /// Sends the next bytes to all receivers. A receiver whose channel is full is dropped, so the
+    /// caller must first wait until [`Self::full_receiver`] finds none.
     pub(super) fn send(&mut self, bytes: &Bytes) {
         self.file.take_if(|file| file.try_send(bytes.clone()).is_err());
         self.clients.retain(|client| client.try_send(bytes.clone()).is_ok());
     }
 
-    /// A receiver that cannot take the next bytes yet.
+    /// Returns a channel that is full, if there is one.
     pub(super) fn full_receiver(&self) -> Option<&mpsc::Sender<Bytes>> {
         self.file.iter().chain(&self.clients).find(|sender| Self::is_full(sender))
     }
@@ -55,8 +58,9 @@ impl SnapshotCopies {
         sender.capacity() == 0 && !sender.is_closed()
     }
 
-    /// Records that writes have waited for the snapshot, and drops slow clients once that has been too long.
-    pub(super) fn note_write_delay(&mut self, delay: Duration) {
+    /// Records that the snapshot has delayed writes, and drops slow clients once the total exceeds
+    /// the limit.
+    pub(super) fn record_write_delay(&mut self, delay: Duration) {
         self.write_delay += delay;
         if self.write_delay > WRITE_DELAY_MAX {
             self.clients.retain(|client| !Self::is_full(client));

@@ -1,42 +1,46 @@
-//! Bounds the time of a restart. Replication takes a snapshot when the log is long. This module requests one when the log is expensive to
-//! apply, however short it is, and takes a last one during a clean shutdown.
+//! Bounds the restart time. The replication layer takes a snapshot when the log gets long. This
+//! module also requests one when even a short log would be expensive to replay, and takes a final
+//! snapshot during a clean shutdown.
 
 use std::time::Duration;
 
 use steadfast_core::base::cost::INSTRUCTIONS_PER_SECOND;
-use steadfast_replication::api::Intake;
+use steadfast_replication::api::DriverRequest;
 
 use crate::frontend::Frontend;
 use crate::replica::Replica;
 
-/// The estimated instructions to write one byte of the state to a snapshot.
+/// The estimated number of instructions needed to write one byte of the state to a snapshot.
 const SNAPSHOT_INSTRUCTIONS_PER_BYTE: u64 = 1;
-/// A snapshot is due when a replay would take this much work...
+/// The fixed part of the replay cost at which a snapshot becomes due.
 const DUE_INSTRUCTIONS: u64 = 2 * INSTRUCTIONS_PER_SECOND;
-/// ...plus this multiple of the snapshot's own work, so that snapshots of a large state stay a small part of all work.
+/// The threshold also includes this multiple of the snapshot's own cost, so that snapshotting a
+/// large state remains a small fraction of the total work.
 const DUE_SNAPSHOT_MULTIPLE: u64 = 8;
-/// A shutdown takes a snapshot if that saves this much work at the next start.
+/// A snapshot is taken at shutdown if it saves at least this much work at the next startup.
 const SHUTDOWN_SAVING_INSTRUCTIONS: u64 = INSTRUCTIONS_PER_SECOND / 10;
-/// A shutdown waits for a snapshot until this long after it began. `docker stop` kills the process after ten seconds.
+/// The maximum time to wait for a snapshot, measured from the start of the shutdown. `docker stop`
+/// kills the process after ten seconds.
 const SHUTDOWN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Estimates the work, in script instructions, of replaying the log after the newest snapshot.
 #[derive(Debug, Default)]
 pub(super) struct ReplayWork {
     instructions: u64,
-    /// The index of the snapshot that began last, and the part of `instructions` that it covers once it is durable.
+    /// `(index, covered)` for the most recently started snapshot. Once the snapshot is durable,
+    /// `covered` is subtracted from `instructions`.
     snapshot: Option<(u64, u64)>,
-    shutdown: Option<Shutdown>,
+    shutdown: Option<ShutdownWait>,
 }
 
 #[derive(Debug)]
-struct Shutdown {
+struct ShutdownWait {
     deadline: Duration,
     has_requested_snapshot: bool,
 }
 
 impl ReplayWork {
-    /// Adds applied entries that had `payload_bytes` and whose commands cost `instructions`.
+    /// Adds the size and instruction cost of applied entries.
     pub(super) const fn add(&mut self, payload_bytes: usize, instructions: u64) {
         self.instructions =
             self.instructions.saturating_add(instructions.saturating_add(payload_bytes as u64));
@@ -52,15 +56,15 @@ impl ReplayWork {
         (self.instructions, self.snapshot) = (0, None);
     }
 
-    /// Records that a shutdown has begun, unless one has begun before.
+    /// Starts the shutdown deadline, unless it is already set.
     pub(super) fn begin_shutdown(&mut self, now: Duration) {
-        self.shutdown.get_or_insert(Shutdown {
+        self.shutdown.get_or_insert(ShutdownWait {
             deadline: now + SHUTDOWN_WAIT_MAX,
             has_requested_snapshot: false,
         });
     }
 
-    /// The work of a replay, given the index of the newest durable snapshot.
+    /// Returns the replay work, given the index of the newest durable snapshot.
     fn remaining(&mut self, durable_index: u64) -> u64 {
         if let Some((_, covered)) = self.snapshot.take_if(|(index, _)| *index <= durable_index) {
             self.instructions -= covered;
@@ -69,15 +73,17 @@ impl ReplayWork {
     }
 }
 
-/// Whether a running node should take a snapshot.
+/// Returns true if a running node should take a snapshot.
 const fn is_due(replay_instructions: u64, state_bytes: u64, node_id: u64) -> bool {
     let limit =
         DUE_INSTRUCTIONS + DUE_SNAPSHOT_MULTIPLE * SNAPSHOT_INSTRUCTIONS_PER_BYTE * state_bytes;
-    // All members count the same work. Different limits keep them from writing their snapshots at the same time.
+    // All members count the same work. Staggering the limits keeps them from writing their
+    // snapshots at the same time.
     replay_instructions > limit / 8 * (8 + node_id.wrapping_sub(1) % 8)
 }
 
-/// Whether a snapshot during a shutdown saves more work than it costs, and is likely to finish in time.
+/// Returns true if a snapshot at shutdown saves more work than it costs, and is likely to finish in
+/// time.
 const fn is_due_at_shutdown(replay_instructions: u64, state_bytes: u64) -> bool {
     let snapshot_instructions = SNAPSHOT_INSTRUCTIONS_PER_BYTE * state_bytes;
     replay_instructions > SHUTDOWN_SAVING_INSTRUCTIONS + snapshot_instructions
@@ -87,7 +93,8 @@ const fn is_due_at_shutdown(replay_instructions: u64, state_bytes: u64) -> bool 
 impl Replica {
     /// Requests a snapshot if the log has become expensive to replay.
     pub(crate) fn limit_replay_work(&mut self, front: &Frontend) {
-        // Replication publishes a snapshot's index before it reports the end of the snapshot, so the index is read second.
+        // The replication layer publishes a snapshot's index before it reports that the snapshot
+        // has ended. Check for a running snapshot first, and read the index afterwards.
         if front.lifecycle.is_closing()
             || self.is_restoring()
             || self.is_saving()
@@ -101,18 +108,19 @@ impl Replica {
         }
     }
 
-    /// Starts the time for which a shutdown may wait for a snapshot, unless it is running already.
+    /// Starts the deadline for the shutdown snapshot, unless it is already set.
     pub(crate) fn begin_shutdown(&mut self, now: Duration) {
         self.snapshots.replay_work.begin_shutdown(now);
     }
 
-    /// Whether the shutdown should keep the log open for a snapshot. Requests that snapshot, once.
+    /// Returns true if shutdown should keep the log open for a snapshot. Requests that snapshot at
+    /// most once.
     pub(crate) fn awaits_last_snapshot(&mut self, front: &Frontend) -> bool {
         if front.env.config().persistence.is_off() {
             return false;
         }
         if self.check_health().is_err() {
-            return false; // a replay from the older snapshot may still give the right state
+            return false; // replaying from the older snapshot may still produce the correct state
         }
         let is_saving = self.is_saving();
         let work = self.snapshots.replay_work.remaining(self.status().snapshot_index());
@@ -128,10 +136,12 @@ impl Replica {
             return true;
         }
         if std::mem::replace(&mut shutdown.has_requested_snapshot, true) {
-            return false; // the snapshot has failed, or other nodes have written more since it began
+            // the snapshot has failed, or other nodes have written more since it began
+            return false;
         }
         tracing::info!("saving a snapshot to shorten the next start");
-        self.raft.send(Intake::HandOver { to: None }); // clients that follow the leader need not wait for the snapshot
+        // so that clients of the leader do not have to wait for the snapshot
+        self.raft.send(DriverRequest::TransferLeadership { to: None });
         self.request_snapshot();
         true
     }
@@ -141,9 +151,10 @@ impl Replica {
 mod tests {
     use super::*;
 
-    /// Work counts until a snapshot that covers it is durable. A snapshot that fails covers nothing.
+    /// Work counts until a snapshot that covers it is durable. A snapshot that fails covers
+    /// nothing.
     #[test]
-    fn only_durable_snapshots_reduce_the_work() {
+    fn only_durable_snapshots_reduce_replay_work() {
         let mut work = ReplayWork::default();
         work.add(10, 90);
         work.begin_snapshot(5, 0);
@@ -155,9 +166,10 @@ mod tests {
         assert_eq!((work.remaining(8), work.remaining(9)), (3, 0));
     }
 
-    /// A large state needs more work for a snapshot to be due, and a very large one never delays a shutdown.
+    /// The larger the state, the more replay work it takes to trigger a snapshot. A very large
+    /// state never delays a shutdown.
     #[test]
-    fn the_size_of_the_state_raises_the_limits() {
+    fn larger_state_raises_snapshot_thresholds() {
         let seconds = |seconds| seconds * INSTRUCTIONS_PER_SECOND;
         assert!(is_due(seconds(3), 1 << 20, 1) && !is_due(seconds(3), 1 << 30, 1));
         assert!(!is_due(seconds(3), 1 << 20, 8));

@@ -1,15 +1,17 @@
-//! Puts a snapshot's state in the place of this node's, in steps between turns of the event loop: a large state takes seconds, and clients
-//! are answered meanwhile, out of the state as it was. Where memory is short there is no room for both: the old one goes first, and reads
-//! wait. What replication hands over next waits until that is done.
+//! Replaces this node's state with a snapshot, in steps between iterations of the event loop.
+//!
+//! A large state takes seconds to load, and clients are served from the old state meanwhile. If
+//! there is not enough memory for both states, the old one is freed first and reads wait. Further
+//! events from the Raft driver wait until the restore is complete.
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::entry::EntryError;
 use steadfast_core::machine::StateMachine;
-use steadfast_core::snapshot::{Restoring, SnapshotError};
-use steadfast_replication::api::Intake;
+use steadfast_core::snapshot::{SnapshotDecoder, SnapshotError};
+use steadfast_replication::api::DriverRequest;
 
 use crate::config::Config;
 use crate::env::Env;
@@ -17,29 +19,30 @@ use crate::errors;
 use crate::frontend::Frontend;
 use crate::replica::Replica;
 
-/// A state that is being read.
+/// A restore in progress.
 #[derive(Debug)]
-pub(super) struct Restore {
-    /// The last entry that it holds.
+pub(super) struct ActiveRestore {
+    /// The index of the last entry in the snapshot.
     index: u64,
-    /// Whether the state in whose place it comes is gone already.
-    is_alone: bool,
-    restoring: Restoring,
+    /// Whether the old state was discarded to free memory.
+    discards_old_state: bool,
+    decoder: SnapshotDecoder,
 }
 
-/// Why a snapshot cannot replace the state. The node must stop then.
+/// An error that prevents a restore. The node must then stop.
 #[derive(Debug, thiserror::Error)]
 enum RestoreError {
     #[error(
-        "the state at entry {index} can't be gone on with: {source}. Nothing was changed or lost: start the release here that the other \
-         nodes run, or that has run here."
+        "cannot continue from the state at entry {index}: {source}. Nothing was changed or lost. \
+         Start this node with the release that the other nodes run, or that it ran before."
     )]
-    LaterRelease { index: u64, source: Box<dyn std::error::Error + Send + Sync> },
+    NewerRelease { index: u64, source: Box<dyn std::error::Error + Send + Sync> },
     #[error(
-        "the snapshot of index {index} could not be loaded: {source}. Nothing was changed. Start this node again: the start verifies the \
-         file, and if it is damaged a member fetches the data from the other nodes. If this error repeats, restore this data directory \
-         from a backup, or replace this node by a new one (steadfast cluster replace). A single node without a backup keeps what is still \
-         readable with: {salvage_command}"
+        "the snapshot of index {index} could not be loaded: {source}. Nothing was changed. \
+         Restart this node: it verifies the file at startup, and a cluster member replaces a \
+         damaged file with data from the other nodes. If the error persists, restore this data \
+         directory from a backup, or replace this node (steadfast cluster replace). On a single \
+         node without a backup, recover the readable data with: {salvage_command}"
     )]
     Unreadable { index: u64, source: SnapshotError, salvage_command: String },
     #[error("the snapshot of index {index} holds the state of index {found}. Nothing was changed.")]
@@ -47,9 +50,9 @@ enum RestoreError {
 }
 
 impl RestoreError {
-    fn of(config: &Config, index: u64, source: SnapshotError) -> Self {
-        if source.is_of_later_release() {
-            return Self::LaterRelease { index, source: source.into() };
+    fn from_snapshot_error(config: &Config, index: u64, source: SnapshotError) -> Self {
+        if source.is_from_newer_release() {
+            return Self::NewerRelease { index, source: source.into() };
         }
         Self::Unreadable {
             index,
@@ -59,11 +62,21 @@ impl RestoreError {
     }
 }
 
-/// Returns the state that a snapshot of `index` holds, after all its bytes were read.
-fn finish(config: &Config, index: u64, restoring: Restoring) -> Result<StateMachine, RestoreError> {
-    let restored = restoring.finish().map_err(|source| RestoreError::of(config, index, source))?;
-    let later = |source: EntryError| RestoreError::LaterRelease { index, source: source.into() };
-    let machine = StateMachine::from(restored).of_release(config.level).map_err(later)?;
+/// Returns the decoded state of the snapshot at `index`. All of its bytes must have been fed to
+/// `decoder`.
+fn finish(
+    config: &Config,
+    index: u64,
+    decoder: SnapshotDecoder,
+) -> Result<StateMachine, RestoreError> {
+    let restored = decoder
+        .finish()
+        .map_err(|source| RestoreError::from_snapshot_error(config, index, source))?;
+    let newer_release =
+        |source: EntryError| RestoreError::NewerRelease { index, source: source.into() };
+    let machine = StateMachine::from(restored)
+        .with_supported_level(config.semantics_level)
+        .map_err(newer_release)?;
     match machine.applied_index() {
         found if found == index => Ok(machine),
         found => Err(RestoreError::WrongIndex { index, found }),
@@ -71,70 +84,83 @@ fn finish(config: &Config, index: u64, restoring: Restoring) -> Result<StateMach
 }
 
 impl Replica {
-    /// Whether a snapshot is being read to replace the state, or could not be read.
+    /// Returns true if a restore is in progress or has failed.
     pub(crate) const fn is_restoring(&self) -> bool {
         self.snapshots.restore.is_some()
     }
 
-    /// Begins to replace the state by the snapshot of `index`. A snapshot that this node is encoding would be older, and is abandoned.
+    /// Starts replacing the state with the snapshot at `index`. Aborts any local snapshot in
+    /// progress, which would be older.
     pub(crate) fn begin_restore(&mut self, config: &Config, index: u64) {
         if self.snapshots.output.take().is_some() {
             self.machine.abandon_snapshot();
         }
-        let is_alone = config.is_memory_short(self.machine.used_bytes());
-        if is_alone {
-            self.machine.give_up_keys();
+        let discards_old_state = config.is_memory_short(self.machine.used_bytes());
+        if discards_old_state {
+            self.machine.discard_keys();
         }
-        self.snapshots.restore = Some(Restore { index, is_alone, restoring: Restoring::default() });
+        self.snapshots.restore =
+            Some(ActiveRestore { index, discards_old_state, decoder: SnapshotDecoder::default() });
     }
 
-    /// Frees a part of the old state, if memory is too short for both states. Returns whether more is left.
-    pub(crate) fn frees_old_state(&mut self) -> bool {
-        let is_alone = self.snapshots.restore.as_ref().is_some_and(|restore| restore.is_alone);
-        is_alone && !self.free_step()
+    /// Frees part of the old state if there is not enough memory for both states. Returns true if
+    /// more remains to be freed.
+    pub(crate) fn free_old_state_step(&mut self) -> bool {
+        let discards_old_state =
+            self.snapshots.restore.as_ref().is_some_and(|restore| restore.discards_old_state);
+        discards_old_state && !self.free_step()
     }
 
-    /// The applied index that reads see; `None` while the old state is gone and the new one is incomplete.
+    /// Returns the applied index that reads see, or `None` while the old state is discarded and the
+    /// new one is incomplete.
     #[inline]
-    pub(crate) fn readable(&self) -> Option<u64> {
-        let is_there = !self.snapshots.restore.as_ref().is_some_and(|restore| restore.is_alone);
-        is_there.then(|| self.machine.applied_index())
+    pub(crate) fn readable_index(&self) -> Option<u64> {
+        let has_state =
+            !self.snapshots.restore.as_ref().is_some_and(|restore| restore.discards_old_state);
+        has_state.then(|| self.machine.applied_index())
     }
 
-    /// Decodes the start of `piece`. Returns false if the snapshot cannot be read.
-    pub(crate) fn step_restore(&mut self, front: &mut Frontend, piece: &mut Bytes) -> bool {
+    /// Decodes and consumes a prefix of `chunk`. Returns false if the snapshot is unreadable.
+    pub(crate) fn step_restore(&mut self, front: &mut Frontend, chunk: &mut Bytes) -> bool {
         let restore = self.snapshots.restore.as_mut().expect("a restore has begun");
-        let began = front.env.now();
-        let some = piece.split_to(piece.len().min(front.env.config().snapshot_step_bytes));
-        let read = restore.restoring.feed(&some);
+        let started = front.env.now();
+        let step = chunk.split_to(chunk.len().min(front.env.config().snapshot_step_bytes));
+        let read = restore.decoder.feed(&step);
         let index = restore.index;
-        front.stats.note_snapshot_step(began, front.env.now());
+        front.stats.record_snapshot_step(started, front.env.now());
         if let Err(error) = read {
-            let why = RestoreError::of(front.env.config(), index, error);
-            self.raft.send(Intake::RestoreFailed { why: why.into() });
+            let restore_error = RestoreError::from_snapshot_error(front.env.config(), index, error);
+            self.raft.send(DriverRequest::RestoreFailed { error: restore_error.into() });
             return false;
         }
         true
     }
 
-    /// Reports a state to the Raft driver that came from a snapshot or from replaying the log.
+    /// Reports the state to the Raft driver after a restore or a log replay.
     pub(crate) fn report_restored(&mut self, env: &Env) {
-        env.process().release_memory(); // what it took to read the log and the state
-        let gateways =
-            self.machine.gateways().map(|(node, own)| (node, own.incarnation, own.passed));
+        // release the temporary memory used to load the log and the state
+        env.process().release_memory();
+        let gateways = self
+            .machine
+            .gateways()
+            .map(|(node, gateway)| (node, gateway.incarnation, gateway.last_applied));
         let (gateways, stamp) = (gateways.collect(), self.machine.last_stamp());
         let (index, level) = (self.machine.applied_index(), self.machine.level());
-        self.raft.send(Intake::Restored { index, stamp, level, gateways });
+        self.raft.send(DriverRequest::Restored { index, stamp, level, gateways });
     }
 
-    /// Replaces the state after the last piece, and returns the old one for [`Self::resume_after_restore`]. If the snapshot is incomplete,
-    /// only the Raft driver knows whether the log has ended; until it says so, there is no state to go on from.
+    /// Installs the new state after the last chunk has been decoded, and returns the old state for
+    /// [`Self::resume_after_restore`].
+    ///
+    /// If the snapshot is incomplete, reports the failure and returns `None`. The node then stays
+    /// in the restoring state until the Raft driver responds, because only the driver can tell
+    /// whether the log has stopped.
     pub(crate) fn end_restore(&mut self, config: &Config) -> Option<StateMachine> {
         let restore = self.snapshots.restore.as_mut().expect("a restore has begun");
-        let machine = match finish(config, restore.index, std::mem::take(&mut restore.restoring)) {
+        let machine = match finish(config, restore.index, std::mem::take(&mut restore.decoder)) {
             Ok(machine) => machine,
             Err(error) => {
-                self.raft.send(Intake::RestoreFailed { why: error.into() });
+                self.raft.send(DriverRequest::RestoreFailed { error: error.into() });
                 return None;
             }
         };
@@ -146,27 +172,28 @@ impl Replica {
         Some(std::mem::replace(&mut self.machine, machine))
     }
 
-    /// Frees the state `before` a restore, and answers the clients whose messages or replies the snapshot has skipped.
+    /// Frees the old state `before`, and notifies the clients that missed messages or replies
+    /// because of the snapshot.
     pub(crate) fn resume_after_restore(&mut self, front: &mut Frontend, before: StateMachine) {
         self.close_subscribers(&front.clients, &before);
-        if !is_planted(Canary::CopiesOutliveState) {
+        if !is_injected(Canary::NoInvalidationOnRestore) {
             let (tracking, cx) = front.split_tracking(&self.machine);
-            tracking.tell_everything(&cx);
+            tracking.invalidate_all(&cx);
         }
-        self.machine.bury(before);
+        self.machine.defer_free(before);
         let clients = &front.clients;
         // Reads may have reached the heads of their queues while there was no state to read.
         clients
             .iter()
-            .filter(|client| client.replies.borrow().heads_with_read())
+            .filter(|client| client.replies.borrow().has_read_at_head())
             .for_each(|client| clients.mark_ready(client));
         self.observer.restored(&self.machine);
         self.report_restored(&front.env);
         self.restore_blocked(clients);
         let index = self.machine.applied_index();
-        self.proposals.passed(self.applied_sequence(), |to| {
+        self.proposals.mark_applied(self.applied_sequence(), |to| {
             coverage::reached(Mark::ReplyLost);
-            to.client.note_write(index);
+            to.client.record_write(index);
             to.send(clients, &Reply::Error(errors::reply_lost()));
         });
     }

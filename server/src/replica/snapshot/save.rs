@@ -1,57 +1,64 @@
-//! Writes the state down while commands go on: in steps between turns of the event loop, each small enough that no client notices,
-//! and no faster than the disk takes them. What changes meanwhile is kept as it was by the state machine: the more that is, the more is
-//! written at a time, and where it takes more memory than there is beside the data, the snapshot comes first.
+//! Encodes a snapshot while commands keep running.
+//!
+//! Encoding runs in small steps between iterations of the event loop, no faster than the disk
+//! accepts the output. If data changes in the meantime, the state machine retains the old version
+//! (copy-on-write). The more it retains, the larger the steps become. If the retained data exceeds
+//! the spare memory, writes wait for the snapshot.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_core::base::coverage::{self, Mark};
-use steadfast_replication::api::Intake;
-use steadfast_replication::storage::{PIECES_MAX, Piece};
+use steadfast_replication::api::DriverRequest;
+use steadfast_replication::storage::{CHUNKS_MAX, StateChunk};
 use tokio::sync::mpsc;
 
 use super::Snapshots;
 use crate::config::Config;
 use crate::frontend::Frontend;
-use crate::redis_format::Reads;
+use crate::redis_format::RdbCompatibility;
 use crate::replica::Replica;
 
-/// Rest after a step, in multiples of what the step took: the event loop spends at most a quarter of its time on a snapshot, but for what
-/// writes make it owe.
-const REST: u32 = 3;
-const REST_MIN: Duration = Duration::from_millis(1);
-/// Where much is owed a step is so many times as long as usual.
+/// The pause after a step, as a multiple of the step's duration. The event loop thus spends at most
+/// a quarter of its time on a snapshot, unless writes force it to catch up.
+const PAUSE_FACTOR: u32 = 3;
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// The maximum step size while catching up, as a multiple of the normal size.
 const STEP_FACTOR_MAX: usize = 4;
-/// After this many snapshots in a row were abandoned to free memory, writes wait until the next one is complete.
+/// Once this many consecutive snapshots have been abandoned to free memory, writes wait until the
+/// next snapshot is complete.
 const ABANDONED_MAX: u32 = 2;
 
-/// Decides how large the steps of a snapshot are, and how long the pauses between them.
+/// Chooses the size of snapshot steps and the pauses between them.
 #[derive(Default)]
-pub(crate) struct Pace {
+pub(crate) struct SnapshotPacer {
     /// The bytes to write before the next pause.
-    owed: usize,
+    pending_bytes: usize,
 }
 
-impl Pace {
-    /// The bytes of the next step.
+impl SnapshotPacer {
+    /// Returns the size of the next step, in bytes.
     pub(crate) fn next_step(&mut self, config: &Config) -> usize {
-        let usual = config.snapshot_step_bytes;
-        let bytes = self.owed.clamp(usual, STEP_FACTOR_MAX * usual);
-        self.owed = self.owed.saturating_sub(bytes);
+        let normal_bytes = config.snapshot_step_bytes;
+        let bytes = self.pending_bytes.clamp(normal_bytes, STEP_FACTOR_MAX * normal_bytes);
+        self.pending_bytes = self.pending_bytes.saturating_sub(bytes);
         bytes
     }
 
-    /// The pause after a step that `took` this long, given [`Replica::snapshot_strain`]. `None` if the next step follows at once.
-    pub(crate) fn pause(&self, took: Duration, strain: f64) -> Option<Duration> {
-        (self.owed == 0).then(|| (took * REST).max(REST_MIN).mul_f64(1.0 - strain.min(1.0)))
+    /// Returns the pause after a step of the given duration, shortened by
+    /// [`Replica::snapshot_pressure`]. Returns `None` if the next step follows immediately.
+    pub(crate) fn pause(&self, elapsed: Duration, pressure: f64) -> Option<Duration> {
+        (self.pending_bytes == 0)
+            .then(|| (elapsed * PAUSE_FACTOR).max(PAUSE_MIN).mul_f64(1.0 - pressure.min(1.0)))
     }
 
-    /// Records that writes made the state keep `bytes` during a pause. Keeping a key costs several times as much as writing it: under many
-    /// writes, a snapshot that took one step per pause would end up copying nearly all keys.
-    pub(crate) fn note_kept(&mut self, config: &Config, bytes: u64) {
-        let most = PIECES_MAX * STEP_FACTOR_MAX * config.snapshot_step_bytes;
-        self.owed = usize::try_from(bytes.saturating_mul(config.snapshot_pace))
-            .map_or(most, |owed| owed.min(most));
+    /// Records that writes caused `bytes` to be retained during a pause, so that the next steps can
+    /// catch up. Retaining a key costs several times as much as encoding it. Under heavy writes, a
+    /// snapshot that took only one step per pause would end up copying nearly all keys.
+    pub(crate) fn record_retained(&mut self, config: &Config, bytes: u64) {
+        let max_bytes = CHUNKS_MAX * STEP_FACTOR_MAX * config.snapshot_step_bytes;
+        self.pending_bytes = usize::try_from(bytes.saturating_mul(config.snapshot_pace))
+            .map_or(max_bytes, |pending_bytes| pending_bytes.min(max_bytes));
     }
 }
 
@@ -66,15 +73,16 @@ impl Replica {
         self.raft.request_snapshot();
     }
 
-    /// Whether a snapshot is requested, being encoded, or not yet durable.
+    /// Returns true if a snapshot is requested, being encoded, or not yet durable.
     pub(crate) fn is_saving(&self) -> bool {
         self.snapshots.is_requested || self.snapshots.is_encoding() || self.status().is_saving()
     }
 
-    /// Records that the snapshot has waited for a receiver of a copy. A client that delays writes or a shutdown for long is dropped.
-    pub(crate) fn note_snapshot_delay(&mut self, front: &Frontend, delay: Duration) {
-        if self.snapshot_strain(front.env.config()) >= 1.0 || front.lifecycle.is_closing() {
-            self.snapshots.copies.note_write_delay(delay);
+    /// Records that the snapshot waited for a slow receiver. A client that delays writes or a
+    /// shutdown for too long is dropped.
+    pub(crate) fn record_snapshot_delay(&mut self, front: &Frontend, delay: Duration) {
+        if self.snapshot_pressure(front.env.config()) >= 1.0 || front.lifecycle.is_closing() {
+            self.snapshots.copies.record_write_delay(delay);
         }
     }
 
@@ -83,112 +91,117 @@ impl Replica {
         self.snapshots.copies.clear();
     }
 
-    /// Begins to encode the present state into `pieces`. Returns its index and which Redis can read it, unless the snapshot is skipped.
+    /// Starts encoding the current state into `chunks`. Returns its index and RDB compatibility, or
+    /// `None` if the snapshot is skipped.
     pub(crate) fn begin_snapshot(
         &mut self,
         front: &mut Frontend,
-        pieces: mpsc::Sender<Piece>,
+        chunks: mpsc::Sender<StateChunk>,
         is_for_file: bool,
-    ) -> Option<(u64, Reads)> {
-        if self.proposals.parcels_inflight() > 0 {
+    ) -> Option<(u64, RdbCompatibility)> {
+        if self.proposals.proposals_inflight() > 0 {
             coverage::reached(Mark::SnapshotWhileWriting);
         }
         if self.machine.next_deadline().is_some() {
             coverage::reached(Mark::SnapshotWithDeadlines);
         }
         self.snapshots.is_requested = false;
-        let is_read = is_for_file || self.snapshots.dumps.are_promised();
+        let is_read = is_for_file || self.snapshots.dumps.has_waiting();
         if front.env.config().persistence.is_off() && !is_read {
-            self.skip_snapshot(&pieces);
+            self.skip_snapshot(&chunks);
             return None;
         }
-        let began = front.env.now();
+        let started = front.env.now();
         self.machine.limit_memory(front.env.config().apply_bytes_max());
         let index = self.machine.begin_snapshot();
-        front.stats.note_snapshot_step(began, front.env.now());
+        front.stats.record_snapshot_step(started, front.env.now());
         self.snapshots.replay_work.begin_snapshot(index, self.status().snapshot_index());
-        let reads = Reads::of(&self.machine);
+        let compatibility = RdbCompatibility::of(&self.machine);
         self.snapshots.copies.clear();
-        self.note_snapshot_for_dumps(front, index, reads);
-        front.stats.activity.saves.begin(began);
-        self.raft.send(Intake::SnapshotBegun { index });
-        self.snapshots.output = Some(pieces);
-        self.snapshots.begun.notify_one();
-        Some((index, reads))
+        self.record_snapshot_for_dumps(front, index, compatibility);
+        front.stats.activity.saves.begin(started);
+        self.raft.send(DriverRequest::SnapshotStarted { index });
+        self.snapshots.output = Some(chunks);
+        self.snapshots.started_notify.notify_one();
+        Some((index, compatibility))
     }
 
-    /// Hands replication an empty snapshot, after which it forgets its log. A node without persistence would never read a real one.
-    fn skip_snapshot(&mut self, pieces: &mpsc::Sender<Piece>) {
+    /// Sends an empty snapshot so that the replication layer can compact its log. A node without
+    /// persistence would never read the snapshot back.
+    fn skip_snapshot(&mut self, chunks: &mpsc::Sender<StateChunk>) {
         let index = self.machine.applied_index();
         self.snapshots.replay_work.reset();
-        self.raft.send(Intake::SnapshotBegun { index });
-        drop(pieces.try_send(Piece { bytes: Bytes::new(), is_last: true })); // fails only if replication has ended
+        self.raft.send(DriverRequest::SnapshotStarted { index });
+        // fails only if the Raft driver has stopped
+        drop(chunks.try_send(StateChunk { bytes: Bytes::new(), is_last: true }));
     }
 
-    /// How much of the memory is used up that what a snapshot under way keeps may take: from 1 on writes wait for it, and the nearer to
-    /// that, the faster it is written. Otherwise a node whose data fill its memory would need as much again.
-    pub(crate) fn snapshot_strain(&self, config: &Config) -> f64 {
+    /// Returns the size of the data retained for the snapshot, as a fraction of the spare memory.
+    /// The snapshot speeds up as this approaches 1. At 1 or above, writes wait. Without this limit,
+    /// a node that is full could need twice its memory.
+    pub(crate) fn snapshot_pressure(&self, config: &Config) -> f64 {
         if self.snapshots.is_encoding() && self.machine.abandoned_snapshots() >= ABANDONED_MAX {
             return 1.0;
         }
-        let kept = self.machine.frozen_bytes();
-        let Some(limit) = config.snapshot_room_bytes().filter(|_| kept > 0) else {
+        let retained = self.machine.frozen_bytes();
+        let Some(limit) = config.snapshot_limit_bytes().filter(|_| retained > 0) else {
             return 0.0;
         };
         let used = self.machine.used_bytes();
-        kept as f64 / (limit.saturating_sub(used) as f64).max(1.0)
+        retained as f64 / (limit.saturating_sub(used) as f64).max(1.0)
     }
 
-    /// Encodes about `bytes` of the snapshot that goes into `pieces`. Returns how long that took, or `None` if the snapshot has ended.
+    /// Encodes about `bytes` of the snapshot into `chunks`. Returns the elapsed time, or `None` if
+    /// the snapshot has ended.
     pub(crate) fn step_snapshot(
         &mut self,
         front: &mut Frontend,
-        pieces: &mpsc::Sender<Piece>,
-        room: Option<mpsc::OwnedPermit<Piece>>,
+        chunks: &mpsc::Sender<StateChunk>,
+        permit: Option<mpsc::OwnedPermit<StateChunk>>,
         bytes: usize,
     ) -> Option<Duration> {
         let current = self.snapshots.output.as_ref()?;
-        if !current.same_channel(pieces) {
-            return Some(Duration::ZERO); // another has begun meanwhile
+        if !current.same_channel(chunks) {
+            return Some(Duration::ZERO); // another snapshot has started
         }
-        let Some(room) = room else {
+        let Some(send_permit) = permit else {
             self.machine.abandon_snapshot();
             self.snapshots.output = None;
             return None;
         };
-        let began = front.env.now();
+        let started = front.env.now();
         let Some(step) = self.machine.step_snapshot(bytes) else {
             tracing::info!(
                 "the snapshot in progress was abandoned because a request needed its memory; starting another"
             );
             self.snapshots.output = None;
             self.snapshots.is_requested = true;
-            self.raft.send(Intake::Save);
+            self.raft.send(DriverRequest::Save);
             return None;
         };
         let (bytes, is_last) = match step {
             Ok(step) => step,
-            Err(decay) => {
+            Err(corruption) => {
                 self.snapshots.output = None;
-                self.stop(front, Err(decay.into()));
+                self.stop(front, Err(corruption.into()));
                 return None;
             }
         };
-        let took = front.stats.note_snapshot_step(began, front.env.now());
-        if self.snapshot_strain(front.env.config()) >= 1.0 {
-            self.progress.note(); // writes are waiting for this snapshot
+        let elapsed = front.stats.record_snapshot_step(started, front.env.now());
+        if self.snapshot_pressure(front.env.config()) >= 1.0 {
+            self.progress.record_progress(); // writes are waiting for this snapshot
         }
-        front.stats.activity.saves.keeps(self.machine.frozen_bytes());
+        front.stats.activity.saves.record_frozen_bytes(self.machine.frozen_bytes());
         if !bytes.is_empty() || is_last {
             let bytes = Bytes::from(bytes);
             self.snapshots.copies.send(&bytes);
-            room.send(Piece { bytes, is_last });
+            send_permit.send(StateChunk { bytes, is_last });
         }
         if is_last {
             self.snapshots.output = None;
             return None;
         }
-        Some(took)
+        Some(elapsed)
     }
 }
 
@@ -196,15 +209,14 @@ impl Replica {
 mod tests {
     use super::*;
 
-    /// Few writes leave steps as short as they are without any; many make them longer, and more of them, within a bound.
     #[test]
-    fn steps_keep_pace_with_writes() {
+    fn step_size_grows_with_write_load() {
         let config = Config::default();
-        let kibibytes = |kept| {
-            let mut pace = Pace::default();
-            pace.note_kept(&config, kept);
+        let kibibytes = |retained| {
+            let mut pace = SnapshotPacer::default();
+            pace.record_retained(&config, retained);
             let mut steps = vec![pace.next_step(&config) >> 10];
-            while pace.owed > 0 {
+            while pace.pending_bytes > 0 {
                 steps.push(pace.next_step(&config) >> 10);
             }
             steps
@@ -212,6 +224,6 @@ mod tests {
         assert_eq!(kibibytes(0), [64]);
         assert_eq!(kibibytes(16 << 10), [64]);
         assert_eq!(kibibytes(100 << 10), [256, 144]);
-        assert_eq!(kibibytes(u64::MAX), [256; PIECES_MAX]);
+        assert_eq!(kibibytes(u64::MAX), [256; CHUNKS_MAX]);
     }
 }

@@ -1,21 +1,22 @@
-//! The graph of LATENCY GRAPH: a column a sample, the oldest on the left, each with its age below it.
+//! Draws LATENCY GRAPH: one column per sample, oldest on the left, with the sample's age below it.
 
-use super::Sample;
+use super::LatencySample;
 
-/// Columns of one band; more samples make further bands.
+/// The maximum width of the graph. Additional samples wrap into another graph below it.
 pub(super) const COLUMNS: usize = 80;
 const ROWS: usize = 4;
-/// A row shows three heights, and what is above it.
+/// The three heights within a row, and the character for a column that extends above the row.
 const HEIGHTS: &[u8; 3] = b"_o#";
 const ABOVE: char = '|';
 
 /// Appends the graph.
-pub(super) fn draw(samples: &[Sample], now: u64, out: &mut String) {
+pub(super) fn draw(samples: &[LatencySample], now: u64, out: &mut String) {
     let low = samples.iter().map(|sample| sample.millis).min().unwrap_or(0);
     let high = samples.iter().map(|sample| sample.millis).max().unwrap_or(0);
     let steps = ROWS * HEIGHTS.len();
     let range = (high - low).max(1) as usize;
-    let height = |sample: &Sample| ((sample.millis - low) as usize * steps / range).min(steps - 1);
+    let height =
+        |sample: &LatencySample| ((sample.millis - low) as usize * steps / range).min(steps - 1);
     for (band, samples) in samples.chunks(COLUMNS).enumerate() {
         if band > 0 {
             out.push('\n');
@@ -54,13 +55,12 @@ fn age(seconds: u64) -> String {
 mod tests {
     use super::*;
 
-    /// Columns are as high as their samples, and say how old they are.
     #[test]
-    fn columns_stand_for_samples() {
-        let sample = |(second, millis)| Sample { second, millis };
+    fn columns_show_height_and_age() {
+        let sample = |(second, millis)| LatencySample { second, millis };
         let samples = [(1, 1), (90_000, 6), (99_990, 12), (99_999, 1)].map(sample);
-        let mut drawn = String::new();
-        draw(&samples, 100_000, &mut drawn);
-        assert_eq!(drawn, "  # \n  | \n #| \n_||_\n    \n1211\ndh0s\n  s \n");
+        let mut graph = String::new();
+        draw(&samples, 100_000, &mut graph);
+        assert_eq!(graph, "  # \n  | \n #| \n_||_\n    \n1211\ndh0s\n  s \n");
     }
 }

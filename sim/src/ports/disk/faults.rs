@@ -1,29 +1,30 @@
-//! What goes wrong with a disk: operations that fail, writes that go astray, and rot of what is at rest.
+//! Disk faults: failing operations, lost or misdirected writes, and corruption of data at rest.
 //!
-//! A fault named `once` or `next` hits the next operation of its kind and is over. Errors are those of Linux.
+//! A fault with `once` or `next` in its name affects only the next matching operation. Errors use
+//! Linux error numbers.
 
 use std::io;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Platter;
+use super::DiskImage;
 use super::inode::SECTOR_BYTES;
-use crate::base::draw::Draws;
+use crate::base::rng::SimRng;
 
-/// Bytes of the device, when nothing else is said.
+/// The default capacity of the device.
 const DEVICE_BYTES: u64 = 1 << 30;
 
-/// How often a place to rot is drawn, until it is one that is at rest.
-const TRIES: usize = 16;
+/// The maximum number of attempts to find an offset in a clean sector.
+const MAX_ATTEMPTS: usize = 16;
 
-/// The numbers of Linux.
+/// Linux error numbers.
 const EIO: i32 = 5;
 const EACCES: i32 = 13;
 const EMFILE: i32 = 24;
 const ENOSPC: i32 = 28;
 
-pub(super) fn broken() -> io::Error {
+pub(super) fn io_error() -> io::Error {
     io::Error::from_raw_os_error(EIO)
 }
 
@@ -31,100 +32,103 @@ pub(super) fn no_space() -> io::Error {
     io::Error::from_raw_os_error(ENOSPC)
 }
 
-/// Why a file can't be opened.
+/// The reason why a file cannot be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub enum OpenFailure {
     /// EACCES.
     Denied,
     /// EMFILE: the process has too many files open.
     TooManyFiles,
 }
 
-impl Refusal {
+impl OpenFailure {
     pub(super) fn error(self) -> io::Error {
         io::Error::from_raw_os_error(if self == Self::Denied { EACCES } else { EMFILE })
     }
 }
 
-/// Where a write lands instead.
+/// Where a misdirected write lands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Misdirection {
-    /// In the same file, so many bytes further on, or back.
+    /// In the same file, shifted by this many bytes.
     By(i64),
-    /// At the same place of the next file by name.
+    /// At the same offset in the next file by name.
     OtherFile,
 }
 
-/// What goes wrong with a disk.
-#[allow(clippy::struct_excessive_bools)] // each goes wrong on its own
+/// The faults that are currently active on a disk.
+#[allow(clippy::struct_excessive_bools)] // the faults are independent
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskFaults {
-    /// How long a sync takes.
-    pub sync_takes: Duration,
-    /// The next sync fails. The pages of its file are marked clean and are not durable: a second sync says that all is well.
+    /// The additional time that each sync takes.
+    pub sync_delay: Duration,
+    /// The next sync fails. The file's pages are marked clean without being durable, so a second
+    /// sync reports success.
     pub sync_fails_once: bool,
-    /// No write finds room, and no new file either.
+    /// No file can grow or be created.
     pub full: bool,
-    /// Room for so many more bytes; what does not fit is written in part. None: the device's own size.
+    /// The remaining free space. A write that does not fit is partially applied. `None` uses the
+    /// default capacity.
     pub free_bytes: Option<u64>,
-    /// A sync says that it succeeded and did nothing (a planted bug: acknowledging before fsync).
+    /// Syncs report success without syncing. This injected bug simulates acknowledging before
+    /// fsync.
     pub sync_lies: bool,
-    /// The next write fails, after so many hundredths of its bytes have arrived.
+    /// The next write fails after this percentage of its bytes has been written.
     pub write_fails_once: Option<u64>,
     /// The next read fails.
     pub read_fails_once: bool,
-    /// The next file that is opened or created is refused.
-    pub open_fails_once: Option<Refusal>,
-    /// So many next writes say that they succeeded and write nothing.
+    /// The next attempt to open or create a file fails.
+    pub open_fails_once: Option<OpenFailure>,
+    /// The number of upcoming writes that report success without writing anything.
     pub phantom_writes: u64,
-    /// The next write says that it succeeded and lands elsewhere.
+    /// The next write reports success but lands at the wrong location.
     pub misdirect_next: Option<Misdirection>,
 }
 
-/// How what is at rest rots.
+/// A kind of corruption of data at rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Rot {
-    /// One bit is another one.
+pub enum DiskCorruption {
+    /// One bit is flipped.
     BitFlip,
-    /// One to eight sectors can't be read before they are written anew.
+    /// One to eight sectors are unreadable until they are rewritten.
     BadSectors,
-    /// A sector holds zeroes.
+    /// A sector is zeroed.
     ZeroedSector,
-    /// The file with the greatest name is deleted.
+    /// The last file in name order is deleted.
     LastFileDeleted,
 }
 
-/// How a disk gets an older state back.
+/// How a disk is restored to an older state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Back {
-    /// From a copy: the files are new ones with the old contents.
+pub enum RestoreMode {
+    /// From a file copy. The files are new but have the old contents.
     #[default]
     Copied,
-    /// The whole volume goes back, and nothing in it can tell.
+    /// From a volume snapshot. Nothing on the disk reveals the rollback.
     RolledBack,
 }
 
-/// Some of the files of a data directory.
+/// Selects files in a data directory by name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Among {
-    /// All.
+pub enum FileFilter {
+    /// All files.
     #[default]
     Any,
-    /// Segments of the log.
+    /// Log segments.
     Segments,
-    /// Snapshots, those that are being written included.
+    /// Snapshots, including those that are still being written.
     Snapshots,
-    /// The node's identity, also while it is written.
+    /// The node's identity file, including while it is being written.
     Identity,
-    /// Those whose names begin so.
+    /// Files whose name starts with this prefix.
     Named(&'static str),
 }
 
-impl Among {
-    /// Whether a file is one of them.
-    pub fn holds(self, name: &str) -> bool {
+impl FileFilter {
+    /// Returns whether the filter matches the file `name`.
+    pub fn matches(self, name: &str) -> bool {
         match self {
             Self::Any => true,
             Self::Segments => name.starts_with("log-"),
@@ -135,43 +139,54 @@ impl Among {
     }
 }
 
-impl Platter {
-    /// What is at rest rots, somewhere in the durable data of one of these files; none if there is no such data. Answers what was
-    /// done in words. It is seen at once: as if nothing of the place were in memory.
-    pub fn rot(&mut self, rot: Rot, among: Among, draws: &mut Draws) -> Option<String> {
-        let sound = |(name, id): (&String, &u64)| {
+impl DiskImage {
+    /// Corrupts durable data at a random offset in one of the matching files. Returns a
+    /// description, or `None` if no suitable data was found. The damage is visible immediately, as
+    /// if the data were not cached.
+    pub fn corrupt(
+        &mut self,
+        corrupt: DiskCorruption,
+        filter: FileFilter,
+        rng: &mut SimRng,
+    ) -> Option<String> {
+        let candidate = |(name, id): (&String, &u64)| {
             let end = self.inodes.get(id).map_or(0, super::Inode::data_end);
-            (among.holds(name) && end > 0).then(|| (name.clone(), *id, end))
+            (filter.matches(name) && end > 0).then(|| (name.clone(), *id, end))
         };
-        let files: Vec<_> = self.durable_names.iter().filter_map(sound).collect();
-        let at = match rot {
-            Rot::LastFileDeleted => files.len().saturating_sub(1),
-            _ => draws.below(files.len() as u64) as usize,
+        let files: Vec<_> = self.durable_names.iter().filter_map(candidate).collect();
+        let at = match corrupt {
+            DiskCorruption::LastFileDeleted => files.len().saturating_sub(1),
+            _ => rng.below(files.len() as u64) as usize,
         };
         let (name, id, end) = files.into_iter().nth(at)?;
         let inode = self.inodes.get_mut(&id)?;
-        let places = std::iter::repeat_with(|| draws.below(end as u64) as usize);
-        let counts = |offset: &usize| {
-            inode.is_at_rest(*offset) && (rot != Rot::ZeroedSector || !inode.is_zero(*offset))
+        let offsets = std::iter::repeat_with(|| rng.below(end as u64) as usize);
+        let is_eligible = |offset: &usize| {
+            inode.is_at_rest(*offset)
+                && (corrupt != DiskCorruption::ZeroedSector || !inode.is_zero(*offset))
         };
-        let offset = places.take(TRIES).find(counts)?;
+        let offset = offsets.take(MAX_ATTEMPTS).find(is_eligible)?;
         let sector = offset / SECTOR_BYTES;
-        Some(match rot {
-            Rot::BitFlip => {
-                let bit = draws.below(8) as u32;
+        Some(match corrupt {
+            DiskCorruption::BitFlip => {
+                let bit = rng.below(8) as u32;
                 inode.flip(offset, bit);
                 format!("bit {bit} of byte {offset} of {name} is flipped")
             }
-            Rot::BadSectors => {
-                let count = draws.between(1, 8) as usize;
-                (sector..sector + count).for_each(|sector| inode.spoil(sector));
-                format!("{count} sectors of {name} from byte {} on are bad", sector * SECTOR_BYTES)
+            DiskCorruption::BadSectors => {
+                let count = rng.between(1, 8) as usize;
+                (sector..sector + count).for_each(|sector| inode.mark_bad(sector));
+                format!(
+                    "{count} sectors of {name} starting at byte {} are unreadable",
+                    sector * SECTOR_BYTES
+                )
             }
-            Rot::ZeroedSector => {
-                let struck = inode.strike(&[0; SECTOR_BYTES], sector * SECTOR_BYTES);
-                format!("{struck} bytes of {name} at {} are zero", sector * SECTOR_BYTES)
+            DiskCorruption::ZeroedSector => {
+                let overwritten =
+                    inode.overwrite_in_place(&[0; SECTOR_BYTES], sector * SECTOR_BYTES);
+                format!("{overwritten} bytes of {name} at {} are zeroed", sector * SECTOR_BYTES)
             }
-            Rot::LastFileDeleted => {
+            DiskCorruption::LastFileDeleted => {
                 self.names.remove(&name);
                 self.durable_names.remove(&name);
                 format!("{name} is deleted")
@@ -179,8 +194,8 @@ impl Platter {
         })
     }
 
-    /// Bytes that still find room.
-    pub(super) fn room(&self) -> u64 {
+    /// Returns the free space in bytes.
+    pub(super) fn available_bytes(&self) -> u64 {
         match (self.faults.full, self.faults.free_bytes) {
             (true, _) => 0,
             (false, Some(free)) => free,
@@ -188,56 +203,57 @@ impl Platter {
         }
     }
 
-    /// A file is about to reach this length; answers the one that it may have.
-    fn take_room(&mut self, id: u64, wanted: usize) -> usize {
+    /// Reserves space for a file to grow to `requested` bytes. Returns the length that fits.
+    fn reserve_space(&mut self, id: u64, requested: usize) -> usize {
         let old = self.inode(id).cached.len();
-        // What all files use is added up only where it matters: the files of a sound disk are few and small.
-        if wanted <= old || (!self.faults.full && self.faults.free_bytes.is_none()) {
-            return wanted;
+        // Skip the accounting unless space is limited. The files on a healthy disk are few and
+        // small.
+        if requested <= old || (!self.faults.full && self.faults.free_bytes.is_none()) {
+            return requested;
         }
-        let taken = self.room().min((wanted - old) as u64);
+        let taken = self.available_bytes().min((requested - old) as u64);
         self.faults.free_bytes = self.faults.free_bytes.map(|free| free.saturating_sub(taken));
         old + taken as usize
     }
 
-    /// Files are gone or shorter.
-    pub(super) fn give_room(&mut self, bytes: usize) {
+    /// Releases the space of a removed or truncated file.
+    pub(super) fn release_space(&mut self, bytes: usize) {
         self.faults.free_bytes = self.faults.free_bytes.map(|free| free + bytes as u64);
     }
 
     pub(super) fn set_len(&mut self, id: u64, new: usize) -> io::Result<()> {
         let old = self.inode(id).cached.len();
-        let fits = self.take_room(id, new);
+        let fits = self.reserve_space(id, new);
         if fits < new {
-            self.give_room(fits - old);
+            self.release_space(fits - old);
             return Err(no_space());
         }
-        self.give_room(old.saturating_sub(new));
+        self.release_space(old.saturating_sub(new));
         self.inode(id).set_len(new);
         Ok(())
     }
 
     pub(super) fn read(&mut self, id: u64, buffer: &mut [u8], offset: usize) -> io::Result<usize> {
         if std::mem::take(&mut self.faults.read_fails_once) {
-            self.mishap(id, offset, "a read fails");
-            return Err(broken());
+            self.record_error(id, offset, "a read fails");
+            return Err(io_error());
         }
-        self.inode(id).read(buffer, offset).ok_or_else(broken)
+        self.inode(id).read(buffer, offset).ok_or_else(io_error)
     }
 
     pub(super) fn write(&mut self, id: u64, bytes: &[u8], offset: usize) -> io::Result<()> {
         if bytes.is_empty() {
             return Ok(());
         }
-        if let Some(hundredths) = self.faults.write_fails_once.take() {
-            let arrives = bytes.len() * hundredths.min(99) as usize / 100;
-            let what = format!("a write fails after {arrives} of {} bytes", bytes.len());
-            self.mishap(id, offset, &what);
+        if let Some(percent) = self.faults.write_fails_once.take() {
+            let arrives = bytes.len() * percent.min(99) as usize / 100;
+            let description = format!("a write fails after {arrives} of {} bytes", bytes.len());
+            self.record_error(id, offset, &description);
             let arrived = bytes.get(..arrives).unwrap_or_default();
-            return self.write(id, arrived, offset).and_then(|()| Err(broken()));
+            return self.write(id, arrived, offset).and_then(|()| Err(io_error()));
         }
         let end = offset + bytes.len();
-        let fits = self.take_room(id, end);
+        let fits = self.reserve_space(id, end);
         if fits < end {
             if fits > offset {
                 self.inode(id).write(bytes.get(..fits - offset).unwrap_or_default(), offset);
@@ -246,10 +262,10 @@ impl Platter {
         }
         if self.faults.phantom_writes > 0 {
             self.faults.phantom_writes -= 1;
-            self.mishap(id, offset, &format!("a write of {} bytes is lost", bytes.len()));
-            self.lengthen(id, end);
+            self.record_error(id, offset, &format!("a write of {} bytes is lost", bytes.len()));
+            self.extend_to(id, end);
         } else if let Some(misdirection) = self.faults.misdirect_next.take() {
-            self.lengthen(id, end);
+            self.extend_to(id, end);
             self.misdirect(id, bytes, offset, misdirection);
         } else {
             self.inode(id).write(bytes, offset);
@@ -257,42 +273,44 @@ impl Platter {
         Ok(())
     }
 
-    /// The length of a file stands elsewhere than its bytes: it grows also when these go astray.
-    fn lengthen(&mut self, id: u64, end: usize) {
+    /// Extends a file to `end`. The length is metadata, so it grows even if the data is lost or
+    /// misdirected.
+    fn extend_to(&mut self, id: u64, end: usize) {
         let inode = self.inode(id);
         if end > inode.cached.len() {
             inode.set_len(end);
         }
     }
 
-    /// A write lands elsewhere, where it overwrites what there is; it makes no file longer.
+    /// Applies a write at the wrong location. It overwrites existing data but never extends a file.
     fn misdirect(&mut self, id: u64, bytes: &[u8], offset: usize, misdirection: Misdirection) {
         let target = match misdirection {
             Misdirection::By(by) => {
-                offset.checked_add_signed(by as isize).map(|elsewhere| (id, elsewhere))
+                offset.checked_add_signed(by as isize).map(|target_offset| (id, target_offset))
             }
             Misdirection::OtherFile => {
-                let own = self.name_of(id);
-                let (before, behind): (Vec<_>, Vec<_>) =
-                    self.names.iter().partition(|(name, _)| **name <= own);
-                let mut others = behind.into_iter().chain(before);
+                let current_name = self.name_of(id);
+                let (before, after): (Vec<_>, Vec<_>) =
+                    self.names.iter().partition(|(name, _)| **name <= current_name);
+                let mut others = after.into_iter().chain(before);
                 others.find(|(_, other)| **other != id).map(|(_, other)| (*other, offset))
             }
         };
         let mut text = format!("a write of {} bytes is lost", bytes.len());
-        if let Some((other, elsewhere)) = target {
-            let struck = self.inode(other).strike(bytes, elsewhere);
+        if let Some((other, target_offset)) = target {
+            let overwritten = self.inode(other).overwrite_in_place(bytes, target_offset);
             let name = self.name_of(other);
             text = format!(
-                "a write of {} bytes lands in {name} at {elsewhere}, as far as that reaches: {struck} bytes",
+                "a write of {} bytes lands in {name} at {target_offset} and overwrites \
+                 {overwritten} bytes",
                 bytes.len()
             );
         }
-        self.mishap(id, offset, &text);
+        self.record_error(id, offset, &text);
     }
 
-    pub(super) fn mishap(&mut self, id: u64, offset: usize, what: &str) {
+    pub(super) fn record_error(&mut self, id: u64, offset: usize, description: &str) {
         let name = self.name_of(id);
-        self.mishaps.push(format!("{name} at {offset}: {what}"));
+        self.errors.push(format!("{name} at {offset}: {description}"));
     }
 }

@@ -1,9 +1,14 @@
-//! A simulated disk: a flat directory of files with a page cache that a killed process leaves behind and a power cut does not.
+//! A simulated disk: a flat directory of files, with a page cache that survives a process kill but
+//! not a power cut.
 //!
-//! At a power cut, each sector written since the last `sync` is kept, lost or torn on its own; so is each directory operation
-//! since the last `sync_directory`. A sync makes durable what was there when it began, at the moment when it ends: what is
-//! written meanwhile stays dirty. A failed `sync` leaves the pages clean and the bytes not durable, as Linux does.
-//! The platter outlives the process: it is held by the world; a process gets a `SimDisk`, whose handles all die with it.
+//! In a power cut, each sector written since the last `sync` is independently kept, lost or torn.
+//! Each directory operation since the last `sync_directory` is independently kept or lost. When a
+//! sync completes, the data that was dirty at its start becomes durable. Data written during the
+//! sync stays dirty. As on Linux, a failed `sync` marks the pages clean without making them
+//! durable.
+//!
+//! The world owns the disk image, which outlives the process. Each process gets a `SimDisk`, whose
+//! handles stop working when the process dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,87 +17,88 @@ use std::time::Duration;
 
 use steadfast_replication::ports;
 
-use crate::base::draw::Draws;
 use crate::base::heap;
+use crate::base::rng::SimRng;
 use crate::ports::gate::Gate;
 
 mod faults;
 mod inode;
-mod watch;
+mod monitor;
 
-pub use faults::{Among, Back, DiskFaults, Misdirection, Refusal, Rot};
+pub use faults::{DiskCorruption, DiskFaults, FileFilter, Misdirection, OpenFailure, RestoreMode};
 use inode::Inode;
-use watch::Watch;
-pub use watch::{IoEvent, IoKind, IoTrigger, Moment};
+use monitor::IoMonitor;
+pub use monitor::{IoEvent, IoKind, IoPhase, IoTrigger};
 
 #[derive(Debug, Clone)]
 enum DirectoryOp {
     Create(String, u64),
-    /// From, to, and the file that it was: another one may have that name where operations before it are lost.
+    /// The old name, the new name and the inode. The inode is needed because the old name may refer
+    /// to another file if earlier operations are lost.
     Rename(String, String, u64),
     Remove(String),
 }
 
-/// What a power cut took.
+/// The data lost in a power cut.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Losses {
-    /// Sectors that were written and not synced.
+pub struct PowerCutLosses {
+    /// The number of unsynced sectors that were lost.
     pub sectors: u64,
-    /// Directory operations that were not synced.
-    pub names: u64,
+    /// The number of unsynced directory operations that were lost.
+    pub directory_ops: u64,
 }
 
-/// The disk itself.
+/// The contents and state of a simulated disk.
 #[derive(Debug, Default)]
-pub struct Platter {
+pub struct DiskImage {
     inodes: BTreeMap<u64, Inode>,
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
-    /// Directory operations that are not durable, with their numbers, in order.
+    /// Directory operations that are not yet durable, in order, with their sequence numbers.
     pending: Vec<(u64, DirectoryOp)>,
     operations: u64,
     next_inode: u64,
-    /// What goes wrong with it now.
+    /// The currently active faults.
     pub faults: DiskFaults,
-    /// How long each sync takes by nature; none: no time at all.
-    pub delays: Option<Draws>,
-    watch: Watch,
-    mishaps: Vec<String>,
+    /// Generates the normal duration of each sync. With `None`, syncs take no time.
+    pub delays: Option<SimRng>,
+    monitor: IoMonitor,
+    errors: Vec<String>,
 }
 
-/// How long a sync of a sound disk takes at the most. Between a write and the end of its sync a process can be killed and the
-/// power can go: without this time nothing would ever be dirty then.
+/// The maximum duration of a sync on a healthy disk. If syncs were instant, a kill or power cut
+/// would never find dirty data.
 const SYNC_MS_MAX: u64 = 8;
 
-impl Platter {
-    /// The power goes: what was not synced survives in parts, as the draws say.
-    pub fn power_cut(&mut self, draws: &mut Draws) -> Losses {
-        let mut lost = Losses::default();
+impl DiskImage {
+    /// Simulates a power cut in which a random part of the unsynced data survives.
+    pub fn power_cut(&mut self, rng: &mut SimRng) -> PowerCutLosses {
+        let mut lost = PowerCutLosses::default();
         let (keep_sectors, keep_names) =
-            (draws.pick(&[0, 0, 10, 50, 90, 100]), draws.pick(&[0, 50, 100]));
-        let torn = draws.chance(50);
+            (rng.pick(&[0, 0, 10, 50, 90, 100]), rng.pick(&[0, 50, 100]));
+        let torn = rng.chance(50);
         for inode in self.inodes.values_mut() {
-            lost.sectors += inode.power_cut(draws, keep_sectors, torn);
+            lost.sectors += inode.power_cut(rng, keep_sectors, torn);
         }
         for (_, op) in std::mem::take(&mut self.pending) {
-            if draws.chance(keep_names) {
-                perform(&mut self.durable_names, &op);
+            if rng.chance(keep_names) {
+                apply_directory_op(&mut self.durable_names, &op);
             } else {
-                lost.names += 1;
+                lost.directory_ops += 1;
             }
         }
-        self.forget_nameless();
+        self.revert_to_durable_names();
         lost
     }
 
-    /// The power goes, and nothing of what was not synced survives.
+    /// Simulates a power cut in which all unsynced data is lost.
     pub fn lose_unsynced(&mut self) {
         self.inodes.values_mut().for_each(Inode::lose_unsynced);
         self.pending.clear();
-        self.forget_nameless();
+        self.revert_to_durable_names();
     }
 
-    /// An empty disk takes its place.
+    /// Replaces the disk with an empty one.
     pub fn wipe(&mut self) {
         self.inodes.clear();
         self.names.clear();
@@ -100,70 +106,71 @@ impl Platter {
         self.pending.clear();
     }
 
-    /// Files as they were seen when `backup` was copied take the place of what there is, all of them durable. Copies are new files;
-    /// those of a volume that is rolled back are the old ones again.
-    pub fn restore_from(&mut self, backup: &Self, way: Back) {
+    /// Replaces all files with the cached contents of `backup`, and makes them durable. Copied
+    /// files get new inodes, while a rolled-back volume keeps the old ones.
+    pub fn restore_from(&mut self, backup: &Self, mode: RestoreMode) {
         self.wipe();
         for (name, id) in &backup.names {
             let cached = backup.inodes.get(id).map_or_else(Vec::new, |inode| inode.cached.clone());
             self.next_inode += 1;
-            let id = if way == Back::Copied { self.next_inode } else { *id };
-            self.inodes.insert(id, Inode::at_rest(cached));
+            let id = if mode == RestoreMode::Copied { self.next_inode } else { *id };
+            self.inodes.insert(id, Inode::new_durable(cached));
             self.names.insert(name.clone(), id);
         }
         self.durable_names = self.names.clone();
     }
 
-    /// What was to fail once and has not yet, does not.
-    pub fn spare(&mut self) {
-        let DiskFaults { sync_takes, full, free_bytes, sync_lies, .. } = self.faults;
+    /// Cancels the one-shot faults that have not fired yet.
+    pub fn clear_one_shot_faults(&mut self) {
+        let DiskFaults { sync_delay, full, free_bytes, sync_lies, .. } = self.faults;
         self.faults =
-            DiskFaults { sync_takes, full, free_bytes, sync_lies, ..DiskFaults::default() };
+            DiskFaults { sync_delay, full, free_bytes, sync_lies, ..DiskFaults::default() };
     }
 
-    /// The next operation that the trigger means kills the process that does it; none: disarmed.
+    /// Sets the trigger that kills the process at a matching operation. `None` disarms it.
     pub fn arm(&mut self, trigger: Option<IoTrigger>) {
-        self.watch.trigger = trigger;
+        self.monitor.trigger = trigger;
     }
 
-    /// Whether a trigger waits.
+    /// Returns whether a trigger is armed.
     pub fn is_armed(&self) -> bool {
-        self.watch.trigger.is_some()
+        self.monitor.trigger.is_some()
     }
 
-    /// The operation at which a process was killed since this was asked last.
+    /// Returns the operation at which a trigger killed the process, if one fired since the last
+    /// call.
     pub fn take_fired(&mut self) -> Option<IoEvent> {
-        self.watch.fired.take()
+        self.monitor.fired.take()
     }
 
-    /// How many operations of a kind there were.
+    /// Returns the number of operations of this kind so far.
     pub fn count_of(&self, kind: IoKind) -> u64 {
-        self.watch.count_of(kind)
+        self.monitor.count_of(kind)
     }
 
-    /// Whether operations are noted for `take_events`. Off at first.
-    pub fn note_events(&mut self, noted: bool) {
-        self.watch.events = noted.then(|| self.watch.events.take().unwrap_or_default());
+    /// Sets whether operations are recorded for `take_events`. Recording is off by default.
+    pub fn record_events(&mut self, enabled: bool) {
+        self.monitor.events = enabled.then(|| self.monitor.events.take().unwrap_or_default());
     }
 
-    /// The operations that began since this was asked last.
+    /// Returns the operations that began since the last call.
     pub fn take_events(&mut self) -> Vec<IoEvent> {
-        self.watch.events.as_mut().map(std::mem::take).unwrap_or_default()
+        self.monitor.events.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// What hit since this was asked last, in words: of the faults that hit once.
-    pub fn take_mishaps(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.mishaps)
+    /// Returns descriptions of the one-shot faults that fired since the last call.
+    pub fn take_errors(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.errors)
     }
 
-    /// Names are what the directory on the disk says; files without a name are gone.
-    fn forget_nameless(&mut self) {
+    /// Resets the directory to its durable state, and drops files that are left without a name.
+    fn revert_to_durable_names(&mut self) {
         self.names = self.durable_names.clone();
-        self.forget_unused();
+        self.drop_unused_inodes();
     }
 
-    /// Files that have no name, will have none after a power cut, and are not open are gone.
-    fn forget_unused(&mut self) {
+    /// Drops files that are not open, have no name, and could not reappear after a power cut.
+    fn drop_unused_inodes(&mut self) {
         let created = self.pending.iter().filter_map(|(_, op)| match op {
             DirectoryOp::Create(_, id) | DirectoryOp::Rename(_, _, id) => Some(*id),
             DirectoryOp::Remove(_) => None,
@@ -173,14 +180,15 @@ impl Platter {
         self.inodes.retain(|id, inode| inode.handles > 0 || used.contains(id));
     }
 
-    /// What is only still there for a power cut takes no room.
+    /// Returns the used space in bytes. Removed files that are retained only because a power cut
+    /// could bring them back do not count.
     fn used_bytes(&self) -> u64 {
         let named: BTreeSet<u64> = self.names.values().copied().collect();
         let used = self.inodes.iter().filter(|(id, file)| file.handles > 0 || named.contains(id));
         used.map(|(_, inode)| inode.cached.len() as u64).sum()
     }
 
-    /// The files that have a name, and how long they are.
+    /// Returns the name and length of each file in the directory.
     pub fn files(&self) -> Vec<(String, u64)> {
         let length = |id| self.inodes.get(id).map_or(0, |inode| inode.cached.len() as u64);
         self.names.iter().map(|(name, id)| (name.clone(), length(id))).collect()
@@ -190,34 +198,34 @@ impl Platter {
         self.inodes.entry(id).or_default()
     }
 
-    /// The present name of a file, or nothing.
+    /// Returns the current name of a file, or an empty string if it has none.
     fn name_of(&self, id: u64) -> String {
         let named = self.names.iter().find(|(_, other)| **other == id);
         named.map_or_else(String::new, |(name, _)| name.clone())
     }
 
     fn named(&self, name: &str) -> io::Result<u64> {
-        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("{name} is not there"));
+        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("{name} does not exist"));
         self.names.get(name).copied().ok_or_else(missing)
     }
 
-    fn change(&mut self, op: DirectoryOp) {
+    fn apply_change(&mut self, op: DirectoryOp) {
         let replaced = match &op {
             DirectoryOp::Create(..) => None,
             DirectoryOp::Remove(name) => self.names.get(name),
             DirectoryOp::Rename(from, to, _) => self.names.get(to).filter(|_| from != to),
         };
         let freed = replaced.and_then(|id| self.inodes.get(id)).map_or(0, |file| file.cached.len());
-        self.give_room(freed);
-        perform(&mut self.names, &op);
+        self.release_space(freed);
+        apply_directory_op(&mut self.names, &op);
         self.operations += 1;
         self.pending.push((self.operations, op));
     }
 
     fn create(&mut self, name: &str) -> io::Result<u64> {
-        if let Some(refusal) = self.faults.open_fails_once.take() {
-            self.mishaps.push(format!("{name} can't be created: {refusal:?}"));
-            return Err(refusal.error());
+        if let Some(failure) = self.faults.open_fails_once.take() {
+            self.errors.push(format!("failed to create {name}: {failure:?}"));
+            return Err(failure.error());
         }
         if self.names.contains_key(name) {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{name} exists")));
@@ -228,15 +236,15 @@ impl Platter {
         self.next_inode += 1;
         let id = self.next_inode;
         self.inode(id).handles = 1;
-        self.change(DirectoryOp::Create(name.to_owned(), id));
+        self.apply_change(DirectoryOp::Create(name.to_owned(), id));
         Ok(id)
     }
 
     fn open(&mut self, name: &str) -> io::Result<u64> {
         let id = self.named(name)?;
-        if let Some(refusal) = self.faults.open_fails_once.take() {
-            self.mishaps.push(format!("{name} can't be opened: {refusal:?}"));
-            return Err(refusal.error());
+        if let Some(failure) = self.faults.open_fails_once.take() {
+            self.errors.push(format!("failed to open {name}: {failure:?}"));
+            return Err(failure.error());
         }
         self.inode(id).handles += 1;
         Ok(id)
@@ -245,22 +253,23 @@ impl Platter {
     fn end_sync_directory(&mut self, before: u64) {
         let count = self.pending.partition_point(|(number, _)| *number <= before);
         for (_, op) in self.pending.drain(..count) {
-            perform(&mut self.durable_names, &op);
+            apply_directory_op(&mut self.durable_names, &op);
         }
-        self.forget_unused();
+        self.drop_unused_inodes();
     }
 
-    /// A sync has taken its time: whether it has an effect.
+    /// Decides the result of a sync once its delay has passed. Returns whether the sync takes
+    /// effect.
     fn sync_outcome(&mut self) -> io::Result<bool> {
         if std::mem::take(&mut self.faults.sync_fails_once) {
-            self.mishaps.push("a sync fails".to_owned());
-            return Err(faults::broken());
+            self.errors.push("a sync fails".to_owned());
+            return Err(faults::io_error());
         }
         Ok(!self.faults.sync_lies)
     }
 }
 
-fn perform(names: &mut BTreeMap<String, u64>, op: &DirectoryOp) {
+fn apply_directory_op(names: &mut BTreeMap<String, u64>, op: &DirectoryOp) {
     match op {
         DirectoryOp::Create(name, id) => {
             names.insert(name.clone(), *id);
@@ -277,31 +286,32 @@ fn perform(names: &mut BTreeMap<String, u64>, op: &DirectoryOp) {
     }
 }
 
-/// A disk of the world. Clones are the same disk.
+/// A shared handle to a disk image. Clones refer to the same disk.
 #[derive(Debug, Clone, Default)]
-pub struct SharedPlatter(Arc<Mutex<Platter>>);
+pub struct SharedDiskImage(Arc<Mutex<DiskImage>>);
 
-impl SharedPlatter {
-    /// The disk itself.
-    pub fn lock(&self) -> MutexGuard<'_, Platter> {
-        self.0.lock().expect("no holder of the disk panics")
+impl SharedDiskImage {
+    /// Locks the disk image.
+    pub fn lock(&self) -> MutexGuard<'_, DiskImage> {
+        self.0.lock().expect("the disk mutex is not poisoned")
     }
 
-    /// A process begins to use it. Its handles live until `kill`.
+    /// Mounts the disk for a new process. Its handles work until `kill` is called.
     pub fn mount(&self) -> SimDisk {
-        self.mount_behind(Gate::default())
+        self.mount_with_gate(Gate::default())
     }
 
-    /// A process begins to use it. Its handles live as long as its gate is open.
-    pub fn mount_behind(&self, gate: Gate) -> SimDisk {
-        SimDisk { platter: self.clone(), gate }
+    /// Mounts the disk for a new process. Its handles work while `gate` is open.
+    pub fn mount_with_gate(&self, gate: Gate) -> SimDisk {
+        SimDisk { image: self.clone(), gate }
     }
 
-    /// Another disk with the same contents and the same faults. Nobody has a file of it open, and nobody watches it.
+    /// Returns an independent disk with the same contents and faults. Open files, the trigger and
+    /// recorded operations are not copied.
     #[must_use]
     pub fn copy(&self) -> Self {
         let original = self.lock();
-        let mut copy = Platter {
+        let mut copy = DiskImage {
             inodes: original.inodes.clone(),
             names: original.names.clone(),
             durable_names: original.durable_names.clone(),
@@ -310,121 +320,129 @@ impl SharedPlatter {
             next_inode: original.next_inode,
             faults: original.faults,
             delays: original.delays.clone(),
-            watch: Watch::default(),
-            mishaps: Vec::new(),
+            monitor: IoMonitor::default(),
+            errors: Vec::new(),
         };
         copy.inodes.values_mut().for_each(|inode| inode.handles = 0);
-        copy.forget_unused();
+        copy.drop_unused_inodes();
         Self(Arc::new(Mutex::new(copy)))
     }
 
-    /// `Platter::restore_from`, of another disk than this one.
-    pub fn restore_from(&self, backup: &Self, way: Back) {
-        self.lock().restore_from(&backup.lock(), way);
+    /// Calls `DiskImage::restore_from`. `backup` must be a different disk.
+    pub fn restore_from(&self, backup: &Self, mode: RestoreMode) {
+        self.lock().restore_from(&backup.lock(), mode);
     }
 }
 
 /// The disk as one process sees it.
 #[derive(Debug, Clone)]
 pub struct SimDisk {
-    platter: SharedPlatter,
+    image: SharedDiskImage,
     gate: Gate,
 }
 
-/// What an operation is on.
+/// The file that an operation refers to.
 #[derive(Clone, Copy)]
-enum On<'a> {
+enum IoTarget<'a> {
     Name(&'a str),
     Inode(u64),
 }
 
-/// An operation that is to kill its process: where in it, and what is told of it.
-type Death = Option<(Moment, IoEvent)>;
+/// `Some((phase, event))` if the current operation must kill its process. The process is killed at
+/// `phase`, and `event` is reported.
+type PendingKill = Option<(IoPhase, IoEvent)>;
 
 impl SimDisk {
-    /// Makes every handle of the process dead: nothing that runs while it is torn down reaches the disk.
+    /// Invalidates all handles of the process, so that code that runs during its teardown cannot
+    /// reach the disk.
     pub fn kill(&self) {
         self.gate.close();
     }
 
-    /// Behind which its handles are.
+    /// Returns the gate of the process that mounted the disk.
     pub fn gate(&self) -> &Gate {
         &self.gate
     }
 
-    fn dead() -> io::Error {
-        io::Error::other("the process that held this disk is dead")
+    fn dead_process_error() -> io::Error {
+        io::Error::other("the process that mounted this disk is dead")
     }
 
-    fn live(&self) -> io::Result<MutexGuard<'_, Platter>> {
-        if self.gate.is_closed() { Err(Self::dead()) } else { Ok(self.platter.lock()) }
+    fn lock_if_alive(&self) -> io::Result<MutexGuard<'_, DiskImage>> {
+        if self.gate.is_closed() { Err(Self::dead_process_error()) } else { Ok(self.image.lock()) }
     }
 
-    /// An operation begins, unless its process dies before.
+    /// Counts and records the start of an operation. Fails if the process is dead or is killed at
+    /// this point.
     fn begin(
         &self,
         kind: IoKind,
-        on: On<'_>,
+        target: IoTarget<'_>,
         offset: u64,
         bytes: usize,
-    ) -> io::Result<(MutexGuard<'_, Platter>, Death)> {
-        let _turn = heap::outside();
-        let mut platter = self.live()?;
-        platter.watch.count(kind);
-        let mut death = None;
-        if platter.watch.is_keen() {
-            let file = match on {
-                On::Name(name) => name.to_owned(),
-                On::Inode(id) => platter.name_of(id),
+    ) -> io::Result<(MutexGuard<'_, DiskImage>, PendingKill)> {
+        let _owner = heap::untracked();
+        let mut image = self.lock_if_alive()?;
+        image.monitor.count(kind);
+        let mut kill_at = None;
+        if image.monitor.needs_file_names() {
+            let file = match target {
+                IoTarget::Name(name) => name.to_owned(),
+                IoTarget::Inode(id) => image.name_of(id),
             };
             let event = IoEvent { kind, file, offset, bytes: bytes as u64 };
-            if let Some(events) = &mut platter.watch.events {
+            if let Some(events) = &mut image.monitor.events {
                 events.push(event.clone());
             }
-            death = platter.watch.meets(&event).map(|moment| (moment, event));
+            kill_at = image.monitor.check_trigger(&event).map(|moment| (moment, event));
         }
-        self.pass(&mut platter, &mut death, Moment::Before)?;
-        Ok((platter, death))
+        self.kill_if_reached(&mut image, &mut kill_at, IoPhase::Before)?;
+        Ok((image, kill_at))
     }
 
-    /// A moment of an operation is reached: this is where the process may die.
-    fn pass(&self, platter: &mut Platter, death: &mut Death, reached: Moment) -> io::Result<()> {
-        match death.take_if(|(moment, _)| *moment == reached) {
+    /// Kills the process if its pending kill is scheduled for the phase `reached`.
+    fn kill_if_reached(
+        &self,
+        image: &mut DiskImage,
+        kill_at: &mut PendingKill,
+        reached: IoPhase,
+    ) -> io::Result<()> {
+        match kill_at.take_if(|(moment, _)| *moment == reached) {
             None => Ok(()),
             Some((_, event)) => {
-                platter.watch.fired = Some(event);
+                image.monitor.fired = Some(event);
                 self.gate.close();
-                Err(Self::dead())
+                Err(Self::dead_process_error())
             }
         }
     }
 
-    /// An operation that takes no time.
-    fn at_once<T>(
+    /// Runs an operation that takes no simulated time.
+    fn run_instant<T>(
         &self,
         kind: IoKind,
-        on: On<'_>,
+        target: IoTarget<'_>,
         (offset, bytes): (u64, usize),
-        effect: impl FnOnce(&mut Platter) -> io::Result<T>,
+        effect: impl FnOnce(&mut DiskImage) -> io::Result<T>,
     ) -> io::Result<T> {
-        let (mut platter, mut death) = self.begin(kind, on, offset, bytes)?;
-        let _turn = heap::outside();
-        let result = effect(&mut platter);
-        self.pass(&mut platter, &mut death, Moment::After)?;
+        let (mut image, mut kill_at) = self.begin(kind, target, offset, bytes)?;
+        let _owner = heap::untracked();
+        let result = effect(&mut image);
+        self.kill_if_reached(&mut image, &mut kill_at, IoPhase::After)?;
         result
     }
 
-    /// Waits as long as a sync takes.
-    async fn sync_time(&self, death: &mut Death) -> io::Result<()> {
-        let takes = {
-            let mut platter = self.live()?;
-            let natural = platter.delays.as_mut().map_or(0, |draws| draws.between(0, SYNC_MS_MAX));
-            platter.faults.sync_takes + Duration::from_millis(natural)
+    /// Waits for the duration of a sync.
+    async fn wait_for_sync(&self, kill_at: &mut PendingKill) -> io::Result<()> {
+        let delay = {
+            let mut image = self.lock_if_alive()?;
+            let base_ms = image.delays.as_mut().map_or(0, |rng| rng.between(0, SYNC_MS_MAX));
+            image.faults.sync_delay + Duration::from_millis(base_ms)
         };
-        if !takes.is_zero() {
-            tokio::time::sleep(takes).await;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
         }
-        self.pass(&mut *self.live()?, death, Moment::During)
+        self.kill_if_reached(&mut *self.lock_if_alive()?, kill_at, IoPhase::During)
     }
 
     fn file(&self, inode: u64) -> SimFile {
@@ -436,59 +454,62 @@ impl ports::Disk for SimDisk {
     type File = SimFile;
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
-        let opened = self.at_once(IoKind::Open, On::Name(name), (0, 0), |disk| disk.open(name));
+        let opened =
+            self.run_instant(IoKind::Open, IoTarget::Name(name), (0, 0), |disk| disk.open(name));
         opened.map(|inode| self.file(inode))
     }
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
-        let made = self.at_once(IoKind::Create, On::Name(name), (0, 0), |disk| disk.create(name));
-        made.map(|inode| self.file(inode))
+        let created = self
+            .run_instant(IoKind::Create, IoTarget::Name(name), (0, 0), |disk| disk.create(name));
+        created.map(|inode| self.file(inode))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.live()?.names.keys().cloned().collect())
+        Ok(self.lock_if_alive()?.names.keys().cloned().collect())
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.at_once(IoKind::Rename, On::Name(from), (0, 0), |disk| {
+        self.run_instant(IoKind::Rename, IoTarget::Name(from), (0, 0), |disk| {
             let id = disk.named(from)?;
-            disk.change(DirectoryOp::Rename(from.to_owned(), to.to_owned(), id));
+            disk.apply_change(DirectoryOp::Rename(from.to_owned(), to.to_owned(), id));
             Ok(())
         })
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.at_once(IoKind::Remove, On::Name(name), (0, 0), |disk| {
+        self.run_instant(IoKind::Remove, IoTarget::Name(name), (0, 0), |disk| {
             disk.named(name)?;
-            disk.change(DirectoryOp::Remove(name.to_owned()));
+            disk.apply_change(DirectoryOp::Remove(name.to_owned()));
             Ok(())
         })
     }
 
-    /// One that fails leaves the names to the file system's journal, which tries again.
+    /// After a failure the operations stay pending, because the file system journal retries them.
     async fn sync_directory(&self) -> io::Result<()> {
-        let (before, mut death) = {
-            let _turn = heap::outside();
-            let (platter, death) = self.begin(IoKind::SyncDirectory, On::Name(""), 0, 0)?;
-            (platter.operations, death)
+        let (before, mut kill_at) = {
+            let _owner = heap::untracked();
+            let (image, pending_kill) =
+                self.begin(IoKind::SyncDirectory, IoTarget::Name(""), 0, 0)?;
+            (image.operations, pending_kill)
         };
-        self.sync_time(&mut death).await?;
-        let mut platter = self.live()?;
-        let outcome = platter.sync_outcome();
+        self.wait_for_sync(&mut kill_at).await?;
+        let mut image = self.lock_if_alive()?;
+        let outcome = image.sync_outcome();
         if let Ok(true) = outcome {
-            platter.end_sync_directory(before);
+            image.end_sync_directory(before);
         }
-        self.pass(&mut platter, &mut death, Moment::After)?;
+        self.kill_if_reached(&mut image, &mut kill_at, IoPhase::After)?;
         outcome.map(drop)
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.live()?.room())
+        Ok(self.lock_if_alive()?.available_bytes())
     }
 
-    /// Number of the inode, which no other file of this disk ever has.
-    fn birth(&self, name: &str) -> io::Result<Option<u128>> {
-        Ok(Some(self.live()?.named(name)?.into()))
+    /// Returns the inode number, which is never reused on this disk.
+    fn creation_id(&self, name: &str) -> io::Result<Option<u128>> {
+        Ok(Some(self.lock_if_alive()?.named(name)?.into()))
     }
 
     fn describe(&self, name: &str) -> String {
@@ -505,65 +526,65 @@ pub struct SimFile {
 
 impl Drop for SimFile {
     fn drop(&mut self) {
-        let Ok(mut platter) = self.disk.platter.0.lock() else { return };
-        let Some(inode) = platter.inodes.get_mut(&self.inode) else { return };
+        let Ok(mut image) = self.disk.image.0.lock() else { return };
+        let Some(inode) = image.inodes.get_mut(&self.inode) else { return };
         inode.handles = inode.handles.saturating_sub(1);
         if inode.handles == 0 {
-            platter.forget_unused();
+            image.drop_unused_inodes();
         }
     }
 }
 
 impl ports::File for SimFile {
-    fn again(&self) -> io::Result<Self> {
-        self.disk.live()?.inode(self.inode).handles += 1;
+    fn try_clone(&self) -> io::Result<Self> {
+        self.disk.lock_if_alive()?.inode(self.inode).handles += 1;
         Ok(self.disk.file(self.inode))
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.disk.live()?.inode(self.inode).cached.len() as u64)
+        Ok(self.disk.lock_if_alive()?.inode(self.inode).cached.len() as u64)
     }
 
     fn set_len(&mut self, bytes: u64) -> io::Result<()> {
-        self.disk.at_once(IoKind::SetLen, On::Inode(self.inode), (bytes, 0), |disk| {
+        self.disk.run_instant(IoKind::SetLen, IoTarget::Inode(self.inode), (bytes, 0), |disk| {
             disk.set_len(self.inode, bytes as usize)
         })
     }
 
     fn allocate(&mut self, bytes: u64) -> io::Result<()> {
-        self.set_len(bytes) // which takes its room here
+        self.set_len(bytes) // `set_len` reserves the space on this disk
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let place = (offset, buffer.len());
-        self.disk.at_once(IoKind::Read, On::Inode(self.inode), place, |disk| {
+        let range = (offset, buffer.len());
+        self.disk.run_instant(IoKind::Read, IoTarget::Inode(self.inode), range, |disk| {
             disk.read(self.inode, buffer, offset as usize)
         })
     }
 
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let place = (offset, bytes.len());
-        self.disk.at_once(IoKind::Write, On::Inode(self.inode), place, |disk| {
+        let range = (offset, bytes.len());
+        self.disk.run_instant(IoKind::Write, IoTarget::Inode(self.inode), range, |disk| {
             disk.write(self.inode, bytes, offset as usize)
         })
     }
 
     async fn sync(&mut self) -> io::Result<()> {
-        let (flight, mut death) = {
-            let (mut platter, death) =
-                self.disk.begin(IoKind::Sync, On::Inode(self.inode), 0, 0)?;
-            let _turn = heap::outside();
-            (platter.inode(self.inode).begin_sync(), death)
+        let (pending, mut kill_at) = {
+            let (mut image, pending_kill) =
+                self.disk.begin(IoKind::Sync, IoTarget::Inode(self.inode), 0, 0)?;
+            let _owner = heap::untracked();
+            (image.inode(self.inode).begin_sync(), pending_kill)
         };
-        self.disk.sync_time(&mut death).await?;
-        let mut platter = self.disk.live()?;
-        let outcome = platter.sync_outcome();
+        self.disk.wait_for_sync(&mut kill_at).await?;
+        let mut image = self.disk.lock_if_alive()?;
+        let outcome = image.sync_outcome();
         match outcome {
-            Ok(true) => platter.inode(self.inode).end_sync(flight),
+            Ok(true) => image.inode(self.inode).end_sync(pending),
             Ok(false) => {}
-            Err(_) => platter.inode(self.inode).fail_sync(&flight),
+            Err(_) => image.inode(self.inode).fail_sync(&pending),
         }
-        self.disk.pass(&mut platter, &mut death, Moment::After)?;
+        self.disk.kill_if_reached(&mut image, &mut kill_at, IoPhase::After)?;
         outcome.map(drop)
     }
 }

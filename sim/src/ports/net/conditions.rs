@@ -1,5 +1,5 @@
-//! What the network does to the streams of one node. The world sets it while the node runs; each stream looks at it whenever it
-//! is used.
+//! The network conditions of one node. The world changes them during a run, and each stream checks
+//! them on every read and write.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -8,158 +8,166 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::draw::Draws;
+use crate::base::rng::SimRng;
 
-/// Which streams of a node.
+/// Selects streams of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Streams {
-    /// All of them.
+pub enum StreamScope {
+    /// All streams.
     #[default]
     All,
-    /// Those to and from its peers.
+    /// Streams to and from peers.
     Peers,
-    /// Those of its clients.
+    /// Client streams.
     Clients,
 }
 
-/// How much later bytes come than they could. Those of one stream stay in order.
+/// The distribution of the extra delay of incoming data. Data within a stream stays in order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Delay {
-    /// At once.
+    /// No delay.
     #[default]
     None,
-    /// Always as much.
+    /// A constant delay.
     Fixed(Duration),
-    /// Anything from the one to the other.
+    /// Uniformly distributed between the two values.
     Uniform(Duration, Duration),
-    /// Exponentially distributed, with this mean; 44 times the mean at the most.
+    /// Exponentially distributed with this mean, and at most 44 times the mean.
     Exponential(Duration),
-    /// As much, and in one of a hundred cases fifty times that.
+    /// This delay in 99% of cases, and 50 times this delay otherwise.
     Bimodal(Duration),
 }
 
 impl Delay {
-    /// One delay.
-    pub fn draw(self, draws: &mut Draws) -> Duration {
+    /// Samples a delay from the distribution.
+    pub fn sample(self, rng: &mut SimRng) -> Duration {
         let micros = |time: Duration| time.as_micros() as u64;
         match self {
             Self::None => Duration::ZERO,
             Self::Fixed(time) => time,
-            Self::Uniform(from, to) => {
-                Duration::from_micros(draws.between(micros(from), micros(to)))
-            }
+            Self::Uniform(from, to) => Duration::from_micros(rng.between(micros(from), micros(to))),
             Self::Exponential(mean) => {
-                // -log2 of a number below one: its leading zeroes, and what follows them as if the logarithm were straight there.
-                let bits = draws.bits() | 1;
+                // Approximate -log2 of a uniform number below 1. The leading zeros give the integer
+                // part, and the following bits are interpolated linearly.
+                let bits = rng.next_u64() | 1;
                 let zeroes = u64::from(bits.leading_zeros());
-                let follows = (bits << zeroes << 1) >> 54;
-                let log2 = zeroes * 1024 + (1023 - follows);
+                let fraction = (bits << zeroes << 1) >> 54;
+                let log2 = zeroes * 1024 + (1023 - fraction);
                 Duration::from_micros(micros(mean) * log2 * 693 / 1_024_000)
             }
-            Self::Bimodal(time) => time * if draws.chance(1) { 50 } else { 1 },
+            Self::Bimodal(time) => time * if rng.chance(1) { 50 } else { 1 },
         }
     }
 }
 
-/// One weather. The default is fair.
+/// The faults that apply to a node's streams. The default has none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Sky {
-    /// Which streams it is over.
-    pub over: Streams,
-    /// A read gives from 1 to so many bytes, and a write takes as many.
+pub struct StreamFaults {
+    /// The affected streams.
+    pub scope: StreamScope,
+    /// Each read or write transfers between 1 and this many bytes.
     pub split: Option<u64>,
-    /// What comes is held back for so long and then given together.
-    pub glue: Duration,
-    /// So many bytes a second are read at the most.
+    /// Incoming data is held for this long and then delivered together.
+    pub coalesce: Duration,
+    /// The maximum read rate in bytes per second.
     pub rate: Option<u64>,
-    /// How much later bytes come.
+    /// The extra delay of incoming data.
     pub delay: Delay,
-    /// Nothing is read; what is sent goes out.
+    /// Nothing is read, but writes are still sent.
     pub stalled: bool,
-    /// Nothing is read and nothing goes out, and nobody hears of it, not even of the end of a stream. What was written before the
-    /// buffers were full goes out when it is over.
+    /// Nothing is read or sent, and neither side is notified, even if the stream is closed.
+    /// Buffered writes are sent when the fault ends.
     pub silent: bool,
-    /// Each stream is reset after a drawn number of bytes, from 1 to so many, counted both ways.
-    pub cut_within: Option<u64>,
+    /// Each stream is reset after a random number of bytes between 1 and this value, counting both
+    /// directions.
+    pub reset_within: Option<u64>,
 }
 
 #[derive(Default)]
-struct State {
-    sky: Sky,
-    /// How often it changed.
-    changes: u64,
-    cut_next: Option<u64>,
+struct ConditionsState {
+    faults: StreamFaults,
+    /// Incremented on every change.
+    version: u64,
+    reset_next: Option<u64>,
     waiting: Vec<Waker>,
 }
 
-/// See the file's head. Clones are the same weather.
+/// A shared handle to the stream faults of one node. Clones share the same state.
 #[derive(Clone, Default)]
-pub struct Weather(Arc<Shared>);
+pub struct NetworkConditions(Arc<ConditionsInner>);
 
 #[derive(Default)]
-struct Shared {
-    /// Whether anybody needs to look closer.
-    foul: AtomicBool,
-    state: Mutex<State>,
+struct ConditionsInner {
+    /// Whether any fault is active. Lets streams skip the mutex in the common case.
+    has_faults: AtomicBool,
+    state: Mutex<ConditionsState>,
 }
 
-impl Weather {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().expect("no holder of the weather panics")
+impl NetworkConditions {
+    fn state(&self) -> MutexGuard<'_, ConditionsState> {
+        self.0.state.lock().expect("the network conditions mutex is not poisoned")
     }
 
-    /// It changes. Streams that were to be cut and are not yet are spared.
-    pub fn set(&self, sky: Sky) {
+    /// Replaces the active faults, and cancels any pending resets.
+    pub fn set(&self, faults: StreamFaults) {
         let mut state = self.state();
-        state.sky = sky;
-        state.changes += 1;
-        state.cut_next = None;
-        self.0.foul.store(sky != Sky::default(), Ordering::Relaxed);
+        state.faults = faults;
+        state.version += 1;
+        state.reset_next = None;
+        self.0.has_faults.store(faults != StreamFaults::default(), Ordering::Relaxed);
         let waiting = std::mem::take(&mut state.waiting);
         drop(state);
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// What it is now.
-    pub fn sky(&self) -> Sky {
-        self.state().sky
+    /// Returns the active faults.
+    pub fn faults(&self) -> StreamFaults {
+        self.state().faults
     }
 
-    /// The next stream under this weather that is used is reset after so many more bytes, counted both ways.
-    pub fn cut_next(&self, after: u64) {
-        self.state().cut_next = Some(after);
-        self.0.foul.store(true, Ordering::Relaxed);
+    /// Schedules a reset for the next in-scope stream that reads or writes. The reset happens once
+    /// that stream has transferred `after` more bytes in either direction.
+    pub fn reset_next(&self, after: u64) {
+        self.state().reset_next = Some(after);
+        self.0.has_faults.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the stream that `cut_next` meant has not been found yet.
-    pub fn cut_waits(&self) -> bool {
-        self.state().cut_next.is_some()
+    /// Returns whether the reset requested by `reset_next` has not been assigned to a stream yet.
+    pub fn is_reset_pending(&self) -> bool {
+        self.state().reset_next.is_some()
     }
 
-    pub(super) fn is_foul(&self) -> bool {
-        self.0.foul.load(Ordering::Relaxed)
+    pub(super) fn has_faults(&self) -> bool {
+        self.0.has_faults.load(Ordering::Relaxed)
     }
 
-    /// Over a stream to a peer, or of a client.
-    pub(super) fn over(&self, of_peer: bool) -> (Sky, u64) {
+    /// Returns the faults that apply to a peer or client stream, and the current version.
+    pub(super) fn faults_for(&self, is_peer: bool) -> (StreamFaults, u64) {
         let state = self.state();
-        (if meets(state.sky.over, of_peer) { state.sky } else { Sky::default() }, state.changes)
+        (
+            if is_in_scope(state.faults.scope, is_peer) {
+                state.faults
+            } else {
+                StreamFaults::default()
+            },
+            state.version,
+        )
     }
 
-    /// Whether a stream is the next to be cut, and after how many bytes.
-    pub(super) fn take_cut(&self, of_peer: bool) -> Option<u64> {
+    /// Claims the pending reset if it applies to this kind of stream. Returns its byte limit.
+    pub(super) fn take_reset(&self, is_peer: bool) -> Option<u64> {
         let mut state = self.state();
-        if !meets(state.sky.over, of_peer) {
+        if !is_in_scope(state.faults.scope, is_peer) {
             return None;
         }
-        let after = state.cut_next.take();
-        self.0.foul.store(state.sky != Sky::default(), Ordering::Relaxed);
+        let after = state.reset_next.take();
+        self.0.has_faults.store(state.faults != StreamFaults::default(), Ordering::Relaxed);
         after
     }
 
-    /// Wakes somebody when it changes.
-    pub(super) fn wait(&self, waker: &Waker) {
+    /// Registers `waker` to be woken at the next change.
+    pub(super) fn wake_on_change(&self, waker: &Waker) {
         let mut state = self.state();
         if !state.waiting.iter().any(|waiting| waiting.will_wake(waker)) {
             state.waiting.push(waker.clone());
@@ -167,11 +175,11 @@ impl Weather {
     }
 }
 
-fn meets(over: Streams, of_peer: bool) -> bool {
-    match over {
-        Streams::All => true,
-        Streams::Peers => of_peer,
-        Streams::Clients => !of_peer,
+fn is_in_scope(scope: StreamScope, is_peer: bool) -> bool {
+    match scope {
+        StreamScope::All => true,
+        StreamScope::Peers => is_peer,
+        StreamScope::Clients => !is_peer,
     }
 }
 
@@ -181,25 +189,26 @@ mod tests {
 
     const MEAN: Duration = Duration::from_millis(10);
 
-    /// Means and tails are what they are called.
     #[test]
-    fn delays_are_distributed() {
-        let mut draws = Draws::new(1, "delays");
-        let mut drawn = |delay: Delay| -> Vec<Duration> {
-            let mut all: Vec<_> = (0..20_000).map(|_| delay.draw(&mut draws)).collect();
+    fn delays_have_expected_mean_and_tail() {
+        let mut rng = SimRng::new(1, "delays");
+        let mut samples = |delay: Delay| -> Vec<Duration> {
+            let mut all: Vec<_> = (0..20_000).map(|_| delay.sample(&mut rng)).collect();
             all.sort_unstable();
             all
         };
         let mean = |all: &[Duration]| all.iter().sum::<Duration>() / all.len() as u32;
-        let close = |found: Duration, due: Duration| found * 10 > due * 9 && found * 10 < due * 11;
-        let exponential = drawn(Delay::Exponential(MEAN));
+        let close = |actual: Duration, expected: Duration| {
+            actual * 10 > expected * 9 && actual * 10 < expected * 11
+        };
+        let exponential = samples(Delay::Exponential(MEAN));
         assert!(close(mean(&exponential), MEAN), "{:?}", mean(&exponential));
         assert!(close(exponential[10_000], MEAN * 693 / 1000), "{:?}", exponential[10_000]);
         assert!(close(exponential[19_800], MEAN * 4605 / 1000), "{:?}", exponential[19_800]);
-        let bimodal = drawn(Delay::Bimodal(MEAN));
+        let bimodal = samples(Delay::Bimodal(MEAN));
         assert_eq!((bimodal[19_000], bimodal[19_999]), (MEAN, MEAN * 50));
-        let uniform = drawn(Delay::Uniform(MEAN, MEAN * 3));
+        let uniform = samples(Delay::Uniform(MEAN, MEAN * 3));
         assert!(close(mean(&uniform), MEAN * 2) && uniform[0] >= MEAN);
-        assert_eq!(drawn(Delay::Fixed(MEAN))[0], MEAN);
+        assert_eq!(samples(Delay::Fixed(MEAN))[0], MEAN);
     }
 }

@@ -1,5 +1,6 @@
-//! TCP of the simulation. Frames between nodes are watched: an answer to an append and a granted vote are promises, and
-//! `check::promise` holds the disk to them. Every stream stands under the weather of its node and behind the gate of its process.
+//! Simulated TCP. Frames between nodes are observed so that `check::persistence` can verify that
+//! append responses and granted votes are backed by durable data. Every stream is subject to its
+//! node's network conditions and its process's gate.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -14,80 +15,87 @@ use steadfast_server::ports::Listeners;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::base::draw::Draws;
 use crate::base::heap;
+use crate::base::rng::SimRng;
 use crate::ports::gate::Gate;
 
-mod chaos;
 mod conditions;
-mod watch;
+mod faulty_stream;
+mod tap;
 mod window;
 
-pub use conditions::{Delay, Sky, Streams, Weather};
-pub use watch::Tap;
+pub use conditions::{Delay, NetworkConditions, StreamFaults, StreamScope};
+pub use tap::Tap;
 pub use window::ClientStream;
 
-use chaos::Chaos;
-use watch::Watch;
-use window::Window;
+use faulty_stream::FaultyStream;
+use tap::StreamMonitor;
+use window::SendWindow;
 
-/// Port of the peers.
+/// The port for peer connections.
 pub const PEER_PORT: u16 = 7000;
-/// Port of the clients.
+/// The port for client connections.
 pub const CLIENT_PORT: u16 = 6379;
 
-/// What one start of a node stands in.
+/// The network environment of a node's process, from its start until it exits.
 #[derive(Clone, Default)]
-pub struct Outside {
-    /// Of the run.
+pub struct NodeEnvironment {
+    /// The seed of the run.
     pub seed: u64,
-    /// Which node it is.
+    /// The node id.
     pub node: u64,
-    /// Which of its starts.
+    /// The number of times that the node has been started.
     pub start: u64,
-    /// Of the node.
-    pub weather: Weather,
-    /// Of this start.
+    /// The network conditions of the node.
+    pub conditions: NetworkConditions,
+    /// The gate of the process.
     pub gate: Gate,
-    /// Who else sees the frames between nodes.
+    /// An optional additional observer of the frames between nodes.
     pub tap: Option<Arc<dyn Tap>>,
 }
 
-/// See the file's head.
+/// An implementation of `Net` on top of turmoil.
 #[derive(Clone)]
 pub struct TurmoilNet {
-    promises: Arc<dyn Tap>,
-    /// After so many reads an accepted stream panics (a planted bug).
-    reads_to_panic: Option<u32>,
-    outside: Outside,
+    persistence: Arc<dyn Tap>,
+    /// Injected bug: an accepted stream panics after this many reads.
+    reads_until_panic: Option<u32>,
+    environment: NodeEnvironment,
     streams: Arc<AtomicU64>,
 }
 
 impl TurmoilNet {
-    /// A network without faults. `promises` is shown every frame that a node sends on a stream that it has dialled.
-    pub fn new(promises: Arc<dyn Tap>, reads_to_panic: Option<u32>) -> Self {
-        Self { promises, reads_to_panic, outside: Outside::default(), streams: Arc::default() }
+    /// Creates a network without faults. `persistence` observes every frame that a node sends on
+    /// its outgoing peer connections.
+    pub fn new(persistence: Arc<dyn Tap>, reads_until_panic: Option<u32>) -> Self {
+        Self {
+            persistence,
+            reads_until_panic,
+            environment: NodeEnvironment::default(),
+            streams: Arc::default(),
+        }
     }
 
-    /// The same for one start of a node.
+    /// Binds the network to the environment of one process.
     #[must_use]
-    pub fn within(self, outside: Outside) -> Self {
-        Self { outside, ..self }
+    pub fn with_environment(self, environment: NodeEnvironment) -> Self {
+        Self { environment, ..self }
     }
 
-    fn stream(&self, stream: TcpStream, of_peer: bool) -> Chaos<TcpStream> {
-        let Outside { seed, node, start, weather, gate, .. } = &self.outside;
+    fn stream(&self, stream: TcpStream, is_peer: bool) -> FaultyStream<TcpStream> {
+        let NodeEnvironment { seed, node, start, conditions, gate, .. } = &self.environment;
         let number = self.streams.fetch_add(1, Ordering::Relaxed) + 1;
-        let draws = Draws::new(*seed, format!("stream {number} of n{node} start {start}"));
-        Chaos::new(stream, of_peer, weather.clone(), gate.clone(), draws)
+        let rng = SimRng::new(*seed, format!("stream {number} of n{node} start {start}"));
+        FaultyStream::new(stream, is_peer, conditions.clone(), gate.clone(), rng)
     }
 
-    /// Work of a process that may be dead the next time.
-    async fn alive<T>(&self, work: impl Future<Output = T>) -> T {
-        let mut work = pin!(work);
-        let gate = &self.outside.gate;
+    /// Polls `future` only while the process is alive. It stays pending forever once the gate is
+    /// closed.
+    async fn while_alive<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut work = pin!(future);
+        let gate = &self.environment.gate;
         poll_fn(|cx| {
-            let _turn = heap::outside();
+            let _owner = heap::untracked();
             if gate.is_closed() { Poll::Pending } else { work.as_mut().poll(cx) }
         })
         .await
@@ -99,41 +107,42 @@ impl Net for TurmoilNet {
     type Listener = TcpListener;
 
     async fn bind(&self, _host: &str, port: u16) -> io::Result<TcpListener> {
-        self.alive(TcpListener::bind(("0.0.0.0", port))).await
+        self.while_alive(TcpListener::bind(("0.0.0.0", port))).await
     }
 
     async fn accept(&self, listener: &mut TcpListener) -> io::Result<(WatchedStream, SocketAddr)> {
-        let of_peer = listener.local_addr()?.port() == PEER_PORT;
-        let (stream, address) = self.alive(listener.accept()).await?;
-        let Outside { node, tap, .. } = &self.outside;
-        let watch = of_peer.then(|| Watch::accepted(*node, tap.clone())).flatten();
-        let chaos = self.stream(stream, of_peer);
-        let window = (!of_peer).then(|| Window::open(address));
-        let reads_to_panic = self.reads_to_panic;
-        Ok((WatchedStream { chaos, watch, window, reads_to_panic }, address))
+        let is_peer = listener.local_addr()?.port() == PEER_PORT;
+        let (stream, address) = self.while_alive(listener.accept()).await?;
+        let NodeEnvironment { node, tap, .. } = &self.environment;
+        let monitor = is_peer.then(|| StreamMonitor::accepted(*node, tap.clone())).flatten();
+        let inner = self.stream(stream, is_peer);
+        let window = (!is_peer).then(|| SendWindow::open(address));
+        let reads_until_panic = self.reads_until_panic;
+        Ok((WatchedStream { inner, monitor, window, reads_until_panic }, address))
     }
 
     async fn connect(&self, host: &str, port: u16) -> io::Result<WatchedStream> {
-        let stream = self.alive(TcpStream::connect((host, port))).await?;
-        let of_peer = port == PEER_PORT;
-        let Outside { node, tap, .. } = &self.outside;
-        let watch =
-            of_peer.then(|| Watch::dialled(*node, host, Arc::clone(&self.promises), tap.clone()));
-        let chaos = self.stream(stream, of_peer);
-        Ok(WatchedStream { chaos, watch, window: None, reads_to_panic: None })
+        let stream = self.while_alive(TcpStream::connect((host, port))).await?;
+        let is_peer = port == PEER_PORT;
+        let NodeEnvironment { node, tap, .. } = &self.environment;
+        let monitor = is_peer.then(|| {
+            StreamMonitor::dialled(*node, host, Arc::clone(&self.persistence), tap.clone())
+        });
+        let inner = self.stream(stream, is_peer);
+        Ok(WatchedStream { inner, monitor, window: None, reads_until_panic: None })
     }
 }
 
-/// Clients come by TCP alone.
+/// Clients connect only by TCP.
 impl Listeners for TurmoilNet {}
 
-/// A stream, and who watches it.
+/// A simulated TCP stream with fault injection, frame monitoring and flow control.
 pub struct WatchedStream {
-    chaos: Chaos<TcpStream>,
-    watch: Option<Watch>,
-    /// To a client.
-    window: Option<Window>,
-    reads_to_panic: Option<u32>,
+    inner: FaultyStream<TcpStream>,
+    monitor: Option<StreamMonitor>,
+    /// The send window, which only client streams have.
+    window: Option<SendWindow>,
+    reads_until_panic: Option<u32>,
 }
 
 impl AsyncRead for WatchedStream {
@@ -142,14 +151,14 @@ impl AsyncRead for WatchedStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Some(reads) = &mut self.reads_to_panic {
-            *reads = reads.checked_sub(1).expect("planted: this connection's task panics");
+        if let Some(reads) = &mut self.reads_until_panic {
+            *reads = reads.checked_sub(1).expect("injected bug: this connection's task panics");
         }
-        let _turn = heap::outside();
+        let _owner = heap::untracked();
         let before = buf.filled().len();
-        let read = self.chaos.read(cx, buf);
-        if let Some(watch) = &mut self.watch {
-            watch.read(buf.filled().get(before..).unwrap_or_default());
+        let read = self.inner.read(cx, buf);
+        if let Some(monitor) = &mut self.monitor {
+            monitor.read(buf.filled().get(before..).unwrap_or_default());
         }
         read
     }
@@ -161,12 +170,13 @@ impl AsyncWrite for WatchedStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let _turn = heap::outside();
-        let room = self.window.as_ref().map_or(Poll::Ready(usize::MAX), |window| window.room(cx));
-        let bytes = bytes.get(..ready!(room).min(bytes.len())).unwrap_or_default();
-        let count = ready!(self.chaos.write(cx, bytes))?;
-        if let Some(watch) = &mut self.watch {
-            watch.wrote(bytes.get(..count).unwrap_or_default());
+        let _owner = heap::untracked();
+        let capacity =
+            self.window.as_ref().map_or(Poll::Ready(usize::MAX), |window| window.poll_capacity(cx));
+        let bytes = bytes.get(..ready!(capacity).min(bytes.len())).unwrap_or_default();
+        let count = ready!(self.inner.write(cx, bytes))?;
+        if let Some(monitor) = &mut self.monitor {
+            monitor.wrote(bytes.get(..count).unwrap_or_default());
         }
         if let Some(window) = &self.window {
             window.wrote(count);
@@ -175,13 +185,13 @@ impl AsyncWrite for WatchedStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let _turn = heap::outside();
-        self.chaos.flush(cx)
+        let _owner = heap::untracked();
+        self.inner.flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let _turn = heap::outside();
-        self.chaos.shutdown(cx)
+        let _owner = heap::untracked();
+        self.inner.shutdown(cx)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tests of weather, gate and tap on the simulated network itself.
+//! Tests of stream faults, gates and taps on the simulated network.
 
 use super::window::WINDOW_BYTES;
 use super::*;
@@ -12,150 +12,154 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use turmoil::{Builder, Sim};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
-struct Notes(Mutex<Vec<(bool, u64, u64, usize)>>);
+struct FrameLog(Mutex<Vec<(bool, u64, u64, usize)>>);
 
-impl Tap for Notes {
+impl Tap for FrameLog {
     fn sent(&self, from: u64, to: u64, body: &[u8]) {
-        self.0.lock().expect("no holder panics").push((true, from, to, body.len()));
+        self.0.lock().expect("the mutex is not poisoned").push((true, from, to, body.len()));
     }
 
     fn received(&self, from: u64, to: u64, body: &[u8]) {
-        self.0.lock().expect("no holder panics").push((false, from, to, body.len()));
+        self.0.lock().expect("the mutex is not poisoned").push((false, from, to, body.len()));
     }
 }
 
-/// A network of two nodes; the first sends back each frame that it is sent. Both have the same tap.
-struct Two {
+/// A network of two nodes that share one tap. The first node echoes every frame.
+struct EchoNetwork {
     sim: Sim<'static>,
-    outside: Outside,
-    notes: Arc<Notes>,
+    environment: NodeEnvironment,
+    frames: Arc<FrameLog>,
 }
 
-fn net(outside: &Outside, node: u64) -> TurmoilNet {
-    let outside = Outside { node, ..outside.clone() };
-    TurmoilNet::new(Arc::new(Mutex::new(crate::check::promise::Promises::default())), None)
-        .within(outside)
+fn net(environment: &NodeEnvironment, node: u64) -> TurmoilNet {
+    let base = NodeEnvironment { node, ..environment.clone() };
+    TurmoilNet::new(
+        Arc::new(Mutex::new(crate::check::persistence::PersistenceChecker::default())),
+        None,
+    )
+    .with_environment(base)
 }
 
-fn two(seed: u64) -> Two {
+fn echo_network(seed: u64) -> EchoNetwork {
     let mut builder = Builder::new();
-    builder.rng_seed(seed).simulation_duration(PATIENCE * 10);
+    builder.rng_seed(seed).simulation_duration(TIMEOUT * 10);
     let mut sim = builder.tick_duration(Duration::from_millis(1)).build();
-    let notes = Arc::new(Notes::default());
-    let tap: Arc<dyn Tap> = Arc::<Notes>::clone(&notes);
-    let outside = Outside { seed, start: 1, tap: Some(tap), ..Outside::default() };
-    let first = outside.clone();
+    let frames = Arc::new(FrameLog::default());
+    let tap: Arc<dyn Tap> = Arc::<FrameLog>::clone(&frames);
+    let environment =
+        NodeEnvironment { seed, start: 1, tap: Some(tap), ..NodeEnvironment::default() };
+    let first = environment.clone();
     sim.host("n1", move || {
         let net = net(&first, 1);
         async move {
             let mut listener = net.bind("n1", PEER_PORT).await?;
             loop {
                 let (mut stream, _) = net.accept(&mut listener).await?;
-                while let Ok(body) = frame::read(&mut stream, 1 << 20, PATIENCE).await {
-                    if frame::write(&mut stream, &body, PATIENCE).await.is_err() {
+                while let Ok(body) = frame::read(&mut stream, 1 << 20, TIMEOUT).await {
+                    if frame::write(&mut stream, &body, TIMEOUT).await.is_err() {
                         break;
                     }
                 }
             }
         }
     });
-    Two { sim, outside, notes }
+    EchoNetwork { sim, environment, frames }
 }
 
-/// Frames survive any weather, and the tap sees each of them twice on each way, with the right names.
+/// The tap sees each frame once when it is sent and once when it is received, with the correct node
+/// ids.
 #[test]
-fn frames_survive_the_weather() {
+fn frames_survive_stream_faults() {
     for seed in 0..10 {
-        let Two { mut sim, outside, notes } = two(seed);
-        let mut draws = Draws::new(seed, "weather");
-        let mean = Duration::from_millis(draws.between(1, 30));
-        outside.weather.set(Sky {
-            split: Some(draws.between(1, 500)),
-            glue: draws.pick(&[Duration::ZERO, mean]),
+        let EchoNetwork { mut sim, environment, frames } = echo_network(seed);
+        let mut rng = SimRng::new(seed, "conditions");
+        let mean = Duration::from_millis(rng.between(1, 30));
+        environment.conditions.set(StreamFaults {
+            split: Some(rng.between(1, 500)),
+            coalesce: rng.pick(&[Duration::ZERO, mean]),
             rate: Some(50_000),
-            delay: draws.pick(&[Delay::Fixed(mean), Delay::Exponential(mean)]),
-            ..Sky::default()
+            delay: rng.pick(&[Delay::Fixed(mean), Delay::Exponential(mean)]),
+            ..StreamFaults::default()
         });
-        let second = Outside { gate: Gate::default(), ..outside };
+        let second = NodeEnvironment { gate: Gate::default(), ..environment };
         sim.client("n2", async move {
             let mut stream = net(&second, 2).connect("n1", PEER_PORT).await?;
             let hello = Challenge { from: 2, to: 1, ..Challenge::default() }.to_bytes();
             for body in [hello, vec![7; 5000], Vec::new()] {
-                frame::write(&mut stream, &body, PATIENCE).await?;
-                assert_eq!(frame::read(&mut stream, 1 << 20, PATIENCE).await?, body);
+                frame::write(&mut stream, &body, TIMEOUT).await?;
+                assert_eq!(frame::read(&mut stream, 1 << 20, TIMEOUT).await?, body);
             }
             Ok(())
         });
-        sim.run().expect("all frames come back");
-        let seen = notes.0.lock().expect("no holder panics");
+        sim.run().expect("all frames are echoed");
+        let seen = frames.0.lock().expect("the mutex is not poisoned");
         for (sent, from, to) in [(true, 2, 1), (false, 2, 1), (true, 1, 2), (false, 1, 2)] {
-            let of_way = seen.iter().filter(|note| (note.0, note.1, note.2) == (sent, from, to));
-            let lengths: Vec<usize> = of_way.map(|note| note.3).collect();
+            let matching = seen.iter().filter(|note| (note.0, note.1, note.2) == (sent, from, to));
+            let lengths: Vec<usize> = matching.map(|note| note.3).collect();
             assert_eq!(lengths.get(1..), Some(&[5000, 0][..]), "sent {sent}, {from} to {to}");
         }
     }
 }
 
-/// What the second node sees of the first one's end: an end if its process dies, nothing if its power goes, a reset or an end if the
-/// network cuts the stream.
 #[test]
-fn ends_are_seen_or_not() {
-    let seen = |end: &dyn Fn(&Outside)| {
-        let Two { mut sim, outside, .. } = two(1);
-        let came = Rc::new(RefCell::new(String::new()));
-        let (told, second) = (Rc::clone(&came), Outside::default());
+fn peer_sees_kill_and_reset_but_not_power_cut() {
+    let seen = |end: &dyn Fn(&NodeEnvironment)| {
+        let EchoNetwork { mut sim, environment, .. } = echo_network(1);
+        let result = Rc::new(RefCell::new(String::new()));
+        let (result_slot, second) = (Rc::clone(&result), NodeEnvironment::default());
         sim.client("n2", async move {
             let mut stream = net(&second, 2).connect("n1", PEER_PORT).await?;
             let mut bytes = Vec::new();
             frame::encode(&mut bytes, &[7; 100]);
             stream.write_all(&bytes).await?;
-            let mut answer = [0; 108];
-            stream.read_exact(&mut answer).await?;
+            let mut reply = [0; 108];
+            stream.read_exact(&mut reply).await?;
             tokio::time::sleep(Duration::from_secs(1)).await;
             stream.write_all(&bytes).await?;
-            let next = timeout(Duration::from_secs(5), stream.read_exact(&mut answer)).await;
-            *told.borrow_mut() = next.map_or_else(
+            let next = timeout(Duration::from_secs(5), stream.read_exact(&mut reply)).await;
+            *result_slot.borrow_mut() = next.map_or_else(
                 |_| "nothing".to_owned(),
                 |read| read.map_or_else(|error| format!("{:?}", error.kind()), |_| "more".into()),
             );
             Ok(())
         });
         while sim.elapsed() < Duration::from_millis(500) {
-            sim.step().expect("nothing ends yet");
+            sim.step().expect("no host fails");
         }
-        end(&outside);
+        end(&environment);
         while sim.elapsed() < Duration::from_millis(1500) {
-            sim.step().expect("nothing ends yet");
+            sim.step().expect("no host fails");
         }
-        if outside.gate.is_closed() {
+        if environment.gate.is_closed() {
             sim.crash("n1");
         }
-        sim.run().expect("the client ends");
-        came.take()
+        sim.run().expect("the client finishes");
+        result.take()
     };
     assert_eq!(seen(&|_| {}), "more");
-    assert_eq!(seen(&|outside| outside.gate.cut_power()), "nothing");
+    assert_eq!(seen(&|environment| environment.gate.cut_power()), "nothing");
     let ended = ["UnexpectedEof", "ConnectionReset"];
-    assert!(ended.contains(&seen(&|outside| outside.gate.close()).as_str()));
-    assert!(ended.contains(&seen(&|outside| outside.weather.cut_next(130)).as_str()));
-    let silent = Sky { silent: true, ..Sky::default() };
-    assert_eq!(seen(&|outside| outside.weather.set(silent)), "nothing");
+    assert!(ended.contains(&seen(&|environment| environment.gate.close()).as_str()));
+    assert!(ended.contains(&seen(&|environment| environment.conditions.reset_next(130)).as_str()));
+    let silent = StreamFaults { silent: true, ..StreamFaults::default() };
+    assert_eq!(seen(&|environment| environment.conditions.set(silent)), "nothing");
 }
 
-/// Who writes to a client that does not read waits once the buffers are full, goes on as far as the client reads, and hears of its end.
+/// A writer blocks once the window is full, continues as the client reads, and gets an error when
+/// the client disconnects.
 #[test]
-fn a_client_that_does_not_read_is_waited_for() {
+fn slow_client_causes_backpressure() {
     let mut builder = Builder::new();
     let mut sim = builder.tick_duration(Duration::from_millis(1)).build();
     let written = Rc::new(Cell::new(0));
     let (counted, ended) = (Rc::clone(&written), Rc::new(Cell::new(false)));
-    let told = Rc::clone(&ended);
+    let ended_flag = Rc::clone(&ended);
     sim.host("n1", move || {
-        let (net, counted, told) =
-            (net(&Outside::default(), 1), Rc::clone(&counted), Rc::clone(&told));
+        let (net, counted, host_ended) =
+            (net(&NodeEnvironment::default(), 1), Rc::clone(&counted), Rc::clone(&ended_flag));
         async move {
             let mut listener = net.bind("n1", CLIENT_PORT).await?;
             let (mut stream, _) = net.accept(&mut listener).await?;
@@ -163,7 +167,7 @@ fn a_client_that_does_not_read_is_waited_for() {
                 counted.set(counted.get() + count);
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
-            told.set(true);
+            host_ended.set(true);
             std::future::pending().await
         }
     });
@@ -180,6 +184,6 @@ fn a_client_that_does_not_read_is_waited_for() {
         tokio::time::sleep(second).await;
         Ok(())
     });
-    sim.run().expect("the client ends");
-    assert!(ended.get(), "who waited was told");
+    sim.run().expect("the client finishes");
+    assert!(ended.get(), "the blocked writer was woken with an error");
 }

@@ -1,5 +1,5 @@
-//! What is on its way from a node to a client. The simulated network takes whatever is written; a real one takes what fits into the
-//! buffers of the two systems, and whoever writes to somebody who does not read has to wait.
+//! Flow control from a node to a client. The turmoil network accepts any amount of data, whereas
+//! real TCP blocks the writer once the socket buffers on both sides are full.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,63 +14,65 @@ use turmoil::net::TcpStream;
 
 use super::CLIENT_PORT;
 
-/// So many bytes fit into the buffers of both systems.
+/// The combined size of the socket buffers on both sides.
 pub(super) const WINDOW_BYTES: usize = 256 << 10;
 
 thread_local! {
-    /// By the client's address. A run has one thread.
-    static WINDOWS: RefCell<BTreeMap<SocketAddr, Window>> = const { RefCell::new(BTreeMap::new()) };
+    /// The open windows by client address. A run uses only one thread.
+    static WINDOWS: RefCell<BTreeMap<SocketAddr, SendWindow>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// See the file's head. Clones are the same.
+/// The send window of one client stream. Clones share the same state.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Window(Arc<Mutex<State>>);
+pub(super) struct SendWindow(Arc<Mutex<WindowState>>);
 
 #[derive(Debug, Default)]
-struct State {
-    /// Written and not read.
+struct WindowState {
+    /// Bytes that the node has written and the client has not read.
     unread: usize,
     writer: Option<Waker>,
-    /// The client is gone: the network itself says what becomes of what is written.
+    /// Set once the client has disconnected. Writes then bypass the window, and the network
+    /// determines their result.
     closed: bool,
 }
 
-impl Window {
-    /// Of the stream to this client. A node accepts it before the client knows that it is connected.
+impl SendWindow {
+    /// Creates the window for the stream to `client`. The node accepts the stream before the
+    /// client's `connect` returns.
     pub(super) fn open(client: SocketAddr) -> Self {
         let window = Self::default();
         WINDOWS.with_borrow_mut(|windows| windows.insert(client, window.clone()));
         window
     }
 
-    /// How many bytes may be written; pending if none.
-    pub(super) fn room(&self, context: &Context<'_>) -> Poll<usize> {
-        let mut state = self.0.lock().expect("no holder panics");
-        let room =
+    /// Returns how many bytes may be written, or `Pending` if the window is full.
+    pub(super) fn poll_capacity(&self, context: &Context<'_>) -> Poll<usize> {
+        let mut state = self.0.lock().expect("the window mutex is not poisoned");
+        let capacity =
             if state.closed { usize::MAX } else { WINDOW_BYTES.saturating_sub(state.unread) };
-        if room == 0 {
+        if capacity == 0 {
             state.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
-        Poll::Ready(room)
+        Poll::Ready(capacity)
     }
 
     pub(super) fn wrote(&self, bytes: usize) {
-        self.0.lock().expect("no holder panics").unread += bytes;
+        self.0.lock().expect("the window mutex is not poisoned").unread += bytes;
     }
 
     fn read(&self, bytes: usize) {
-        self.change(|state| state.unread = state.unread.saturating_sub(bytes));
+        self.update(|state| state.unread = state.unread.saturating_sub(bytes));
     }
 
     fn close(&self) {
-        self.change(|state| state.closed = true);
+        self.update(|state| state.closed = true);
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn update(&self, update: impl FnOnce(&mut WindowState)) {
         let writer = {
-            let mut state = self.0.lock().expect("no holder panics");
-            change(&mut state);
+            let mut state = self.0.lock().expect("the window mutex is not poisoned");
+            update(&mut state);
             state.writer.take()
         };
         writer.into_iter().for_each(Waker::wake);
@@ -81,14 +83,14 @@ impl Window {
 pub struct ClientStream {
     stream: TcpStream,
     address: SocketAddr,
-    window: Option<Window>,
+    window: Option<SendWindow>,
 }
 
 impl ClientStream {
-    /// Connects to a node.
+    /// Connects to the client port of `node`.
     ///
     /// # Errors
-    /// Those of the network.
+    /// Returns any network error.
     pub async fn connect(node: u64) -> io::Result<Self> {
         let stream = TcpStream::connect((format!("n{node}"), CLIENT_PORT)).await?;
         let address = stream.local_addr()?;

@@ -1,5 +1,6 @@
-//! The layers inside each crate (ARCHITECTURE.md). A top-level module imports only from itself and from lower layers, so there is no
-//! import cycle, and it holds all inherent `impl` blocks of its types. Unit tests may import from any layer.
+//! Enforces the layering inside each crate (see ARCHITECTURE.md). A top-level module may import
+//! only from itself and from lower layers, which rules out import cycles. It must also contain all
+//! inherent `impl` blocks of its types. Unit tests may import from any layer.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -93,7 +94,8 @@ impl Source {
         &self.module[0]
     }
 
-    /// The first segment of every path that starts at `prefix`, including those in a `{…}` group.
+    /// Returns the first segment after `prefix` in every path that starts with `prefix`, including
+    /// paths in a `{…}` group.
     fn names_after(&self, prefix: &str) -> BTreeSet<&str> {
         let mut names = BTreeSet::new();
         for (at, _) in self.code.match_indices(prefix) {
@@ -116,12 +118,12 @@ impl Source {
         names
     }
 
-    /// The names that this file takes from the crate root.
+    /// Returns the names that this file imports from the crate root.
     fn imports(&self) -> BTreeSet<&str> {
         &self.names_after("crate::") | &self.names_after(&"super::".repeat(self.module.len()))
     }
 
-    /// The types for which this file has an inherent `impl` block.
+    /// Returns the types for which this file has an inherent `impl` block.
     fn implemented_types(&self) -> impl Iterator<Item = &str> {
         let blocks = self.code.split("\nimpl").skip(1);
         let headers = blocks.filter_map(|block| block.split('{').next());
@@ -181,12 +183,16 @@ fn assert_none(violations: &[String]) {
 
 #[test]
 fn every_module_has_a_layer_and_a_line_in_the_architecture() {
-    let architecture = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("it is there");
+    let architecture =
+        fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md exists");
     for Crate { folder, modules_max, layers } in CRATES {
         let sources = sources(folder);
         let present: BTreeSet<&str> = sources.iter().map(Source::top_level).collect();
         let listed: BTreeSet<&str> = layers.concat().into_iter().collect();
-        assert_eq!(present, listed, "{folder}: the top-level modules, and those with a layer");
+        assert_eq!(
+            present, listed,
+            "{folder}: the top-level modules differ from those that are assigned to a layer"
+        );
         assert!(present.len() <= modules_max, "{folder} has too many top-level modules");
         for name in present {
             let is_described =
@@ -197,13 +203,13 @@ fn every_module_has_a_layer_and_a_line_in_the_architecture() {
 }
 
 fn upward_imports(sources: &[Source], layers: &[&[&str]]) -> Vec<String> {
-    // An item of the crate root has no layer: it counts as the highest.
+    // Items in the crate root are treated as the highest layer.
     let layer = |name| layers.iter().position(|layer| layer.contains(&name)).unwrap_or(usize::MAX);
     let mut violations = Vec::new();
     for source in sources {
-        let own = source.top_level();
+        let module = source.top_level();
         for name in source.imports() {
-            if name != own && layer(name) >= layer(own) {
+            if name != module && layer(name) >= layer(module) {
                 violations.push(format!("{} imports `{name}`", source.path.display()));
             }
         }
@@ -248,7 +254,7 @@ fn inherent_impl_blocks_stay_in_the_module_of_their_type() {
 }
 
 #[test]
-fn replication_knows_only_the_primitives_and_the_entry_format() {
+fn replication_imports_only_base_and_entry_from_core() {
     let mut violations = Vec::new();
     for source in sources("replication") {
         for name in source.names_after("steadfast_core::") {
@@ -260,7 +266,8 @@ fn replication_knows_only_the_primitives_and_the_entry_format() {
     assert_none(&violations);
 }
 
-/// The checks above pass if they find nothing, so this shows that they find something.
+/// The tests above would also pass if the parser found nothing, so this test verifies that it
+/// recognizes imports and `impl` blocks.
 #[test]
 fn imports_and_impl_blocks_are_recognized() {
     let text = "use crate::{a::{x, y}, b};\nuse super::super::c::Z;\nuse super::near;\n// crate::comment\nfn f() { crate::d::g() }\n\

@@ -1,12 +1,14 @@
-//! `cjson.decode`: converts JSON to a Lua value. Open tables are kept in a list, so that deep nesting needs no deep stack.
+//! `cjson.decode`: converts JSON to a Lua value. The parser keeps unfinished tables on an explicit
+//! stack, so deep nesting cannot overflow the call stack.
 
-use crate::arguments::{Result, bad_argument, error, one};
+use crate::arguments::{Result, bad_argument, error, return_one};
 use crate::context::JsonSettings;
-use crate::meter::{Output, VALUE_INSTRUCTIONS};
+use crate::meter::{MeteredBuffer, VALUE_INSTRUCTIONS};
 use crate::numbers::read_number;
 use crate::vm::{Arguments, Error, Lua, Results, Table, Value};
 
-/// `decode_max_depth` cannot raise the nesting above this. Redis runs out of Lua stack at a similar depth.
+/// A hard limit on nesting depth, regardless of `decode_max_depth`. Redis runs out of Lua stack at
+/// a similar depth.
 const DEPTH_MAX: i32 = 3000;
 
 pub(super) fn decode<'a>(arguments: Arguments<'a>, settings: &JsonSettings) -> Result<Results<'a>> {
@@ -18,11 +20,11 @@ pub(super) fn decode<'a>(arguments: Arguments<'a>, settings: &JsonSettings) -> R
         return Err(error("JSON parser does not support UTF-16 or UTF-32"));
     }
     arguments.lua.meter().charge(text.len() as u64 / 2);
-    let mut parser = Parser { text, at: 0, settings: *settings, lua: arguments.lua };
+    let mut parser = JsonParser { text, offset: 0, settings: *settings, lua: arguments.lua };
     let value = parser.document()?;
     match parser.token() {
-        (Token::End, _) => one(value),
-        (token, at) => Err(unexpected("the end", &token, at)),
+        (Token::End, _) => return_one(value),
+        (token, offset) => Err(unexpected("the end", &token, offset)),
     }
 }
 
@@ -41,7 +43,7 @@ enum Token<'a> {
     Error(&'static str),
 }
 
-fn unexpected(expected: &str, token: &Token<'_>, at: usize) -> Error {
+fn unexpected(expected: &str, token: &Token<'_>, offset: usize) -> Error {
     let found = match token {
         Token::ObjectBegin => "T_OBJ_BEGIN",
         Token::ObjectEnd => "T_OBJ_END",
@@ -54,145 +56,155 @@ fn unexpected(expected: &str, token: &Token<'_>, at: usize) -> Error {
         Token::Colon => "T_COLON",
         Token::Comma => "T_COMMA",
         Token::End => "T_END",
-        Token::Error(what) => what,
+        Token::Error(message) => message,
     };
-    error(format!("Expected {expected} but found {found} at character {}", at + 1))
+    error(format!("Expected {expected} but found {found} at character {}", offset + 1))
 }
 
 /// A table that is being filled, with the key of its next value.
-enum Open<'a> {
+enum OpenTable<'a> {
     Array(Table<'a>, usize),
     Object(Table<'a>, Value<'a>),
 }
 
 /// Either the first token of the next value, or the complete document.
-enum Settled<'a> {
+enum ParseStep<'a> {
     Next((Token<'a>, usize)),
-    Whole(Value<'a>),
+    Done(Value<'a>),
 }
 
-struct Parser<'a> {
+struct JsonParser<'a> {
     text: &'a [u8],
-    at: usize,
+    offset: usize,
     settings: JsonSettings,
     lua: Lua<'a>,
 }
 
-impl<'a> Parser<'a> {
+impl<'a> JsonParser<'a> {
     /// Parses one value, including nested tables.
     fn document(&mut self) -> Result<Value<'a>> {
-        let mut open: Vec<Open<'a>> = Vec::new();
+        let mut open: Vec<OpenTable<'a>> = Vec::new();
         let mut next = self.token();
         loop {
-            let (token, at) = next;
+            let (token, offset) = next;
             let value = match token {
                 Token::String(text) => text,
                 Token::Number(number) => Value::Number(number),
                 Token::Boolean(flag) => Value::Boolean(flag),
                 Token::Null => Value::Null,
                 Token::ObjectBegin => {
-                    self.descend(open.len())?;
+                    self.check_depth(open.len())?;
                     let table = self.lua.table(0);
                     match self.token() {
                         (Token::ObjectEnd, _) => Value::Table(table),
                         first => {
                             let key = self.key(first)?;
-                            open.push(Open::Object(table, key));
+                            open.push(OpenTable::Object(table, key));
                             next = self.token();
                             continue;
                         }
                     }
                 }
                 Token::ArrayBegin => {
-                    self.descend(open.len())?;
+                    self.check_depth(open.len())?;
                     let table = self.lua.table(0);
                     match self.token() {
                         (Token::ArrayEnd, _) => Value::Table(table),
                         first => {
-                            open.push(Open::Array(table, 1));
+                            open.push(OpenTable::Array(table, 1));
                             next = first;
                             continue;
                         }
                     }
                 }
-                other => return Err(unexpected("value", &other, at)),
+                other => return Err(unexpected("value", &other, offset)),
             };
-            next = match self.settle(&mut open, value)? {
-                Settled::Whole(value) => return Ok(value),
-                Settled::Next(next) => next,
+            next = match self.store_value(&mut open, value)? {
+                ParseStep::Done(value) => return Ok(value),
+                ParseStep::Next(next) => next,
             };
         }
     }
 
-    /// Stores a value in the innermost table, and closes the tables that end after it.
-    fn settle(&mut self, open: &mut Vec<Open<'a>>, mut value: Value<'a>) -> Result<Settled<'a>> {
+    /// Stores a value in the innermost table, then closes any tables that end immediately after the
+    /// value.
+    fn store_value(
+        &mut self,
+        open: &mut Vec<OpenTable<'a>>,
+        mut value: Value<'a>,
+    ) -> Result<ParseStep<'a>> {
         loop {
             match open.pop() {
-                None => return Ok(Settled::Whole(value)),
-                Some(Open::Array(table, index)) => {
+                None => return Ok(ParseStep::Done(value)),
+                Some(OpenTable::Array(table, index)) => {
                     self.lua.set_at(table, index, value);
                     match self.token() {
                         (Token::ArrayEnd, _) => value = Value::Table(table),
                         (Token::Comma, _) => {
-                            open.push(Open::Array(table, index + 1));
-                            return Ok(Settled::Next(self.token()));
+                            open.push(OpenTable::Array(table, index + 1));
+                            return Ok(ParseStep::Next(self.token()));
                         }
-                        (other, at) => return Err(unexpected("comma or array end", &other, at)),
+                        (other, offset) => {
+                            return Err(unexpected("comma or array end", &other, offset));
+                        }
                     }
                 }
-                Some(Open::Object(table, key)) => {
+                Some(OpenTable::Object(table, key)) => {
                     self.lua.set(table, key, value);
                     match self.token() {
                         (Token::ObjectEnd, _) => value = Value::Table(table),
                         (Token::Comma, _) => {
                             let first = self.token();
                             let key = self.key(first)?;
-                            open.push(Open::Object(table, key));
-                            return Ok(Settled::Next(self.token()));
+                            open.push(OpenTable::Object(table, key));
+                            return Ok(ParseStep::Next(self.token()));
                         }
-                        (other, at) => return Err(unexpected("comma or object end", &other, at)),
+                        (other, offset) => {
+                            return Err(unexpected("comma or object end", &other, offset));
+                        }
                     }
                 }
             }
         }
     }
 
-    fn descend(&self, depth: usize) -> Result<()> {
+    fn check_depth(&self, depth: usize) -> Result<()> {
         let depth = depth + 1;
         if depth > self.settings.decode_depth_max.min(DEPTH_MAX) as usize {
-            let at = self.at;
-            let text = format!("Found too many nested data structures ({depth}) at character {at}");
+            let offset = self.offset;
+            let text =
+                format!("Found too many nested data structures ({depth}) at character {offset}");
             return Err(error(text));
         }
         Ok(())
     }
 
     /// Parses a key and its colon.
-    fn key(&mut self, (token, at): (Token<'a>, usize)) -> Result<Value<'a>> {
+    fn key(&mut self, (token, offset): (Token<'a>, usize)) -> Result<Value<'a>> {
         let Token::String(key) = token else {
-            return Err(unexpected("object key string", &token, at));
+            return Err(unexpected("object key string", &token, offset));
         };
 
         match self.token() {
             (Token::Colon, _) => Ok(key),
-            (other, at) => Err(unexpected("colon", &other, at)),
+            (other, offset) => Err(unexpected("colon", &other, offset)),
         }
     }
 
-    /// The byte at an offset. It is zero after the end, as in a C string.
-    fn byte(&self, at: usize) -> u8 {
-        self.text.get(at).copied().unwrap_or(0)
+    /// Returns the byte at `offset`, or zero past the end, as in a C string.
+    fn byte(&self, offset: usize) -> u8 {
+        self.text.get(offset).copied().unwrap_or(0)
     }
 
     /// Returns the next token and its offset.
     fn token(&mut self) -> (Token<'a>, usize) {
         self.lua.meter().charge(VALUE_INSTRUCTIONS / 2);
-        while matches!(self.byte(self.at), b' ' | b'\t' | b'\n' | b'\r') {
-            self.at += 1;
+        while matches!(self.byte(self.offset), b' ' | b'\t' | b'\n' | b'\r') {
+            self.offset += 1;
         }
-        let at = self.at;
-        let rest = self.text.get(at..).unwrap_or_default();
-        let (token, length) = match self.byte(at) {
+        let offset = self.offset;
+        let rest = self.text.get(offset..).unwrap_or_default();
+        let (token, length) = match self.byte(offset) {
             0 => (Token::End, 0),
             b'{' => (Token::ObjectBegin, 1),
             b'}' => (Token::ObjectEnd, 1),
@@ -200,7 +212,7 @@ impl<'a> Parser<'a> {
             b']' => (Token::ArrayEnd, 1),
             b',' => (Token::Comma, 1),
             b':' => (Token::Colon, 1),
-            b'"' => return self.string(at),
+            b'"' => return self.string(offset),
             b'-' | b'0'..=b'9' => {
                 if !self.settings.decode_invalid && is_invalid_number(rest) {
                     (Token::Error("invalid number"), 0)
@@ -208,14 +220,14 @@ impl<'a> Parser<'a> {
                     self.number(rest)
                 }
             }
-            b'f' | b'i' | b'I' | b'n' | b'N' | b't' | b'+' => self.word(rest),
+            b'f' | b'i' | b'I' | b'n' | b'N' | b't' | b'+' => self.keyword(rest),
             _ => (Token::Error("invalid token"), 0),
         };
-        self.at += length;
-        (token, at)
+        self.offset += length;
+        (token, offset)
     }
 
-    fn word(&self, rest: &[u8]) -> (Token<'a>, usize) {
+    fn keyword(&self, rest: &[u8]) -> (Token<'a>, usize) {
         if rest.starts_with(b"true") {
             (Token::Boolean(true), 4)
         } else if rest.starts_with(b"false") {
@@ -229,29 +241,30 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses the string whose opening quote is at `at`. An error token has the offset of the error.
-    fn string(&mut self, at: usize) -> (Token<'a>, usize) {
-        let mut text = Output::new(self.lua.meter());
-        self.at += 1;
+    /// Parses the string whose opening quote is at `offset`. On failure, returns an error token
+    /// with the offset of the error.
+    fn string(&mut self, offset: usize) -> (Token<'a>, usize) {
+        let mut text = MeteredBuffer::new(self.lua.meter());
+        self.offset += 1;
         let last = loop {
-            let plain = self.text.get(self.at..).unwrap_or_default();
+            let plain = self.text.get(self.offset..).unwrap_or_default();
             let end = plain.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0));
             let plain = end.map_or(plain, |end| &plain[..end]);
-            self.at += plain.len();
-            match self.byte(self.at) {
+            self.offset += plain.len();
+            match self.byte(self.offset) {
                 b'"' => break plain,
-                0 => return (Token::Error("unexpected end of string"), self.at),
+                0 => return (Token::Error("unexpected end of string"), self.offset),
                 _ => text.extend(plain),
             }
             self.lua.meter().charge(VALUE_INSTRUCTIONS);
-            let escaped = match self.byte(self.at + 1) {
-                b'u' => match unicode(self.text.get(self.at..).unwrap_or_default()) {
+            let escaped = match self.byte(self.offset + 1) {
+                b'u' => match unicode(self.text.get(self.offset..).unwrap_or_default()) {
                     Some((character, length)) => {
                         text.extend(character.encode_utf8(&mut [0; 4]).as_bytes());
-                        self.at += length;
+                        self.offset += length;
                         continue;
                     }
-                    None => return (Token::Error("invalid unicode escape code"), self.at),
+                    None => return (Token::Error("invalid unicode escape code"), self.offset),
                 },
                 byte @ (b'"' | b'\\' | b'/') => byte,
                 b'b' => 8,
@@ -259,17 +272,17 @@ impl<'a> Parser<'a> {
                 b'n' => b'\n',
                 b'f' => 12,
                 b'r' => b'\r',
-                _ => return (Token::Error("invalid escape code"), self.at),
+                _ => return (Token::Error("invalid escape code"), self.offset),
             };
             text.push(escaped);
-            self.at += 2;
+            self.offset += 2;
         };
-        self.at += 1;
+        self.offset += 1;
         if text.len() == 0 {
-            return (Token::String(self.lua.string(last)), at);
+            return (Token::String(self.lua.string(last)), offset);
         }
         text.extend(last);
-        (Token::String(self.lua.string(text.bytes())), at)
+        (Token::String(self.lua.string(text.bytes())), offset)
     }
 
     fn number(&self, rest: &[u8]) -> (Token<'a>, usize) {
@@ -280,7 +293,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Whether `strtod` accepts the number although JSON does not.
+/// Returns whether `text` starts with a number that `strtod` accepts but JSON does not.
 fn is_invalid_number(text: &[u8]) -> bool {
     if text.first() == Some(&b'+') {
         return true;
@@ -289,11 +302,13 @@ fn is_invalid_number(text: &[u8]) -> bool {
     if text.first() == Some(&b'0') {
         return text.get(1).is_some_and(|next| matches!(next, b'x' | b'X' | b'0'..=b'9'));
     }
-    let named = |word: &[u8]| text.get(..3).is_some_and(|start| start.eq_ignore_ascii_case(word));
+    let named =
+        |keyword: &[u8]| text.get(..3).is_some_and(|start| start.eq_ignore_ascii_case(keyword));
     named(b"inf") || named(b"nan")
 }
 
-/// The character of an escape like `\u00e4`, or of a pair of them, and the bytes that it takes.
+/// Decodes an escape such as `\u00e4`, or a surrogate pair. Returns the character and the number of
+/// bytes consumed.
 fn unicode(text: &[u8]) -> Option<(char, usize)> {
     let unit = |from: usize| -> Option<u32> {
         let digits = text.get(from..from + 6)?.strip_prefix(b"\\u")?;

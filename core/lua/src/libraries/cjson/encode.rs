@@ -1,34 +1,35 @@
 //! `cjson.encode`: converts a Lua value to JSON.
 
-use crate::arguments::{Result, bad_argument, error, one};
+use crate::arguments::{Result, bad_argument, error, return_one};
 use crate::context::{InvalidNumbers, JsonSettings};
-use crate::meter::{Output, VALUE_INSTRUCTIONS};
+use crate::meter::{MeteredBuffer, VALUE_INSTRUCTIONS};
 use crate::numbers::{is_equal, print_general};
 use crate::vm::{Arguments, Error, Results, Table, Value};
 
-/// `encode_max_depth` cannot raise the nesting above its default, because the encoder is recursive.
+/// A hard limit on nesting depth, regardless of `encode_max_depth`. The limit is needed because the
+/// encoder is recursive.
 const DEPTH_MAX: i32 = 1000;
 
 pub(super) fn encode<'a>(arguments: Arguments<'a>, settings: &JsonSettings) -> Result<Results<'a>> {
     let (Some(value), 1) = (arguments.get(1), arguments.count()) else {
         return Err(bad_argument(1, "expected 1 argument"));
     };
-    let mut encoder = Encoder { settings, out: Output::new(arguments.lua.meter()) };
+    let mut encoder = JsonEncoder { settings, out: MeteredBuffer::new(arguments.lua.meter()) };
     encoder.value(value, 0)?;
-    one(arguments.lua.string(encoder.out.bytes()))
+    return_one(arguments.lua.string(encoder.out.bytes()))
 }
 
-struct Encoder<'a, 's> {
+struct JsonEncoder<'a, 's> {
     settings: &'s JsonSettings,
-    out: Output<'a>,
+    out: MeteredBuffer<'a>,
 }
 
 #[cold]
-fn refused(value: Value<'_>, reason: &str) -> Error {
+fn cannot_serialize(value: Value<'_>, reason: &str) -> Error {
     error(format!("Cannot serialise {}: {reason}", value.type_name()))
 }
 
-impl Encoder<'_, '_> {
+impl JsonEncoder<'_, '_> {
     fn value(&mut self, value: Value<'_>, depth: i32) -> Result<()> {
         self.out.meter().charge(VALUE_INSTRUCTIONS);
         match value {
@@ -38,7 +39,7 @@ impl Encoder<'_, '_> {
             Value::Number(number) => self.number(number)?,
             Value::Table(table) => self.table(table, depth + 1)?,
             Value::Function(_) | Value::Coroutine(_) => {
-                return Err(refused(value, "type not supported"));
+                return Err(cannot_serialize(value, "type not supported"));
             }
         }
         Ok(())
@@ -46,8 +47,8 @@ impl Encoder<'_, '_> {
 
     fn number(&mut self, number: f64) -> Result<()> {
         match self.settings.encode_invalid {
-            InvalidNumbers::Refused if !number.is_finite() => {
-                return Err(refused(Value::Number(number), "must not be NaN or Inf"));
+            InvalidNumbers::Rejected if !number.is_finite() => {
+                return Err(cannot_serialize(Value::Number(number), "must not be NaN or Inf"));
             }
             InvalidNumbers::Null if !number.is_finite() => self.out.extend(b"null"),
             _ => {
@@ -99,7 +100,8 @@ impl Encoder<'_, '_> {
         }
     }
 
-    /// Returns the highest index if the table is an array: all its keys are indexes, and few are missing.
+    /// Returns the highest index if the table should be encoded as an array, meaning that all its
+    /// keys are positive integers and it is not too sparse.
     fn array_length(&self, table: Table<'_>) -> Result<Option<usize>> {
         let (mut max, mut items) = (0_i32, 0_i32);
         for (key, _) in table.entries() {
@@ -148,7 +150,7 @@ impl Encoder<'_, '_> {
                     self.number(number)?;
                     self.out.push(b'"');
                 }
-                _ => return Err(refused(key, "table key must be a number or string")),
+                _ => return Err(cannot_serialize(key, "table key must be a number or string")),
             }
             self.out.push(b':');
             self.value(value, depth)?;

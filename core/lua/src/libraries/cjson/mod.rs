@@ -1,31 +1,38 @@
-//! The library `cjson`, compatible with Lua CJSON 2.1 as Redis includes it. Settings last until the script ends.
+//! The `cjson` library, compatible with Lua CJSON 2.1 as bundled with Redis. Settings last until
+//! the script ends.
 
 mod decode;
 mod encode;
 
 use smallvec::smallvec;
 
-use crate::arguments::{Result, bad_argument, one};
+use crate::arguments::{Result, bad_argument, return_one};
 use crate::context::{InvalidNumbers, JsonSettings};
 use crate::vm::{Arguments, Lua, Native, Results, Table, Value};
 
 const FUNCTIONS: [(&str, Native); 10] = [
-    ("encode", |it| encode::encode(it, &settings(it))),
-    ("decode", |it| decode::decode(it, &settings(it))),
+    ("encode", |args| encode::encode(args, &settings(args))),
+    ("decode", |args| decode::decode(args, &settings(args))),
     ("encode_sparse_array", encode_sparse_array),
-    ("encode_max_depth", |it| {
-        configure(it, 1, |set| one(integer(it, 1, &mut set.encode_depth_max, 1, i32::MAX)?))
+    ("encode_max_depth", |args| {
+        configure(args, 1, |settings| {
+            return_one(integer(args, 1, &mut settings.encode_depth_max, 1, i32::MAX)?)
+        })
     }),
-    ("decode_max_depth", |it| {
-        configure(it, 1, |set| one(integer(it, 1, &mut set.decode_depth_max, 1, i32::MAX)?))
+    ("decode_max_depth", |args| {
+        configure(args, 1, |config| {
+            return_one(integer(args, 1, &mut config.decode_depth_max, 1, i32::MAX)?)
+        })
     }),
-    ("encode_number_precision", |it| {
-        configure(it, 1, |set| one(integer(it, 1, &mut set.precision, 1, 14)?))
+    ("encode_number_precision", |args| {
+        configure(args, 1, |config| return_one(integer(args, 1, &mut config.precision, 1, 14)?))
     }),
-    ("encode_keep_buffer", |it| configure(it, 1, |set| one(flag(it, &mut set.keep_buffer)?))),
+    ("encode_keep_buffer", |args| {
+        configure(args, 1, |config| return_one(flag(args, &mut config.keep_buffer)?))
+    }),
     ("encode_invalid_numbers", encode_invalid_numbers),
-    ("decode_invalid_numbers", |it| {
-        configure(it, 1, |set| one(flag(it, &mut set.decode_invalid)?))
+    ("decode_invalid_numbers", |args| {
+        configure(args, 1, |config| return_one(flag(args, &mut config.decode_invalid)?))
     }),
     ("new", new),
 ];
@@ -45,9 +52,10 @@ pub(super) fn library(lua: Lua<'_>, instance: usize) -> Table<'_> {
 fn new(arguments: Arguments<'_>) -> Result<Results<'_>> {
     let lua = arguments.lua;
     let instance = lua.context.json.borrow().len().max(1);
-    lua.meter().allocate(3 * size_of::<JsonSettings>()); // the list doubles
+    // allows for the vector doubling its capacity
+    lua.meter().allocate(3 * size_of::<JsonSettings>());
     lua.context.json.borrow_mut().resize(instance + 1, JsonSettings::default());
-    one(Value::Table(library(lua, instance)))
+    return_one(Value::Table(library(lua, instance)))
 }
 
 fn instance(arguments: Arguments<'_>) -> usize {
@@ -58,7 +66,8 @@ fn settings(arguments: Arguments<'_>) -> JsonSettings {
     arguments.lua.context.json.borrow().get(instance(arguments)).copied().unwrap_or_default()
 }
 
-/// Runs a function that takes up to `count` arguments and changes settings.
+/// Implements a configuration function that accepts up to `count` arguments, by calling `change` on
+/// the instance's settings.
 fn configure<'a>(
     arguments: Arguments<'a>,
     count: usize,
@@ -67,14 +76,15 @@ fn configure<'a>(
     if arguments.count() > count {
         return Err(bad_argument(count + 1, "found too many arguments"));
     }
-    let mut all = arguments.lua.context.json.borrow_mut();
-    if all.is_empty() {
-        all.push(JsonSettings::default());
+    let mut instances = arguments.lua.context.json.borrow_mut();
+    if instances.is_empty() {
+        instances.push(JsonSettings::default());
     }
-    change(&mut all[instance(arguments)])
+    change(&mut instances[instance(arguments)])
 }
 
-/// Sets an integer setting if the argument at `position` is present, and returns the setting.
+/// Updates an integer setting if the argument at `position` is present. Returns the setting's
+/// current value.
 fn integer<'a>(
     arguments: Arguments<'a>,
     position: usize,
@@ -93,7 +103,8 @@ fn integer<'a>(
     Ok(Value::Number(f64::from(*setting)))
 }
 
-/// The index of the first argument in `options`, if it is present. A boolean selects one of the first two.
+/// Looks up the first argument in `options` and returns its index, or `None` if the argument is
+/// absent. `false` selects the first option and `true` the second.
 fn choice(arguments: Arguments<'_>, options: &[&str]) -> Result<Option<usize>> {
     match arguments.get(1) {
         None | Some(Value::Nil) => Ok(None),
@@ -119,13 +130,13 @@ fn encode_sparse_array(arguments: Arguments<'_>) -> Result<Results<'_>> {
 }
 
 fn encode_invalid_numbers(arguments: Arguments<'_>) -> Result<Results<'_>> {
-    use InvalidNumbers::{Null, Refused, Written};
+    use InvalidNumbers::{Null, Rejected, Written};
     configure(arguments, 1, |settings| {
         if let Some(chosen) = choice(arguments, &["off", "on", "null"])? {
-            settings.encode_invalid = [Refused, Written, Null][chosen];
+            settings.encode_invalid = [Rejected, Written, Null][chosen];
         }
-        one(match settings.encode_invalid {
-            Refused => Value::Boolean(false),
+        return_one(match settings.encode_invalid {
+            Rejected => Value::Boolean(false),
             Written => Value::Boolean(true),
             Null => arguments.lua.string("null"),
         })

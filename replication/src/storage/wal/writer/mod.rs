@@ -1,7 +1,9 @@
-//! The log thread's loop: takes everything queued, writes it as one group (or several, if much has waited), syncs, reports.
+//! The log writer's loop. It drains the request queue, writes the appends as one group (or several,
+//! after a backlog), syncs, and reports completion.
 //!
-//! In production it has an OS thread, so that `fdatasync` blocks nobody; in the simulator it is a task. Requests are
-//! carried out in order. When there is no room, appends wait here and are tried again; nothing is half-written.
+//! The writer is an OS thread in production, so that `fdatasync` blocks nothing else. In the
+//! simulator it is a task. Requests are executed in order. On a full disk, appends are buffered and
+//! retried; nothing is partly written.
 
 mod snapshot_jobs;
 
@@ -9,182 +11,195 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_planted};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use super::reader::SpanReader;
 use super::segment::{AppendError, LogStore};
-use super::syncer::Task;
+use super::syncer::SyncerTask;
 use crate::ports::Disk;
-use crate::storage::dir::obsolete::Needless;
-use crate::storage::scrub::Part;
-use crate::storage::snapshot::receive::Arrival;
-use crate::storage::snapshot::worker::{self, Done, Job, Piece, Reading, WorkerLink};
+use crate::storage::dir::obsolete::ObsoleteFiles;
+use crate::storage::scrub::ScrubTarget;
+use crate::storage::snapshot::receive::IncomingSnapshot;
+use crate::storage::snapshot::worker::{
+    self, SnapshotStream, StateChunk, WorkerEvent, WorkerHandle, WorkerJob,
+};
 use crate::storage::{Fsync, NodeMeta, StoreError};
 use crate::types::{EntryRange, HardState, LogEntry, SnapshotMeta, WriteOrder};
 
-/// How long the log may lie still before a record is added that says how far it was durable: with it, damage to the last
-/// data record is told from a torn write.
+/// How long the log may be idle before a seal is written. The seal lets recovery distinguish damage
+/// to the last data record from a torn write.
 const SEAL_AFTER: Duration = Duration::from_millis(200);
-/// Pause between tries when there is no room.
-const SPACE_RETRY: Duration = Duration::from_millis(500);
-/// Bytes written as one group at the most, if they are not one entry.
+/// The pause between retries on a full disk.
+const SPACE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The maximum size of a group, unless it consists of a single entry.
 const GROUP_BYTES_MAX: usize = 8 << 20;
-/// Peers for which the log is read at one time without searching anew for each piece.
+/// The number of log readers cached for lagging peers, so that each batch can continue without
+/// another seek.
 const READERS_MAX: usize = 4;
 
-/// What the driver asks of the log.
+/// A request from the driver to the log writer.
 #[derive(Debug)]
 pub enum LogRequest {
-    /// Appends entries (one at an index that is there already replaces it and all behind it) and the hard state.
+    /// Appends entries and the hard state. An entry replaces any existing entries at or after its
+    /// index.
     Append {
-        /// Reported back; numbers rise.
+        /// An increasing request number, echoed in the response.
         number: u64,
-        /// The entries, contiguous.
+        /// The entries, which must be contiguous.
         entries: Vec<LogEntry>,
         /// The hard state, if it changed.
         hard_state: Option<HardState>,
-        /// Whether all of it must be durable, the commit index too, which is otherwise a hint.
-        vital: bool,
+        /// Whether everything must be synced, including the commit index, which is otherwise only a
+        /// hint.
+        must_sync: bool,
     },
-    /// Saves the own state as a snapshot while the log goes on, then deletes what is not needed any more. One at a time.
+    /// Saves a local snapshot in the background, then removes obsolete files. Only one save runs at
+    /// a time.
     SaveSnapshot {
-        /// Index, term and membership; size and checksum are filled in here.
+        /// The index, term and membership. The writer fills in the size and checksum.
         meta: SnapshotMeta,
-        /// The state, as it is encoded.
-        pieces: mpsc::Receiver<Piece>,
+        /// The chunks of the encoded state.
+        chunks: mpsc::Receiver<StateChunk>,
         /// Entries above this index are kept for followers.
         compact_to: u64,
     },
-    /// Writes the state of a leader's snapshot to the disk as it comes.
-    Receive(Arrival),
-    /// Removes one that has come and is of no use.
+    /// Streams a snapshot from the leader to disk.
+    Receive(IncomingSnapshot),
+    /// Removes a received snapshot that is not needed.
     Discard {
-        /// The number of its state.
+        /// The number of the received snapshot.
         received: u64,
     },
     /// Makes a received, verified snapshot the newest one. Entries appended later follow it.
     Install {
-        /// Reported back.
+        /// The request number, echoed in the response.
         number: u64,
-        /// What it is.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// The number of its state (`Verdict::Whole`).
+        /// The number of the received snapshot (`ReceiveOutcome::Stored`).
         received: u64,
-        /// The hard state that goes with it.
+        /// The hard state to persist with the snapshot.
         hard_state: Option<HardState>,
     },
-    /// Makes a received, verified snapshot the only one, and keeps the log, which must already hold the snapshot's last entry.
+    /// Replaces all snapshots on disk with a received, verified one. The log is kept, and must
+    /// already contain the snapshot's last entry.
     ReplaceSnapshots {
-        /// The snapshot. No other one on disk may have a higher index.
+        /// The snapshot's metadata. No other snapshot on disk may have a higher index.
         meta: SnapshotMeta,
-        /// The number of its state (`Verdict::Whole`).
+        /// The number of the received snapshot (`ReceiveOutcome::Stored`).
         received: u64,
     },
     /// Reads the newest snapshot, for a peer or for this node itself.
     LoadSnapshot {
-        /// Who it is for; reported back.
+        /// The id of the destination node, echoed in the response.
         to: u64,
     },
-    /// Reads committed entries again, a piece of them.
+    /// Reads one batch of committed entries from disk.
     ReadEntries {
-        /// Which.
+        /// The entries to read.
         range: EntryRange,
     },
-    /// Replaces the node's identity.
+    /// Replaces the node's metadata.
     SaveMeta {
-        /// The new one.
+        /// The new metadata.
         meta: NodeMeta,
-        /// Whether the node must stop if there is no room for it: otherwise the old one stays for now.
-        vital: bool,
+        /// Whether a full disk is a fatal error. If not, the old metadata stays in place when the
+        /// disk is full.
+        must_sync: bool,
     },
-    /// Syncs what has been written, in whatever mode.
+    /// Syncs all written data, regardless of the `Fsync` mode.
     Sync {
-        /// An entry that has been written. Reported back.
+        /// The index of an entry that has been written, echoed in the response.
         index: u64,
     },
-    /// Syncs and ends.
+    /// Syncs the log and stops the writer.
     Close,
 }
 
-/// What the log reports.
+/// An event from the log writer to the driver.
 #[derive(Debug)]
-pub enum LogDone {
-    /// All appends up to `number` are durable by the chosen mode.
+pub enum LogEvent {
+    /// All appends up to `number` are as durable as the `Fsync` mode guarantees.
     Appended {
-        /// The highest number.
+        /// The highest completed request number.
         number: u64,
     },
-    /// There is no room for a further segment: client writes must stop. What was handed over waits.
+    /// There is no space for a new segment, so client writes must stop. Submitted appends stay
+    /// buffered.
     NoSpace,
-    /// There is room again.
-    SpaceReturned,
-    /// The own snapshot is durable.
+    /// Disk space is available again.
+    SpaceAvailable,
+    /// The local snapshot is durable.
     SnapshotSaved {
-        /// What it is.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// Entries up to here may be forgotten.
+        /// Entries up to this index may be discarded.
         compacted_to: u64,
-        /// What the disk has free now; 0 if it does not say.
+        /// The free disk space, or 0 if it is unknown.
         free_bytes: u64,
     },
-    /// The own snapshot could not be saved; the log goes on without it.
+    /// The local snapshot could not be saved. The log continues without it.
     SnapshotFailed {
         /// The cause.
-        why: StoreError,
+        error: StoreError,
     },
-    /// The own snapshot was given up: its state did not come to its end, or one that was received took its place.
+    /// The local snapshot was abandoned, because its chunk stream ended early or a received
+    /// snapshot superseded it.
     SnapshotAbandoned,
     /// A received snapshot is durable.
     Installed {
-        /// As asked.
+        /// The number from the request.
         number: u64,
-        /// What it is.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// Its state, as it is read. The last piece is missing if it can't be read any more.
-        pieces: mpsc::Receiver<Bytes>,
+        /// The chunks of the state. The last chunk is withheld if the file is unreadable or
+        /// corrupted.
+        chunks: mpsc::Receiver<Bytes>,
     },
-    /// The result of `ReplaceSnapshots`: the snapshot and its state as it is read, or none if the disk had no room.
+    /// The result of `ReplaceSnapshots`: the snapshot and the chunks of its state, or `None` if the
+    /// disk is full.
     SnapshotsReplaced(Option<(SnapshotMeta, mpsc::Receiver<Bytes>)>),
-    /// A snapshot to send; none if the newest can't be read, or not from its beginning: another is needed.
+    /// The response to `LoadSnapshot`.
     SnapshotLoading {
-        /// Who it is for.
+        /// The id of the destination node.
         to: u64,
-        /// What it is, and its state as it is read.
-        snapshot: Option<Reading>,
+        /// The snapshot to send, or `None` if the newest one cannot be opened and a new one is
+        /// needed.
+        snapshot: Option<SnapshotStream>,
     },
-    /// The one that was being loaded is not what was written, or can't be read: another is needed.
+    /// The snapshot that was being loaded is corrupted or unreadable. A new one is needed.
     SnapshotUnreadable,
-    /// The first of the entries that were wanted; none if they can't be read.
+    /// The first batch of the requested entries.
     EntriesRead {
-        /// As asked.
+        /// The first index from the request.
         first: u64,
-        /// The entries.
+        /// The entries; empty if they could not be read.
         entries: Vec<LogEntry>,
     },
-    /// All that lies on the disk was read again.
+    /// A scrub pass has finished.
     Scrubbed {
-        /// Some of it has rotted: a snapshot makes it needless.
-        wants_snapshot: bool,
+        /// Whether it found a corrupted file that a new snapshot would make obsolete.
+        needs_snapshot: bool,
     },
-    /// It was asked to sync, and has.
+    /// A requested sync has finished.
     Synced {
-        /// As asked.
+        /// The index from the request.
         index: u64,
     },
-    /// The identity is durable.
+    /// The metadata is durable.
     MetaSaved,
-    /// There was no room for it, and the one before is still there.
-    MetaWithoutRoom,
-    /// The log can't go on; the node must stop.
+    /// The metadata was not saved because the disk is full. The previous version is intact.
+    MetaNoSpace,
+    /// The log has failed, and the node must stop.
     Fatal(StoreError),
-    /// Synced and closed.
+    /// The log is synced and closed.
     Closed,
 }
 
-/// A received snapshot that is to be made the newest.
+/// A received snapshot that is waiting to be installed.
 struct Install {
     number: u64,
     meta: SnapshotMeta,
@@ -193,66 +208,68 @@ struct Install {
     saved: bool,
 }
 
-/// An own snapshot that is being written.
-struct Saving {
+/// A local snapshot that is being written.
+struct PendingSave {
     number: u64,
     meta: SnapshotMeta,
     compact_to: u64,
-    /// The last group of the log when it began.
+    /// The last group of the log when the save began.
     group: u64,
 }
 
-struct Writer<D: Disk> {
+struct LogWriter<D: Disk> {
     store: LogStore<D>,
-    done: mpsc::Sender<LogDone>,
-    worker: WorkerLink<D::File>,
+    done: mpsc::Sender<LogEvent>,
+    worker: WorkerHandle<D::File>,
     /// Checks the writes that the driver requests.
     accepted: WriteOrder,
-    saving: Option<Saving>,
-    /// Who may go on to read the log for a peer that lacks much of it.
+    saving: Option<PendingSave>,
+    /// Cached readers for peers that are far behind.
     readers: VecDeque<SpanReader<D::File>>,
-    /// Own snapshots begun so far.
+    /// The number of local snapshots started.
     saves: u64,
-    /// States of a leader's snapshots that have begun to come.
-    arrivals: u64,
-    /// Whether there was room for the last one.
-    had_room: bool,
-    /// Carried out before the appends below, which follow it.
+    /// The number of incoming snapshots started.
+    receives: u64,
+    /// Whether there was space for the last incoming snapshot.
+    had_space: bool,
+    /// A pending install. It is executed before the buffered appends, which follow the snapshot.
     install: Option<Install>,
-    /// Appends not yet written: gathered now, or waiting for room.
+    /// Buffered appends: the current batch, or appends that are waiting for space.
     entries: Vec<LogEntry>,
     hard_state: Option<HardState>,
-    /// Whether the commit index in it is more than a hint.
-    vital: bool,
+    /// Whether the commit index in the buffered hard state must be synced.
+    must_sync: bool,
     bytes: usize,
-    /// What was asked and not yet reported: its number, and the last entry that must be durable for it (or for what took the
-    /// place of its own entries).
+    /// `(request number, index)` for each append that has not been reported yet. The append can be
+    /// reported once the log is written up to that index. If the append's entries were overwritten
+    /// while buffered, the index is that of the last replacement entry.
     unreported: VecDeque<(u64, u64)>,
     no_space: bool,
-    /// The last group behind which a seal was written or is not needed. One is needed again where the commit index has moved since.
+    /// The last group that is sealed or does not need a seal. A change to the commit index requires
+    /// a new seal.
     sealed: u64,
     last_write: Instant,
-    last_try: Instant,
-    /// When all is read again; none while it is.
+    last_space_check: Instant,
+    /// When the next scrub pass starts; `None` while one is running.
     scrub_at: Option<Instant>,
-    needless: Needless,
+    obsolete: ObsoleteFiles,
 }
 
-/// What the loop has waited for.
-enum Next<F> {
+/// The event that woke the loop.
+enum Wakeup<F> {
     Request(Option<LogRequest>),
-    Done(Option<Done<F>>),
+    Done(Option<WorkerEvent<F>>),
 }
 
-/// Runs until `Close`, until the driver is gone, or until the log can't go on.
+/// Runs the log writer until it receives `Close`, the driver exits, or the log fails.
 pub async fn write_loop<D: Disk>(
     store: LogStore<D>,
-    worker: WorkerLink<D::File>,
+    worker: WorkerHandle<D::File>,
     mut requests: mpsc::Receiver<LogRequest>,
-    done: mpsc::Sender<LogDone>,
+    done: mpsc::Sender<LogEvent>,
 ) {
     let now = Instant::now();
-    let mut writer = Writer {
+    let mut writer = LogWriter {
         sealed: store.group,
         accepted: WriteOrder::new(store.last_index(), store.hard_state),
         store,
@@ -261,99 +278,101 @@ pub async fn write_loop<D: Disk>(
         saving: None,
         readers: VecDeque::new(),
         saves: 0,
-        arrivals: 0,
-        had_room: true,
+        receives: 0,
+        had_space: true,
         install: None,
         entries: Vec::new(),
         hard_state: None,
-        vital: false,
+        must_sync: false,
         bytes: 0,
         unreported: VecDeque::new(),
         no_space: false,
         last_write: now,
-        last_try: now,
+        last_space_check: now,
         scrub_at: None,
-        needless: Needless::new(),
+        obsolete: ObsoleteFiles::new(),
     };
-    writer.scrub_later();
+    writer.schedule_scrub();
     loop {
         match writer.step(&mut requests).await {
             Ok(true) => {}
             Ok(false) => return,
             Err(error) => {
                 coverage::reached(Mark::LogStopped);
-                writer.report(LogDone::Fatal(error)).await;
+                writer.report(LogEvent::Fatal(error)).await;
                 return;
             }
         }
     }
 }
 
-impl<D: Disk> Writer<D> {
-    /// One turn of the loop: requests first, then a piece of the work that is due, so that neither holds up the other.
+impl<D: Disk> LogWriter<D> {
+    /// Runs one iteration: handles requests, then one step of background work, so that neither
+    /// starves the other. Returns `false` to stop.
     async fn step(
         &mut self,
         requests: &mut mpsc::Receiver<LogRequest>,
     ) -> Result<bool, StoreError> {
         let due = self.due();
-        let WorkerLink { jobs, tasks, done } = &mut self.worker;
+        let WorkerHandle { jobs, tasks, done: worker_events } = &mut self.worker;
         let next = async {
             tokio::select! {
-                biased; // a snapshot that is complete lets old log go
-                done = done.recv() => Next::Done(done),
-                () = jobs.closed() => Next::Done(None), // each may end without the other
-                () = tasks.closed() => Next::Done(None),
-                request = requests.recv() => Next::Request(request),
+                biased; // a finished snapshot allows compaction
+                done = worker_events.recv() => Wakeup::Done(done),
+                () = jobs.closed() => Wakeup::Done(None), // either worker may exit on its own
+                () = tasks.closed() => Wakeup::Done(None),
+                request = requests.recv() => Wakeup::Request(request),
             }
         };
         let next = match due {
             Some(due) => timeout_at(due, next).await,
             None => Ok(next.await),
         };
-        let goes_on = match next {
-            Ok(Next::Request(Some(request))) => self.turn(request, requests).await?,
-            Ok(Next::Request(None)) => self.close().await?,
-            Ok(Next::Done(Some(done))) => {
+        let keep_running = match next {
+            Ok(Wakeup::Request(Some(request))) => self.handle_requests(request, requests).await?,
+            Ok(Wakeup::Request(None)) => self.close().await?,
+            Ok(Wakeup::Done(Some(done))) => {
                 self.done(done).await?;
-                self.heed_syncer().await?;
+                self.poll_syncer().await?;
                 true
             }
-            Ok(Next::Done(None)) => return Err(worker_gone()),
+            Ok(Wakeup::Done(None)) => return Err(worker_exited()),
             Err(_elapsed) => true,
         };
-        if goes_on && self.due().is_some_and(|due| due <= Instant::now()) {
-            self.work().await?;
-            // On a node alone the event loop runs on the same thread, and one piece may follow on another without a pause.
+        if keep_running && self.due().is_some_and(|due| due <= Instant::now()) {
+            self.run_due_work().await?;
+            // On a single node, the event loop shares this thread. Yield, because background steps
+            // may otherwise run back to back.
             tokio::task::yield_now().await;
         }
-        Ok(goes_on)
+        Ok(keep_running)
     }
 
-    /// When there is something to do besides requests.
+    /// Returns when the next background work is due.
     fn due(&self) -> Option<Instant> {
-        let room = if self.no_space {
-            Some(self.last_try + SPACE_RETRY)
-        } else if self.store.wants_spare() {
+        let segment_work = if self.no_space {
+            Some(self.last_space_check + SPACE_RETRY_INTERVAL)
+        } else if self.store.needs_spare() {
             Some(self.last_write)
-        } else if self.wants_seal() {
+        } else if self.needs_seal() {
             Some(self.last_write + SEAL_AFTER)
         } else {
             None
         };
         let sync = self.store.unsynced.due();
-        let due = [sync, room, self.scrub_at, self.needless.due()];
+        let due = [sync, segment_work, self.scrub_at, self.obsolete.next_check()];
         due.into_iter().flatten().min()
     }
 
-    /// Whether everything is durable and no record says so yet.
-    fn wants_seal(&self) -> bool {
+    /// Returns whether all groups are durable but no record proves it yet.
+    fn needs_seal(&self) -> bool {
         self.store.config.fsync != Fsync::No
             && self.store.synced == self.store.group
             && self.sealed < self.store.group
     }
 
-    /// Everything that is queued now; false at the end.
-    async fn turn(
+    /// Handles all queued requests. Returns `false` after `Close`.
+    async fn handle_requests(
         &mut self,
         first: LogRequest,
         requests: &mut mpsc::Receiver<LogRequest>,
@@ -361,11 +380,11 @@ impl<D: Disk> Writer<D> {
         let mut next = Some(first);
         while let Some(request) = next {
             match request {
-                LogRequest::Append { number, entries, hard_state, vital } => {
+                LogRequest::Append { number, entries, hard_state, must_sync } => {
                     self.accepted.append(number, &entries, hard_state);
-                    self.vital |= vital;
-                    self.bytes += entries.iter().map(bytes_of).sum::<usize>();
-                    self.gather(number, entries);
+                    self.must_sync |= must_sync;
+                    self.bytes += entries.iter().map(entry_size).sum::<usize>();
+                    self.buffer_append(number, entries);
                     self.hard_state = hard_state.or(self.hard_state);
                     if self.bytes > GROUP_BYTES_MAX {
                         self.write().await?;
@@ -373,7 +392,7 @@ impl<D: Disk> Writer<D> {
                 }
                 other => {
                     self.write().await?;
-                    if !self.carry_out(other).await? {
+                    if !self.handle_request(other).await? {
                         return Ok(false);
                     }
                 }
@@ -384,11 +403,13 @@ impl<D: Disk> Writer<D> {
         Ok(true)
     }
 
-    /// Entries that replace ones still waiting leave no trace of those: whoever asked for those hears of it with these.
-    fn gather(&mut self, number: u64, entries: Vec<LogEntry>) {
+    /// Buffers an append. If it overwrites buffered entries, those are dropped, and their requests
+    /// complete together with this one.
+    fn buffer_append(&mut self, number: u64, entries: Vec<LogEntry>) {
         if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
-            let replaced = self.unreported.iter_mut().filter(|(_, reach)| *reach >= first.index);
-            replaced.for_each(|(_, reach)| *reach = last.index);
+            let replaced =
+                self.unreported.iter_mut().filter(|(_, last_index)| *last_index >= first.index);
+            replaced.for_each(|(_, last_index)| *last_index = last.index);
         }
         if self.entries.is_empty() {
             self.entries = entries;
@@ -399,26 +420,26 @@ impl<D: Disk> Writer<D> {
             self.entries.retain(|waiting| waiting.index < first.index);
             self.entries.extend(entries);
         }
-        let reach = self.entries.last().map_or(0, |last| last.index);
-        self.unreported.push_back((number, reach));
+        let last_index = self.entries.last().map_or(0, |last| last.index);
+        self.unreported.push_back((number, last_index));
     }
 
-    async fn carry_out(&mut self, request: LogRequest) -> Result<bool, StoreError> {
+    async fn handle_request(&mut self, request: LogRequest) -> Result<bool, StoreError> {
         match request {
             LogRequest::Append { .. } => {}
-            LogRequest::SaveSnapshot { meta, pieces, compact_to } => {
-                self.begin_save(meta, pieces, compact_to).await?;
+            LogRequest::SaveSnapshot { meta, chunks, compact_to } => {
+                self.begin_save(meta, chunks, compact_to).await?;
             }
             LogRequest::Receive(arrival) => self.begin_receiving(arrival).await?,
             LogRequest::Discard { received } => self.discard(received).await?,
             LogRequest::Install { number, meta, received, hard_state } => {
                 self.accepted.install(number, meta.index, hard_state);
-                // What still waits was written to the log that the snapshot replaces.
+                // The buffered appends belong to the log that the snapshot replaces.
                 self.entries.clear();
                 self.bytes = 0;
                 self.unreported.clear();
                 if self.saving.is_some() {
-                    coverage::reached(Mark::SnapshotOvertaken);
+                    coverage::reached(Mark::SnapshotSuperseded);
                 }
                 self.abandon_save().await?;
                 let waiting = self.hard_state.take();
@@ -431,107 +452,111 @@ impl<D: Disk> Writer<D> {
             }
             LogRequest::LoadSnapshot { to } => {
                 let snapshot = self.begin_load().await?;
-                self.report(LogDone::SnapshotLoading { to, snapshot }).await;
+                self.report(LogEvent::SnapshotLoading { to, snapshot }).await;
             }
             LogRequest::ReadEntries { range } => self.begin_read(range).await?,
-            LogRequest::SaveMeta { meta, vital } => {
+            LogRequest::SaveMeta { meta, must_sync } => {
                 let done = match self.store.save_meta(meta).await {
-                    Err(error) if !vital && error.is_no_space() => {
+                    Err(error) if !must_sync && error.is_no_space() => {
                         tracing::warn!(
                             "failed to update the file `meta` because the disk is full; retrying"
                         );
-                        LogDone::MetaWithoutRoom
+                        LogEvent::MetaNoSpace
                     }
-                    saved => saved.map(|()| LogDone::MetaSaved)?,
+                    saved => saved.map(|()| LogEvent::MetaSaved)?,
                 };
                 self.report(done).await;
             }
             LogRequest::Sync { index } => {
                 self.store.sync().await?;
-                self.report(LogDone::Synced { index }).await;
+                self.report(LogEvent::Synced { index }).await;
             }
             LogRequest::Close => return self.close().await,
         }
         Ok(true)
     }
 
-    /// Writes what was gathered, in groups of a bounded size: each is synced as the mode says, and reported. What finds no room
-    /// stays gathered.
+    /// Writes the buffered appends in groups of bounded size. Each group is synced according to the
+    /// mode and then reported. Entries that do not fit on the disk stay buffered.
     async fn write(&mut self) -> Result<(), StoreError> {
-        if !self.install_waiting().await? || self.unreported.is_empty() {
+        if !self.run_pending_install().await? || self.unreported.is_empty() {
             return Ok(());
         }
-        let vital = self.hard_state.is_some_and(|new| {
+        let must_sync = self.hard_state.is_some_and(|new| {
             let old = self.store.hard_state;
-            self.vital
+            self.must_sync
                 || new.term != old.term
-                || new.vote != old.vote && !is_planted(Canary::VoteNotVital)
+                || new.vote != old.vote && !is_injected(Canary::VoteNotPersisted)
         });
-        if self.entries.is_empty() && !vital {
-            // Only the commit index moved: a hint that goes along with a later group, at the latest with a seal.
+        if self.entries.is_empty() && !must_sync {
+            // Only the commit index changed. It is just a hint, so it is written with the next
+            // group or seal.
             if let Some(hint) = self.hard_state.take().filter(|new| *new != self.store.hard_state) {
                 self.store.hard_state = hint;
                 self.sealed = self.sealed.min(self.store.group.saturating_sub(1));
             }
-            self.written(u64::MAX).await;
+            self.report_appended(u64::MAX).await;
             return Ok(());
         }
         while self.store.unsynced.is_overdue() {
-            if self.store.unsynced.flight().is_none() {
-                self.sync_beside().await?;
+            if self.store.unsynced.pending().is_none() {
+                self.sync_in_background().await?;
             }
-            self.store.end_flight().await?;
+            self.store.wait_for_sync().await?;
         }
         let mut rest = std::mem::take(&mut self.entries);
         loop {
-            let behind = rest.split_off(group_end(&rest));
-            let vital = vital && self.hard_state.is_some() || rest.iter().any(|e| e.kind != 0);
+            let remaining = rest.split_off(group_end(&rest));
+            let needs_sync =
+                must_sync && self.hard_state.is_some() || rest.iter().any(|e| e.kind != 0);
             if !self.write_group(self.hard_state, &rest).await? {
-                rest.extend(behind);
+                rest.extend(remaining);
                 self.entries = rest;
                 return Ok(());
             }
-            if vital || self.store.config.fsync == Fsync::Always {
+            if needs_sync || self.store.config.fsync == Fsync::Always {
                 self.store.sync().await?;
             }
-            (self.hard_state, self.vital) = (None, false);
-            self.bytes = self.bytes.saturating_sub(rest.iter().map(bytes_of).sum());
-            let reach = rest.last().filter(|_| !behind.is_empty()).map(|last| last.index);
-            self.written(reach.unwrap_or(u64::MAX)).await;
-            if behind.is_empty() {
-                self.bytes = 0; // entries that were replaced while they waited were counted, too
+            (self.hard_state, self.must_sync) = (None, false);
+            self.bytes = self.bytes.saturating_sub(rest.iter().map(entry_size).sum());
+            let last_index = rest.last().filter(|_| !remaining.is_empty()).map(|last| last.index);
+            self.report_appended(last_index.unwrap_or(u64::MAX)).await;
+            if remaining.is_empty() {
+                // the count also included entries that were overwritten while buffered
+                self.bytes = 0;
                 return Ok(());
             }
-            rest = behind;
+            rest = remaining;
         }
     }
 
-    /// Reports what was asked for up to this entry.
-    async fn written(&mut self, reach: u64) {
+    /// Reports the appends that end at or before the given index.
+    async fn report_appended(&mut self, last_index: u64) {
         let is_synced = self.store.synced == self.store.group;
         assert!(
             is_synced || self.store.config.fsync != Fsync::Always,
             "with `appendfsync always`, an append is synced before it is reported"
         );
         let mut number = None;
-        while let Some((asked, _)) = self.unreported.front().filter(|(_, needed)| *needed <= reach)
+        while let Some((request, _)) =
+            self.unreported.front().filter(|(_, needed)| *needed <= last_index)
         {
-            number = Some(*asked);
+            number = Some(*request);
             self.unreported.pop_front();
         }
         if let Some(number) = number {
-            self.report(LogDone::Appended { number }).await;
+            self.report(LogEvent::Appended { number }).await;
         }
     }
 
-    async fn sync_beside(&mut self) -> Result<(), StoreError> {
+    async fn sync_in_background(&mut self) -> Result<(), StoreError> {
         match self.store.begin_sync() {
-            Some(task) => self.ask_syncer(task).await,
+            Some(task) => self.send_task(task).await,
             None => self.store.sync().await,
         }
     }
 
-    /// Writes one group; false if there is no room for it now.
+    /// Writes one group. Returns `false` if the disk is full.
     async fn write_group(
         &mut self,
         hard_state: Option<HardState>,
@@ -543,111 +568,121 @@ impl<D: Disk> Writer<D> {
             "the log on disk has no gaps"
         );
         let written = self.store.write_group(hard_state, entries).await;
-        self.found_room(written).await
+        self.handle_append_result(written).await
     }
 
-    async fn found_room(&mut self, written: Result<(), AppendError>) -> Result<bool, StoreError> {
+    async fn handle_append_result(
+        &mut self,
+        written: Result<(), AppendError>,
+    ) -> Result<bool, StoreError> {
         match written {
             Ok(()) => {
                 self.last_write = Instant::now();
                 Ok(true)
             }
             Err(AppendError::NoSpace) => {
-                self.space(false).await;
+                self.set_space_available(false).await;
                 Ok(false)
             }
             Err(AppendError::Fatal(error)) => Err(error),
         }
     }
 
-    /// One piece of what is due: syncs, tries again for room, fills the spare, seals.
-    async fn work(&mut self) -> Result<(), StoreError> {
+    /// Runs one step of the background work that is due: syncing, scrubbing, retrying on a full
+    /// disk, preallocating or sealing.
+    async fn run_due_work(&mut self) -> Result<(), StoreError> {
         if self.store.unsynced.due().is_some_and(|due| due <= Instant::now()) {
-            return self.sync_beside().await;
+            return self.sync_in_background().await;
         }
         if self.scrub_at.take_if(|at| *at <= Instant::now()).is_some() {
-            return self.ask_worker(Job::Scrub(self.store.scrub())).await;
+            return self.send_job(WorkerJob::Scrub(self.store.scrub())).await;
         }
-        if self.needless.due().is_some_and(|due| due <= Instant::now()) {
-            self.remove_needless().await?;
+        if self.obsolete.next_check().is_some_and(|due| due <= Instant::now()) {
+            self.remove_obsolete().await?;
         }
         if self.no_space {
-            self.last_try = Instant::now();
+            self.last_space_check = Instant::now();
             self.write().await?;
             if !self.unreported.is_empty() || self.install.is_some() {
                 return Ok(());
             }
         }
-        if self.no_space || self.store.wants_spare() {
+        if self.no_space || self.store.needs_spare() {
             return self.begin_spare().await;
         }
-        if self.wants_seal() && self.last_write + SEAL_AFTER <= Instant::now() {
+        if self.needs_seal() && self.last_write + SEAL_AFTER <= Instant::now() {
             self.seal().await?;
         }
         Ok(())
     }
 
-    /// The next segment is to be filled. On a full disk its coming tells that there is room again.
+    /// Starts preallocating the next segment. On a full disk, success shows that space is available
+    /// again.
     async fn begin_spare(&mut self) -> Result<(), StoreError> {
         match self.store.begin_spare() {
-            Ok(Some(task)) => self.ask_syncer(task).await?,
-            Ok(None) if self.store.awaits_spare() => self.last_try = Instant::now(),
-            Ok(None) => self.space(true).await,
-            Err(AppendError::NoSpace) => self.space(false).await,
+            Ok(Some(task)) => self.send_task(task).await?,
+            Ok(None) if self.store.is_preparing_spare() => self.last_space_check = Instant::now(),
+            Ok(None) => self.set_space_available(true).await,
+            Err(AppendError::NoSpace) => self.set_space_available(false).await,
             Err(AppendError::Fatal(error)) => return Err(error),
         }
         Ok(())
     }
 
-    /// The syncer may have told of something.
-    async fn heed_syncer(&mut self) -> Result<(), StoreError> {
-        match self.store.heed_syncer() {
+    /// Handles the results of finished syncer tasks.
+    async fn poll_syncer(&mut self) -> Result<(), StoreError> {
+        match self.store.poll_syncer() {
             Ok(true) if self.no_space => {
                 self.write().await?;
                 if self.unreported.is_empty() && self.install.is_none() {
-                    self.space(true).await;
+                    self.set_space_available(true).await;
                 }
             }
             Ok(_) => {}
-            Err(AppendError::NoSpace) => self.space(false).await,
+            Err(AppendError::NoSpace) => self.set_space_available(false).await,
             Err(AppendError::Fatal(error)) => return Err(error),
         }
         Ok(())
     }
 
-    fn scrub_later(&mut self) {
-        self.scrub_at = Some(Instant::now() + self.store.config.scrub_pause);
+    fn schedule_scrub(&mut self) {
+        self.scrub_at = Some(Instant::now() + self.store.config.scrub_interval);
     }
 
-    /// All was read again. What has rotted is in memory as well: the identity is written again at once, the rest goes with the next
-    /// snapshot.
-    async fn scrubbed(&mut self, rotten: Option<(Part, StoreError)>) -> Result<(), StoreError> {
-        self.scrub_later();
-        let wants_snapshot = rotten.as_ref().is_some_and(|(part, _)| *part != Part::Identity);
-        if let Some((part, error)) = rotten {
-            coverage::reached(Mark::RotFound);
+    /// Handles the result of a scrub pass. Corrupted data is repaired from memory: `meta` is
+    /// rewritten immediately, and other files become obsolete with the next snapshot.
+    async fn on_scrubbed(
+        &mut self,
+        corrupted: Option<(ScrubTarget, StoreError)>,
+    ) -> Result<(), StoreError> {
+        self.schedule_scrub();
+        let needs_snapshot =
+            corrupted.as_ref().is_some_and(|(target, _)| *target != ScrubTarget::Meta);
+        if let Some((target, error)) = corrupted {
+            coverage::reached(Mark::ScrubFoundCorruption);
             tracing::error!(
-                "{error}. This node has in memory what it held, and writes it down anew: nothing is lost. Look at the disk"
+                "{error}. No data was lost: this node has the data in memory and will write it \
+                 again. Check the disk"
             );
-            self.store.has_rotted(part);
-            if part == Part::Identity {
+            self.store.mark_corrupted(target);
+            if target == ScrubTarget::Meta {
                 match self.store.save_meta(self.store.meta.clone()).await {
                     Err(error) if error.is_no_space() => {
-                        tracing::error!("{error} It is tried again.");
+                        tracing::error!("{error} The operation will be retried.");
                     }
                     saved => saved?,
                 }
             }
         }
-        self.report(LogDone::Scrubbed { wants_snapshot }).await;
+        self.report(LogEvent::Scrubbed { needs_snapshot }).await;
         Ok(())
     }
 
-    /// Adds a record that says how far the log was durable.
+    /// Writes and syncs a seal, which records how much of the log is durable.
     async fn seal(&mut self) -> Result<(), StoreError> {
-        self.store.heed_others()?;
+        self.store.check_replaced_files()?;
         let written = self.store.write_seal().await;
-        if self.found_room(written).await? {
+        if self.handle_append_result(written).await? {
             self.store.sync().await?;
             self.sealed = self.store.group;
             self.store.write_end()?;
@@ -655,62 +690,63 @@ impl<D: Disk> Writer<D> {
         Ok(())
     }
 
-    async fn space(&mut self, there_is: bool) {
-        self.last_try = Instant::now();
-        if self.no_space == there_is {
-            self.no_space = !there_is;
-            coverage::reached(if there_is { Mark::RoomReturned } else { Mark::DiskFilled });
-            let done = if there_is { LogDone::SpaceReturned } else { LogDone::NoSpace };
+    async fn set_space_available(&mut self, available: bool) {
+        self.last_space_check = Instant::now();
+        if self.no_space == available {
+            self.no_space = !available;
+            coverage::reached(if available { Mark::DiskSpaceRecovered } else { Mark::DiskFilled });
+            let done = if available { LogEvent::SpaceAvailable } else { LogEvent::NoSpace };
             self.report(done).await;
         }
     }
 
-    /// The worker has done something.
-    async fn done(&mut self, done: Done<D::File>) -> Result<(), StoreError> {
+    /// Handles an event from a worker.
+    async fn done(&mut self, done: WorkerEvent<D::File>) -> Result<(), StoreError> {
         match done {
-            Done::Saved(saved) => self.saved(saved).await,
-            Done::Received(received) => self.received(received).await,
-            Done::Published(published) => self.published(published).await,
-            Done::Removed(outcome) => outcome,
-            Done::Told => Ok(()),
-            Done::Scrubbed(rotten) => self.scrubbed(rotten).await,
-            Done::Read(first, piece, reader) => {
+            WorkerEvent::Saved(saved) => self.saved(saved).await,
+            WorkerEvent::Received(received) => self.received(received).await,
+            WorkerEvent::Published(published) => self.published(published).await,
+            WorkerEvent::Removed(outcome) => outcome,
+            WorkerEvent::SyncerWakeup => Ok(()),
+            WorkerEvent::Scrubbed(corrupted) => self.on_scrubbed(corrupted).await,
+            WorkerEvent::Read(first, batch, reader) => {
                 if self.readers.len() >= READERS_MAX {
                     self.readers.pop_front();
                 }
                 self.readers.push_back(reader);
-                self.read(first, piece).await;
+                self.read(first, batch).await;
                 Ok(())
             }
-            Done::Loaded(loaded) => {
+            WorkerEvent::Loaded(loaded) => {
                 self.loaded(loaded).await;
                 Ok(())
             }
         }
     }
 
-    async fn ask_worker(&self, job: Job<D::File>) -> Result<(), StoreError> {
-        self.worker.jobs.send(job).await.map_err(|_| worker_gone())
+    async fn send_job(&self, job: WorkerJob<D::File>) -> Result<(), StoreError> {
+        self.worker.jobs.send(job).await.map_err(|_| worker_exited())
     }
 
-    async fn ask_syncer(&self, task: Task<D::File>) -> Result<(), StoreError> {
-        self.worker.tasks.send(task).await.map_err(|_| worker_gone())
+    async fn send_task(&self, task: SyncerTask<D::File>) -> Result<(), StoreError> {
+        self.worker.tasks.send(task).await.map_err(|_| worker_exited())
     }
 
-    /// Deletes what the kept snapshots make needless, but for the newest if all has to go.
-    async fn compact(&mut self, compact_to: u64, all: bool) -> Result<u64, StoreError> {
-        self.readers.clear(); // a file that is open takes room
-        let (compacted_to, names) = self.store.compact(compact_to, self.no_space || all)?;
-        self.needless.add(names);
-        self.remove_needless().await?;
+    /// Removes the files that the retained snapshots make obsolete. If `newest_only` is set,
+    /// retains only the newest snapshot.
+    async fn compact(&mut self, compact_to: u64, newest_only: bool) -> Result<u64, StoreError> {
+        self.readers.clear(); // an open file's disk space is not freed
+        let (compacted_to, names) = self.store.compact(compact_to, self.no_space || newest_only)?;
+        self.obsolete.add(names);
+        self.remove_obsolete().await?;
         Ok(compacted_to)
     }
 
-    /// On a full disk all of it goes, whoever reads it.
-    async fn remove_needless(&mut self) -> Result<(), StoreError> {
-        let read_for = self.store.disk.read_for().filter(|_| !self.no_space);
-        let names = self.needless.take(read_for, |name| self.store.needs(name));
-        if names.is_empty() { Ok(()) } else { self.ask_worker(Job::Remove(names)).await }
+    /// Removes obsolete files. On a full disk, does so even while a backup is reading them.
+    async fn remove_obsolete(&mut self) -> Result<(), StoreError> {
+        let read_for = self.store.disk.external_read_duration().filter(|_| !self.no_space);
+        let names = self.obsolete.take_removable(read_for, |name| self.store.is_in_use(name));
+        if names.is_empty() { Ok(()) } else { self.send_job(WorkerJob::Remove(names)).await }
     }
 
     async fn close(&mut self) -> Result<bool, StoreError> {
@@ -718,15 +754,17 @@ impl<D: Disk> Writer<D> {
         self.write().await?;
         self.store.sync().await?;
         if self.sealed < self.store.group && !self.no_space {
-            self.seal().await?; // so that damage to the last records is never taken for a torn write
+            // so that damage to the last records is never mistaken for a torn write
+            self.seal().await?;
         }
         self.store.save_end(true).await?;
-        self.report(LogDone::Closed).await;
+        self.report(LogEvent::Closed).await;
         Ok(false)
     }
 
-    /// The driver takes these each turn and never waits for this loop; if it is gone there is nobody to tell.
-    async fn report(&self, done: LogDone) {
+    /// Sends an event to the driver. This cannot deadlock, because the driver drains the channel in
+    /// each iteration and never waits for this loop. The event is dropped if the driver has exited.
+    async fn report(&self, done: LogEvent) {
         let _ = self.done.send(done).await;
     }
 }
@@ -735,20 +773,24 @@ fn is_not_found(error: &StoreError) -> bool {
     matches!(error, StoreError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound)
 }
 
-fn worker_gone() -> StoreError {
-    StoreError::Io { doing: "work beside the log".to_owned(), source: worker::gone() }
+fn worker_exited() -> StoreError {
+    StoreError::Io {
+        operation: "run a background storage job".to_owned(),
+        source: worker::worker_exited_error(),
+    }
 }
 
-fn bytes_of(entry: &LogEntry) -> usize {
+fn entry_size(entry: &LogEntry) -> usize {
     entry.payload.len() + 32
 }
 
-/// How many of the first entries make one group; at least one, if there is any.
+/// Returns how many of the leading entries fit in one group. The first entry is always included,
+/// even if it exceeds the limit.
 fn group_end(entries: &[LogEntry]) -> usize {
     let mut bytes = 0;
     let fits = entries.iter().take_while(|entry| {
         let first = bytes == 0;
-        bytes += bytes_of(entry);
+        bytes += entry_size(entry);
         first || bytes <= GROUP_BYTES_MAX
     });
     fits.count()

@@ -1,0 +1,315 @@
+//! Tests on three in-memory nodes with zero disk and network latency. They cover how healthy
+//! members behave while another member rejoins or runs an older release, and how a node behaves
+//! after a fatal error.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use steadfast_core::entry::{self, Op};
+use steadfast_replication::membership::{MemberChange, MemberEntry, Membership};
+use steadfast_replication::node::io::{Input, Output};
+use steadfast_replication::node::{InitialState, Node, NodeConfig};
+use steadfast_replication::types::{HardState, Role};
+use steadfast_replication::wire::{RaftEntry, RaftMessage};
+
+use crate::harness::node_config;
+
+const VOTERS: [u64; 3] = [1, 2, 3];
+/// A semantics level that all three nodes support.
+const NEWER_LEVEL: u32 = 3;
+
+struct InstantCluster {
+    nodes: BTreeMap<u64, Node>,
+    now: Duration,
+    /// The ticket and error of each rejected membership change.
+    rejected: Vec<(u64, String)>,
+    /// Outputs that `input` does not handle itself.
+    other_outputs: Vec<Output>,
+    /// The semantics levels activated in the log of node 1.
+    levels: Vec<u32>,
+    /// The reachability changes in the log of node 1, as `(node, incarnation, is_unreachable)`.
+    reachability_changes: Vec<(u64, u64, bool)>,
+}
+
+impl InstantCluster {
+    /// Starts three nodes and elects a leader. Returns the cluster and the leader's id.
+    fn new() -> (Self, u64) {
+        let start = |id| {
+            let config = NodeConfig { seed: id, level: NEWER_LEVEL, ..node_config(id) };
+            let membership = Membership::with_voters(&VOTERS);
+            let hard_state = HardState::default();
+            let start = InitialState {
+                hard_state,
+                membership,
+                snapshot: None,
+                replayed: None,
+                entries: Vec::new(),
+            };
+            (id, Node::new(config, start).expect("node should start"))
+        };
+        let nodes = VOTERS.into_iter().map(start).collect();
+        let (rejected, other_outputs, levels, reachability_changes) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut cluster = Self {
+            nodes,
+            now: Duration::ZERO,
+            rejected,
+            other_outputs,
+            levels,
+            reachability_changes,
+        };
+        cluster.tick(100);
+        let is_leader = |(_, node): &(&u64, &Node)| node.role() == Role::Leader;
+        let leader = cluster.nodes.iter().find(is_leader).map(|(id, _)| *id);
+        (cluster, leader.expect("there should be a leader"))
+    }
+
+    fn tick(&mut self, ticks: usize) {
+        for _ in 0..ticks {
+            self.now += Duration::from_millis(30);
+            for id in VOTERS {
+                self.input(id, Input::Tick);
+            }
+        }
+    }
+
+    /// Delivers an input, and then every input that results from it.
+    fn input(&mut self, to: u64, input: Input) {
+        let (now, mut inputs) = (self.now, vec![(to, input)]);
+        while let Some((id, input)) = inputs.pop() {
+            let Some(node) = self.nodes.get_mut(&id) else { continue };
+            node.step(now, 1000, input);
+            node.flush(now, 1000);
+            let mut follow_ups = Vec::new();
+            while let Some(output) = node.poll() {
+                match output {
+                    Output::Persist { number, .. } => {
+                        follow_ups.push((id, Input::Persisted { number }));
+                    }
+                    Output::Send { message, time_sample } => {
+                        follow_ups.push((message.to, Input::Peer { message, time_sample }));
+                    }
+                    Output::Apply { entries } => {
+                        let payloads = entries.iter().filter(|entry| !entry.payload.is_empty());
+                        let decoded = payloads.filter_map(|e| entry::decode_entry(&e.payload).ok());
+                        let ops = decoded.filter(|_| id == 1).flat_map(|(_, ops)| ops.flatten());
+                        for op in ops {
+                            match op {
+                                Op::Level(level) => self.levels.push(level),
+                                Op::Unreachable { node, incarnation, is_unreachable } => {
+                                    self.reachability_changes.push((
+                                        node,
+                                        incarnation,
+                                        is_unreachable,
+                                    ));
+                                }
+                                _ => {}
+                            }
+                        }
+                        let index = entries.last().expect("entries should not be empty").index;
+                        follow_ups.push((
+                            id,
+                            Input::Applied { index, applied_sequence: 0, registered: false },
+                        ));
+                    }
+                    Output::ChangeRejected { ticket, error } => {
+                        self.rejected.push((ticket, error.to_string()));
+                    }
+                    other => self.other_outputs.push(other),
+                }
+            }
+            inputs.extend(follow_ups.into_iter().rev());
+        }
+    }
+
+    fn node(&self, id: u64) -> &Node {
+        self.nodes.get(&id).expect("node should exist")
+    }
+
+    fn others(leader: u64) -> [u64; 2] {
+        let mut others = VOTERS.into_iter().filter(|id| *id != leader);
+        [(); 2].map(|()| others.next().expect("there should be two other nodes"))
+    }
+}
+
+/// A node that lost its log would not accept leadership, and the leader would give up its lease for
+/// nothing.
+#[test]
+fn leadership_is_not_transferred_to_rejoining_node() {
+    for rejoining_count in [1, 2] {
+        let (mut cluster, leader) = InstantCluster::new();
+        for from in InstantCluster::others(leader).into_iter().take(rejoining_count) {
+            cluster.input(leader, Input::RejoinRequest { from, incarnation: 7 });
+        }
+        let [first, second] = InstantCluster::others(leader);
+        cluster.input(leader, Input::TransferLeadership { to: None });
+        cluster.tick(20);
+        let is_leader = |id| cluster.node(id).role() == Role::Leader;
+        assert!(!is_leader(first));
+        assert_eq!(
+            (is_leader(leader), is_leader(second)),
+            if rejoining_count == 1 { (false, true) } else { (true, false) }
+        );
+    }
+}
+
+/// The removal would leave two voters, one of which has lost its log, so the cluster could not
+/// elect a new leader.
+#[test]
+fn voter_is_not_removed_while_another_rejoins() {
+    let (mut cluster, leader) = InstantCluster::new();
+    let [rejoining, removed] = InstantCluster::others(leader);
+    cluster
+        .input(leader, Input::Change { ticket: 1, change: MemberChange::Remove { id: removed } });
+    for _ in 0..30 {
+        cluster.input(leader, Input::RejoinRequest { from: rejoining, incarnation: 7 });
+        cluster.tick(1);
+    }
+    assert!(
+        matches!(&cluster.rejected[..], [(1, reason)] if reason.contains("no majority")),
+        "{:?}",
+        cluster.rejected
+    );
+    cluster.tick(30); // the rejoin requests have stopped
+    cluster
+        .input(leader, Input::Change { ticket: 2, change: MemberChange::Remove { id: removed } });
+    cluster.tick(30);
+    assert_eq!(
+        (cluster.rejected.len(), cluster.node(leader).membership().voters.contains(&removed)),
+        (1, false)
+    );
+}
+
+/// Once a node has found its log or state to be wrong, any further output could be based on invalid
+/// data.
+#[test]
+fn node_emits_nothing_after_fatal_error() {
+    let (mut cluster, leader) = InstantCluster::new();
+    let [follower, peer] = InstantCluster::others(leader);
+    let (term, commit) = (cluster.node(leader).term(), cluster.node(leader).commit_index());
+    let heartbeat = RaftMessage {
+        msg_type: raft::eraftpb::MessageType::MsgHeartbeat as i32,
+        from: leader,
+        to: follower,
+        term,
+        commit: commit + 5,
+        ..RaftMessage::default()
+    };
+    cluster.input(follower, Input::Peer { message: heartbeat, time_sample: None });
+    assert!(matches!(cluster.other_outputs.pop(), Some(Output::LogLost(_))));
+    cluster.other_outputs.clear();
+    cluster.input(follower, Input::RejoinRequest { from: peer, incarnation: 7 });
+    assert!(cluster.other_outputs.is_empty(), "{:?}", cluster.other_outputs);
+}
+
+/// An append with an index gap or an invalid term is dropped, and the node keeps running.
+#[test]
+fn a_malformed_append_is_dropped() {
+    let (mut cluster, leader) = InstantCluster::new();
+    let [follower, _] = InstantCluster::others(leader);
+    let (term, last) = (cluster.node(leader).term(), cluster.node(leader).last_index());
+    let mut append = |entries: [(u64, u64); 2]| {
+        let message = RaftMessage {
+            msg_type: raft::eraftpb::MessageType::MsgAppend as i32,
+            from: leader,
+            to: follower,
+            term,
+            index: last,
+            log_term: term,
+            entries: entries
+                .map(|(index, term)| RaftEntry { index, term, ..RaftEntry::default() })
+                .into(),
+            ..RaftMessage::default()
+        };
+        let node = cluster.nodes.get_mut(&follower).expect("node should exist");
+        crate::harness::step_and_flush(node, Input::Peer { message, time_sample: None });
+        node.last_index()
+    };
+    for second in [(last + 3, term), (last + 2, term - 1), (last + 2, term + 1)] {
+        assert_eq!(append([(last + 1, term), second]), last, "{second:?}");
+    }
+    assert_eq!(append([(last + 1, term), (last + 2, term)]), last + 2);
+}
+
+/// The leader activates a semantics level once, after every member has reported support for it. It
+/// chooses the highest level that all members support.
+#[test]
+fn level_is_activated_when_all_members_support_it() {
+    let (mut cluster, leader) = InstantCluster::new();
+    let [first, second] = InstantCluster::others(leader);
+    cluster.input(leader, Input::PeerLevel { peer: first, incarnation: 5, level: NEWER_LEVEL });
+    cluster.tick(3);
+    assert_eq!(cluster.levels, [], "the second follower has not reported its level");
+    cluster.input(leader, Input::PeerLevel { peer: second, incarnation: 5, level: 1 });
+    cluster.tick(3);
+    assert_eq!(cluster.levels, []);
+    cluster.input(leader, Input::PeerLevel { peer: second, incarnation: 4, level: NEWER_LEVEL });
+    cluster.tick(3);
+    assert_eq!(cluster.levels, [], "a report from an older incarnation should be ignored");
+    cluster.input(leader, Input::PeerLevel { peer: second, incarnation: 5, level: 2 });
+    cluster.tick(3);
+    assert_eq!((&cluster.levels[..], cluster.node(second).level()), (&[2][..], Some(2)));
+    // An unreachable node may come back with an older release.
+    cluster.input(leader, Input::Unreachable { peer: first });
+    cluster
+        .input(leader, Input::PeerLevel { peer: second, incarnation: 5, level: NEWER_LEVEL + 1 });
+    cluster.tick(3);
+    assert_eq!(cluster.levels, [2]);
+    cluster.input(leader, Input::PeerLevel { peer: first, incarnation: 5, level: NEWER_LEVEL });
+    cluster.tick(3);
+    assert_eq!(
+        cluster.levels,
+        [2, NEWER_LEVEL],
+        "the level should not exceed what this release supports"
+    );
+    let info = MemberEntry {
+        storage_id: 44,
+        host: "node-4".to_owned(),
+        port: 4,
+        ..MemberEntry::default()
+    };
+    cluster.input(leader, Input::PeerLevel { peer: 4, incarnation: 5, level: 2 });
+    cluster.input(leader, Input::Change { ticket: 1, change: MemberChange::Add { id: 4, info } });
+    cluster.tick(1);
+    assert!(matches!(&cluster.rejected[..], [(1, reason)] if reason.contains("older release")));
+}
+
+/// A response only marks the connected incarnation as reachable, and a broken link is recorded in
+/// the log immediately. A leadership transfer does not make any node count as unreachable, even
+/// before it has responded to the new leader.
+#[test]
+fn reachability_is_tracked_per_incarnation() {
+    let (mut cluster, leader) = InstantCluster::new();
+    let [first, second] = InstantCluster::others(leader);
+    let handshake = |three: &mut InstantCluster, to, peer, incarnation| {
+        three.input(to, Input::PeerLevel { peer, incarnation, level: 1 });
+    };
+    let register = |three: &mut InstantCluster, to, from, incarnation| {
+        let ops = vec![entry::encode_register(from, incarnation, "").into()];
+        three.input(to, Input::Forwarded { from, ops });
+    };
+    for (to, peer) in VOTERS.into_iter().flat_map(|to| VOTERS.map(|peer| (to, peer))) {
+        handshake(&mut cluster, to, peer, 1);
+    }
+    VOTERS.into_iter().for_each(|from| register(&mut cluster, leader, from, 1));
+    cluster.tick(20);
+    assert_eq!(cluster.reachability_changes, []);
+    handshake(&mut cluster, leader, first, 2);
+    cluster.tick(3);
+    assert_eq!(
+        cluster.reachability_changes,
+        [(first, 1, true)],
+        "the second incarnation responds but has not registered yet"
+    );
+    register(&mut cluster, leader, first, 2);
+    cluster.input(leader, Input::Unreachable { peer: second });
+    assert_eq!(cluster.reachability_changes.split_off(1), [(second, 1, true)], "the link is down");
+    handshake(&mut cluster, leader, second, 1);
+    cluster.tick(3);
+    assert_eq!(cluster.reachability_changes.split_off(1), [(second, 1, false)]);
+    handshake(&mut cluster, second, first, 2);
+    cluster.input(leader, Input::TransferLeadership { to: Some(second) });
+    cluster.tick(20);
+    assert_eq!(cluster.node(second).role(), Role::Leader);
+    assert_eq!(cluster.reachability_changes.split_off(1), []);
+}

@@ -1,0 +1,54 @@
+//! The seed at which the search for an injected bug starts.
+//!
+//! Some bugs are exposed by only a few seeds. The search starts at the seed that last exposed the
+//! bug and wraps around, so every seed in the budget is still tried. If a search becomes slow,
+//! update this table with the seed that `canary run` reports.
+
+use super::CanarySpec;
+
+const FIRST_SEEDS: &[(&str, u64)] = &[
+    ("reply-before-apply", 76),
+    ("ghost-waiters", 11),
+    ("install-not-saved", 31),
+    ("sample-delay-ignored", 51),
+    ("lease-at-election", 18),
+    ("lease-starts-at-response", 133),
+    ("sequence-reused", 29),
+    ("stale-samples-trusted", 27),
+    ("read-before-applied", 17),
+    ("rejected-counts-as-logged", 203),
+    ("removed-leader-stays", 330),
+    ("serves-too-early", 24),
+    ("subscribers-kept", 93),
+    ("vote-after-start", 51),
+    ("vote-rejection-lost", 50),
+    ("waiters-last-in-first-out", 18),
+];
+
+impl CanarySpec {
+    /// Returns the seeds in this bug's budget, in search order.
+    pub fn seeds(&self) -> impl Iterator<Item = u64> {
+        let found = FIRST_SEEDS.iter().find(|(name, _)| *name == self.name);
+        let first = found.map_or(0, |(_, seed)| *seed);
+        (first..self.budget).chain(0..first)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{ALL, named};
+    use super::*;
+
+    #[test]
+    fn every_seed_in_the_budget_is_tried() {
+        for (name, first) in FIRST_SEEDS {
+            let entry = named(name).expect("the name belongs to an injected bug");
+            assert_eq!(entry.seeds().next(), Some(*first));
+        }
+        for entry in ALL {
+            let mut seeds: Vec<u64> = entry.seeds().collect();
+            seeds.sort_unstable();
+            assert!(seeds.into_iter().eq(0..entry.budget), "{}", entry.name);
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The model of blocking commands. Waiters are served in arrival order, after the request that
+//! added the data has finished.
+
+use super::{ExecutedRequest, Model};
+use crate::history::value::{Argv, Value};
+
+/// A blocked request.
+#[derive(Debug, Clone)]
+pub(super) struct Waiter {
+    request: ExecutedRequest,
+    /// The call to retry when data arrives. `$` was replaced by the stream's last id when the
+    /// request blocked.
+    call: Argv,
+    /// The stamp at which the request times out.
+    deadline: u64,
+}
+
+/// Returns the timeout of a blocking command in milliseconds, or `None` for any other command. 0
+/// means no timeout.
+pub fn block_timeout_ms(call: &Argv) -> Option<u64> {
+    let args: Vec<&[u8]> = call.iter().map(Vec::as_slice).collect();
+    let (time, factor) = match args.as_slice() {
+        [b"BLPOP" | b"BRPOP" | b"BLMOVE", .., time] | [b"BLMPOP", time, ..] => (time, 1000.0),
+        [b"XREAD" | b"XREADGROUP", rest @ ..] => {
+            (rest.iter().skip_while(|arg| **arg != b"BLOCK").nth(1)?, 1.0)
+        }
+        _ => return None,
+    };
+    let time: f64 = std::str::from_utf8(time).ok()?.parse().ok()?;
+    Some((time * factor).ceil() as u64)
+}
+
+/// Returns the keys that a blocking command waits for.
+fn awaited_keys(call: &Argv) -> Vec<&[u8]> {
+    let args: Vec<&[u8]> = call.iter().map(Vec::as_slice).collect();
+    match args.as_slice() {
+        [b"BLPOP" | b"BRPOP", keys @ .., _] => keys.to_vec(),
+        [b"BLMOVE", key, ..] | [b"BLMPOP", _, _, key, ..] | [.., key, _] => vec![*key],
+        _ => Vec::new(),
+    }
+}
+
+impl Model {
+    /// Registers a request as a waiter.
+    pub(super) fn block(&mut self, request: ExecutedRequest, timeout_ms: u64) {
+        let deadline = if timeout_ms > 0 { self.stamp + timeout_ms } else { u64::MAX };
+        let call = request.calls.first().map(|call| self.resolve_last_id(call)).unwrap_or_default();
+        self.waiters.push(Waiter { request, call, deadline });
+    }
+
+    /// Marks a key as having new data for waiters.
+    pub(super) fn make_ready(&mut self, key: &[u8]) {
+        if !self.ready.iter().any(|ready| ready == key) {
+            self.ready.push(key.to_vec());
+        }
+    }
+
+    /// Marks the keys of all waiters on this node as ready.
+    pub(super) fn make_ready_for(&mut self, node: u64) {
+        let waiters = self.waiters.iter().filter(|waiter| waiter.request.node == node);
+        let keys = waiters.flat_map(|waiter| {
+            let mut keys = awaited_keys(&waiter.call);
+            keys.sort_unstable();
+            keys
+        });
+        let keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
+        keys.iter().for_each(|key| self.make_ready(key));
+    }
+
+    /// Serves the waiters of the ready keys while there is data for them.
+    pub(super) fn serve(&mut self, executed: &mut Vec<ExecutedRequest>) {
+        while !self.ready.is_empty() {
+            let key = self.ready.remove(0);
+            let mut at = 0;
+            while let Some(Waiter { request, call, .. }) = self.waiters.get(at) {
+                let is_unreachable =
+                    self.gateways.get(&request.node).is_some_and(|it| it.is_unreachable);
+                // earlier waiters may have emptied the key
+                let exists = self.items.contains_key(&key);
+                let matches = exists && !is_unreachable && awaited_keys(call).contains(&&key[..]);
+                let call = call.clone();
+                let reply = if matches { self.command(&call) } else { Value::Nil };
+                if reply == Value::Nil {
+                    at += 1;
+                    continue;
+                }
+                let mut request = self.waiters.remove(at).request;
+                (request.reply, request.completed_at) = (Some(reply), self.position.0);
+                executed.push(request);
+            }
+        }
+    }
+
+    /// Completes the waiters whose timeout has passed.
+    pub(super) fn time_out(&mut self, executed: &mut Vec<ExecutedRequest>) {
+        let (stamp, index) = (self.stamp, self.position.0);
+        let is_due = |waiter: &Waiter| waiter.deadline <= stamp;
+        self.waiters.retain_mut(|waiter| {
+            if is_due(waiter) {
+                (waiter.request.reply, waiter.request.completed_at) = (Some(Value::Nil), index);
+                executed.push(waiter.request.clone());
+            }
+            !is_due(waiter)
+        });
+    }
+
+    /// Removes the matching waiters without a reply.
+    pub(super) fn remove_waiters(
+        &mut self,
+        executed: &mut Vec<ExecutedRequest>,
+        matches: impl Fn(&ExecutedRequest) -> bool,
+    ) {
+        self.waiters.retain(|waiter| {
+            if matches(&waiter.request) {
+                executed.push(waiter.request.clone());
+            }
+            !matches(&waiter.request)
+        });
+    }
+
+    /// Returns the requests that are still blocked.
+    pub fn blocked_requests(&self) -> impl Iterator<Item = &ExecutedRequest> {
+        self.waiters.iter().map(|waiter| &waiter.request)
+    }
+}

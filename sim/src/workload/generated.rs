@@ -1,0 +1,47 @@
+//! Commands of all kinds, generated from the command table as in the differential tests against
+//! Redis. They are sent as transactions, so the log alone determines their replies
+//! (`model/reference.rs`).
+
+use steadfast_core::commands::resolve;
+use steadfast_generate::{Call, GeneratorRng, Step, step};
+
+use super::WorkloadClient;
+use crate::history::Request;
+use crate::history::value::Argv;
+
+/// Returns whether the call reads a key's idle time. The idle time depends on the reads that a node
+/// has served, so the log does not determine the reply.
+fn reads_idle_time(call: &Call) -> bool {
+    call.spec.name == "OBJECT|IDLETIME" || call.inner.as_deref().is_some_and(reads_idle_time)
+}
+
+impl WorkloadClient {
+    pub(super) async fn use_all_commands(&mut self) {
+        let depth = self.pipeline_depth();
+        let requests = (0..depth).map(|_| self.generated_request()).collect();
+        self.send(requests).await;
+    }
+
+    fn generated_request(&mut self) -> Request {
+        let mut bits = || self.rng.next_u64();
+        let mut rng = GeneratorRng::unrestricted(&mut bits);
+        loop {
+            let calls = match step(&mut rng) {
+                Step::Command(_, call) => vec![call],
+                Step::Exec(_, calls) => calls,
+                Step::Advance(_) => continue, // simulated time advances on its own
+            };
+            if calls.iter().any(reads_idle_time) {
+                continue;
+            }
+            let calls: Vec<Argv> = calls.into_iter().map(|call| call.argv).collect();
+            let is_queued = |call: &Argv| {
+                let args: Vec<&[u8]> = call.iter().map(Vec::as_slice).collect();
+                resolve(&args).is_ok()
+            };
+            if calls.iter().all(is_queued) {
+                return Request::Transaction(calls);
+            }
+        }
+    }
+}
