@@ -1,6 +1,6 @@
-# Three nodes in the place of docker-compose.redis.yml's one: clients go on with `redis`, which is any of them, while one is away.
-# docs/operating.md tells how to run them, and how to upgrade them without a pause.
-# The nodes generate the secret by which they authenticate each other; docs/membership.md tells how to set your own.
+# A three-node cluster that replaces docker-compose.redis.yml. The host name `redis` resolves to all running nodes, so clients need no
+# changes, and the cluster stays available while one node is down. See docs/deployment.md and docs/upgrades.md.
+# The nodes generate the secret with which they authenticate each other. To set your own, see docs/membership.md.
 
 x-node: &node
   image: steadfast

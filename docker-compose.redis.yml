@@ -1,4 +1,4 @@
-# Redis's place in the AI Launchpad: one durable node. docs/operating.md tells how to run, change and upgrade it.
+# One durable node that replaces the Redis service of AI Launchpad. See docs/deployment.md.
 
 services:
   redis:
@@ -13,10 +13,11 @@ services:
       --maxmemory-policy allkeys-lru
       --save 900 1
       --save 300 10
-    # For a password, write REDIS_PASSWORD=... into .env.redis and take the # away; server, health check and redis-cli in the container read it.
+    # To require a password, put REDIS_PASSWORD=... into .env.redis and uncomment the next two lines.
+    # The server, the health check and redis-cli in the container all read this variable.
     # env_file:
     #   - .env.redis
-    ports: # for development only, and for this machine only
+    ports: # for development; reachable only from this machine
       - "127.0.0.1:6379:6379"
     volumes:
       - redis_data:/data

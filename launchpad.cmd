@@ -1,5 +1,5 @@
 @echo off
-rem Builds, starts and stops what services.config enables; launchpad.sh does the same on Linux and macOS.
+rem Builds, starts and stops the services that services.config enables. launchpad.sh does the same on Linux and macOS.
 setlocal
 cd /d "%~dp0"
 set COMPOSE_PROJECT_NAME=ai-launchpad
@@ -16,7 +16,7 @@ if not defined TASK (
   exit /b 2
 )
 
-rem What services.config says. Capitals, blanks, quotes and a comment make no difference.
+rem Read services.config. Ignore case, spaces, quotes and comments.
 set ENABLED=
 for /f "usebackq eol=# tokens=1* delims==" %%a in ("services.config") do (
   for /f "tokens=1" %%n in ("%%a") do if /i "%%n"=="ENABLE_REDIS" (
@@ -29,24 +29,24 @@ set COMPOSE_FILE=
 for %%v in (true yes on 1) do if /i "%ENABLED%"=="%%v" set COMPOSE_FILE=docker-compose.redis.yml
 if /i "%ENABLED%"=="cluster" set COMPOSE_FILE=docker-compose.cluster.yml
 for %%v in (false no off 0) do if /i "%ENABLED%"=="%%v" set ENABLED=
-rem What runs may be disabled by now.
+rem A running service may have been disabled since.
 if not defined STARTS set COMPOSE_FILE=docker-compose.redis.yml;docker-compose.cluster.yml
 if not defined COMPOSE_FILE if defined ENABLED (
   echo services.config: ENABLE_REDIS is "%ENABLED%". It can be true, for one node, cluster, for three, or false. Nothing was started.
   exit /b 2
 )
 if not defined COMPOSE_FILE (
-  echo services.config enables nothing: there is nothing to do. ENABLE_REDIS=true starts Redis.
+  echo services.config enables no service. Set ENABLE_REDIS=true to start Redis.
   exit /b 0
 )
 
-rem Version 1 would leave the limits of memory out.
+rem Without the flag, Compose 1 ignores memory limits.
 set COMPOSE=docker compose
 %COMPOSE% version >nul 2>&1
 if errorlevel 1 set COMPOSE=docker-compose --compatibility
 %COMPOSE% version >nul 2>&1
 if errorlevel 1 (
-  echo There is no Docker Compose here. Install Docker Desktop: https://docs.docker.com/compose/install
+  echo Docker Compose is not installed. Install Docker Desktop: https://docs.docker.com/compose/install
   exit /b 1
 )
 %COMPOSE% %TASK% %2 %3 %4 %5

@@ -1,11 +1,11 @@
 #!/bin/sh
-# Builds, starts and stops what services.config enables; launchpad.cmd does the same on Windows.
+# Builds, starts and stops the services that services.config enables. launchpad.cmd does the same on Windows.
 set -eu
 cd "$(dirname "$0")"
 export COMPOSE_PROJECT_NAME=ai-launchpad
-export COMPOSE_FILE=docker-compose.redis.yml:docker-compose.cluster.yml # what runs may be disabled by now
+export COMPOSE_FILE=docker-compose.redis.yml:docker-compose.cluster.yml # a running service may have been disabled since
 
-# What services.config says of a name. Capitals, blanks, quotes, a comment and the line ends of Windows make no difference.
+# Prints the value of a setting in services.config. Ignores case, spaces, quotes, comments and Windows line endings.
 setting() {
   sed -n "s/^[[:space:]]*$1[[:space:]]*=\([^#]*\).*/\1/p" services.config | tail -n 1 | tr -d "\"'[:space:]" | tr '[:upper:]' '[:lower:]'
 }
@@ -18,7 +18,7 @@ case $task in
       true | yes | on | 1) COMPOSE_FILE=docker-compose.redis.yml ;;
       cluster) COMPOSE_FILE=docker-compose.cluster.yml ;;
       false | no | off | 0 | '')
-        echo "services.config enables nothing: there is nothing to do. ENABLE_REDIS=true starts Redis."
+        echo "services.config enables no service. Set ENABLE_REDIS=true to start Redis."
         exit
         ;;
       *)
@@ -38,9 +38,9 @@ shift
 if docker compose version >/dev/null 2>&1; then
   compose() { docker compose "$@"; }
 elif command -v docker-compose >/dev/null; then
-  compose() { docker-compose --compatibility "$@"; } # version 1 would leave the limits of memory out
+  compose() { docker-compose --compatibility "$@"; } # without the flag, Compose 1 ignores memory limits
 else
-  echo "There is no Docker Compose here. Install Docker Desktop, or Docker Engine with its Compose plugin: https://docs.docker.com/compose/install" >&2
+  echo "Docker Compose is not installed. Install Docker Desktop, or Docker Engine with its Compose plugin: https://docs.docker.com/compose/install" >&2
   exit 1
 fi
 case $task in
@@ -48,5 +48,5 @@ case $task in
   run-local) compose up --detach "$@" ;;
   status) compose ps "$@" ;;
   logs) compose logs "$@" ;;
-  stop) compose down "$@" ;; # the containers go, their volumes stay
+  stop) compose down "$@" ;; # removes the containers and keeps their volumes
 esac

@@ -100,7 +100,7 @@ def limits_hit(strategy, options, server):
 
 
 def plain_incr(options, server):
-    """Shows what a request without a script costs when it is sent like those of limits."""
+    """Measures a request without a script, sent in the same way as the requests of the `limits` library."""
     clients = [redis.Redis.from_url(url(server)) for _ in range(CONNECTIONS)]
     return in_threads(server, [partial(client.incr, f"counter{user}") for user, client in enumerate(clients)], options.jobs)
 

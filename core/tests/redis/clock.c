@@ -1,5 +1,5 @@
-/* Preloaded into a redis-server by the tests: its wall clock is the number of microseconds that stands in CLOCK_FILE, so that
-   deadlines are reached there when log time reaches them here. Its monotonic clock is the system's. */
+/* Preloaded into a redis-server by the tests: replaces its wall clock with the microsecond count in CLOCK_FILE, so that
+   keys expire at the same time in Redis and in Steadfast. The monotonic clock is unchanged. */
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdlib.h>

@@ -1,4 +1,4 @@
-"""Backups over the network. A real Redis loads each backup and must hold what the node held."""
+"""Backups over the network. A real Redis loads each backup and must hold the same data as the node."""
 
 import pytest
 
@@ -52,6 +52,6 @@ def test_backup_of_a_follower_under_load_is_consistent(cluster, start_redis, req
 def test_redis_replica_is_rejected_and_gets_no_data(node, start_redis):
     connect(node).set("key", "value")
     replica = start_redis("--replicaof", "127.0.0.1", node.port)
-    wait_until("the replica logs the reason for the rejection", lambda: "no Redis can follow" in replica.log())
+    wait_until("the replica logs the reason for the rejection", lambda: "Redis replicas are not supported" in replica.log())
     assert connect(replica).info("replication")["master_link_status"] == "down"
     assert not read_all(replica)

@@ -40,7 +40,7 @@ mkdir -p $CARGO_TARGET_DIR/host/dist
 cp /prebuilt $CARGO_TARGET_DIR/host/dist/steadfast
 """
 
-# The commands and YAML fragments of the users' document, and the upgrade procedure of docs/operating.md.
+# The commands and YAML fragments of the users' document, and the upgrade procedure of docs/upgrades.md.
 PING = "redis-cli -h localhost -p 6379 ping"
 HEALTH_CHECK = "docker exec -it ai-launchpad_redis_1 redis-cli ping"
 BACKUP = "docker run --rm -v ai-launchpad_redis_data:/data -v $(pwd):/backup alpine tar czf /backup/redis_backup.tar.gz /data"

@@ -172,7 +172,7 @@ def test_tool_does_not_report_the_rejection_of_an_earlier_request(three_voters):
     same_id = cluster.start_node(2)
     for node_id in range(4, 8):
         learner = cluster.start_node(node_id)
-        assert "was a member once" in cluster.assert_rejected("add", same_id.spec)
+        assert "is a former member" in cluster.assert_rejected("add", same_id.spec)
         # `assert_rejected` waits for convergence. This second rejection comes immediately before the valid request.
         status, output = cluster.run_tool("add", same_id.spec)
         assert status == 1, output

@@ -54,7 +54,7 @@ def terminate(server):
 def test_import_of_an_rdb_file(redis_with_files, node, import_files):
     assert_succeeded(import_files(redis_with_files.directory / "dump.rdb"))
     assert connect(node).get("counter") is None
-    # Without the keys that were written after SAVE, Redis holds what the file holds.
+    # Without the keys that were written after SAVE, Redis holds the same data as the file.
     connect(redis_with_files).delete("counter")
     connect(redis_with_files, db=3).delete("moved")
     assert_same_data(redis_with_files, node)

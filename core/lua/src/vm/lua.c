@@ -161,7 +161,7 @@ static void sf_print_int(char *buffer, const char *format, int value) { sf_print
 static void sf_print_long(char *buffer, const char *format, long value) { sf_print_other(buffer, format, value); }
 static void sf_print_text(char *buffer, const char *format, const char *value) { sf_print_other(buffer, format, value); }
 
-/* Short strings hash as in Redis, so that tables with usual keys iterate in the same order. */
+/* Short strings hash as in Redis, so that tables with typical keys iterate in the same order. */
 static inline unsigned int sf_hash(const char *bytes, size_t length) {
   if (length > 128) return steadfast_lua_hash(bytes, sf_scanned(length));
   unsigned int hash = (unsigned int)length;
@@ -320,7 +320,7 @@ static int sf_handle_error(lua_State *L) {
   return lua_istable(L, 1) ? 1 : luaB_tostring(L);
 }
 
-/* What `steadfast_lua_dispatch` returns, instead of a count of results, after it has pushed an error. */
+/* `steadfast_lua_dispatch` returns one of these instead of a result count after it has pushed an error. */
 enum { SF_RAISE_VALUE = -1, SF_RAISE_MESSAGE = -2, SF_RAISE_ARGUMENT = -3 };
 
 /*
