@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::{Arg, Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use steadfast_core::commands::REDIS_VERSION;
-use steadfast_server::config::{Directive, Effect, directives};
+use steadfast_server::config::{Directive, Effect, SECTIONS, Section};
 
 use crate::cluster::args::ClusterArgs;
 use crate::inspect::InspectTarget;
@@ -175,21 +175,30 @@ pub(crate) fn server_version() -> String {
 pub(crate) fn server_options() -> clap::Command {
     let is_ignored = |effect: Effect| matches!(effect, Effect::Ignored(_) | Effect::Unsupported(_));
     let option = |directive: &Directive| {
+        let description = directive.description;
+        let summary = description.split_once(". ").map_or(description, |(first, _)| first);
+        let default = directive.default_value().map(|value| format!(" [default: {value}]"));
+        let default = default.unwrap_or_default();
         Arg::new(directive.name)
             .long(directive.name)
             .value_name(directive.syntax.placeholder())
             .num_args(1..)
-            .help(directive.description)
+            .help(format!("{summary}{default}"))
+            .long_help(format!("{description}{default}"))
             .hide(is_ignored(directive.effect))
     };
+    let options = |section: &'static Section| {
+        section.directives().map(move |directive| option(directive).help_heading(section.title))
+    };
     clap::Command::new("steadfast server")
+        .next_line_help(true)
         .version(env!("CARGO_PKG_VERSION"))
         .about(
             "Run a node. Accepts redis.conf files and redis-server flags. See \
              docs/configuration.md for all settings.",
         )
         .arg(Arg::new("file").help("A configuration file (redis.conf), or - for standard input"))
-        .args(directives().map(option))
+        .args(SECTIONS.iter().flat_map(options))
 }
 
 /// The raw arguments of `steadfast cli`. The `redis_cli` module parses them the same way as
@@ -204,6 +213,15 @@ pub(crate) struct CliArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn server_help_has_sections_and_defaults() {
+        let help = server_options().render_help().to_string();
+        let (_, network) = help.split_once("\nNetwork:\n").expect("the section exists");
+        let (network, rest) = network.split_once("\nSecurity:\n").expect("the section exists");
+        assert!(network.contains("--port") && network.contains("6379]"), "{network}");
+        assert!(rest.contains("--maxmemory-policy") && rest.contains("noeviction]"), "{rest}");
+    }
 
     #[test]
     fn cli_arguments_are_passed_through_unchanged() {

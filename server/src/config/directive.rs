@@ -54,15 +54,46 @@ pub struct Accessors {
     pub set: fn(&mut Config, &str) -> Result<(), ValueError>,
 }
 
+/// A group of related settings.
+#[derive(Debug, Clone, Copy)]
+pub struct Section {
+    /// The heading in `--help`.
+    pub title: &'static str,
+    tables: &'static [&'static [Directive]],
+}
+
+/// All settings, grouped by topic.
+pub const SECTIONS: &[Section] = &[
+    Section { title: "Network", tables: &[server::NETWORK, listeners::SOCKETS] },
+    Section { title: "Security", tables: &[server::SECURITY] },
+    Section { title: "TLS", tables: &[listeners::TLS] },
+    Section { title: "Clients and requests", tables: &[server::CLIENTS] },
+    Section { title: "Cluster", tables: &[server::CLUSTER] },
+    Section { title: "Storage", tables: &[server::STORAGE, persistence::TABLE] },
+    Section { title: "Data and eviction (shared by all nodes)", tables: &[server::REPLICATED] },
+    Section { title: "Logging and monitoring", tables: &[process::TABLE, server::DIAGNOSTICS] },
+    Section { title: "Redis compatibility", tables: &[server_mode::TABLE, ignored::TABLE] },
+];
+
+impl Section {
+    /// Returns the settings of this section.
+    pub fn directives(&self) -> impl Iterator<Item = &'static Directive> + use<> {
+        self.tables.iter().copied().flatten()
+    }
+}
+
 /// Returns all settings.
 pub fn all() -> impl Iterator<Item = &'static Directive> {
-    server::TABLE
-        .iter()
-        .chain(listeners::TABLE)
-        .chain(persistence::TABLE)
-        .chain(process::TABLE)
-        .chain(server_mode::TABLE)
-        .chain(ignored::TABLE)
+    SECTIONS.iter().flat_map(Section::directives)
+}
+
+/// Returns the setting name that is closest to the misspelled `name`, if any is close.
+pub(super) fn most_similar(name: &str) -> Option<&'static str> {
+    const SIMILARITY_MIN: f64 = 0.7;
+    let names = all().flat_map(Directive::names);
+    let scored = names.map(|known| (strsim::normalized_damerau_levenshtein(name, known), known));
+    let (similarity, best) = scored.max_by(|a, b| a.0.total_cmp(&b.0))?;
+    (similarity >= SIMILARITY_MIN).then_some(best)
 }
 
 /// Returns whether the setting `name` (case-insensitive) holds a secret.
@@ -87,6 +118,12 @@ impl Directive {
     /// Returns the name, followed by the aliases.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         std::iter::once(self.name).chain(self.aliases.iter().copied())
+    }
+
+    /// Returns the default value as CONFIG GET reports it, or `None` if it is empty.
+    pub fn default_value(&self) -> Option<String> {
+        let replicated = || Some(Settings::default().all().find(|(name, _)| *name == self.name)?.1);
+        self.show(&Config::default()).or_else(replicated).filter(|value| !value.is_empty())
     }
 
     /// Returns the current value, or `None` for replicated and repeated settings.

@@ -20,8 +20,10 @@ pub enum ConfigError {
     Syntax { location: String, reason: &'static str },
     #[error("{0}: includes are nested too deeply; check for an include loop")]
     IncludeLoop(String),
-    #[error("{location}: unknown setting `{name}` (see docs/configuration.md)")]
+    #[error("{location}: unknown setting `{name}`. `steadfast server --help` lists the settings")]
     UnknownSetting { location: String, name: String },
+    #[error("{location}: unknown setting `{name}`. Did you mean `{suggestion}`?")]
+    MisspelledSetting { location: String, name: String, suggestion: &'static str },
     #[error(
         "{0}: this server cannot run as a Sentinel. No Sentinel is needed, because every node \
          answers Sentinel clients (docs/discovery.md)"

@@ -157,7 +157,7 @@ macro_rules! file {
 }
 
 /// The listener and TLS settings.
-pub(super) const TABLE: &[Directive] = &[
+pub(super) const SOCKETS: &[Directive] = &[
     directive(
         "unixsocket",
         ValueSyntax::Text("path"),
@@ -207,6 +207,9 @@ pub(super) const TABLE: &[Directive] = &[
             },
         )),
     ),
+];
+
+pub(super) const TLS: &[Directive] = &[
     directive(
         "tls-port",
         PORT,

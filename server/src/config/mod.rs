@@ -49,7 +49,7 @@ use steadfast_replication::storage::{Fsync, LogConfig};
 use steadfast_replication::types::PROPOSAL_BYTES_MAX;
 
 pub(crate) use directive::is_secret;
-pub use directive::{Directive, Effect, all as directives};
+pub use directive::{Directive, Effect, SECTIONS, Section, all as directives};
 pub use error::{ConfigError, TlsError, ValidationError, ValueError};
 pub use listeners::{AuthClients, TlsSettings};
 pub use persistence::{ImportMode, Persistence, SaveRule};

@@ -41,8 +41,7 @@ pub(super) const fn directive(
 }
 
 /// The client, cluster, storage and replicated settings.
-pub(super) const TABLE: &[Directive] = &[
-    // ---- clients ----
+pub(super) const NETWORK: &[Directive] = &[
     directive(
         "port",
         PORT,
@@ -108,6 +107,9 @@ pub(super) const TABLE: &[Directive] = &[
             },
         )),
     },
+];
+
+pub(super) const SECURITY: &[Directive] = &[
     directive(
         "requirepass",
         ValueSyntax::Secret("password"),
@@ -177,6 +179,9 @@ pub(super) const TABLE: &[Directive] = &[
          node run. An empty name disables the command",
         Effect::Repeated(rename),
     ),
+];
+
+pub(super) const CLIENTS: &[Directive] = &[
     directive(
         "client-output-buffer-limit",
         ValueSyntax::List("class hard soft seconds"),
@@ -269,7 +274,9 @@ pub(super) const TABLE: &[Directive] = &[
             |c, text| set_parsed(&mut c.tracking_table_max_keys, text),
         )),
     ),
-    // ---- slow log and latency ----
+];
+
+pub(super) const DIAGNOSTICS: &[Directive] = &[
     directive(
         "slowlog-log-slower-than",
         ValueSyntax::Number(-1, i64::MAX),
@@ -315,7 +322,9 @@ pub(super) const TABLE: &[Directive] = &[
             |c, text| c.stats.set_percentiles(text),
         )),
     ),
-    // ---- cluster ----
+];
+
+pub(super) const CLUSTER: &[Directive] = &[
     directive(
         "node-id",
         ValueSyntax::Number(1, u32::MAX as i64),
@@ -436,7 +445,9 @@ pub(super) const TABLE: &[Directive] = &[
             |c, text| set_parsed(&mut c.sentinel_master, text),
         )),
     ),
-    // ---- storage ----
+];
+
+pub(super) const STORAGE: &[Directive] = &[
     directive(
         "dir",
         ValueSyntax::Text("directory"),
@@ -509,7 +520,9 @@ pub(super) const TABLE: &[Directive] = &[
             |c, text| set_parsed(&mut c.memory_limit, text),
         )),
     ),
-    // ---- replicated settings ----
+];
+
+pub(super) const REPLICATED: &[Directive] = &[
     directive(
         "databases",
         ValueSyntax::Number(1, i32::MAX as i64),

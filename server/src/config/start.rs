@@ -101,7 +101,11 @@ fn unknown(location: &str, name: &str) -> ConfigError {
         return ConfigError::Sentinel(location.to_owned());
     }
     let name = leading_name(name).to_owned(); // the rest of `requirepass=x` is a secret
-    ConfigError::UnknownSetting { location: location.to_owned(), name }
+    let location = location.to_owned();
+    match super::directive::most_similar(&name).filter(|suggestion| *suggestion != name) {
+        Some(suggestion) => ConfigError::MisspelledSetting { location, name, suggestion },
+        None => ConfigError::UnknownSetting { location, name },
+    }
 }
 
 /// Returns the longest prefix of an argument that could be a setting name.
@@ -187,7 +191,12 @@ mod tests {
     #[test]
     fn errors_include_their_location() {
         for (line, expected) in [
-            ("--nonsense 1", "--nonsense: unknown setting `nonsense`"),
+            ("--nonsense 1", "--nonsense: unknown setting `nonsense`. `steadfast server --help`"),
+            (
+                "--maxmemroy 1",
+                "--maxmemroy: unknown setting `maxmemroy`. Did you mean `maxmemory`?",
+            ),
+            ("--node_id 1", "--node_id: unknown setting `node_id`. Did you mean `node-id`?"),
             ("--port x", "--port x: argument couldn't be parsed into an integer"),
             ("--port", "--port : wrong number of arguments"),
             ("--replicaof redis 6379", "cannot replicate from Redis"),

@@ -8,9 +8,8 @@ use std::path::Path;
 
 use steadfast_core::commands;
 use steadfast_core::spec::{Arity, CommandGroup, CommandSpec};
-use steadfast_core::state::settings::Settings;
 use steadfast_server::commands::{self as local, LocalHandler};
-use steadfast_server::config::{Config, Effect, directives};
+use steadfast_server::config::{Effect, directives};
 
 const COMMANDS_INTRO: &str = "# Commands
 
@@ -180,7 +179,6 @@ Settings marked **all nodes** are part of the replicated state, so `CONFIG SET` 
 type SettingsSection = (&'static str, &'static str, fn(Effect) -> bool);
 
 fn settings_page() -> String {
-    let (config, replicated) = (Config::default(), Settings::default());
     let mut page = SETTINGS_INTRO.to_owned();
     let sections: [SettingsSection; 3] = [
         (
@@ -207,8 +205,7 @@ fn settings_page() -> String {
         section_directives.sort_by_key(|directive| directive.name);
         for directive in section_directives {
             let names: Vec<_> = directive.names().collect();
-            let value = config.matching(&replicated, &[directive.name.as_bytes()]);
-            let value = value.first().map(|(_, value)| &**value).filter(|value| !value.is_empty());
+            let value = directive.default_value();
             let value = value.map(|value| format!("`{value}`")).unwrap_or_default();
             let changes = match directive.effect {
                 Effect::Runtime(_) => "**yes**",
