@@ -3,11 +3,13 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use clap::error::ErrorKind;
 use clap::{Arg, Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use steadfast_core::commands::REDIS_VERSION;
 use steadfast_server::config::{Directive, Effect, SECTIONS, Section};
 
+use crate::client::args::NodeArgs;
 use crate::cluster::args::ClusterArgs;
 use crate::inspect::InspectTarget;
 use crate::migrate::args::{ExportArgs, ImportArgs, RestoreArgs};
@@ -46,7 +48,12 @@ impl CommandLine {
         if argv.get(1).is_some_and(|first| first == "cli") {
             return Self { command: Command::Cli(CliArgs { args: argv.split_off(2) }) };
         }
-        Self::parse_from(argv)
+        let mut parsed = Self::parse_from(argv);
+        // Not a clap value parser, whose error message would repeat the password in the URI.
+        if let Some(Err(error)) = parsed.command.node_mut().map(NodeArgs::resolve_uri) {
+            clap::Error::raw(ErrorKind::InvalidValue, format!("--uri: {error}\n")).exit();
+        }
+        parsed
     }
 
     /// Returns the clap command, with the options of `server` and `cli` filled in.
@@ -133,6 +140,19 @@ pub(crate) enum Command {
     },
 }
 
+impl Command {
+    /// Returns the connection options, if the subcommand connects to a node.
+    fn node_mut(&mut self) -> Option<&mut NodeArgs> {
+        match self {
+            Self::Cluster(args) => Some(&mut args.node),
+            Self::Backup(args) => Some(&mut args.node),
+            Self::Import(args) => Some(&mut args.target),
+            Self::Restore(args) => Some(&mut args.target),
+            _ => None,
+        }
+    }
+}
+
 /// The subcommands that have their own man page.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum ManPage {
@@ -213,6 +233,26 @@ pub(crate) struct CliArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tools_share_the_connection_options() {
+        for tool in ["cluster status", "backup file", "restore file", "import file"] {
+            for options in ["-h db -p 7 --user me -a p@ss --tls", "-u rediss://me:p%40ss@db:7"] {
+                let line = format!("steadfast {tool} {options}");
+                let mut parsed = CommandLine::parse_argv(line.split(' ').map(OsString::from));
+                let node = parsed.command.node_mut().expect("the tool connects to a node");
+                assert_eq!(
+                    (node.host.as_str(), node.port, node.tls.tls),
+                    ("db", 7, true),
+                    "{line}"
+                );
+                let credentials = (node.user.as_deref(), node.password.as_deref());
+                assert_eq!(credentials, (Some("me"), Some("p@ss")), "{line}");
+            }
+            let help = CommandLine::try_parse_from(format!("steadfast {tool} --help").split(' '));
+            assert_eq!(help.expect_err("help is an error in clap").kind(), ErrorKind::DisplayHelp);
+        }
+    }
 
     #[test]
     fn server_help_has_sections_and_defaults() {

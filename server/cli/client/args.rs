@@ -1,15 +1,20 @@
 //! The connection and authentication flags that the tools share.
 
-use clap::Args;
+use clap::{ArgAction, Args};
 
 use super::tls::TlsArgs;
+use super::uri::{ServerUri, UriError};
 
 /// The address of a running node, and the credentials to use.
 #[derive(Debug, Clone, Args)]
+#[command(disable_help_flag = true)] // as in redis-cli, `-h` is the host
 pub(crate) struct NodeArgs {
+    /// The node as a URI: `redis://user:password@host:port`, or `rediss://` for TLS.
+    #[arg(short, long, global = true, conflicts_with_all = ["host", "port"])]
+    uri: Option<String>,
     /// The host of any node in the cluster. The other members are discovered through this node and
     /// contacted at their announced client addresses.
-    #[arg(long, global = true, default_value = "127.0.0.1")]
+    #[arg(short, long, global = true, default_value = "127.0.0.1")]
     pub(crate) host: String,
     /// The node's client port.
     #[arg(short, long, global = true, default_value_t = 6379)]
@@ -23,6 +28,30 @@ pub(crate) struct NodeArgs {
     /// TLS options.
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
+    /// Print help.
+    #[arg(long, global = true, action = ArgAction::Help)]
+    help: Option<bool>,
+}
+
+impl NodeArgs {
+    /// Copies the parts of `--uri` into the other fields. `--user` and `--pass` take precedence.
+    ///
+    /// # Errors
+    /// Fails if the URI is invalid.
+    pub(crate) fn resolve_uri(&mut self) -> Result<(), UriError> {
+        let Some(text) = self.uri.take() else { return Ok(()) };
+        let uri = ServerUri::parse(&text)?;
+        (self.host, self.port) = (uri.host, uri.port);
+        self.user = self.user.take().or(uri.user);
+        self.password = self.password.take().or(uri.password);
+        self.tls.tls |= uri.is_tls;
+        Ok(())
+    }
+
+    /// Returns the same options for the node at another address.
+    pub(crate) fn with_address(&self, host: String, port: u16) -> Self {
+        Self { host, port, ..self.clone() }
+    }
 }
 
 /// Returns the explicit password, falling back to `REDISCLI_AUTH` and then `REDIS_PASSWORD`.

@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 pub(crate) mod tls;
+pub(crate) mod uri;
 
 use std::io::{self, BufRead, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};

@@ -12,7 +12,7 @@ use steadfast_server::resp::Frame;
 
 use super::args::ClusterArgs;
 use super::error::ClusterError;
-use crate::client::args::{NodeArgs, password};
+use crate::client::args::password;
 use crate::client::{Connection, Endpoint, io_error_message};
 
 /// The timeout for connecting to a node, and for each reply.
@@ -173,7 +173,7 @@ pub(super) fn avoid_node(args: &ClusterArgs, leaving: u64) -> ClusterArgs {
     let staying = others.find(|node| probe(args, node).is_ok());
     let (host, port) =
         staying.map_or_else(|| (args.node.host.clone(), args.node.port), |node| node.host_port);
-    ClusterArgs { node: NodeArgs { host, port, ..args.node.clone() }, ..args.clone() }
+    ClusterArgs { node: args.node.with_address(host, port), ..args.clone() }
 }
 
 /// Connects to the seed node and fetches its report.

@@ -13,12 +13,13 @@ pub(crate) struct ImportArgs {
     /// A dump.rdb, an append-only file or its manifest, or a Redis data directory.
     #[arg(required_unless_present = "from", conflicts_with = "from")]
     pub(crate) path: Option<PathBuf>,
-    /// Copy a running Redis server (host:port), then replicate its writes until you press Ctrl-C.
+    /// Copy a running Redis server, then replicate its writes until you press Ctrl-C. Takes
+    /// `host:port` or a `redis://` URI.
     #[arg(long)]
     pub(crate) from: Option<String>,
     /// The user on the source server.
-    #[arg(long, default_value = "", requires = "from")]
-    pub(crate) from_user: String,
+    #[arg(long, requires = "from")]
+    pub(crate) from_user: Option<String>,
     /// The password of the source server. Defaults to the environment variable
     /// IMPORT_FROM_PASSWORD.
     #[arg(long, requires = "from")]

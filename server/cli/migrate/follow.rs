@@ -20,27 +20,34 @@ use super::report::{MigrateError, summary};
 use super::{connect, existing_data_policy, import_result};
 use crate::client::Endpoint;
 use crate::client::tls::TlsArgs;
+use crate::client::uri::ServerUri;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Builds the connection options for the source server.
 fn source(args: &ImportArgs, from: &str) -> Result<Source, MigrateError> {
-    let (host, port) =
-        parse_address(from).ok_or_else(|| MigrateError::SourceAddress(from.to_owned()))?;
+    let uri = if from.contains("://") {
+        ServerUri::parse(from).map_err(MigrateError::SourceUri)?
+    } else {
+        let (host, port) =
+            parse_address(from).ok_or_else(|| MigrateError::SourceAddress(from.to_owned()))?;
+        ServerUri { is_tls: false, user: None, password: None, host, port }
+    };
     let from_env = || std::env::var("IMPORT_FROM_PASSWORD").ok();
-    let password = args.from_pass.clone().or_else(from_env);
+    let password = args.from_pass.clone().or(uri.password).or_else(from_env);
     // `--sni` applies only to the target node.
-    let tls = TlsArgs { tls: args.from_tls, sni: None, ..args.target.tls.clone() };
+    let tls = TlsArgs { tls: args.from_tls || uri.is_tls, sni: None, ..args.target.tls.clone() };
     let endpoint = Endpoint {
-        host,
-        port,
+        host: uri.host,
+        port: uri.port,
         socket: None,
         tls,
         connect_timeout: Some(CONNECT_TIMEOUT),
         reply_timeout: Some(POLL_INTERVAL),
         prefers_ipv4: None,
     };
-    Ok(Source { endpoint, user: args.from_user.clone(), password })
+    let user = args.from_user.clone().or(uri.user).unwrap_or_default();
+    Ok(Source { endpoint, user, password })
 }
 
 /// Copies the source, then replicates its writes until Ctrl-C. With `--until-synced`, stops as soon

@@ -19,6 +19,8 @@ pub(super) enum MigrateError {
     Runtime(#[source] io::Error),
     #[error("--from {0} is not of the form host:port")]
     SourceAddress(String),
+    #[error("--from: {0}. Nothing was changed")]
+    SourceUri(#[source] crate::client::uri::UriError),
     #[error(
         "--keep works only with an RDB file: the commands in an append-only file must be replayed \
          on an empty node. Nothing was changed"

@@ -24,7 +24,6 @@ mod quote;
 mod session;
 mod stat;
 mod syntax;
-mod uri;
 
 use std::ffi::OsString;
 use std::io;

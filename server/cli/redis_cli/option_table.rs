@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::options::{Mode, Options, Resp3, StdinArg, help};
 use super::print::{OutputFormat, print_error, write_stdout};
 use super::quote::{leading_number, unquoted};
-use super::uri;
 use super::{CliError, version};
+use crate::client::uri;
 
 pub(super) type Setter = fn(&mut Options, &[u8]) -> Result<(), CliError>;
 
@@ -94,11 +94,16 @@ const NO_CIPHERS: Setter = |_, _| {
 
 /// The options, in the order that `--help` lists them.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    option(&["-h"], "hostname", "Host to connect to (default: 127.0.0.1).", |options, value| {
-        options.endpoint.host = text(value);
-        Ok(())
-    }),
-    option(&["-p"], "port", "Port to connect to (default: 6379).", |options, value| {
+    option(
+        &["-h", "--host"],
+        "hostname",
+        "Host to connect to (default: 127.0.0.1).",
+        |options, value| {
+            options.endpoint.host = text(value);
+            Ok(())
+        },
+    ),
+    option(&["-p", "--port"], "port", "Port to connect to (default: 6379).", |options, value| {
         options.endpoint.port = port(number(value))?;
         Ok(())
     }),
@@ -142,17 +147,17 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         Ok(())
     }),
     option(
-        &["-u"],
+        &["-u", "--uri"],
         "uri",
         "Connect with a URI: redis://user:password@host:port/db, or rediss:// for TLS.",
         |options, value| {
-            let uri = uri::parse(value)?;
+            let uri = uri::parse(value).map_err(|error| CliError::failed(error.to_string()))?;
             options.endpoint.tls.tls |= uri.is_tls;
             options.endpoint.host = uri.host.unwrap_or_else(|| options.endpoint.host.clone());
-            options.endpoint.port = uri.port.map_or(Ok(options.endpoint.port), port)?;
+            options.endpoint.port = uri.port.map(number).map_or(Ok(options.endpoint.port), port)?;
             options.user = uri.user.or_else(|| options.user.take());
             options.password = uri.password.or_else(|| options.password.take());
-            options.db = uri.db.unwrap_or(options.db);
+            options.db = uri.db.map_or(options.db, number);
             Ok(())
         },
     ),

@@ -1,24 +1,70 @@
 //! Parses `redis://[[user:]password@]host[:port][/db]`, and `rediss://` for TLS.
 
-use super::CliError;
-use super::quote::leading_number;
+/// An invalid URI. The messages never repeat the URI, which may contain a password.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum UriError {
+    #[error("Invalid URI scheme")]
+    Scheme,
+    #[error("Incomplete URI encoding")]
+    IncompleteEscape,
+    #[error("Illegal character in URI encoding")]
+    InvalidEscape,
+    #[error("the port in the URI must be a number from 1 to 65535")]
+    Port,
+    #[error("this tool works on all databases; remove the database number from the URI")]
+    Database,
+    #[error("the user name and the password in the URI must be UTF-8")]
+    Credentials,
+}
+
+/// The server that a URI names, with the defaults filled in.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ServerUri {
+    pub(crate) is_tls: bool,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+impl ServerUri {
+    /// Parses the URI of a whole server, as opposed to one of its databases.
+    ///
+    /// # Errors
+    /// Fails if the URI is malformed, or selects a database other than 0.
+    pub(crate) fn parse(text: &str) -> Result<Self, UriError> {
+        let uri = parse(text.as_bytes())?;
+        if uri.db.is_some_and(|db| db != b"0") {
+            return Err(UriError::Database);
+        }
+        let port = |digits| str::from_utf8(digits).ok()?.parse().ok().filter(|port| *port != 0);
+        let utf8 = |bytes| String::from_utf8(bytes).map_err(|_| UriError::Credentials);
+        Ok(Self {
+            is_tls: uri.is_tls,
+            user: uri.user.map(utf8).transpose()?,
+            password: uri.password.map(utf8).transpose()?,
+            host: uri.host.unwrap_or_else(|| "127.0.0.1".to_owned()),
+            port: uri.port.map_or(Some(6379), port).ok_or(UriError::Port)?,
+        })
+    }
+}
 
 /// The parts of a URI. Omitted parts leave the corresponding options unchanged.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Uri {
-    pub(super) is_tls: bool,
-    pub(super) user: Option<Vec<u8>>,
-    pub(super) password: Option<Vec<u8>>,
-    pub(super) host: Option<String>,
-    pub(super) port: Option<i64>,
-    pub(super) db: Option<i64>,
+pub(crate) struct Uri<'a> {
+    pub(crate) is_tls: bool,
+    pub(crate) user: Option<Vec<u8>>,
+    pub(crate) password: Option<Vec<u8>>,
+    pub(crate) host: Option<String>,
+    pub(crate) port: Option<&'a [u8]>,
+    pub(crate) db: Option<&'a [u8]>,
 }
 
 /// Parses a URI.
 ///
 /// # Errors
 /// Fails if the scheme or a percent escape is invalid.
-pub(super) fn parse(uri: &[u8]) -> Result<Uri, CliError> {
+pub(crate) fn parse(uri: &[u8]) -> Result<Uri<'_>, UriError> {
     let after = |scheme: &[u8]| {
         let (prefix, rest) = uri.split_at_checked(scheme.len())?;
         prefix.eq_ignore_ascii_case(scheme).then_some(rest)
@@ -26,7 +72,7 @@ pub(super) fn parse(uri: &[u8]) -> Result<Uri, CliError> {
     let (is_tls, rest) = match (after(b"rediss://"), after(b"redis://")) {
         (Some(rest), _) => (true, rest),
         (None, Some(rest)) => (false, rest),
-        (None, None) => return Err(CliError::failed("Invalid URI scheme")),
+        (None, None) => return Err(UriError::Scheme),
     };
     let mut parsed = Uri { is_tls, ..Uri::default() };
     let rest = match split_at_byte(rest, b'@') {
@@ -43,7 +89,7 @@ pub(super) fn parse(uri: &[u8]) -> Result<Uri, CliError> {
         (rest, None) => rest,
     };
     let (authority, db) = split_at_byte(rest, b'/');
-    parsed.db = db.filter(|db| !db.is_empty()).map(|db| leading_number(db).0);
+    parsed.db = db.filter(|db| !db.is_empty());
     let (host, port) = match authority {
         [b'[', ipv6 @ ..] => match split_at_byte(ipv6, b']') {
             (host, Some(port)) => (host, port.strip_prefix(b":")),
@@ -51,7 +97,7 @@ pub(super) fn parse(uri: &[u8]) -> Result<Uri, CliError> {
         },
         _ => split_at_byte(authority, b':'),
     };
-    parsed.port = port.map(|port| leading_number(port).0);
+    parsed.port = port;
     let host = String::from_utf8_lossy(host).into_owned();
     parsed.host = Some(host).filter(|host| !host.is_empty());
     Ok(parsed)
@@ -64,7 +110,7 @@ fn split_at_byte(text: &[u8], separator: u8) -> (&[u8], Option<&[u8]>) {
 }
 
 /// Decodes percent escapes, such as `%41` for `A`.
-fn percent_decode(mut text: &[u8]) -> Result<Vec<u8>, CliError> {
+fn percent_decode(mut text: &[u8]) -> Result<Vec<u8>, UriError> {
     let mut out = Vec::new();
     while let [first, rest @ ..] = text {
         text = rest;
@@ -73,11 +119,11 @@ fn percent_decode(mut text: &[u8]) -> Result<Vec<u8>, CliError> {
             continue;
         }
         if text.is_empty() {
-            return Err(CliError::failed("Incomplete URI encoding"));
+            return Err(UriError::IncompleteEscape);
         }
         let digit = |at: usize| text.get(at).and_then(|byte| char::from(*byte).to_digit(16));
         let (Some(high), Some(low)) = (digit(0), digit(1)) else {
-            return Err(CliError::failed("Illegal character in URI encoding"));
+            return Err(UriError::InvalidEscape);
         };
         out.push((high * 16 + low) as u8);
         text = &text[2..];
@@ -97,8 +143,8 @@ mod tests {
             user: Some(b"me".into()),
             password: Some(b"p@ss".into()),
             host: Some("::1".to_owned()),
-            port: Some(7),
-            db: Some(3),
+            port: Some(b"7"),
+            db: Some(b"3"),
         };
         assert_eq!(parsed, expected);
         let parsed = parse(b"redis://secret@host").expect("the URI is valid");
@@ -107,6 +153,16 @@ mod tests {
         assert_eq!(parse(b"redis://").expect("the URI is valid"), Uri::default());
         for invalid in ["http://x", "redis://%4@x", "redis://%zz@x"] {
             assert!(parse(invalid.as_bytes()).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn server_uri_rejects_bad_ports_and_databases() {
+        assert_eq!(ServerUri::parse("redis://host/0").map(|uri| uri.port), Ok(6379));
+        assert_eq!(ServerUri::parse("redis://host/1"), Err(UriError::Database));
+        assert_eq!(ServerUri::parse("redis://%ff@host"), Err(UriError::Credentials));
+        for port in ["", "0", "63x", "70000"] {
+            assert_eq!(ServerUri::parse(&format!("redis://host:{port}")), Err(UriError::Port));
         }
     }
 }
