@@ -1,8 +1,7 @@
 //! `steadfast inspect`: prints the log or the snapshot of a data directory, as text or JSON lines.
 //! Read-only.
-#![allow(clippy::print_stdout)] // command-line tool
-
 use std::error::Error;
+use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -132,7 +131,13 @@ pub(crate) fn run(target: &InspectTarget) -> ExitCode {
         } else {
             line.to_text()
         };
-        println!("{text}");
+        if let Err(error) = writeln!(io::stdout(), "{text}") {
+            // A closed pipe is the normal end of `steadfast inspect ... | head`.
+            if error.kind() != io::ErrorKind::BrokenPipe {
+                eprintln!("steadfast: cannot write the output: {error}");
+            }
+            std::process::exit(1);
+        }
     };
     let result = match target {
         InspectTarget::Log { dir, from, to, no_values, .. } => {

@@ -36,6 +36,14 @@ pub fn create_private_file(path: &Path) -> io::Result<File> {
     private_file().create_new(true).open(path)
 }
 
+/// Renames a file that is already synced, and syncs its directory so that the new name survives a
+/// power failure.
+pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty());
+    File::open(parent.unwrap_or_else(|| Path::new(".")))?.sync_all()
+}
+
 /// Creates a directory that only its owner can access. Does nothing if it already exists.
 pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::storage::dry_run_recovery;
 use steadfast_server::os::FileDisk;
-use steadfast_server::private_files::create_private_file;
+use steadfast_server::private_files::{create_private_file, rename_durably};
 use steadfast_server::redis_format::{RdbCompatibility, write_state};
 
 use super::args::ExportArgs;
@@ -42,7 +42,7 @@ fn export(args: &ExportArgs) -> Result<String, ExportError> {
     temp_path.push(".part");
     let part = PathBuf::from(temp_path);
     let written = write(&machine, &part).and_then(|written| {
-        fs::rename(&part, &args.file)?;
+        rename_durably(&part, &args.file)?;
         Ok(written)
     });
     let (keys, compatibility) = written.map_err(|source| {

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use steadfast_core::rdb::FOOTER_BYTES;
-use steadfast_server::private_files::create_private_file;
+use steadfast_server::private_files::{create_private_file, rename_durably};
 use steadfast_server::redis_format::{
     InputReader, RdbCompatibility, RdbItem, RdbReader, RdbWriter,
 };
@@ -176,7 +176,7 @@ fn save(
     let write_error = |error: io::Error| cannot_write(file, &error);
     let mut out = create_private_file(&part).map_err(write_error)?;
     let written = write(&mut out).and_then(|bytes| {
-        let renamed = out.sync_all().and_then(|()| fs::rename(&part, file));
+        let renamed = out.sync_all().and_then(|()| rename_durably(&part, file));
         renamed.map_err(write_error).map(|()| bytes)
     });
     if written.is_err() {
