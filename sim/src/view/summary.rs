@@ -14,7 +14,7 @@ use crate::trace::{Actor, EventKind};
 const MIN_REPEATS_TO_GROUP: usize = 3;
 
 /// A one-line description of each check's violation.
-const CHECK_DESCRIPTIONS: [(&str, &str); 27] = [
+const CHECK_DESCRIPTIONS: &[(&str, &str)] = &[
     ("durability", "an acknowledged write is not in the log"),
     ("one-log", "the nodes' logs differ"),
     ("equal-state", "nodes that applied the same entries have different states"),
@@ -42,6 +42,20 @@ const CHECK_DESCRIPTIONS: [(&str, &str); 27] = [
     ("jobs", "a job was lost, or delivered again after it was acknowledged"),
     ("fence", "a lock's fencing token did not increase"),
     ("client-cache", "a client received no invalidation for a cached key that changed"),
+    ("divergence", "a node served clients after it had detected its divergence"),
+    ("messages", "a subscriber missed a message, or received it twice or out of order"),
+    ("transactions", "the transactions have a dependency cycle"),
+    ("checker-disagreement", "two checkers disagree about the same history"),
+    ("total-balance", "transfers between accounts changed the total"),
+    ("limiter-window", "a rate limiter admitted more than its limit"),
+    ("limiter-stuck", "a rate limiter never admitted another request"),
+    ("availability", "a node did not serve clients after the faults had healed"),
+    ("stability", "there was an unnecessary election, snapshot transfer or rejection"),
+    ("rejections", "a node rejected a request that it should have served"),
+    ("sessions", "the sessions of an unreachable node did not expire in time"),
+    ("discovery", "a client was sent to the wrong node"),
+    ("disk-usage", "a node used more disk space than allowed"),
+    ("memory", "a node used more memory than allowed"),
 ];
 
 /// Returns the description of a check's violation, or a generic one for an unlisted check.
