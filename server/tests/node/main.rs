@@ -24,6 +24,7 @@ mod eviction_protection;
 mod golden;
 mod handshake;
 mod harness;
+mod help_texts;
 mod info;
 mod input;
 mod launchpad;

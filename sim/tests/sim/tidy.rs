@@ -2,6 +2,7 @@
 //! comments, banned markers and file names.
 
 mod layers;
+mod vocabulary;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -128,17 +129,16 @@ fn no_unfinished_work_or_vague_file_names() {
     }
 }
 
-/// Dated names avoid conflicts between parallel branches.
 #[test]
-fn decision_records_are_named_by_date() {
-    for path in
-        files().iter().filter(|path| path.parent().is_some_and(|p| p.ends_with("decisions")))
-    {
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let date: Vec<bool> =
-            name.chars().take(10).map(|c| c.is_ascii_digit() || c == '-').collect();
-        let dated = date.len() == 10 && date.iter().all(|ok| *ok);
-        assert!(dated && name.as_bytes().ends_with(b".md"), "{name}: YYYY-MM-DD-title.md");
+fn every_page_is_in_the_table_of_contents() {
+    let book = root().join("docs");
+    let contents = fs::read_to_string(book.join("SUMMARY.md")).expect("the book has contents");
+    for path in files() {
+        let Ok(page) = path.strip_prefix(&book) else { continue };
+        if page.extension().is_some_and(|it| it == "md") && page != Path::new("SUMMARY.md") {
+            let link = format!("]({})", page.display());
+            assert!(contents.contains(&link), "add {} to docs/SUMMARY.md", page.display());
+        }
     }
 }
 
