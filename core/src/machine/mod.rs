@@ -332,7 +332,7 @@ impl StateMachine {
         for op in ops.clone() {
             match op? {
                 Op::Proposal(Proposal { part: BatchPart::Whole, bytes, .. }) => {
-                    entry::check_batch(bytes)?
+                    entry::check_batch(bytes)?;
                 }
                 Op::Level(level) => self.check_level(level)?,
                 Op::Bootstrap { settings, users, .. } => check_bootstrap_state(settings, users)?,

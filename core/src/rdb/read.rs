@@ -165,7 +165,7 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
             rdb_type::HASH_ZIPMAP => {
                 ziplist::for_each_zipmap_pair(&self.string()?, &mut |field, value| {
                     set(&mut hash, field, value)
-                })?
+                })?;
             }
             _ => self.for_each_pair(kind == rdb_type::HASH_LISTPACK, &mut |field, value| {
                 set(&mut hash, field, value)

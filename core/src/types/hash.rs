@@ -378,7 +378,7 @@ impl Collection for Hash {
         match *boxed {
             BoxedHash::Large(sorted) => queue.defer_free(sorted.into_entries()),
             BoxedHash::WithTtl(ttl_hash) => {
-                ttl_hash.into_trees().into_iter().for_each(|tree| queue.defer_free(tree))
+                ttl_hash.into_trees().into_iter().for_each(|tree| queue.defer_free(tree));
             }
         }
     }

@@ -477,7 +477,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
                 self.step(Input::Unreachable { peer });
             }
             PeerEvent::SnapshotIncoming(arrival) => {
-                self.log.submit(LogRequest::Receive(arrival))?
+                self.log.submit(LogRequest::Receive(arrival))?;
             }
             PeerEvent::SnapshotReceived { message, meta, received } => {
                 self.step(Input::SnapshotReceived { message, meta, received });
@@ -519,7 +519,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             }
             Some(DriverRequest::RestoreFailed { .. }) => {}
             Some(DriverRequest::SnapshotStarted { index }) => {
-                self.step(Input::SnapshotStarted { index })
+                self.step(Input::SnapshotStarted { index });
             }
             Some(DriverRequest::Save) => self.step(Input::SnapshotRequested),
             Some(DriverRequest::ReadSnapshot) => {
@@ -527,7 +527,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             }
             Some(DriverRequest::SetSessionTimeout(time)) => self.step(Input::SessionTime(time)),
             Some(DriverRequest::TransferLeadership { to }) => {
-                self.step(Input::TransferLeadership { to })
+                self.step(Input::TransferLeadership { to });
             }
             Some(DriverRequest::Change { ticket, change }) => self.handle_change(ticket, change),
             Some(DriverRequest::Shutdown) => {
@@ -712,7 +712,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             }
             Output::CommitHint { number, hard_state } => self.log.defer_hint(number, hard_state),
             Output::DiscardSnapshot { received } => {
-                self.log.submit(LogRequest::Discard { received })?
+                self.log.submit(LogRequest::Discard { received })?;
             }
             Output::Install { number, meta, received, hard_state } => {
                 self.outbound.end_replay();
@@ -737,7 +737,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
                 self.emit(DriverEvent::Apply { entries });
             }
             Output::ReadIndex { round, index } => {
-                self.emit(DriverEvent::ReadIndex { round, index })
+                self.emit(DriverEvent::ReadIndex { round, index });
             }
             Output::TakeSnapshot => {
                 let (chunks, received) = mpsc::channel(CHUNKS_MAX);

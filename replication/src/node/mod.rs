@@ -359,13 +359,13 @@ impl Node {
             Input::PeerClock { from, reading } => self.wall_clocks.record(now, from, reading),
             Input::Peer { message, time_sample } => self.peer(now, message, time_sample),
             Input::Forwarded { from, ops } => {
-                ops.into_iter().for_each(|op| self.admit_op(from, op))
+                ops.into_iter().for_each(|op| self.admit_op(from, op));
             }
             Input::Proposal { sequence, op } => self.submit(sequence, op),
             Input::Read { round } => self.read.begin(round),
             Input::TickRequested => self.tick_requested = true,
             Input::Applied { index, applied_sequence, registered } => {
-                self.applied(index, applied_sequence, registered)
+                self.applied(index, applied_sequence, registered);
             }
             Input::Checkpoint(checkpoint) => self.on_checkpoint(checkpoint),
             Input::PeerState { from, report } => self.on_state_report(from, report),
@@ -389,7 +389,7 @@ impl Node {
             Input::SnapshotStarted { index } => self.on_snapshot_started(index),
             Input::SnapshotAbandoned => self.on_snapshot_abandoned(),
             Input::SnapshotSaved { meta, compacted_to } => {
-                self.on_snapshot_saved(meta, compacted_to)
+                self.on_snapshot_saved(meta, compacted_to);
             }
             Input::SnapshotFailed => self.on_snapshot_failed(),
             Input::EntriesRead { first, entries } => self.on_entries_read(first, entries),

@@ -56,7 +56,7 @@ impl ReadRound {
         }
         match self.last_request {
             Some((last_leader, last_term, _)) if (last_leader, last_term) == (leader, term) => {
-                coverage::reached(Mark::ReadRetried)
+                coverage::reached(Mark::ReadRetried);
             }
             Some(_) => coverage::reached(Mark::ReadDropped),
             None => {}

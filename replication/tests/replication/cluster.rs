@@ -269,10 +269,10 @@ impl TestCluster {
                     self.network.push((to, Input::SnapshotReceived { message, meta, received }));
                 }
                 Output::ReadEntries { range } => {
-                    process.requests.push_back(DiskRequest::Read(range))
+                    process.requests.push_back(DiskRequest::Read(range));
                 }
                 Output::Apply { entries } => {
-                    process.to_apply.push_back(ApplyTask::Entries(entries))
+                    process.to_apply.push_back(ApplyTask::Entries(entries));
                 }
                 Output::ReadIndex { round, index } => process.read_indexes.push((round, index)),
                 Output::TakeSnapshot => process.to_apply.push_back(ApplyTask::Snapshot),

@@ -164,7 +164,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             }
         }
         "set" | "incr" | "hset" | "zadd" | "lpush" | "rpop" | "eval" => {
-            node.run(times, &measured_batches)
+            node.run(times, &measured_batches);
         }
         "encode" => encode_entries(times, &value),
         "log" => {

@@ -64,7 +64,7 @@ impl EventLoop {
             LocalHandler::Plain(_) => match self.replicated_part(&mut None, argv) {
                 Ok(None) => self.run_plain(client, spec, argv),
                 Ok(Some(replicated)) => {
-                    self.propose_replicated_part(client, call.protocol, argv, replicated)
+                    self.propose_replicated_part(client, call.protocol, argv, replicated);
                 }
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },

@@ -186,7 +186,7 @@ impl EventLoop {
         replies.wake_after_reads(first_ticket);
         drop(replies);
         finished.iter().for_each(|read| {
-            self.front.stats.activity.record_late_read(&self.front.env, client, read)
+            self.front.stats.activity.record_late_read(&self.front.env, client, read);
         });
         tracked_reads.iter().for_each(|command| self.record_read(client, &command.first()));
         if has_watched {

@@ -65,7 +65,7 @@ fn encode_as(
 ) {
     match password {
         Some(password) => {
-            entry::push_with_password(batch, config.script_caller(user), password, encode)
+            entry::push_with_password(batch, config.script_caller(user), password, encode);
         }
         None if user.is_none() && config.renamed.is_empty() => encode(batch),
         None => entry::push_as(batch, config.script_caller(user), encode),

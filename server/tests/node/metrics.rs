@@ -202,7 +202,7 @@ fn a_node_without_a_quorum_is_not_ready() {
         node.restart_once_with(&["--metrics-port", &port.to_string()]);
     }
     let ready = |port: u16| {
-        wait_for("the node is ready", || (status_and_body(port, "/readyz").0 == 200).then_some(()))
+        wait_for("the node is ready", || (status_and_body(port, "/readyz").0 == 200).then_some(()));
     };
     ports.iter().for_each(|port| ready(*port));
     let port = ports[0];

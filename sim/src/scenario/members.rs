@@ -48,7 +48,7 @@ pub(super) fn churn(seed: u64) -> Plan {
             }
         }
         let change_at = at + builder.rng.between(0, 600);
-        builder.add(Trigger::At(change_at), 0, Fault::ChangeMembership { change: change });
+        builder.add(Trigger::At(change_at), 0, Fault::ChangeMembership { change });
         if !fault_first {
             let fault_ms = change_at + builder.rng.between(0, 500);
             add_random_fault(&mut builder, fault_ms, &members);

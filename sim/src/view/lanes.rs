@@ -182,7 +182,7 @@ fn draw_disk_events(scene: &Scene<'_>, canvas: &mut Canvas) {
                 canvas.add(Layer::Note, mark);
             }
             EventKind::Stopped(reason) => {
-                draw_stop(canvas, reason, (x, y), &format!("e{at}"), &tip)
+                draw_stop(canvas, reason, (x, y), &format!("e{at}"), &tip);
             }
             _ => {}
         }

@@ -52,7 +52,7 @@ pub(super) fn flights(events: &[Event]) -> Vec<Flight<'_>> {
             }
             // A stopped node loses its connections, so messages in flight to it never arrive.
             (EventKind::Stopped(_), Actor::Node(id)) => {
-                waiting.retain(|match_key, _| match_key.1 != id)
+                waiting.retain(|match_key, _| match_key.1 != id);
             }
             _ => {}
         }

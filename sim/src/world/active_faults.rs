@@ -127,7 +127,7 @@ impl World<'_> {
         let node = |index: &usize| self.nodes.get(*index);
         match effect {
             FaultEffect::Partition(from, to) | FaultEffect::Held(from, to) => {
-                self.update_link(from, to)
+                self.update_link(from, to);
             }
             FaultEffect::Delay(one, other) => {
                 let ms = worst.unwrap_or(self.plan.header.latency_ms);
@@ -135,7 +135,7 @@ impl World<'_> {
                 self.sim.set_link_max_message_latency(one.as_str(), other.as_str(), latency);
             }
             FaultEffect::Paused(index) => {
-                node(index).into_iter().for_each(|node| node.switch.set(is_active))
+                node(index).into_iter().for_each(|node| node.switch.set(is_active));
             }
             FaultEffect::Suspended(at) => {
                 node(at).into_iter().for_each(|node| node.clock.suspend(is_active, now));
@@ -193,10 +193,10 @@ impl World<'_> {
                 Impairment::Coalesce(ms) => stream_faults.coalesce = Duration::from_millis(ms),
                 Impairment::Rate(bytes) => stream_faults.rate = Some(bytes),
                 Impairment::ExponentialDelay(ms) => {
-                    stream_faults.delay = Delay::Exponential(Duration::from_millis(ms))
+                    stream_faults.delay = Delay::Exponential(Duration::from_millis(ms));
                 }
                 Impairment::BimodalDelay(ms) => {
-                    stream_faults.delay = Delay::Bimodal(Duration::from_millis(ms))
+                    stream_faults.delay = Delay::Bimodal(Duration::from_millis(ms));
                 }
                 Impairment::Stalled => stream_faults.stalled = true,
                 Impairment::Silent => stream_faults.silent = true,

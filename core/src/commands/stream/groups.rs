@@ -428,7 +428,7 @@ impl Claim<'_> {
             } else if is("TIME") {
                 let delivered_at = number("ERR Invalid TIME option argument for XCLAIM")?;
                 delivered_at.map(|delivered_at| {
-                    self.delivered_at = Self::clamp_delivery_time(delivered_at, now)
+                    self.delivered_at = Self::clamp_delivery_time(delivered_at, now);
                 })
             } else if is("RETRYCOUNT") {
                 let count = number("ERR Invalid RETRYCOUNT option argument for XCLAIM")?;

@@ -78,7 +78,7 @@ impl AdoptedFiles {
         for name in names.iter().filter(|name| name.starts_with(PREFIX)) {
             match decode(&read_file(disk, name, BYTES_MAX)?) {
                 Some((origin_time, _)) if origin_time == current_origin_time => {
-                    adopted.is_in_progress = true
+                    adopted.is_in_progress = true;
                 }
                 Some((_, creation_times)) => adopted.creation_times.extend(creation_times),
                 // Only a locally written record counts as lost. A copied record may just be partly

@@ -200,7 +200,10 @@ fn appends_continue_while_snapshot_is_written() {
         let shared = std::cell::RefCell::new(harness);
         #[allow(clippy::await_holding_refcell_ref)] // only one task uses it
         let append = async || {
-            assert!(shared.borrow_mut().execute(&APPEND).await, "the append should be acknowledged")
+            assert!(
+                shared.borrow_mut().execute(&APPEND).await,
+                "the append should be acknowledged"
+            );
         };
         feed(&channel, 3, append).await;
         let mut harness = shared.into_inner();

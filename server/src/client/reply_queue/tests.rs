@@ -283,7 +283,7 @@ fn hard_limit_counts_invalidations_but_not_replies() {
     let mut queue = ReplyQueue::default();
     let message = Reply::Push(vec![Reply::bulk_owned(vec![b'k'; 300])]);
     let push_invalidation = |replies: &mut ReplyQueue| {
-        replies.push_invalidation(Protocol::Resp3, &message, limit, Duration::ZERO)
+        replies.push_invalidation(Protocol::Resp3, &message, limit, Duration::ZERO);
     };
     queue.reply(Protocol::Resp3, &Reply::bulk_owned(vec![b'v'; 5000]));
     (0..3).for_each(|_| push_invalidation(&mut queue));

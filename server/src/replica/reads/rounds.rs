@@ -58,7 +58,7 @@ impl<R> ReadRounds<R> {
     pub(super) fn join(&mut self, deadline: Duration, read: R) {
         match &mut self.inflight {
             Some(inflight) if is_injected(Canary::ReadJoinsRound) => {
-                inflight.push((deadline, read))
+                inflight.push((deadline, read));
             }
             _ => self.next_batch.push((deadline, read)),
         }

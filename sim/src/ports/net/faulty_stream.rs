@@ -145,7 +145,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FaultyStream<S> {
                 Poll::Pending => return,
                 Poll::Ready(Err(error)) => self.end_of_stream = Some(Err(error.kind())),
                 Poll::Ready(Ok(())) if buffer.filled().is_empty() => {
-                    self.end_of_stream = Some(Ok(()))
+                    self.end_of_stream = Some(Ok(()));
                 }
                 Poll::Ready(Ok(())) => {
                     let bytes: VecDeque<u8> = buffer.filled().iter().copied().collect();

@@ -106,7 +106,7 @@ impl<D: Disk> LogWriter<D> {
         };
         remove_if_exists(&*self.store.disk, &snapshot::local_temp_name(saving.meta.index))?;
         coverage::reached(Mark::SnapshotNotSaved);
-        self.report(LogEvent::SnapshotFailed { error: error }).await;
+        self.report(LogEvent::SnapshotFailed { error }).await;
         Ok(())
     }
 
