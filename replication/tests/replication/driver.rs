@@ -33,8 +33,8 @@ async fn assert_settled(nodes: &[RunningNode]) {
     assert_eq!(nodes[0].machine().bootstraps, 1);
 }
 
-/// A single node elects itself, applies proposals in order, keeps them across clean stops and power
-/// cuts, and counts its restarts.
+/// A single node elects itself, applies proposals in order, preserves them across clean shutdowns
+/// and power cuts, and counts its restarts.
 #[test]
 fn one_node_end_to_end() {
     run(async {
@@ -141,24 +141,24 @@ fn three_nodes_apply_everything_once() {
     });
 }
 
-/// A partitioned node counts only for the entries that it has acknowledged, and for the rest once
-/// it reconnects.
+/// The match index of a partitioned node covers only the entries that it has acknowledged. It
+/// catches up once the node reconnects.
 #[test]
 fn any_node_can_query_match_indexes() {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = start_three(&net).await;
         let leader = leader_of(&nodes).await;
-        let (asker, cut) = ((leader + 1) % 3, (leader + 2) % 3);
-        for other in [leader, asker] {
+        let (requester, cut) = ((leader + 1) % 3, (leader + 2) % 3);
+        for other in [leader, requester] {
             net.cut(nodes[cut].id, nodes[other].id);
         }
-        nodes[asker].submit(100);
+        nodes[requester].submit(100);
         wait_for("the proposal is applied", || {
-            nodes[asker].has_applied_all() && nodes[leader].has_applied_all()
+            nodes[requester].has_applied_all() && nodes[leader].has_applied_all()
         })
         .await;
-        let index = nodes[asker].machine().index;
+        let index = nodes[requester].machine().index;
         let wait_for_replicas = async |node: &RunningNode, expected: &[u64]| {
             let replica_ids = |observed: &ObservedEvents| {
                 let holds = observed.match_indexes.iter().filter(|(_, held)| *held >= index);
@@ -170,17 +170,17 @@ fn any_node_can_query_match_indexes() {
             })
             .await;
         };
-        let mut two = [nodes[leader].id, nodes[asker].id];
+        let mut two = [nodes[leader].id, nodes[requester].id];
         two.sort_unstable();
         wait_for_replicas(&nodes[leader], &two).await;
-        wait_for_replicas(&nodes[asker], &two).await;
+        wait_for_replicas(&nodes[requester], &two).await;
         net.heal();
-        wait_for_replicas(&nodes[asker], &NODE_IDS).await;
+        wait_for_replicas(&nodes[requester], &NODE_IDS).await;
     });
 }
 
-/// The leader repeatedly loses power. The other nodes continue, and it restarts with everything
-/// that it acknowledged.
+/// The leader loses power repeatedly. The other nodes keep running, and the old leader restarts
+/// with everything that it acknowledged.
 #[test]
 fn cluster_survives_leader_crashes() {
     run(async {
@@ -370,15 +370,15 @@ fn slow_networks_carry_large_values() {
             (0..32).for_each(|_| nodes[at].submit(PROPOSAL_BYTES_MAX - 100));
         }
         for _ in 0..4 {
-            sleep(Duration::from_secs(30)).await; // simulated time: 16 MiB take 42 s
+            sleep(Duration::from_secs(30)).await; // simulated time: sending 16 MiB takes 42 s
         }
         assert_settled(&nodes).await;
         assert!(nodes.iter().all(|node| node.status.term() == term), "there should be no election");
     });
 }
 
-/// A node waits for the initial members that it has not reached, and lists them. The cluster forms
-/// when the last one starts.
+/// A node waits for the initial members that it cannot reach yet, and lists them in its wait
+/// reason. The cluster forms when the last member starts.
 #[test]
 fn formation_waits_for_all_members() {
     run(async {
@@ -501,8 +501,8 @@ fn an_older_copy_of_a_member_is_refused() {
 }
 
 /// A copy made since a member's last restart has the same restart count, so it is detected by its
-/// file creation times. It opens only with `--adopt-copy`, and then counts as the original. A
-/// single node accepts copies without that option.
+/// file creation times instead. It opens only with `--adopt-copy`, and is treated as the original
+/// from then on. A single node accepts a copy without that option.
 #[test]
 fn a_copy_of_a_member_does_not_start() {
     run(async {
@@ -583,8 +583,8 @@ fn an_unknown_member_list_is_refused() {
     });
 }
 
-/// The reserve file lets a node start repeatedly on a full disk. Without the reserve, the error
-/// explains the problem and does not suggest a second data directory.
+/// The reserve file lets a node restart repeatedly on a full disk. Without that file, startup fails
+/// with an error that explains the problem and does not suggest using another data directory.
 #[test]
 fn node_starts_on_full_disk() {
     run(async {

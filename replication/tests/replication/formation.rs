@@ -1,5 +1,5 @@
-//! Mistakes in the flags of the first startup. No node records a cluster, and the same ids and
-//! directories work once the flags are corrected.
+//! Tests of wrong flags at first startup. No node stores a bootstrap record, so the same ids and
+//! directories can be reused once the flags are corrected.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use crate::authentication::{stored_meta, wait_until_serving, with_secret};
 use crate::harness::{MemoryNet, NODE_IDS, RunningNode, run};
 
 const CORRECT_FLAG: &str = "--cluster 1=node-1:1,2=node-2:2,3=node-3:3";
-/// An empty string, which makes the cluster generate a secret, and a configured secret.
+/// The secrets to test with. The empty string makes the cluster generate its own.
 const SECRETS: [&str; 2] = ["", "configured"];
 
 async fn start(net: &MemoryNet, config: ReplicationConfig, disk: MemoryDisk) -> RunningNode {
     RunningNode::start(net, config, disk).await.expect("open should succeed")
 }
 
-/// Starts three nodes, of which node `id` has the settings `wrong`. Checks that all of them report
-/// its list as `printed`, and that the cluster forms after the correction.
+/// Starts three nodes, using the config `wrong` for node `id`. Checks that every node reports the
+/// wrong member list as `printed`, and that the cluster forms once the config is corrected.
 async fn check_wrong_list_can_be_corrected(
     id: u64,
     wrong: ReplicationConfig,
@@ -65,8 +65,8 @@ fn wrong_member_list_can_be_corrected() {
     }
 }
 
-/// The order of a list does not matter, and addresses may differ if they all lead to the right
-/// nodes.
+/// The order of the member list does not matter, and nodes may list different addresses as long as
+/// they reach the right peers.
 #[test]
 fn lists_that_name_the_same_nodes_differently_form_a_cluster() {
     for secret in SECRETS {

@@ -91,7 +91,7 @@ struct NetworkState {
     listeners: BTreeMap<u16, mpsc::UnboundedSender<MemoryStream>>,
     /// Pairs of nodes that cannot reach each other.
     cut: BTreeSet<(u64, u64)>,
-    /// The dialer, the listener and the `dead` flag of each stream.
+    /// `(dialer, listener, dead)` for each stream.
     streams: Vec<(u64, u64, Arc<AtomicBool>)>,
     /// The bandwidth of a stream in bytes per second, if limited.
     rate: Option<usize>,
@@ -588,7 +588,7 @@ impl RunningNode {
     }
 }
 
-/// Plays the role of the event loop: handles driver events and reports progress.
+/// Stands in for the event loop: handles driver events and reports progress.
 async fn serve(
     gateway: (u64, u64),
     observed: Rc<RefCell<ObservedEvents>>,

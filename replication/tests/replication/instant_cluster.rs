@@ -281,12 +281,12 @@ fn level_is_activated_when_all_members_support_it() {
 fn reachability_is_tracked_per_incarnation() {
     let (mut cluster, leader) = InstantCluster::new();
     let [first, second] = InstantCluster::others(leader);
-    let handshake = |three: &mut InstantCluster, to, peer, incarnation| {
-        three.input(to, Input::PeerLevel { peer, incarnation, level: 1 });
+    let handshake = |target: &mut InstantCluster, to, peer, incarnation| {
+        target.input(to, Input::PeerLevel { peer, incarnation, level: 1 });
     };
-    let register = |three: &mut InstantCluster, to, from, incarnation| {
+    let register = |target: &mut InstantCluster, to, from, incarnation| {
         let ops = vec![entry::encode_register(from, incarnation, "").into()];
-        three.input(to, Input::Forwarded { from, ops });
+        target.input(to, Input::Forwarded { from, ops });
     };
     for (to, peer) in VOTERS.into_iter().flat_map(|to| VOTERS.map(|peer| (to, peer))) {
         handshake(&mut cluster, to, peer, 1);

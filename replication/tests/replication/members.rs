@@ -108,8 +108,8 @@ fn a_cluster_grows_and_changes() {
     });
 }
 
-/// A learner never campaigns, but it still detects that its leader is gone, so that its clients are
-/// not directed there.
+/// A learner never campaigns, but it still detects that its leader is gone, so that it does not
+/// direct clients to a dead node.
 #[test]
 fn learner_detects_dead_leader() {
     run(async {
@@ -129,8 +129,8 @@ fn learner_detects_dead_leader() {
     });
 }
 
-/// A node that was removed during a partition knows only one of the voters that can confirm the
-/// removal. That voter provides the address of the other.
+/// A node is removed while it is partitioned, and knows only one of the two voters that can confirm
+/// the removal. It gets the other voter's address from the one it knows.
 #[test]
 fn removed_node_queries_unknown_voters() {
     run(async {
@@ -165,7 +165,8 @@ fn removed_node_queries_unknown_voters() {
 }
 
 /// The initial member loses its disk after the cluster has grown, and its flags still list only
-/// itself. It listens first, discovers the cluster, and does not bootstrap another one.
+/// itself. It waits for incoming connections before bootstrapping, discovers the existing cluster,
+/// and does not create a second one.
 #[test]
 fn wiped_initial_member_does_not_bootstrap_again() {
     run(async {
@@ -181,9 +182,9 @@ fn wiped_initial_member_does_not_bootstrap_again() {
     });
 }
 
-/// The initial member restarts from a copy of its disk made before the cluster grew. It is the
-/// leader until a peer contacts it. After that, the directory is fenced unless `--adopt-copy` is
-/// given.
+/// The initial member restarts from a copy of its disk that was made before the cluster grew. It
+/// acts as leader until a peer contacts it. It then stops and fences its directory, which can only
+/// be reopened with `--adopt-copy`.
 #[test]
 fn old_copy_of_initial_member_stops_when_contacted() {
     run(async {
@@ -256,7 +257,7 @@ fn voter_set_is_persisted_once_disk_has_space() {
     });
 }
 
-/// Two nodes, including the leader, are replaced at once while the third is down.
+/// Two nodes, including the leader, are replaced concurrently while the third is down.
 #[test]
 fn two_nodes_are_replaced_at_once() {
     run(async {
@@ -333,9 +334,11 @@ fn response_to(request: &RaftMessage) -> Option<RaftMessage> {
     })
 }
 
-/// A membership change is published only once its commit is durable, because a node that restarts
-/// from before the change might need the removed members. Regression test: the last of two nodes
-/// restarted after the other had gone, and waited for its vote forever.
+/// A membership change is published only once its commit is durable. Otherwise a node could restart
+/// with the old membership and depend on members that have been removed.
+///
+/// Regression test: in a cluster that shrank from two nodes to one, the remaining node restarted
+/// and waited forever for the removed node's vote.
 #[test]
 fn membership_change_is_published_only_when_durable() {
     let mut node = node(Membership::with_voters(&[1]));

@@ -33,8 +33,8 @@ use steadfast_replication::storage::{
 use steadfast_replication::types::HardState;
 use tokio::time::timeout;
 
-/// Returns a history with appends over several segments, conflicts, snapshots with compaction, an
-/// install over a conflicting log, and metadata updates.
+/// Returns a sequence of operations that covers appends across several segments, conflicts,
+/// snapshots with compaction, a snapshot install over a conflicting log, and metadata updates.
 fn history() -> Vec<LogOp> {
     let append = |count, bytes| LogOp::Append { count, bytes };
     let install = |ahead, contradicting| LogOp::Install { ahead, contradicting };
@@ -194,8 +194,8 @@ fn a_missing_file_is_noticed() {
     });
 }
 
-/// Startup and snapshots both record the end of the log, so that a missing last segment is detected
-/// afterwards.
+/// The end of the log is recorded at startup and with each snapshot, so a last segment that goes
+/// missing afterwards is detected.
 #[test]
 fn a_missing_last_segment_is_noticed_after_a_start_or_a_snapshot() {
     run(async {
@@ -281,8 +281,8 @@ fn only_last_write_can_be_treated_as_torn() {
     });
 }
 
-/// Returns possible disks after a power cut. They keep none, all, or a random subset of the
-/// unsynced bytes and file names.
+/// Returns the states that the disk could be in after a power cut. They keep none, all, or a random
+/// subset of the unsynced bytes and directory entries.
 fn power_cuts(disk: &MemoryDisk, seed: u64) -> impl Iterator<Item = MemoryDisk> {
     let disk = disk.clone();
     (0..5).map(move |cut| {
@@ -424,7 +424,8 @@ fn entries_after_an_install_over_a_contradicting_log_are_kept() {
     });
 }
 
-/// The vote that accompanies an install is durable when the install is reported.
+/// The hard state that accompanies a snapshot install is durable by the time the install is
+/// reported as complete.
 #[test]
 fn an_install_makes_its_hard_state_durable() {
     run(async {
@@ -476,9 +477,9 @@ fn failed_sync_stops_log_writer() {
     });
 }
 
-/// After a failed sync, the OS marks the pages as clean. A restart that finds them in the page
-/// cache rewrites them before relying on them, so everything that it recovered survives a power
-/// cut.
+/// After a failed sync, the OS marks the unwritten pages as clean. A restarted node may still read
+/// them from the page cache, so it rewrites them before relying on them. Everything that it
+/// recovered then survives a power cut.
 #[test]
 fn restart_rewrites_pages_of_failed_sync() {
     run(async {
@@ -508,8 +509,8 @@ fn restart_rewrites_pages_of_failed_sync() {
     });
 }
 
-/// In every fsync mode, a cleanly closed log has proof that its last record was complete. Damage to
-/// that record is rejected, not truncated.
+/// In every fsync mode, a clean close records that the last record is complete. Damage to that
+/// record is then an error and is not truncated as a torn write.
 #[test]
 fn damage_in_closed_log_is_not_treated_as_torn() {
     run(async {
@@ -537,7 +538,7 @@ fn damage_in_closed_log_is_not_treated_as_torn() {
     });
 }
 
-/// The commit index does not cause a write of its own, but is included in the next one.
+/// A change of the commit index does not trigger a write. It is piggybacked on the next append.
 #[test]
 fn commit_index_is_written_with_next_append() {
     run(async {
@@ -631,7 +632,7 @@ fn snapshot_frees_space_on_full_disk() {
             while harness.no_space_events < round {
                 let (last, _) = harness.current().last();
                 harness.append(vec![entry(last + 1, 1, 300)], None).await;
-                let report = timeout(Duration::from_secs(60), harness.next_event()).await;
+                let report = timeout(Duration::from_secs(60), harness.event()).await;
                 report
                     .expect("the append should complete or report a full disk")
                     .expect("log writer should be running");
@@ -642,7 +643,7 @@ fn snapshot_frees_space_on_full_disk() {
             (meta.bytes, meta.checksum) = (0, 0); // the log writer fills these in
             harness.send(LogRequest::SaveSnapshot { meta, chunks, compact_to: index }).await;
             while harness.space_available_events < round {
-                let report = timeout(Duration::from_secs(60), harness.next_event()).await;
+                let report = timeout(Duration::from_secs(60), harness.event()).await;
                 report
                     .expect("space should become available")
                     .expect("log writer should be running");
@@ -656,8 +657,8 @@ fn snapshot_frees_space_on_full_disk() {
 }
 
 /// Appends that waited for disk space are written in groups of bounded size, each with its own sync
-/// and event. Space for one group is then enough for progress, and no segment grows to the size of
-/// the whole backlog.
+/// and event. The writer can therefore make progress as soon as one group fits, and no segment
+/// grows to the size of the whole backlog.
 #[test]
 fn backlog_is_written_in_bounded_groups() {
     run(async {
@@ -674,10 +675,10 @@ fn backlog_is_written_in_bounded_groups() {
             harness.append(vec![entry(index, term, 1 << 20)], Some(hard_state)).await;
         }
         while harness.no_space_events == 0 {
-            harness.next_event().await.expect("the log writer should keep running");
+            harness.event().await.expect("the log writer should keep running");
         }
         disk.set_capacity(Some(used + (20 << 20)));
-        let report = timeout(Duration::from_secs(60), harness.next_event()).await;
+        let report = timeout(Duration::from_secs(60), harness.event()).await;
         let report =
             report.expect("the first group should fit").expect("log writer should be running");
         let LogEvent::Appended { number } = report else { panic!("{report:?}") };
@@ -757,7 +758,7 @@ proptest! {
         run(crash_at(operation, LogConfig { segment_bytes: small, ..SMALL_SEGMENTS }, &ops));
     }
 
-    /// Random damage to an idle log is either rejected or loses nothing.
+    /// Random damage to an idle log is either rejected or causes no data loss.
     #[test]
     fn random_damage_is_harmless_or_refused(
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), 1..=255_u8, 1..600_usize), 1..4),

@@ -1,5 +1,5 @@
-//! A member of a three-node cluster whose directory is damaged starts empty, recovers its data from
-//! its peers, and votes again only after that.
+//! Tests of rejoining. If a member of a three-node cluster has a damaged directory, it starts
+//! empty, recovers its data from its peers, and only then votes again.
 
 use std::time::Duration;
 
@@ -82,7 +82,7 @@ fn damaged_log_is_restored_from_peers() {
     });
 }
 
-/// A member that has lost its last segment does not vote with the shorter log: it rejoins.
+/// A member that has lost its last segment rejoins instead of voting with the shortened log.
 #[test]
 fn a_member_without_its_last_segment_rejoins() {
     run(async {
@@ -107,9 +107,11 @@ fn a_member_without_its_last_segment_rejoins() {
     });
 }
 
-/// A member whose log is damaged starts on a full disk, repeatedly, and rejoins once space is
-/// available. Regression test: seed 268767022 at dabf108 exited because the new log's first segment
-/// did not fit.
+/// A member whose log is damaged can restart repeatedly on a full disk, and rejoins once space is
+/// available.
+///
+/// Regression test: in seed 268767022 at dabf108, the node exited because the first segment of the
+/// new log did not fit.
 #[test]
 fn a_damaged_member_starts_on_a_full_disk() {
     run(async {
@@ -139,7 +141,7 @@ fn a_damaged_member_starts_on_a_full_disk() {
 }
 
 /// A rejoining node ignores Raft messages until every voter has replied. No leader is elected if
-/// two nodes have lost their logs, or if one has and another is down.
+/// two nodes have lost their logs, or if one has lost its log and another is down.
 #[test]
 fn rejoin_waits_for_all_voters() {
     run(async {
@@ -255,8 +257,8 @@ fn copy_is_rejected_despite_pending_quarantine() {
     });
 }
 
-/// Each node saves the voter set in its metadata, because a log is not quarantined if there are
-/// fewer than three voters.
+/// Each node saves the voter set in its metadata. It needs the set when its log is damaged, because
+/// it quarantines the log only if there are at least three voters.
 #[test]
 fn voter_set_is_persisted() {
     run(async {

@@ -63,8 +63,8 @@ async fn snapshot(node: &mut RunningNode) {
     wait_for("the snapshot is saved", || node.status.snapshot_index() > before).await;
 }
 
-/// The scrub finds corruption in each kind of file. The next startup finds an intact directory with
-/// all data, even if little was written since.
+/// The scrub finds and repairs corruption in each kind of file. The next startup finds an intact
+/// directory with all data, even if little has been written since the corruption.
 #[test]
 fn corrupted_files_are_rewritten() {
     run(async {
@@ -104,9 +104,9 @@ fn corrupted_files_are_rewritten() {
     });
 }
 
-/// The leader's snapshot file is corrupted, and streams break before they have carried all of it,
-/// so the follower detects the corruption only at the end. The leader then rereads its file and
-/// takes a new snapshot.
+/// The leader's snapshot file is corrupted, and every stream breaks partway through the transfer,
+/// so only the follower's final checksum reveals the corruption. The leader then verifies its file
+/// and takes a new snapshot.
 #[test]
 fn corrupted_snapshot_is_not_resent_forever() {
     run(async {

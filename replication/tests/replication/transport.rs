@@ -191,8 +191,8 @@ fn invalid_peers_are_rejected_with_reason() {
                 timeout(TIMEOUT, stream.read(&mut [0; 1])).await.expect("stream should be closed");
             assert_eq!(end.expect("read should reach EOF"), 0);
         }
-        // A peer with a wiped disk is informed that it was replaced, and its stream is closed. Its
-        // claims have no effect.
+        // A peer with a wiped disk is notified that it was replaced, and its stream is closed. The
+        // contents of its hello are ignored.
         let (mut stream, welcome) =
             handshake(&net, &Hello { record: Bytes::new(), ..forged }).await;
         assert_eq!(welcome.rejection, "");
@@ -221,8 +221,8 @@ fn invalid_peers_are_rejected_with_reason() {
     });
 }
 
-/// The incarnations recorded in the log apply from the first handshake on. An older copy of a
-/// member's directory is rejected, even if it has been started equally often.
+/// The incarnations recorded in the log are enforced from the first handshake. An older copy of a
+/// member's directory is rejected, even if it has the same restart count.
 #[test]
 fn older_copies_are_refused() {
     run(async {
@@ -318,7 +318,7 @@ fn silent_stream_is_closed() {
     });
 }
 
-/// Many silent connections lock a member out for no longer than the silence timeout.
+/// A flood of idle connections cannot lock a member out for longer than the silence timeout.
 #[test]
 fn idle_connections_do_not_lock_out_members() {
     run(async {
@@ -356,8 +356,8 @@ fn newer_stream_replaces_older() {
     });
 }
 
-/// A time sample bounds its transit time on the receiver's clock, whatever the sender's clock
-/// reads.
+/// The receiver can bound the transit time of a time sample using its own clock, regardless of the
+/// sender's clock offset.
 #[test]
 fn time_sample_has_lower_bound_on_send_time() {
     #[derive(Clone)]
@@ -444,8 +444,8 @@ fn slow_networks_carry_a_backlog() {
     });
 }
 
-/// A single value may take longer than the silence timeout to send. It arrives and the link stays
-/// up, whether the OS buffers it at once or accepts it gradually.
+/// A single value may take longer than the silence timeout to send. It still arrives and the link
+/// stays up, whether the OS buffers the whole value or accepts it gradually.
 #[test]
 fn slow_networks_carry_a_large_value() {
     for (rate, buffer) in [(200_000, 8 << 20), (200_000, 64 << 10), (50_000, 64 << 10)] {
@@ -474,7 +474,7 @@ fn slow_networks_carry_a_large_value() {
     }
 }
 
-/// A state and the snapshot message that node 2 sends to node 1 for it.
+/// A snapshot's state, and the Raft message with which node 2 announces it to node 1.
 struct TestSnapshot {
     state: Bytes,
     meta: SnapshotMeta,
@@ -500,8 +500,8 @@ fn snapshot_of(voters: &[u64], index: u64, chunk_count: u8) -> TestSnapshot {
 }
 
 /// Sends a snapshot from the offset that the receiver requests. The task returns whether the
-/// receiver rejected it as corrupted, in which case it first spends a few seconds simulating a
-/// check of the file.
+/// receiver rejected the snapshot as corrupted. After a rejection, the task sleeps for a few
+/// seconds to simulate verifying the file.
 fn send(
     links: &Links<MemoryNet>,
     TestSnapshot { state, meta, message }: &TestSnapshot,
@@ -696,8 +696,8 @@ fn corrupted_partial_snapshot_is_discarded() {
     });
 }
 
-/// A leader that is unaware of being deposed cannot interrupt its successor's transfer, however
-/// often it tries.
+/// A deposed leader that still considers itself leader cannot interrupt its successor's transfer,
+/// no matter how many times it tries.
 #[test]
 fn deposed_leader_cannot_interrupt_snapshot() {
     run(async {
@@ -741,8 +741,8 @@ fn earlier_releases_send_whole_snapshots() {
     });
 }
 
-/// Snapshot transfers to an unreachable peer are retried with backoff, and immediately once the
-/// peer is back.
+/// Snapshot transfers to an unreachable peer are retried with backoff. The backoff ends as soon as
+/// the peer reconnects.
 #[test]
 fn failed_snapshots_are_tried_again_after_a_pause() {
     run(async {

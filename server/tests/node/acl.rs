@@ -118,7 +118,8 @@ const ERROR_CASES: &[Line] = &[
     ("ACL HELP", "[+ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are: +CAT […"),
 ];
 
-/// An invalid rule gets Redis's error text, and none of the command's rules is applied.
+/// An invalid rule fails with the same error text as in Redis, and none of the rules in that
+/// command is applied.
 fn invalid_rules_are_rejected(server: Server) {
     let unknown = "Unknown command or category name in ACL";
     let cases = [
@@ -289,8 +290,8 @@ fn default_user_has_requirepass_password(server: Server) {
     });
 }
 
-/// A connection closes when its user is deleted or loses a subscribed channel. A client that
-/// deletes its own user gets the reply first.
+/// A connection is closed when its user is deleted or loses access to a channel that it is
+/// subscribed to. A client that deletes its own user gets the reply first.
 fn connections_close_when_access_is_revoked(server: Server) {
     server.run("", |connect| {
         let mut admin = connect();
@@ -477,8 +478,8 @@ fn commands_are_renamed() {
 }
 
 /// A restarted node may have outdated users. Until it has caught up, it rejects `AUTH`,
-/// administrative commands and large requests. Afterwards, clients that connected early must
-/// authenticate.
+/// administrative commands and large requests. Once it has, clients that connected in the meantime
+/// must authenticate.
 #[test]
 fn clients_are_unauthenticated_until_users_are_current() {
     let mut cluster = Cluster::start(&[]);
@@ -507,7 +508,7 @@ fn clients_are_unauthenticated_until_users_are_current() {
         ],
     );
     let mut large = Client::connect(port).expect("connect to node");
-    // the node may close the connection before all is sent
+    // the node may close the connection before the whole request is sent
     let _ = large.send(&["SET", "a", &"x".repeat(1 << 20)]);
     assert!(show(&large.receive().expect("receive error reply")).starts_with("-LOADING"));
     let mut other = Client::connect(port).expect("connect to node");
@@ -529,8 +530,8 @@ test_on_node_and_redis!(
     connections_close_when_access_is_revoked,
 );
 
-/// Rules that exceed the size limit for all users are rejected before the node copies them, and the
-/// error does not echo them.
+/// Rules that exceed the combined size limit of all users are rejected before the node copies them,
+/// and the error does not echo them.
 #[test]
 fn oversized_rules_are_rejected_early() {
     let dir = TempDir::new();

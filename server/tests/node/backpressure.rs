@@ -1,4 +1,4 @@
-//! Backpressure: under load, a healthy node slows clients down and does not reject their commands.
+//! Backpressure: under load, a healthy node slows clients down instead of rejecting their commands.
 
 use std::thread;
 
@@ -16,8 +16,8 @@ fn run_pipeline(client: &mut Client, command: &[&str], count: usize, expected: &
     }
 }
 
-/// While a leader has no quorum, it stops reading writes but serves other commands. Afterwards it
-/// applies the writes of every connection.
+/// While a node has no quorum, it stops reading from writing clients but still serves other
+/// commands. Once the quorum is back, it applies the writes of every connection.
 #[test]
 fn large_pipeline_is_throttled_not_rejected() {
     let cluster = Cluster::start(&["--request-timeout", "60m"]);
@@ -43,7 +43,8 @@ fn large_pipeline_is_throttled_not_rejected() {
     });
 }
 
-/// Requests that wait much longer than `request-timeout` are applied, as long as the log advances.
+/// Requests that are queued for much longer than `request-timeout` are still applied, as long as
+/// the log keeps advancing.
 #[test]
 fn a_long_queue_does_not_time_out() {
     let dir = TempDir::new();
@@ -54,7 +55,7 @@ fn a_long_queue_does_not_time_out() {
     run_pipeline(&mut client, &["EVAL", script, "0", &padding], 30, &Reply::Int(1));
 }
 
-/// A client that reads only after it has sent everything is not blocked by its own replies.
+/// A client that sends its whole pipeline before reading any reply does not deadlock.
 #[test]
 fn a_pipeline_may_be_sent_before_any_reply_is_read() {
     let dir = TempDir::new();

@@ -1,5 +1,5 @@
 //! Backups made with `tar` while writes continue, as is common for container volumes. They are
-//! unpacked into both empty and used directories.
+//! unpacked into both empty directories and directories that already hold data.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -58,8 +58,8 @@ fn write_until_stopped(
     }
 }
 
-/// Runs `action` while clients write. `action` gets a function that waits for the given number of
-/// further acknowledged writes and returns each writer's count.
+/// Runs `action` while clients write. `action` receives a function that waits until the given
+/// number of additional writes have been acknowledged, and returns each writer's count.
 fn with_writers<T>(node: &Node, action: impl FnOnce(&dyn Fn(u64) -> Vec<u64>) -> T) -> T {
     let counts: Vec<AtomicU64> = last_numbers(node).into_iter().map(AtomicU64::new).collect();
     let stop = AtomicBool::new(false);
@@ -82,7 +82,8 @@ fn with_writers<T>(node: &Node, action: impl FnOnce(&dyn Fn(u64) -> Vec<u64>) ->
     })
 }
 
-/// Returns each writer's last number. Asserts that all earlier keys exist, and no later ones.
+/// Returns each writer's last number. Asserts that all of its earlier keys exist and that no later
+/// keys do.
 fn last_numbers(node: &Node) -> Vec<u64> {
     let mut client = node.client();
     let (mut last_numbers, mut keys) = (Vec::new(), 0);
@@ -158,8 +159,8 @@ fn tar_of_running_node_is_consistent() {
 }
 
 /// The archive is unpacked into the volume while the node keeps writing, and then the node is
-/// restarted. Those writes must not alter the backup, even if an earlier restore makes the node
-/// reuse file names that are in the archive.
+/// restarted. The concurrent writes must not alter the unpacked backup, even if an earlier restore
+/// causes the node to reuse file names from the archive.
 #[test]
 fn backup_unpacked_under_running_node_is_restored() {
     for program in tar_programs() {

@@ -201,8 +201,8 @@ fn half_closed_connection_gets_available_element() {
     }
 }
 
-/// A connection that closes before its command is known to block leaves no waiter, either in the
-/// state or on the node.
+/// A connection that closes before the node finds out that its command blocks leaves no waiter
+/// behind, either in the replicated state or on the node.
 #[test]
 fn immediately_closed_connections_leave_no_waiters() {
     let dir = TempDir::new();
@@ -220,8 +220,8 @@ fn immediately_closed_connections_leave_no_waiters() {
     wait_for_blocked(&node, 0);
 }
 
-/// A command that timed out with `UNKNOWN` may still be applied and block. The node closes the
-/// connection after the reply, which removes the waiter.
+/// A command that timed out with `UNKNOWN` may still be applied later and then block. The node
+/// closes the connection after the reply, which removes the waiter.
 #[test]
 fn command_with_unknown_outcome_leaves_no_waiter() {
     let cluster = Cluster::start(&["--request-timeout", "1s"]);
@@ -280,8 +280,8 @@ fn waiters_of_unreachable_node_pop_nothing() {
     }
 }
 
-/// A node that is isolated for long disconnects its blocked clients and subscribers, so that they
-/// can use another node.
+/// A node that stays isolated for a long time disconnects its blocked clients and subscribers, so
+/// that they can move to another node.
 #[test]
 fn isolated_node_disconnects_waiters_and_subscribers() {
     let cluster = Cluster::start(&["--request-timeout", "2s"]);
@@ -305,8 +305,8 @@ fn isolated_node_disconnects_waiters_and_subscribers() {
     });
 }
 
-/// INFO counts the keys whose deletion unblocks a client. An error that ends a wait is counted like
-/// any other error.
+/// INFO counts the keys whose deletion would unblock a client. An error that ends a wait is counted
+/// like any other error.
 #[test]
 fn blocking_keys_and_failed_waits_are_counted() {
     let dir = TempDir::new();

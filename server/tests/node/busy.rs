@@ -12,8 +12,8 @@ pub(crate) const BUSY: &str =
     "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
 pub(crate) const KILLED: &str = "-ERR Script killed by user with SCRIPT KILL...";
 
-/// Starts an endless script and waits for `BUSY`. Returns the script's client, and another one that
-/// connected before the script.
+/// Starts an endless script and waits for `BUSY`. Returns the client that runs the script, and a
+/// second client that connected before the script started.
 pub(crate) fn start_endless_script(node: &Node, script: &[&str]) -> (Client, Client) {
     let (mut runner, mut other) = (node.client(), node.client());
     assert_eq!(query(&mut runner, HUGE_BUDGET), "OK");
@@ -110,7 +110,7 @@ fn a_read_only_function_is_shown_and_killed() {
     assert_killed(&mut runner);
 }
 
-/// A transaction that lost a command or its WATCH to `BUSY` never runs.
+/// A transaction is aborted if one of its commands or its `WATCH` was rejected with `BUSY`.
 #[test]
 fn busy_aborts_transactions() {
     let dir = TempDir::new();
@@ -133,8 +133,8 @@ fn busy_aborts_transactions() {
     check(&mut watcher, &[("INCR n", "QUEUED"), ("EXEC", "-EXECABORT "), ("EXISTS n", "0")]);
 }
 
-/// Only an authenticated client with the permission can kill a script or stop the node, and only by
-/// the command's configured name.
+/// Only an authenticated client with the required permission can kill a script or stop the node. A
+/// renamed command works only under its new name.
 #[test]
 fn killing_needs_permission() {
     let dir = TempDir::new();
@@ -231,8 +231,8 @@ fn a_read_only_script_does_not_block_shutdown() {
     }
 }
 
-/// A logged script cannot be killed. An earlier write is acknowledged while it runs, and clients
-/// get `LOADING` while it is replayed.
+/// A script that is in the log cannot be killed. An earlier write is still acknowledged while the
+/// script runs. Clients get `LOADING` while the script is replayed after a restart.
 #[test]
 fn a_logged_script_is_unkillable() {
     let dir = TempDir::new();
@@ -259,8 +259,8 @@ fn a_logged_script_is_unkillable() {
     check(&mut connect(&node), &[("GET n", "-LOADING "), ("SCRIPT KILL", "-LOADING ")]);
 }
 
-/// A follower also returns `BUSY`. It can kill its own read-only script. A logged script is stopped
-/// by its budget, and leaves the same state on all nodes.
+/// A follower also returns `BUSY`, and can kill a read-only script that it runs. A script in the
+/// log is stopped by its instruction budget and leaves the same state on all nodes.
 #[test]
 fn a_follower_is_busy_without_diverging() {
     let cluster = Cluster::start(&FLAGS);

@@ -1,5 +1,5 @@
-//! All clients of a node share a memory budget. Work that does not fit waits, fails with OOM, or
-//! closes a connection.
+//! All clients of a node share a memory budget. A request that exceeds it waits, fails with OOM, or
+//! causes a connection to be closed.
 
 use std::thread;
 
@@ -27,8 +27,8 @@ fn evicted_clients(node: &Node) -> String {
     node.info("evicted_clients").expect("INFO has the field")
 }
 
-/// The same request is accepted by an empty node and refused by a full one. The connection
-/// continues with its next command.
+/// The same request is accepted by an empty node and rejected by a full one. The connection remains
+/// usable.
 #[test]
 fn a_request_that_does_not_fit_is_discarded() {
     let dir = TempDir::new();
@@ -51,7 +51,7 @@ fn a_request_that_does_not_fit_is_discarded() {
     });
 }
 
-/// EXEC applies nothing if a queued command or a WATCH did not fit.
+/// EXEC applies nothing if a queued command or a WATCH exceeded the budget.
 #[test]
 fn a_transaction_that_does_not_fit_is_aborted() {
     let dir = TempDir::new();
@@ -78,8 +78,8 @@ fn a_transaction_that_does_not_fit_is_aborted() {
     assert_eq!(query(&mut client, "EXISTS applied"), "0");
 }
 
-/// A read whose reply does not fit fails. A message that does not fit closes its receiver's
-/// connection, and the PUBLISH is not affected.
+/// A read fails if its reply would exceed the budget. If a published message would exceed it, the
+/// subscriber is disconnected and the PUBLISH still succeeds.
 #[test]
 fn output_that_does_not_fit_is_not_buffered() {
     let dir = TempDir::new();
@@ -97,8 +97,8 @@ fn output_that_does_not_fit_is_not_buffered() {
     assert!((1..7).contains(&received), "{received} copies were buffered");
 }
 
-/// Subscribers that do not read are disconnected before they reach their own output limit. The
-/// publisher and a subscriber that reads are not affected.
+/// Subscribers that stop reading are disconnected before they reach their own output limit. The
+/// publisher and a subscriber that keeps reading are not affected.
 #[test]
 fn slow_subscribers_are_disconnected() {
     let dir = TempDir::new();
@@ -117,7 +117,7 @@ fn slow_subscribers_are_disconnected() {
     });
 }
 
-/// Clients that together need several times the budget wait for each other. None is rejected or
+/// Clients that together need several times the budget take turns. None is rejected or
 /// disconnected.
 #[test]
 fn clients_wait_for_memory() {
@@ -136,8 +136,8 @@ fn clients_wait_for_memory() {
     assert_eq!(evicted_clients(&node), "0");
 }
 
-/// A client that stops in the middle of a large request loses its memory to a client that waits for
-/// it.
+/// A client that stalls in the middle of a large request is disconnected when another client is
+/// waiting for its memory.
 #[test]
 fn a_stuck_upload_is_disconnected() {
     let dir = TempDir::new();

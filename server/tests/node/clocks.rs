@@ -20,7 +20,7 @@ const TOLERANCE: i64 = 300;
 struct Clocks(TempDir);
 
 impl Clocks {
-    /// Creates one clock per element of `shifts`, running that many seconds ahead.
+    /// Creates one clock per element of `shifts`, each offset by that many seconds.
     fn new(shifts: &[i64]) -> Self {
         let clocks = Self(TempDir::new());
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/node/shifted_clock.c");
@@ -43,7 +43,7 @@ impl Clocks {
         vec![("LD_PRELOAD", dir.join("clock.so")), ("CLOCK_SHIFT", dir.join(index.to_string()))]
     }
 
-    /// Starts a single node, and takes a lock for an hour.
+    /// Starts a single node and acquires a lock with a TTL of one hour.
     fn start(&self, dir: &TempDir, shift: i64) -> Node {
         let node = Node::start_with_env(self.environment(0), dir.path(), &[]);
         assert!(
@@ -202,8 +202,8 @@ fn three_nodes_follow_clocks_that_were_set_back_during_a_restart() {
     cluster.nodes.iter().for_each(wait_until_time_is_correct);
 }
 
-/// Only the node with the wrong clock has the last write, so it must become the leader. No node
-/// remembers log time.
+/// Only the node with the wrong clock has the last write, so it must become the leader. After the
+/// full restart, no node has a running log time to compare against.
 #[test]
 fn one_wrong_clock_does_not_expire_locks_after_full_restart() {
     let clocks = Clocks::new(&[0; 3]);

@@ -1,5 +1,5 @@
-//! Three-node clusters of real processes: failover without client errors, the errors of a minority,
-//! and bootstrapping only once.
+//! Tests on three-node clusters of real processes: failover without client errors, the errors
+//! returned by a node in a minority, and bootstrapping only once.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, thread};
@@ -96,8 +96,8 @@ fn count_until_broken(node: &Node, key: &str, acknowledged: &AtomicU64) -> u64 {
     }
 }
 
-/// An isolated node returns an error after the request timeout, and never stale data. It catches up
-/// when the partition heals.
+/// An isolated node returns an error after the request timeout and never returns stale data. It
+/// catches up when the partition heals.
 #[test]
 fn minority_returns_errors_and_no_stale_data() {
     let cluster = Cluster::start(&["--request-timeout", "1500ms"]);
@@ -166,8 +166,8 @@ fn lowered_timeout_applies_to_waiting_requests() {
     }
 }
 
-/// A node that is stopped without a quorum returns `UNKNOWN` for a write in flight, and exits
-/// with 0.
+/// A node that is shut down while it has no quorum returns `UNKNOWN` for a write in flight, and
+/// exits with code 0.
 #[test]
 fn a_minority_can_be_stopped() {
     let mut cluster = Cluster::start(&["--request-timeout", "1500ms"]);
@@ -258,8 +258,8 @@ fn is_not_applied(error: &str) -> bool {
     error.starts_with("CLUSTERDOWN ") || error.starts_with("TRYAGAIN ")
 }
 
-/// Two of three nodes that lost their disks do not bootstrap a second cluster. They wait and report
-/// the reason.
+/// If two of three nodes lose their disks, they do not bootstrap a second cluster. They wait and
+/// report the reason.
 #[test]
 fn wiped_nodes_do_not_bootstrap_again() {
     let mut cluster = Cluster::start(&[]);

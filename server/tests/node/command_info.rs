@@ -12,7 +12,7 @@ use crate::reference::{Redis, Server, test_on_node_and_redis};
 
 test_on_node_and_redis!(key_flags_follow_the_arguments, tips_describe_routing);
 
-/// Command flags that describe the inner workings of a server, and so differ
+/// Command flags that describe server internals and therefore differ from Redis
 /// (docs/differences-from-redis.md).
 const INTERNAL_FLAGS: [&str; 7] = [
     "loading",
@@ -77,8 +77,8 @@ fn write_permission_is_enough_to_replace_or_delete() {
     });
 }
 
-/// Each command is compared with the first of these servers that has it. Its ACL categories and key
-/// flags must also be those of Redis 8.8.
+/// Compares each command with the first reference server that implements it. Its ACL categories and
+/// key flags must also match Redis 8.8.
 #[test]
 #[ignore = "needs a real Redis"]
 fn command_metadata_matches_redis() {
@@ -106,8 +106,8 @@ fn command_metadata_matches_redis() {
     assert!(compared[0] > 300 && !compared.contains(&0), "{compared:?}");
 }
 
-/// Scripts cannot call a node-local command unless they have their own version of it, whatever
-/// Redis allows.
+/// Returns whether `name` is a node-local command without a script version. Scripts cannot call
+/// such a command, even if Redis allows it.
 fn is_always_noscript(name: &str) -> bool {
     let local = FAMILIES.iter().flat_map(|family| family.commands);
     let mut matching = local.filter(|spec| spec.name.eq_ignore_ascii_case(name));

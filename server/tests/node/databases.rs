@@ -1,4 +1,4 @@
-//! The setting `databases`, on real nodes.
+//! Tests of the `databases` setting on real nodes.
 
 use crate::harness::{Client, Node, TempDir, query, steadfast};
 use crate::three_nodes::Cluster;
@@ -11,7 +11,7 @@ fn expect(client: &mut Client, steps: &[(&str, &str)]) {
     }
 }
 
-/// High databases are replicated, and survive a restart from the log and from a snapshot.
+/// High-numbered databases are replicated, and survive a restart from the log and from a snapshot.
 #[test]
 fn three_nodes_have_1024_databases() {
     let mut cluster = Cluster::start(&["--databases", "1024"]);
@@ -33,7 +33,7 @@ fn three_nodes_have_1024_databases() {
     assert_eq!(query(&mut cluster.nodes[2].client(), "CONFIG GET databases"), "[databases 1024]");
 }
 
-/// Restarting with fewer databases, or without the flag, hides no key.
+/// Restarting with fewer databases, or without the flag, does not make any key inaccessible.
 #[test]
 fn restart_with_fewer_databases_hides_no_key() {
     let dir = TempDir::new();

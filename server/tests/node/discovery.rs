@@ -100,7 +100,7 @@ fn assert_standalone(client: &mut Client) {
     assert_eq!(query_args(client, &["CONFIG", "GET", "cluster-enabled"]), "[cluster-enabled no]");
 }
 
-/// Without `cluster-enabled` a server is a standalone Redis.
+/// Without `cluster-enabled`, a server reports itself as a standalone Redis.
 fn standalone_by_default(server: Server) {
     server.run("", |connect| assert_standalone(&mut connect()));
 }
@@ -123,8 +123,8 @@ fn three_nodes_are_standalone_by_default() {
     }
 }
 
-/// With a sentinel port, followers are replicas in ROLE, INFO and HELLO, which redis-rs verifies
-/// before it reads from one.
+/// With a Sentinel port, followers report themselves as replicas in ROLE, INFO and HELLO. redis-rs
+/// checks the role before it reads from a replica.
 #[test]
 fn redis_rs_finds_a_replica() {
     let mut cluster = Cluster::start(&[]);
@@ -153,7 +153,7 @@ fn redis_rs_finds_a_replica() {
     });
 }
 
-/// StackExchange.Redis uses a server as a sentinel only if INFO names that mode.
+/// StackExchange.Redis uses a server as a sentinel only if INFO reports sentinel mode.
 #[test]
 fn only_the_sentinel_port_reports_the_sentinel_mode() {
     let (dir, port) = (TempDir::new(), free_port());
@@ -301,8 +301,8 @@ fn redis_rs_finds_the_nodes() {
     wait_for("the sentinels report a new leader", || {
         master().and_then(|mut m| m.incr("{t}b", 5)).ok() as Option<i64>
     });
-    // redis-rs does not refresh the topology while its node refuses connections, with Redis either.
-    // A new connection does.
+    // redis-rs does not refresh the topology while its node refuses connections (the same happens
+    // with Redis). Opening a new connection refreshes it.
     wait_for("the cluster client recovers", || {
         let values: Vec<i64> = client.get_connection().ok()?.mget(&["{t}a", "{t}b"]).ok()?;
         (values == [6, 7]).then_some(())

@@ -29,12 +29,12 @@ fn await_info(node: &Node, field: &str, expected: &str) {
     wait_for(field, || (node.info(field)? == expected).then_some(()));
 }
 
-/// Writes `right` to `key` on all nodes and kills the last two, before the first node has compared
+/// Writes `right` to `key` on all nodes, and kills the last two before the first node has compared
 /// a state that includes the write.
 ///
-/// A node that has seen a majority confirm the value would win at once, without a dispute.
-/// Checkpoints also depend on the time of day, so a test cannot rule one out. If one occurred, the
-/// write is repeated.
+/// If the first node had already seen a majority confirm the value, it would win immediately,
+/// without a dispute. Checkpoints also depend on the time of day, so the test cannot prevent one.
+/// If a checkpoint occurs, the write is retried.
 fn write_unconfirmed_value(cluster: &mut Cluster) {
     let index = |node: &Node, field| -> u64 {
         node.info(field).and_then(|text| text.parse().ok()).expect("INFO has the index")
@@ -59,8 +59,8 @@ fn is_closed(client: &mut Client) -> bool {
     client.receive().is_err_and(|error| error.kind() == std::io::ErrorKind::UnexpectedEof)
 }
 
-/// Two nodes that differ both stop serving while the third is down. When it returns, the diverged
-/// node is repaired and all nodes return the same value.
+/// Two nodes whose states differ both stop serving while the third is down. When the third returns,
+/// the diverged node is repaired and all nodes return the same value.
 #[test]
 fn nodes_that_differ_stop_serving_and_heal() {
     let mut cluster = Cluster::start(&["--request-timeout", "60000"]);

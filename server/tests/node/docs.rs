@@ -55,8 +55,8 @@ const NOTES: &[(&str, &str)] = &[
 const LEADERSHIP_NOTE: &str =
     "Steadfast extension. `steadfast cluster` finds the leader for you and waits for the new one.";
 
-const MEMBERSHIP_NOTE: &str = "Steadfast extension. Returns `OK` if the change is already in effect, and otherwise a \
-     ticket. `steadfast cluster` finds the leader for you and waits for the change.";
+const MEMBERSHIP_NOTE: &str = "Steadfast extension. Returns a ticket, or `OK` if the change is already in effect. \
+     `steadfast cluster` finds the leader for you and waits for the change to complete.";
 
 /// One row of the commands page.
 struct CommandRow {

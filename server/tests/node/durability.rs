@@ -39,8 +39,8 @@ fn long_acknowledged_writes_survive_kill() {
     kill_node_under_load(50);
 }
 
-/// Kills the node repeatedly. After each kill, every acknowledged `SET` is present, and each
-/// counter is between the acknowledged and the sent count.
+/// Kills the node repeatedly. After each kill, every acknowledged `SET` must be present, and each
+/// counter must lie between the number of acknowledged increments and the number sent.
 fn kill_node_under_load(rounds: u32) {
     let dir = TempDir::new();
     // Small segments and snapshots, so that some kills interrupt a segment roll or a compaction.
@@ -91,7 +91,7 @@ fn kill_node_under_load(rounds: u32) {
     }
 }
 
-/// SIGTERM and `SHUTDOWN` both finish the requests in flight, sync, and exit with 0.
+/// SIGTERM and `SHUTDOWN` both finish the requests in flight, sync the log, and exit with code 0.
 #[test]
 fn graceful_shutdown_exits_with_zero() {
     let dir = TempDir::new();

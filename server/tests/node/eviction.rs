@@ -84,8 +84,8 @@ fn writes_are_rejected_when_nothing_can_be_evicted() {
     assert_eq!(query(&mut client, "EXISTS queue"), "0");
 }
 
-/// If the container's memory limits the data rather than `maxmemory`, both the error and the log
-/// name that limit.
+/// If the data size is limited by the container's memory rather than by `maxmemory`, both the error
+/// and the log say so.
 #[test]
 fn oom_error_names_the_memory_limit() {
     let dir = TempDir::new();
@@ -139,8 +139,8 @@ fn leader_evicts_for_all_nodes() {
     }
 }
 
-/// The log holds a short command that needs twice a node's memory. Every node rejects it, including
-/// during replay.
+/// The log contains a short command that would need twice the node's memory. Every node rejects it,
+/// including during replay.
 #[test]
 fn an_oversized_command_does_not_prevent_a_restart() {
     let flags =

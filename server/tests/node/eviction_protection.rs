@@ -27,8 +27,8 @@ fn flood(client: &mut Client, count: usize, lines: &str) {
     }
 }
 
-/// Floods the cache with twice its size of entries set with `NX EX`, then of lists with a TTL.
-/// Expects `named:*` to be protected.
+/// Writes twice the cache's capacity as entries set with `NX EX`, and then again as lists with a
+/// TTL. The caller must have protected `named:*`.
 fn assert_cache_takes_writes(client: &mut Client) {
     flood(client, 100, "SET lock:# token NX EX 600\nSET named:# value\nRPUSH queue job");
     assert_eq!(query(client, "SET session busy EX 3600"), "OK");
@@ -59,9 +59,9 @@ fn a_single_node_keeps_taking_writes() {
     assert_eq!(log.matches("eviction protection is lifted").count(), 1, "{log}");
 }
 
-/// The patterns are set on one follower, and the client writes to the other. Followers report reads
-/// on a timer, which this flood can outrun, so the core's eviction tests check that hot keys are
-/// kept.
+/// The patterns are set on one follower, and the client writes to the other. This test does not
+/// check that hot keys are kept, because followers report reads on a timer that the flood can
+/// outrun. The core's eviction tests cover that.
 #[test]
 fn three_nodes_keep_taking_writes() {
     let cluster = Cluster::start(&CACHE);
@@ -73,7 +73,7 @@ fn three_nodes_keep_taking_writes() {
 }
 
 /// A follower's writes wait while the leader evicts many keys. They are not rejected, and do not
-/// exceed the limit further.
+/// push memory usage further over the limit.
 #[test]
 fn a_follower_waits_for_eviction() {
     let cluster = Cluster::start(&["--maxmemory-policy", "allkeys-lru"]);

@@ -29,7 +29,7 @@ const FILL: &str = "EVAL for\ti=1,130\tdo\tlocal\tcall=redis.call;call('rpush',K
 const BLOCKING_COMMANDS: &[&str] =
     &["BLPOP jobs 0", "BLMOVE served taken LEFT LEFT 0", "BZPOPMIN board 0"];
 const SUBSCRIPTIONS: &[&str] = &["SUBSCRIBE news", "PSUBSCRIBE n*", "SSUBSCRIBE shard"];
-/// The writes before the snapshot. The writes after it and the expected results follow.
+/// The writes before the snapshot. See also `AFTER_SNAPSHOT` and `EXPECTED`.
 const BEFORE_SNAPSHOT: &[&str] = &[
     "CONFIG SET notify-keyspace-events KEA",
     "SET kept before",
@@ -180,7 +180,7 @@ fn generate(kind: &str, count: usize) {
         node.signal("TERM");
         node.exit_code();
     }
-    drop((waiting, subscribers)); // only now, or the disconnects would be in the log
+    drop((waiting, subscribers)); // dropping them earlier would put the disconnects in the log
     let release = golden_dir().join(CURRENT_RELEASE).join(kind);
     let _ = fs::remove_dir_all(&release); // it does not exist on the first run
     for (at, path) in paths.iter().enumerate() {

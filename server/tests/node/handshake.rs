@@ -18,7 +18,8 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Formats a reply with type prefixes. Values that differ between any two servers are shown as `*`.
+/// Formats a reply with type prefixes. Server-specific values (`id` and `version`) are shown as
+/// `*`.
 pub(crate) fn show(reply: &Reply<'_>) -> String {
     let all = |replies: &[Reply<'_>]| {
         let mut shown: Vec<String> = replies.iter().map(show).collect();
@@ -702,8 +703,8 @@ fn missing_commands_are_unknown() {
     );
 }
 
-/// `HELP` of the containers that need a special Redis mode or are specific to Steadfast,
-/// `CONFIG RESETSTAT`, and the errors of `RAFT`.
+/// Covers `HELP` for container commands that are specific to Steadfast or need a special Redis
+/// mode, `CONFIG RESETSTAT`, and the errors of `RAFT`.
 #[test]
 fn help_resetstat_and_raft_errors() {
     let dir = TempDir::new();

@@ -28,12 +28,12 @@ pub(crate) fn wait_for<T>(description: &str, mut condition: impl FnMut() -> Opti
     }
 }
 
-/// Returns a free port and reserves it against all other tests, in any process, so that a node can
-/// restart on it.
+/// Returns a free port and reserves it, so that no other test in any process takes it while a node
+/// restarts.
 ///
-/// The reservation is a UDP socket with the same port number. The probe binds but does not listen:
-/// a child process forked by another test would inherit the listener until its `exec`, and then
-/// reset the connections to it. The ports are below the ephemeral range.
+/// The reservation is a UDP socket with the same port number. The TCP probe binds but does not
+/// listen, because a child process forked by another test would inherit the listener until its
+/// `exec` and then reset any connections to it. The ports are below the ephemeral range.
 pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());

@@ -1,4 +1,4 @@
-//! Invalid input of every kind gets one clear error, loses no data, and never causes a panic.
+//! Tests of invalid input. Each kind gets one clear error, loses no data, and never causes a panic.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -91,7 +91,7 @@ fn changed_limits_apply_to_open_connections() {
     assert_eq!(client.call(&["SET", "k", &large]).expect("the node is ready"), Reply::Ok);
     let lower = ["CONFIG", "SET", "proto-max-bulk-len", "1mb"];
     assert_eq!(other.call(&lower).expect("the node is ready"), Reply::Ok);
-    // the node may reject it before all is sent
+    // the node may reject the request before it is fully sent
     let _ = client.send(&["SET", "k", &large.replace('x', "y")]);
     if let Ok(reply) = client.receive() {
         assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
@@ -137,8 +137,8 @@ fn oversized_requests_are_refused() {
     assert_eq!(node.client().call(&["GET", "k"]).expect("the node is ready"), Reply::Nil);
 }
 
-/// The size limit of a request applies to a transaction as a whole. Above it, `EXEC` fails and
-/// nothing is applied.
+/// The request size limit applies to a transaction as a whole. If the transaction exceeds it,
+/// `EXEC` fails and nothing is applied.
 #[test]
 fn oversized_transactions_are_refused() {
     let dir = TempDir::new();
@@ -212,8 +212,8 @@ fn startup_errors_name_the_problem() {
     fs::set_permissions(other.path(), fs::Permissions::from_mode(0o755)).expect("path is writable");
 }
 
-/// After a bit flip in the middle of the log, the node names the file and refuses to start without
-/// the acknowledged writes.
+/// After a bit flip in the middle of the log, the node reports the damaged file and refuses to
+/// start, rather than dropping acknowledged writes.
 #[test]
 fn corrupted_log_is_reported_and_prevents_startup() {
     let dir = TempDir::new();
@@ -234,7 +234,8 @@ fn corrupted_log_is_reported_and_prevents_startup() {
         .expect("there is a segment");
     let mut bytes = fs::read(&segment).expect("path exists");
     let needle = b"k100";
-    let at = bytes.windows(needle.len()).position(|w| w == needle).expect("the log holds argv");
+    let at =
+        bytes.windows(needle.len()).position(|w| w == needle).expect("the log contains the key");
     bytes[at] ^= 1;
     fs::write(&segment, &bytes).expect("path is writable");
     let path = dir.path().display().to_string();

@@ -171,8 +171,8 @@ fn spawn_fake_leader(listener: TcpListener, own_index: usize, term: u64, ports: 
     thread::spawn(move || listener.incoming().flatten().for_each(serve));
 }
 
-/// If two nodes claim to be the leader, the tool reports the one with the later term, whichever
-/// node it contacts, and exits with an error.
+/// If two nodes claim to be the leader, the tool reports the one with the higher term and exits
+/// with an error, regardless of which node it contacts.
 #[test]
 fn status_names_the_later_of_two_leaders() {
     let listeners =

@@ -26,8 +26,8 @@ fn admin_client(node: &Node) -> Client {
     })
 }
 
-/// An unauthenticated client that keeps sending and never reads makes the node buffer about a
-/// kilobyte of output, not a megabyte.
+/// If an unauthenticated client keeps sending and never reads, the node buffers only about a
+/// kilobyte of output for it instead of a megabyte.
 #[test]
 fn unauthenticated_output_buffer_is_small() {
     let dir = TempDir::new();
@@ -68,7 +68,7 @@ fn input_is_bounded() {
     let mut admin = node.client();
     let mut one = node.client();
     let _ = one.send_raw(b"*2\r\n$4\r\nECHO\r\n$4000000\r\n");
-    // the node may close the connection before all is sent
+    // the node may close the connection before the whole request is sent
     let _ = one.send_raw(&vec![b'x'; 3_000_000]);
     assert!(one.receive().is_err());
     let mut other = node.client();
@@ -94,7 +94,7 @@ fn the_largest_clients_are_evicted() {
     let start_upload = |client: &mut Client, bytes: usize, sent: usize| {
         let header = format!("*2\r\n$4\r\nECHO\r\n${bytes}\r\n");
         let _ = client.send_raw(header.as_bytes());
-        // the node may close the connection before all is sent
+        // the node may close the connection before the whole request is sent
         let _ = client.send_raw(&vec![b'x'; sent]);
     };
     start_upload(&mut small, 100_000, 50_000);

@@ -33,8 +33,8 @@ fn port_changes_at_runtime() {
     assert!(fs::read_to_string(&file).expect("read config file").contains(&format!("port {new}")));
 }
 
-/// An address that cannot be used changes nothing, not even a replicated setting of the same
-/// command.
+/// If an address cannot be used, `CONFIG SET` changes nothing, not even a replicated setting in the
+/// same command.
 #[test]
 fn an_unusable_address_changes_nothing() {
     let dir = TempDir::new();
@@ -57,8 +57,8 @@ fn an_unusable_address_changes_nothing() {
     }
 }
 
-/// `bind` can change between addresses that cannot share a port. If binding the new address fails,
-/// the node listens on the old one again.
+/// `bind` can switch between addresses that cannot be bound to the same port simultaneously. If
+/// binding the new address fails, the node listens on the old one again.
 #[test]
 #[cfg(target_os = "linux")] // other systems have only one loopback address
 fn bind_changes_on_the_same_port() {

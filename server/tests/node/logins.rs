@@ -1,4 +1,5 @@
-//! Logs in to nodes that may still be starting. A login is empty, `password` or `user password`.
+//! Helpers for logging in to nodes that may still be starting. A login string is empty, `password`
+//! or `user password`.
 
 use steadfast_core::base::reply::Reply;
 
@@ -31,8 +32,8 @@ pub(crate) fn log_in(node: &Node, login: &str) -> Client {
     wait_for(&format!("the node accepts `{login}`"), || try_login(node, login))
 }
 
-/// Asserts that every node accepts the `accepted` logins and no `rejected` one. The read after an
-/// accepted login brings the node up to date.
+/// Asserts that every node accepts all `accepted` logins and none of the `rejected` ones. Each
+/// accepted login is followed by a read, which brings the node up to date.
 pub(crate) fn assert_logins(nodes: &[Node], accepted: &[&str], rejected: &[&str]) {
     for (index, node) in nodes.iter().enumerate() {
         for login in accepted {

@@ -11,8 +11,8 @@ fn wait_for_log(path: &Path, text: &str) -> String {
     wait_for(text, || fs::read_to_string(path).ok().filter(|contents| contents.contains(text)))
 }
 
-/// After the log file is renamed, the node leaves it unchanged and creates a new file for the next
-/// line. The line format is Redis's.
+/// After the log file is renamed, the node stops writing to it and creates a new file for the next
+/// line. Lines use the same format as Redis.
 #[test]
 fn log_file_can_be_rotated() {
     let dir = TempDir::new();
@@ -34,8 +34,8 @@ fn log_file_can_be_rotated() {
     assert_eq!(fs::read_to_string(&moved).expect("path exists"), first);
 }
 
-/// Every line is a JSON object. No password is logged at any level: not the node's own, not a
-/// failed attempt, and not one in an ignored Redis setting.
+/// Every line is a JSON object. Passwords are never logged at any level, whether they come from
+/// `requirepass`, a failed `AUTH` or an ignored Redis setting.
 #[test]
 fn json_log_contains_no_secrets() {
     let dir = TempDir::new();

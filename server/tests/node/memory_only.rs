@@ -21,8 +21,8 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         .collect()
 }
 
-/// The node runs with a directory that even root cannot create, logs that persistence is off, and
-/// restarts empty with higher fencing tokens.
+/// The node runs even if its directory cannot be created (not even by root), and logs that
+/// persistence is off. After a restart it is empty, and its fencing tokens are higher than before.
 #[test]
 fn node_needs_no_directory_and_restarts_empty() {
     let logs = TempDir::new();
@@ -60,8 +60,8 @@ fn only_a_save_creates_the_directory() {
     assert_eq!(mode & 0o077, 0);
 }
 
-/// A durable node's `dump.rdb` is loaded with a warning, its log is ignored, and no file changes.
-/// With only one of the two flags, the node stays durable.
+/// A `dump.rdb` left by a durable node is loaded with a warning. The durable node's log is ignored,
+/// and no file changes. With only one of the two flags, the node stays durable.
 #[test]
 fn existing_files_are_not_modified() {
     let dir = TempDir::new();
@@ -112,8 +112,8 @@ fn flushed_keys_stay_deleted_after_restart() {
     assert_replies(&mut node.client(), &[("DBSIZE", "0")]);
 }
 
-/// SAVE keeps a copy of a durable node's `dump.rdb`. Later saves and restarts do not modify that
-/// copy.
+/// Before SAVE overwrites a `dump.rdb` left by a durable node, it keeps a copy of that file. Later
+/// saves and restarts do not modify the copy.
 #[test]
 fn a_save_keeps_the_file_of_a_durable_node() {
     let dir = TempDir::new();

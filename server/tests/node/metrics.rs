@@ -169,8 +169,8 @@ fn idle_connections_do_not_block_requests() {
     drop(silent);
 }
 
-/// While a script blocks the event loop, the health checks report that, and the replication metrics
-/// remain available.
+/// While a script blocks the event loop, the health checks fail and give that as the reason. The
+/// replication metrics remain available.
 #[test]
 fn long_script_fails_health_checks() {
     let (dir, port) = (TempDir::new(), free_port());

@@ -136,8 +136,9 @@ fn incomplete_directory_is_not_mistaken_for_redis_volume() {
     assert_eq!(query(&mut node.client(), "GET kept"), "1");
 }
 
-/// A backup that is unpacked over an interrupted import is kept. A backup taken during an
-/// interrupted import restarts the import. A stray import marker deletes nothing.
+/// A backup that is unpacked over an interrupted import is kept. Restoring a backup that was taken
+/// during an interrupted import restarts the import. A stray import marker does not cause any data
+/// to be deleted.
 #[test]
 fn interrupted_import_does_not_delete_restored_backup() {
     let dir = TempDir::new();
@@ -300,8 +301,8 @@ fn hash_fields_expire_after_aof_replay() {
     assert_eq!(query(&mut client, "HPEXPIRETIME set FIELDS 2 n m"), "[-2 4102444800000]");
 }
 
-/// If Redis has run in the directory after the node, the operator must choose which data to keep. A
-/// known file with a new modification time does not prevent startup.
+/// If Redis has run in the directory since the node last did, the operator must choose which data
+/// to keep. A known file whose modification time has changed does not prevent startup.
 #[test]
 fn later_redis_run_is_detected() {
     let redis_dump = |value: &str| rdb(&[("used-mem", "1000000")], &[("key", value)]);
@@ -343,7 +344,7 @@ fn later_redis_run_is_detected() {
 }
 
 /// Commands in an append-only file depend on earlier ones. If keys are evicted during the import,
-/// it fails with advice instead of silently leaving partial keys.
+/// the import fails and tells the operator what to do, instead of silently leaving partial keys.
 #[test]
 fn aof_import_fails_if_keys_are_evicted() {
     const KEYS: usize = 4000;

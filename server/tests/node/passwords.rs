@@ -1,4 +1,4 @@
-//! One password for all nodes: setting, rotating and revoking it (docs/security.md).
+//! Tests of setting, rotating and revoking the password that all nodes share (docs/security.md).
 
 use std::ffi::OsStr;
 use std::fs;
@@ -11,8 +11,8 @@ use crate::harness::{Client, Node, TempDir, format_reply, query, steadfast};
 use crate::logins::{assert_logins, log_in, run};
 use crate::three_nodes::Cluster;
 
-/// CONFIG SET on one node protects all nodes. Only that node can show the password. Setting the
-/// placeholder that the other nodes show has no effect.
+/// CONFIG SET on one node protects all nodes. Only that node can show the password; the others show
+/// a placeholder. Setting the password to that placeholder is a no-op.
 #[test]
 fn config_set_requirepass_applies_to_all_nodes() {
     let cluster = Cluster::start(&[]);
@@ -29,8 +29,8 @@ fn config_set_requirepass_applies_to_all_nodes() {
     assert_eq!(query(&mut clients[0], "CONFIG GET requirepass"), "[requirepass ]");
 }
 
-/// Each command that revokes a password in Redis also revokes a password from the flags, on all
-/// nodes. The sender stays connected.
+/// Every command that revokes a password in Redis also revokes a password that was given as a flag,
+/// on all nodes. The client that sent the command stays connected.
 #[test]
 fn every_revocation_applies_to_all_nodes() {
     let cluster = Cluster::start(&["--requirepass", "old"]);
@@ -53,7 +53,8 @@ fn every_revocation_applies_to_all_nodes() {
     }
 }
 
-/// CLIENT KILL USER closes the user's connections to all nodes, but not the one that sent it.
+/// CLIENT KILL USER closes the user's connections on all nodes, except for the connection that sent
+/// the command.
 #[test]
 fn client_kill_user_reaches_all_nodes() {
     let cluster = Cluster::start(&["--user", "bob", "on", ">b", "~*", "+@all"]);
@@ -106,8 +107,8 @@ fn a_binary_password_in_the_environment_is_refused() {
     assert!(text.contains("REDIS_PASSWORD is not UTF-8"), "{text}");
 }
 
-/// ACL LOAD of a file without `default` neither removes `requirepass` nor brings back the one in
-/// this node's flags.
+/// ACL LOAD of a file without a `default` user neither removes the current `requirepass` nor
+/// restores the password from this node's flags.
 #[test]
 fn acl_load_leaves_requirepass_alone() {
     let dir = TempDir::new();
@@ -219,14 +220,14 @@ fn revoke_without_third_node(cluster: &Cluster, admin: &mut Client, revocation: 
     cluster.nodes[2].signal("CONT");
 }
 
-/// Whether the connection is open and `AUTH` succeeds. Skips the lines that a monitor receives.
+/// Returns whether the connection is open and `AUTH` succeeds. Skips any MONITOR output.
 fn logs_in_as_weak(client: &mut Client) -> bool {
     client.send(&["AUTH", "weak", "w"]).is_ok()
         && std::iter::from_fn(|| client.receive().ok()).any(|reply| format_reply(&reply) == "OK")
 }
 
-/// Follows the documented rotation. After each step, the clients' current password and a health
-/// check work on every node.
+/// Follows the documented rotation procedure. After each step, both the password that clients
+/// currently use and the health check work on every node.
 #[test]
 fn a_password_is_rotated_without_downtime() {
     let mut cluster = Cluster::start(&["--requirepass", "old"]);

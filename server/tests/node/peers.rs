@@ -49,8 +49,8 @@ fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
     stream.read_exact(&mut body).ok().map(|()| body)
 }
 
-/// A process at a stopped member's address impersonates that member and echoes each proof. It never
-/// receives a storage id.
+/// A process on a stopped member's address impersonates that member and echoes each proof back. It
+/// never receives a storage id.
 #[test]
 fn an_impostor_at_a_stopped_members_address_is_refused() {
     let mut cluster = Cluster::start(&[]);
@@ -241,7 +241,7 @@ fn status_reports_a_node_that_lost_its_disk() {
     wait_for_status(port, 3, |status| status["health"] == "unknown");
 }
 
-/// A member that replies to AUTH with LOADING is not serving, and the status includes the reason.
+/// A member that replies to AUTH with LOADING is reported as not serving, along with the reason.
 #[test]
 fn status_with_a_password_reports_a_member_that_does_not_serve() {
     let mut cluster = Cluster::start(&["--requirepass", "secret"]);

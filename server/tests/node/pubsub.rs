@@ -95,8 +95,8 @@ fn transactions_subscribe_and_publish() {
     assert_eq!(next_reply(&mut client), "[message a 3]");
 }
 
-/// Every subscriber receives every message in the same order, whichever node it was published on.
-/// PUBLISH counts the subscribers of the whole cluster.
+/// Every subscriber receives every message in the same order, regardless of which node it was
+/// published on. PUBLISH counts the subscribers of the whole cluster.
 #[test]
 fn all_nodes_deliver_messages_in_the_same_order() {
     let cluster = Cluster::start(&[]);
@@ -249,7 +249,7 @@ fn slow_clients_are_disconnected_if_a_limit_is_set() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let (mut admin, mut slow) = (node.client(), node.client());
-    // This exceeds the socket buffers plus the limit.
+    // The value is larger than the socket buffers and the limit combined.
     assert_eq!(query(&mut admin, &format!("SET large {}", "x".repeat(64 << 20))), "OK");
     slow.send(&["GET", "large"]).expect("the request is sent");
     wait_for("the slow client's socket is full", || {

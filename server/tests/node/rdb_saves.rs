@@ -10,7 +10,8 @@ use crate::migration::rdb;
 use crate::reference::Redis;
 use crate::three_nodes::Cluster;
 
-/// Whether the file contains `text`. RDB files of a node are not compressed.
+/// Returns whether the file contains `text`. This works for RDB files because a node does not
+/// compress them.
 pub(crate) fn contains(path: &Path, text: &str) -> bool {
     let bytes = fs::read(path).unwrap_or_default();
     bytes.windows(text.len()).any(|window| window == text.as_bytes())
@@ -76,8 +77,8 @@ fn save_then_copy_is_a_backup() {
     assert_replies(&mut node.client(), &[("GET balance", "later")]);
 }
 
-/// The change counter counts keys and starts at zero, even after a restart. When INFO reports that
-/// BGSAVE has finished, the file is complete.
+/// The change counter counts changed keys, and starts at zero even after a restart. Once INFO
+/// reports that BGSAVE has finished, the file is complete.
 #[test]
 fn info_follows_changes_and_saves() {
     let dir = TempDir::new();
@@ -130,8 +131,8 @@ fn info_follows_changes_and_saves() {
     assert_eq!(changes(&node), "0");
 }
 
-/// Rules accumulate on the command line, and CONFIG SET replaces them. After a crash, rules also
-/// save changes made before the restart.
+/// `save` rules accumulate on the command line, and CONFIG SET replaces them. After a crash,
+/// unsaved changes from before the restart also trigger a rule.
 #[test]
 fn save_rules_write_the_file() {
     let dir = TempDir::new();
@@ -178,8 +179,8 @@ fn save_rules_write_the_file() {
     });
 }
 
-/// With a rule, FLUSHALL saves immediately, even from a script. That save does not make a later
-/// SAVE fail or miss writes.
+/// If a `save` rule is configured, FLUSHALL saves immediately, even from a script. That save does
+/// not cause a later SAVE to fail or miss writes.
 #[test]
 fn flushall_saves_if_there_are_rules() {
     let dir = TempDir::new();
@@ -196,7 +197,8 @@ fn flushall_saves_if_there_are_rules() {
     assert!(contains(&file, "later"));
 }
 
-/// A restore empties the node without FLUSHALL, whose save would overwrite the backup.
+/// A restore empties the node without using FLUSHALL, because FLUSHALL would trigger a save that
+/// overwrites the backup.
 #[test]
 fn a_restore_does_not_overwrite_its_own_file() {
     let dir = TempDir::new();
@@ -213,7 +215,7 @@ fn a_restore_does_not_overwrite_its_own_file() {
     assert_eq!((node.info("cmdstat_flushall"), field(&node, "rdb_saves")), (None, "1".to_owned()));
 }
 
-/// A shutdown writes the file exactly when Redis would.
+/// A shutdown writes the file in exactly the cases in which Redis would.
 #[test]
 fn shutdowns_save_as_in_redis() {
     let rules = ["--save", "900", "1"];

@@ -25,8 +25,8 @@ fn read(path: &Path) -> Vec<u8> {
     fs::read(path).expect("the file exists")
 }
 
-/// Any file other than the last one that the node wrote prevents startup, regardless of its date
-/// and origin. The advice in the error works.
+/// Any `dump.rdb` other than the last one that the node wrote prevents startup, regardless of its
+/// date and origin. Following the advice in the error resolves the problem.
 #[test]
 fn restored_dump_requires_operator_decision() {
     let dir = TempDir::new();
@@ -36,7 +36,7 @@ fn restored_dump_requires_operator_decision() {
     assert_replies(&mut client, &[("SET key earlier", "OK"), ("SAVE", "OK")]);
     let earlier = read(&dump);
     assert_replies(&mut client, &[("SET key damaged", "OK"), ("SAVE", "OK")]);
-    // The last two differ only in the middle.
+    // The last two files differ only in the middle.
     let padded = |middle: &str| format!("{0}{middle}{0}", "x".repeat(5000));
     let (one, two) = (padded("1"), padded("2"));
     for (file, value) in [(earlier, "earlier"), (bare_rdb(&one), &*one), (bare_rdb(&two), &*two)] {
@@ -55,7 +55,7 @@ fn restored_dump_requires_operator_decision() {
 }
 
 /// A restored `dump.rdb` takes precedence over a newer append-only file that was already imported.
-/// A damaged file deletes nothing.
+/// A damaged `dump.rdb` does not cause any data to be deleted.
 #[test]
 fn only_an_intact_unknown_file_replaces_the_data() {
     let dir = TempDir::new();
@@ -92,7 +92,8 @@ fn a_shutdown_does_not_overwrite_a_backup() {
     assert_replies(&mut node.client(), &[("GET key", "backup")]);
 }
 
-/// A crash just before or just after the rename leaves a list that names both files.
+/// After a crash just before or just after the rename, the list of known files names both the old
+/// and the new `dump.rdb`.
 #[test]
 fn a_crash_during_the_rename_does_not_stop_the_next_start() {
     let dir = TempDir::new();
@@ -113,8 +114,8 @@ fn a_crash_during_the_rename_does_not_stop_the_next_start() {
     }
 }
 
-/// `tar` reads `dump.rdb` and the list of known files at different times. A copy starts with any
-/// such pair, but not with a foreign `dump.rdb`.
+/// `tar` reads `dump.rdb` and the list of known files at different times. A node starts from a copy
+/// with any such combination, but not from one with a foreign `dump.rdb`.
 #[test]
 fn copy_starts_regardless_of_when_its_dump_was_read() {
     let dir = TempDir::new();
@@ -154,8 +155,8 @@ fn copy_starts_regardless_of_when_its_dump_was_read() {
     );
 }
 
-/// A member starts with its own file. It rejects any other file, even on its first startup, and
-/// explains how to load it.
+/// A cluster member starts normally with a `dump.rdb` that it wrote itself. It rejects any other
+/// file, even on its first startup, and explains how to load it.
 #[test]
 fn a_member_refuses_a_foreign_dump() {
     let mut cluster = Cluster::start(&[]);

@@ -8,8 +8,8 @@ use crate::harness::{Client, Node, TempDir, query, startup_error, steadfast, wai
 use crate::rdb_saves::{assert_replies, directory_with};
 use crate::reference::Redis;
 
-/// The commands that created `tests/redis-8.8/all.rdb`, followed by reads and their expected
-/// replies. The file also has a key `array` of the array type.
+/// The commands that created `tests/redis-8.8/all.rdb`. The file also has a key `array` of the
+/// array type. `REDIS_READS` lists reads and their expected replies.
 const REDIS_WRITES: [&str; 10] = [
     "XADD stream 1-1 f v",
     "XADD stream 1-2 f v",
@@ -29,8 +29,8 @@ const REDIS_READS: [(&str, &str); 5] = [
     ("HPEXPIRETIME hash FIELDS 2 a b", "[4102444800000 -1]"),
     ("PEXPIRETIME text", "4102444800000"),
 ];
-/// The commands that created `tests/valkey-9.1/all.rdb`, followed by reads and their expected
-/// replies.
+/// The commands that created `tests/valkey-9.1/all.rdb`. `VALKEY_READS` lists reads and their
+/// expected replies.
 const VALKEY_WRITES: [&str; 4] = [
     "HSET hash a 1 b 2",
     "HPEXPIREAT hash 4102444800000 FIELDS 1 a",
@@ -86,8 +86,8 @@ fn valkey_9_file_is_loaded() {
     }
 }
 
-/// The error for a type from a later release names the type and the key, and does not call the file
-/// damaged.
+/// The error for a type from a later release names the type and the key, and does not claim that
+/// the file is damaged.
 #[test]
 fn an_unknown_type_is_named() {
     for (magic, kind, expected) in [
@@ -155,8 +155,8 @@ fn write_all(client: &mut Client, writes: &[&str]) {
     }
 }
 
-/// A running Redis 8 or Valkey 9 is copied, including the payloads of RESTORE commands that it
-/// replicates afterwards.
+/// Imports from a running Redis 8 or Valkey 9, including the payloads of RESTORE commands that it
+/// replicates after the initial sync.
 #[test]
 #[ignore = "needs a real Redis"]
 fn running_servers_are_copied() {

@@ -1,5 +1,5 @@
-//! `steadfast recover` and `steadfast export` on the directories of real nodes. `runbook.rs` has
-//! the documented procedures.
+//! Tests of `steadfast recover` and `steadfast export` on the directories of real nodes.
+//! `runbook.rs` tests the documented procedures.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -40,7 +40,8 @@ fn files_with_prefix(dir: &Path, prefix: &str) -> Vec<PathBuf> {
     files(dir).into_keys().filter(has_prefix).collect()
 }
 
-/// Flips one bit of `marker` in each file that has the given name prefix and contains it.
+/// Flips one bit of `marker` in each file whose name starts with `prefix` and that contains the
+/// marker.
 pub(crate) fn corrupt(dir: &Path, prefix: &str, marker: &str) {
     let mut found = false;
     for path in files_with_prefix(dir, prefix) {
@@ -117,9 +118,9 @@ impl Recovery {
 
 const ACCEPT: &str = "--accept-loss";
 
-/// Any two directories of a killed cluster contain every write, and so does the leader's export.
-/// Users and settings are kept. The blocked clients and subscriptions of the old members are
-/// dropped.
+/// After a cluster is killed, any two of its directories together contain every write, and so does
+/// an export from the leader. Users and settings are kept. The blocked clients and subscriptions of
+/// the old members are dropped.
 #[test]
 fn a_killed_cluster_loses_no_acknowledged_write() {
     let mut cluster = Cluster::start(&SMALL_SEGMENTS);
@@ -166,8 +167,8 @@ fn a_killed_cluster_loses_no_acknowledged_write() {
     check(&node);
 }
 
-/// Returns the directory of a node that wrote `a` and `b`, saved after each, wrote `key0` to
-/// `key29` across several segments, and stopped cleanly.
+/// Returns the directory of a cleanly stopped node. The node wrote `a` and `b` with a SAVE after
+/// each, and then wrote `key0` to `key29` across several segments.
 fn stopped_node() -> TempDir {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &SMALL_SEGMENTS);
@@ -265,7 +266,8 @@ fn wrong_arguments_are_refused() {
     Recovery::run(&[&dir], &[ACCEPT, "--skip", &format!("{index}:7")]).fails_with("no request");
 }
 
-/// A skipped write keeps its revision, so a later write that names a fencing token still applies.
+/// A skipped write still consumes its revision, so a later write that refers to a fencing token
+/// still applies.
 #[test]
 fn a_skipped_write_does_not_shift_later_fencing_tokens() {
     let dir = TempDir::new();
@@ -281,8 +283,8 @@ fn a_skipped_write_does_not_shift_later_fencing_tokens() {
     assert_eq!(recovery.query_recovered("MGET unwanted guarded"), "[Nil 1]");
 }
 
-/// Creates the directory of a single node whose log has a bootstrap entry followed by `entries`,
-/// given as (log time, operations).
+/// Creates the directory of a single node whose log has a bootstrap entry followed by `entries`.
+/// Each entry is `(log time, operations)`.
 fn directory_with(entries: &[(u64, Vec<Vec<u8>>)]) -> TempDir {
     let bootstrap = entry::encode_bootstrap(7, [1, 2], &[], &[]);
     let first = (entries[0].0, vec![bootstrap, entry::encode_register(1, 1, "")]);
@@ -370,8 +372,8 @@ fn old_members_do_not_limit_memory() {
     );
 }
 
-/// New tokens exceed those of omitted entries, even if the old cluster's time was ahead of the new
-/// node's clock.
+/// New fencing tokens are higher than those in omitted entries, even if the old cluster's time was
+/// ahead of the new node's clock.
 #[test]
 fn fencing_tokens_keep_rising() {
     let lock = |incarnation| {

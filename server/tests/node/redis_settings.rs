@@ -174,7 +174,7 @@ fn settings_of_common_deployments_are_accepted() {
     assert_eq!(parse(&by_name).expect("the configuration is valid").announced(), "a.example:6379");
 }
 
-/// CONFIG GET returns every setting in the list, and Steadfast knows every setting that
+/// CONFIG GET returns every setting in `defaults.conf`, and Steadfast recognizes every setting that
 /// `CONFIG GET *` returns.
 fn every_setting_is_known(server: Server) {
     server.run("", |connect| {
@@ -200,7 +200,7 @@ fn every_setting_is_known(server: Server) {
     });
 }
 
-/// CONFIG GET returns the value from CONFIG SET, even for ignored settings.
+/// CONFIG GET returns the value that CONFIG SET stored, even for ignored settings.
 fn settings_round_trip(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
@@ -241,7 +241,8 @@ fn settings_round_trip(server: Server) {
 
 test_on_node_and_redis!(every_setting_is_known, settings_round_trip);
 
-/// A node that replies before syncing rejects a switch to `always`, which requires a restart.
+/// A node that replies before syncing cannot switch to `appendfsync always` at runtime. The change
+/// requires a restart.
 #[test]
 fn appendfsync_cannot_become_stronger() {
     let dir = TempDir::new();

@@ -100,7 +100,8 @@ fn backup_is_restored_completely() {
     assert_eq!(query(&mut client, "ACL USERS"), "[default]");
 }
 
-/// A backup neither replaces the target node's password nor overrides the flags of a first startup.
+/// Restoring a backup neither replaces the target node's password nor overrides the flags given at
+/// first startup.
 #[test]
 fn a_backup_does_not_bring_back_an_old_password() {
     let (dir, volume) = (TempDir::new(), TempDir::new());

@@ -36,8 +36,8 @@ impl Operator {
         self.dir.path().join(name)
     }
 
-    /// Runs a section, with the examples in it replaced by real values. A command with the comment
-    /// `# fails` must fail.
+    /// Runs the commands of a section, replacing example values with real ones. A command with the
+    /// comment `# fails` must fail.
     fn follow(&mut self, heading: &str, replacements: &[(&str, String)]) {
         self.nodes.clear();
         for line in self.sections.remove(heading).expect("the runbook has this section") {

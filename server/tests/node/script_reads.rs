@@ -58,7 +58,8 @@ fn read_only_scripts_do_not_enter_the_log() {
             assert_eq!(call(&mut client, &[name, script, "0"]), number.to_string(), "{name}");
         }
         assert_eq!(query(&mut client, "CLIENT UNPAUSE"), "OK");
-        // The node's own requests, such as its memory limit, may arrive at any time.
+        // The node's internal requests, such as reporting its memory limit, may be applied at any
+        // time.
         let applied = || node.info("total_requests_applied");
         wait_for("a script runs without a request in the log", || {
             let before = applied();
@@ -69,8 +70,8 @@ fn read_only_scripts_do_not_enter_the_log() {
     cluster.assert_equal();
 }
 
-/// A script keeps its position among the writes of its connection, even if its function is replaced
-/// by one that writes while the call is queued.
+/// A script runs in order with the writes on its connection, even if its function is replaced with
+/// a writing one while the call is queued.
 #[test]
 fn pipelines_keep_scripts_in_order() {
     let dir = TempDir::new();
@@ -120,7 +121,8 @@ fn script_reads_obey_acls_and_renamed_commands() {
     assert!(log.contains("context lua object secret username reader"), "{log}");
 }
 
-/// The calls of logged and of read-only scripts are counted once, and shown to monitors.
+/// Commands called by logged scripts and by read-only scripts are counted once and shown to
+/// monitors.
 #[test]
 fn script_calls_are_counted_and_monitored() {
     let dir = TempDir::new();
@@ -147,7 +149,7 @@ fn script_calls_are_counted_and_monitored() {
     assert_eq!(node.info("keyspace_misses").as_deref(), Some("2"));
 }
 
-/// A script that stores the replies of `INFO`, `LASTSAVE` and `WAIT` leaves the replicas equal.
+/// Replicas do not diverge if a script stores the replies of `INFO`, `LASTSAVE` and `WAIT`.
 #[test]
 fn server_commands_in_scripts_are_equal_on_all_replicas() {
     let cluster = Cluster::start(&[]);

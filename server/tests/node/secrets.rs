@@ -1,5 +1,5 @@
-//! Other users of the machine find no password in the process list, in errors or on disk, and
-//! cannot read the data.
+//! Other users of the machine cannot read the data, and cannot find a password in the process list,
+//! in error messages or on disk.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -38,7 +38,7 @@ fn process_title_contains_no_password() {
     tool.wait().expect("the tool exits when its connection closes");
 }
 
-/// A configuration error near a password is reported without the password.
+/// A configuration error on a line that contains a password is reported without the password.
 #[test]
 fn startup_errors_contain_no_password() {
     let dir = TempDir::new();

@@ -128,8 +128,8 @@ fn startup_can_be_interrupted() {
     assert_eq!(node.client().call(&["DBSIZE"]).expect("the node is serving"), Reply::Int(5000));
 }
 
-/// Runs a logged script whose estimated cost is about `seconds`. SCAN is charged for all hash
-/// slots, but returns immediately here.
+/// Runs a logged script whose estimated cost is about `seconds`. Each SCAN is charged as if it
+/// visited all hash slots, but returns immediately because the database is empty.
 fn run_expensive_script(client: &mut Client, seconds: u32) {
     let script =
         "redis.call('SELECT', 1) for i = 1, 12000 * ARGV[1] do redis.call('SCAN', 0) end return 1";
@@ -141,7 +141,7 @@ fn index(node: &Node, field: &str) -> u64 {
     node.info(field).and_then(|index| index.parse().ok()).expect("INFO reports the index")
 }
 
-/// A log of a few hundred bytes gets a snapshot if it is expensive to apply.
+/// A log of only a few hundred bytes triggers a snapshot if it is expensive to apply.
 #[test]
 fn expensive_log_triggers_snapshot() {
     let dir = TempDir::new();

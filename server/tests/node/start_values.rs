@@ -1,5 +1,5 @@
-//! How startup applies the replicated settings from flags and files
-//! (docs/security.md), on a single node and on a cluster.
+//! How startup applies the replicated settings from flags and files (docs/security.md), on a single
+//! node and on a cluster.
 
 use std::fs;
 
@@ -29,8 +29,8 @@ fn assert_setting(nodes: &[Node], name: &str, value: &str) {
     }
 }
 
-/// Changed flags apply to all nodes, a removed flag restores the default, and a setting that no
-/// flag ever configured is unchanged.
+/// A changed flag applies to all nodes, and removing a flag restores the default. A setting that
+/// was never given as a flag keeps its value.
 #[test]
 fn changed_and_removed_flags_take_effect() {
     on_one_and_three(|nodes| {
@@ -45,8 +45,8 @@ fn changed_and_removed_flags_take_effect() {
     });
 }
 
-/// An unchanged flag undoes CONFIG SET on a single node. In a cluster it does so only with
-/// `--reapply-config`.
+/// After a restart, an unchanged flag overrides CONFIG SET on a single node. In a cluster it does
+/// so only with `--reapply-config`.
 #[test]
 fn an_unchanged_flag_wins_only_on_a_single_node() {
     on_one_and_three(|nodes| {
@@ -144,8 +144,8 @@ fn a_rewritten_file_can_be_edited() {
     assert_logins(&nodes, &["fourth"], &["second", "third"]);
 }
 
-/// A member that gets its original file back after CONFIG REWRITE, as in Kubernetes, does not
-/// remove the cluster's password.
+/// If a member's config file is reset to its original contents after CONFIG REWRITE, as happens in
+/// Kubernetes, the cluster keeps its password.
 #[test]
 fn the_original_file_keeps_a_password_that_was_only_rewritten() {
     let (dir, ports) = (TempDir::new(), [free_port(), free_port(), free_port()]);
@@ -169,8 +169,8 @@ fn the_original_file_keeps_a_password_that_was_only_rewritten() {
     }
 }
 
-/// Without a majority, a member serves no clients and records nothing. It applies its change once a
-/// majority is available, even after another restart.
+/// Without a majority, a member serves no clients and does not record its changed flags. It applies
+/// the change once a majority is available, even if it restarts again in the meantime.
 #[test]
 fn a_change_waits_for_a_majority() {
     let mut cluster = Cluster::start(&["--requirepass", "old"]);

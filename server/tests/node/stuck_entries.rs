@@ -1,5 +1,5 @@
-//! The server log identifies a Raft log entry that does not finish, both while it runs and after
-//! the node was killed during it.
+//! The server log identifies a Raft entry that never finishes applying, both while it runs and
+//! after the node is killed in the middle of it.
 
 use std::fs;
 use std::path::Path;
@@ -26,7 +26,7 @@ fn kill_while_replaying_script(node: &mut Node, data: &Path) {
     node.kill();
 }
 
-/// The entry is logged with its command and user while it runs, and SIGTERM still stops the
+/// While the entry runs, the node logs it with its command and user, and SIGTERM still stops the
 /// process. After a kill during replay, the next startup prints the command that skips exactly that
 /// request.
 #[test]
@@ -71,8 +71,8 @@ fn an_endless_entry_is_named_and_does_not_block_sigterm() {
     assert!(warning.contains(&position) && warning.contains(&command), "{warning}");
 }
 
-/// After a kill during a healthy replay, the next startup reports that the entry was fine. Later
-/// startups do not mention it.
+/// If the node was killed during a healthy replay, the next startup warns about the entry and then
+/// reports that it was fine. Later startups do not mention it.
 #[test]
 fn a_healthy_replay_withdraws_the_warning() {
     let dir = TempDir::new();
@@ -80,7 +80,7 @@ fn a_healthy_replay_withdraws_the_warning() {
     let mut node = Node::start(&data, &["--logfile", &log.display().to_string()]);
     assert_eq!(query(&mut node.client(), "SET key value"), "OK");
     node.kill();
-    // The record of a process that was killed in entry 1, before the first request.
+    // Simulate a process that was killed while replaying entry 1, before its first request.
     fs::write(data.join("replay-position"), [&[1][..], &[0; 111]].concat())
         .expect("the directory is writable");
     node.restart();

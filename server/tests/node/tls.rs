@@ -42,7 +42,7 @@ fn net(identity: &Identity) -> PeerNet {
     PeerNet::new(credentials, None)
 }
 
-/// Whether both ends failed and the connector reported an authentication error.
+/// Returns whether both ends failed and the connector reported an authentication error.
 fn is_rejected(results: &(io::Result<u64>, io::Result<u64>)) -> bool {
     let (server, client) = results;
     server.is_err()

@@ -133,7 +133,8 @@ fn errors_of_calls_in_scripts_count_once(server: Server) {
     });
 }
 
-/// Commands after a successful AUTH need the new user's permission.
+/// Commands that follow a successful AUTH in a transaction are checked against the new user's
+/// permissions.
 fn a_transaction_can_log_in(server: Server) {
     server.run("", |connect| {
         let mut client = connect();
@@ -236,8 +237,8 @@ fn three_nodes_refuse_writes_while_a_required_replica_is_down() {
     cluster.assert_equal();
 }
 
-/// Entries that each fill a stream node are trimmed one by one on every member, even after restarts
-/// from a snapshot and from the log.
+/// If each entry fills a whole stream node, every member trims the entries one by one, even after
+/// restarting from a snapshot or from the log.
 #[test]
 fn three_nodes_trim_by_entry_size() {
     let mut cluster = Cluster::start(&[]);

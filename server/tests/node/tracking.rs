@@ -12,7 +12,7 @@ fn send(client: &mut Client, lines: &[&str]) {
     client.send_raw(lines.concat().as_bytes()).expect("the request is sent");
 }
 
-/// Returns a RESP3 client. If `how` is given, enables tracking with those options.
+/// Returns a RESP3 client. If `options` is given, enables tracking with those options.
 fn tracker(node: &Node, options: Option<&str>) -> Client {
     let mut client = node.client();
     assert!(query(&mut client, "HELLO 3").starts_with("Map"));
@@ -33,8 +33,8 @@ fn assert_quiet(client: &mut Client) {
     assert_eq!(query(client, "PING"), "PONG");
 }
 
-/// A key is invalidated once per read, whichever client changes it. An invalidation caused by a
-/// client's own command or transaction follows the reply.
+/// A key is invalidated once per read, regardless of which client changes it. An invalidation
+/// caused by a client's own command or transaction follows the reply.
 #[test]
 fn readers_are_invalidated_once() {
     let dir = TempDir::new();
@@ -282,8 +282,8 @@ fn bcast_invalidates_all_keys_with_a_prefix() {
     });
 }
 
-/// Invalidations for a RESP2 client go to a subscribed connection. The client is notified if that
-/// connection has closed.
+/// With REDIRECT, invalidations for a RESP2 client go to another, subscribed connection. The client
+/// is notified if that connection has closed.
 #[test]
 fn messages_are_redirected() {
     let dir = TempDir::new();
@@ -350,8 +350,8 @@ fn tracking_table_is_bounded() {
     wait_for("the tracking table is empty", || (sizes() == ["0", "0", "0"]).then_some(()));
 }
 
-/// A client that does not read its invalidations is disconnected at the pub/sub output limit. A
-/// reply may exceed that limit.
+/// A client that does not read its invalidations is disconnected at the pub/sub output limit.
+/// Ordinary replies may exceed that limit.
 #[test]
 fn slow_tracking_client_is_disconnected() {
     let dir = TempDir::new();

@@ -22,8 +22,8 @@ fn query_socket(path: &Path, line: &str) -> Option<String> {
     String::from_utf8(text).ok()
 }
 
-/// The socket has the configured permissions. It replaces a socket left by a crashed server, but
-/// never that of a running server.
+/// The socket has the configured permissions. It replaces a stale socket left by a crashed server,
+/// but never the socket of a running server.
 #[test]
 fn socket_file_is_created_and_removed() {
     let dir = TempDir::new();

@@ -4,8 +4,8 @@
 use crate::harness::{Node, TempDir, next_reply, query, wait_for};
 use crate::three_nodes::Cluster;
 
-/// On any node, `WAIT` counts the other nodes that have the client's writes. With one node down it
-/// times out with 1, or returns 2 once that node is back.
+/// On any node, `WAIT` counts the other nodes that have the client's writes. With one node down,
+/// `WAIT 2` either times out and returns 1, or returns 2 once that node is back.
 #[test]
 fn wait_counts_nodes_that_have_the_write() {
     let mut cluster = Cluster::start(&[]);

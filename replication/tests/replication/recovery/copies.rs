@@ -1,8 +1,9 @@
-//! Tests of directory copies made file by file while the log is being written, as `tar` and `cp`
-//! make them: each file from start to end, in any order and at any time.
+//! Tests of directory copies that are made while the log is being written. As with `tar` and `cp`,
+//! each file is read from start to end, but the files are read in any order and at different times.
 //!
-//! Whether it is unpacked into an empty directory or a used one, the copy must recover to one state
-//! that the log had, including everything acknowledged before the copy began.
+//! Whether it is unpacked into an empty directory or an existing one, the copy must recover to a
+//! state that the log was once in. That state must include everything acknowledged before the copy
+//! began.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,12 +20,12 @@ use super::log_harness::{
 /// How the copying program lists the directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ListingMode {
-    /// All names at the start, sorted, as by `tar --sort=name` or by inode.
+    /// Lists all names up front and sorts them, like `tar --sort=name` or `--sort=inode`.
     Sorted,
-    /// All names at the start, in directory order, as by GNU tar and cp.
+    /// Lists all names up front in directory order, like GNU tar and cp.
     AtOnce,
-    /// This many names at a time between reads, in hash order, as by busybox. Files created
-    /// meanwhile may be missed.
+    /// Lists this many names at a time in hash order and reads files in between, like BusyBox.
+    /// Files created during the copy may be missed.
     Incremental(usize),
 }
 
@@ -51,7 +52,7 @@ struct OpenFile {
 struct DirectoryCopy {
     listing: ListingMode,
     salt: u64,
-    /// Names that are listed but not yet read. The next one is last.
+    /// Names that have been listed but not yet read, in reverse order.
     names: Vec<String>,
     /// The hash of the last name that was listed.
     listed_to: Option<u64>,
@@ -132,8 +133,8 @@ pub(crate) fn contents(recovered: &Recovered) -> (HardState, Option<(u64, u64)>,
     (recovered.hard_state, snapshot, recovered.entries.clone())
 }
 
-/// Returns whether `recovered` is a prefix of a log that the node had since the copy began, and
-/// contains everything that the node had at that start.
+/// Returns whether `recovered` is a prefix of some state of the log since the copy began, and
+/// includes everything that the log held when the copy began.
 fn is_restored(harness: &LogHarness, recovered: &Recovered, since: usize) -> bool {
     let (hard_state, snapshot, entries) = contents(recovered);
     let (index, term) = snapshot.unwrap_or_default();
@@ -183,11 +184,11 @@ pub(crate) async fn start_restored(disk: MemoryDisk, context: &str) -> (Recovere
 #[derive(Default, Debug)]
 struct CopyStats {
     opened: usize,
-    /// Copies that would be rejected as damaged if they were the original.
+    /// Copies that would be rejected as damaged if they were opened as the original directory.
     with_gaps: usize,
     /// Copies during which more than one snapshot was saved.
     long: usize,
-    /// Old files that were not part of the archive unpacked over them.
+    /// Existing files that the archive unpacked over them did not contain.
     replaced: usize,
 }
 
@@ -265,26 +266,26 @@ fn run_seeds(seeds: std::ops::Range<u64>, chunk_bytes: usize) -> CopyStats {
     stats
 }
 
-/// If each file is read atomically, every copy opens with everything acknowledged before it began.
-/// This holds for any number of concurrent snapshots, and when it is unpacked over files from
-/// another time or history.
+/// If each file is read atomically, every copy opens and contains everything acknowledged before
+/// the copy began. This holds no matter how many snapshots are taken meanwhile, and even if the
+/// copy is unpacked over files from another point in time or a diverged history.
 #[test]
 fn a_copy_of_whole_files_opens() {
     let stats = run_seeds(0..30, 1 << 20);
     assert!(stats.opened > 100 && stats.long > 50 && stats.replaced > 100, "{stats:?}");
 }
 
-/// If files are read in chunks while they are written, a copy can contain a later record but lack
-/// an earlier one. In the original directory, that is rejected as a lost write. A copy opens with
-/// everything acknowledged before it began.
+/// If files are read in chunks while they are being written, a copy can contain a later record but
+/// lack an earlier one. In the original directory, such a gap would be rejected as a lost write. A
+/// copy still opens, and contains everything acknowledged before the copy began.
 #[test]
 fn copy_read_in_chunks_opens() {
     let stats = run_seeds(100..200, 512);
     assert!(stats.opened > 200 && stats.long > 100 && stats.with_gaps > 10, "{stats:?}");
 }
 
-/// A crash at any operation while opening a copy that was unpacked over a used directory does not
-/// change what the next startup finds.
+/// A copy is unpacked over an existing directory, and the node crashes at each disk operation in
+/// turn while opening it. The next startup always recovers the same state.
 #[test]
 fn a_crash_while_a_copy_is_opened_changes_nothing() {
     run(async {

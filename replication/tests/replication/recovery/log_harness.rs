@@ -139,8 +139,8 @@ pub(crate) enum LogOp {
     NewTerm { replaced: u64 },
     /// Commits all entries and saves a snapshot `back` entries before the end.
     Snapshot { back: u64 },
-    /// Installs a leader's snapshot `ahead` entries past the end of the log, or over uncommitted
-    /// entries that conflict with it.
+    /// Installs a leader's snapshot `ahead` entries past the end of the log. If `contradicting` is
+    /// set, the snapshot conflicts with uncommitted entries instead.
     Install { ahead: u64, contradicting: bool },
     /// Replaces the node metadata.
     SaveMeta,
@@ -156,8 +156,8 @@ pub(crate) struct LogHarness {
     number: u64,
     /// The initial state, followed by the state after each request.
     pub(crate) states: Vec<LogState>,
-    /// The index in `states` of the last acknowledged state. `durable` is the last one that is
-    /// durable in every fsync mode.
+    /// The index in `states` of the last acknowledged state. `durable` is the index of the last
+    /// state that is durable in every fsync mode.
     pub(crate) acked: usize,
     pub(crate) durable: usize,
     committed: u64,
@@ -277,9 +277,9 @@ impl LogHarness {
     }
 
     /// Returns the next event, or `None` if the log writer has stopped.
-    pub(crate) async fn next_event(&mut self) -> Option<LogEvent> {
-        let next_event = self.events.recv().await;
-        match &next_event {
+    pub(crate) async fn event(&mut self) -> Option<LogEvent> {
+        let event = self.events.recv().await;
+        match &event {
             Some(LogEvent::Fatal(error)) => self.fatal = Some(error.to_string()),
             Some(LogEvent::Appended { number } | LogEvent::Installed { number, .. })
                 if *number == self.number =>
@@ -300,13 +300,13 @@ impl LogHarness {
             Some(LogEvent::SpaceAvailable) => self.space_available_events += 1,
             _ => {}
         }
-        next_event
+        event
     }
 
     /// Waits until the last request is acknowledged. Returns `false` if the log writer has stopped.
     pub(crate) async fn settle(&mut self) -> bool {
         while self.acked + 1 < self.states.len() {
-            if self.next_event().await.is_none() {
+            if self.event().await.is_none() {
                 return false;
             }
         }
@@ -349,9 +349,9 @@ impl LogHarness {
                 let compact_to = index.saturating_sub(2);
                 let chunks = state_chunks(index, at);
                 self.send(LogRequest::SaveSnapshot { meta, chunks, compact_to }).await;
-                let is_snapshot_end = |events: &LogEvent| {
+                let is_snapshot_end = |event: &LogEvent| {
                     matches!(
-                        events,
+                        event,
                         LogEvent::SnapshotSaved { .. } | LogEvent::SnapshotFailed { .. }
                     )
                 };
@@ -384,7 +384,7 @@ impl LogHarness {
                 self.incarnation += 1;
                 self.send(LogRequest::SaveMeta { meta: meta(self.incarnation), must_sync: true })
                     .await;
-                self.wait_for(|events| matches!(events, LogEvent::MetaSaved)).await
+                self.wait_for(|event| matches!(event, LogEvent::MetaSaved)).await
             }
             LogOp::Idle => {
                 tokio::time::sleep(Duration::from_secs(3)).await;
@@ -402,8 +402,8 @@ impl LogHarness {
     }
 
     async fn wait_for(&mut self, predicate: impl Fn(&LogEvent) -> bool) -> bool {
-        while let Some(events) = self.next_event().await {
-            if predicate(&events) {
+        while let Some(event) = self.event().await {
+            if predicate(&event) {
                 return true;
             }
         }
@@ -413,7 +413,7 @@ impl LogHarness {
     /// Closes the log cleanly.
     pub(crate) async fn close(mut self) -> Self {
         self.send(LogRequest::Close).await;
-        while self.next_event().await.is_some() {}
+        while self.event().await.is_some() {}
         self
     }
 

@@ -1,8 +1,9 @@
-//! Tests of backups that are unpacked under a running node, which is restarted afterwards, or that
-//! are only partly unpacked.
+//! Tests of two kinds of restore: a backup that is unpacked while the node is still running, and a
+//! backup that is only partly unpacked.
 //!
-//! For any order of files and any point of interruption, startup must either find one state that
-//! the log had or fail. Unpacking the backup again must restore its state.
+//! Whatever the order of the files and wherever unpacking is interrupted, startup must either
+//! recover a state that the log was once in, or fail. Unpacking the backup again must restore it
+//! completely.
 
 use std::collections::BTreeMap;
 
@@ -136,8 +137,9 @@ async fn unpacked_under_load(seed: u64) {
     assert_eq!(contents(&found), contents(&recover_backup(archive).await), "seed {seed}");
 }
 
-/// A running log never touches the unpacked files of a backup when it creates segments and
-/// snapshots, removes files or saves its metadata. The next startup finds exactly the backup.
+/// A running log never touches the unpacked files of a backup, even when it creates segments and
+/// snapshots, removes files or saves its metadata. The next startup recovers exactly the state of
+/// the backup.
 #[test]
 fn backup_unpacked_under_running_node_stays_intact() {
     for seed in 0..300 {
@@ -157,10 +159,10 @@ struct RestoreStats {
 
 /// Starts the log. If startup fails, checks that no file changed and that the error says what to
 /// do.
-async fn try_start(disk: &MemoryDisk, context: &str) -> Option<(LogHarness, Recovered)> {
+async fn started(disk: &MemoryDisk, context: &str) -> Option<(LogHarness, Recovered)> {
     let before = disk.files();
     match LogHarness::start(disk.clone(), SMALL_SEGMENTS).await {
-        Ok(try_start) => Some(try_start),
+        Ok(started) => Some(started),
         Err(error) => {
             let text = OpenError::Store(error).to_string();
             assert!(text.contains("npack"), "{context}: {text}");
@@ -196,10 +198,10 @@ async fn check_partial_unpack(seed: u64, stats: &mut RestoreStats) {
     }
     unpack(&disk, &part).await;
     let context = format!("seed {seed}, {} of {} files", part.len(), files.len());
-    match try_start(&disk, &context).await {
+    match started(&disk, &context).await {
         None => stats.refused += 1,
         Some((mut harness, found)) => {
-            // A part of a backup recovers to a state that the log had: see
+            // A partial backup recovers to an earlier state of the log: see
             // `a_part_of_a_backup_is_an_earlier_state`.
             let is_old = contents(&found) == contents(&old);
             let is_new =
@@ -212,7 +214,7 @@ async fn check_partial_unpack(seed: u64, stats: &mut RestoreStats) {
             run_random_ops(&mut harness, &mut rng, 5).await;
             unpack_while_running(&mut harness, rest, &mut rng).await;
             let disk = harness.disk.after_power_cut(|| true);
-            if let Some((_, later)) = try_start(&disk, &context).await {
+            if let Some((_, later)) = started(&disk, &context).await {
                 let is_own = harness.states.iter().any(|state| state.matches(&later));
                 let is_backup = contents(&later) == contents(&recover_backup(archive).await);
                 assert!(
@@ -232,9 +234,9 @@ async fn check_partial_unpack(seed: u64, stats: &mut RestoreStats) {
     );
 }
 
-/// A backup is unpacked up to any byte of any file, into an empty directory or a used one. Startup
-/// fails, finds the old state, or finds a state of the backup, but never a mixture, even if the
-/// rest is unpacked after that startup. Unpacking again restores the whole backup.
+/// Unpacking a backup into an empty or existing directory is interrupted at an arbitrary byte.
+/// Startup then fails, recovers the old state, or recovers a state from the backup. It never mixes
+/// the two, even if the rest is unpacked after startup. Unpacking again restores the whole backup.
 #[test]
 fn partly_unpacked_backup_never_mixes_states() {
     let mut stats = RestoreStats::default();
@@ -244,7 +246,8 @@ fn partly_unpacked_backup_never_mixes_states() {
     assert!(stats.refused > 100 && stats.old > 20 && stats.new > 20, "{stats:?}");
 }
 
-/// Whichever files of a backup are missing, a successful recovery finds a state that the log had.
+/// No matter which files of a backup are missing, a successful recovery returns a state that the
+/// log was once in.
 #[test]
 fn a_part_of_a_backup_is_an_earlier_state() {
     let mut opened = 0;
@@ -300,12 +303,13 @@ fn node_starts_with_corrupted_list_of_restored_files() {
         run_random_ops(&mut harness, &mut rng, 5).await;
         let disk = harness.disk.after_power_cut(|| true);
         unpack(&disk, &archives[0]).await;
-        assert!(try_start(&disk, "over a used directory").await.is_none());
+        assert!(started(&disk, "over a used directory").await.is_none());
     });
 }
 
-/// On a file system where a file inherits the creation time of its name, a node can restart
-/// repeatedly without mistaking its own directory for a copy or a mixture.
+/// Some file systems give a new file the creation time of the previous file with that name. A node
+/// can restart repeatedly on such a file system without mistaking its own directory for a copy or a
+/// partial restore.
 #[test]
 fn inherited_creation_times_are_harmless() {
     run(async {
@@ -324,9 +328,10 @@ fn inherited_creation_times_are_harmless() {
     });
 }
 
-/// A complete copy of a directory whose first startup was interrupted at any operation opens as an
-/// empty directory, even after a crash while it is opened. Regression test: seed 1798280950925 at
-/// d80fa54 reported a partly unpacked backup.
+/// If the first startup was interrupted at any operation, a complete copy of that directory opens
+/// as an empty log, even after a crash while opening it.
+///
+/// Regression test: seed 1798280950925 at d80fa54 reported a partly unpacked backup.
 #[test]
 fn a_copy_of_an_interrupted_first_start_opens() {
     run(async {

@@ -41,8 +41,8 @@ fn last_of(state: &LogState) -> EntryId {
     EntryId { term, index }
 }
 
-/// After each step of a history with replaced entries, snapshots and installs, the whole log is
-/// found.
+/// Salvage recovers the whole log after each step of a history with replaced entries, snapshots and
+/// installs.
 #[test]
 fn an_intact_log_is_complete() {
     run(async {
@@ -66,8 +66,8 @@ fn an_intact_log_is_complete() {
     });
 }
 
-/// Whichever byte is changed or file is removed, the result is a prefix of the log, and a shorter
-/// log is never reported as complete.
+/// No matter which byte is changed or which file is removed, the result is a prefix of the log, and
+/// a shortened log is never reported as complete.
 #[test]
 fn damage_is_never_silent() {
     run(async {
@@ -120,7 +120,8 @@ fn the_state_ends_at_the_last_good_entry() {
     assert!(later.eq(21..=40));
 }
 
-/// The voters follow the membership changes in the log, through a joint configuration.
+/// The salvaged voter set reflects the membership changes in the log, including a joint
+/// configuration.
 #[test]
 fn voters_follow_the_log() {
     let (add, remove, learner) = (0, 1, 2);

@@ -54,7 +54,7 @@ async fn save_large(harness: &mut LogHarness, index: u64) {
             .expect("the writer should accept the chunk");
     }
     while harness.snapshots == before {
-        harness.next_event().await.expect("log writer should be running");
+        harness.event().await.expect("log writer should be running");
     }
 }
 
@@ -73,8 +73,8 @@ async fn read_at_least(bytes: usize, channel: &mut mpsc::Receiver<Bytes>) -> Vec
     state
 }
 
-/// A snapshot that is being sent stays readable from the requested offset to its end, however many
-/// newer ones are taken meanwhile. It is deleted afterwards.
+/// A snapshot that is being sent stays readable from the requested offset to the end, no matter how
+/// many newer snapshots are taken meanwhile. It is deleted after the transfer.
 #[test]
 fn a_snapshot_stays_until_it_is_sent() {
     run(async {
@@ -84,8 +84,7 @@ fn a_snapshot_stays_until_it_is_sent() {
         assert!(harness.execute(&APPEND).await);
         save_large(&mut harness, 3).await;
         harness.send(LogRequest::LoadSnapshot { to: 2 }).await;
-        let Some(LogEvent::SnapshotLoading { snapshot: Some(stream), .. }) =
-            harness.next_event().await
+        let Some(LogEvent::SnapshotLoading { snapshot: Some(stream), .. }) = harness.event().await
         else {
             panic!("the snapshot should load");
         };
@@ -126,7 +125,7 @@ async fn check_unreadable_snapshot(offset: u64, header_is_intact: bool) {
     file.write_at(&[0xA5; 8], offset).expect("write should succeed"); // the state starts at byte 124
     for is_corrupted in [true, false] {
         harness.send(LogRequest::LoadSnapshot { to: 2 }).await;
-        let Some(LogEvent::SnapshotLoading { snapshot, .. }) = harness.next_event().await else {
+        let Some(LogEvent::SnapshotLoading { snapshot, .. }) = harness.event().await else {
             panic!("expected a `SnapshotLoading` event");
         };
         assert_eq!(snapshot.is_some(), header_is_intact || !is_corrupted);
@@ -138,7 +137,7 @@ async fn check_unreadable_snapshot(offset: u64, header_is_intact: bool) {
                     (state.len() as u64) < meta.bytes,
                     "a corrupted snapshot should not be delivered in full"
                 );
-                assert!(matches!(harness.next_event().await, Some(LogEvent::SnapshotUnreadable)));
+                assert!(matches!(harness.event().await, Some(LogEvent::SnapshotUnreadable)));
             } else {
                 assert_eq!((meta.index, state), (9, state_bytes(9, 1).concat()));
             }
@@ -154,8 +153,8 @@ async fn check_unreadable_snapshot(offset: u64, header_is_intact: bool) {
     harness.check(&recovered, harness.states.len() - 1);
 }
 
-/// A resumed transfer may read an intact end while the start of the file is corrupted. If the
-/// receiver rejects the snapshot, the whole file is read again.
+/// A resumed transfer reads only the end of the file, so it misses corruption at the start. If the
+/// receiver rejects the snapshot, the sender verifies the whole file.
 #[test]
 fn rejected_snapshot_is_verified_again() {
     run(async {
@@ -170,7 +169,7 @@ fn rejected_snapshot_is_verified_again() {
         for is_rejected in [false, true] {
             harness.send(LogRequest::LoadSnapshot { to: 2 }).await;
             let Some(LogEvent::SnapshotLoading { snapshot: Some(stream), .. }) =
-                harness.next_event().await
+                harness.event().await
             else {
                 panic!("the snapshot should load, because its header is intact");
             };
@@ -182,13 +181,14 @@ fn rejected_snapshot_is_verified_again() {
             if is_rejected {
                 rejected.send(()).expect("the reader should wait for the outcome");
                 assert_eq!(chunks.recv().await, None);
-                assert!(matches!(harness.next_event().await, Some(LogEvent::SnapshotUnreadable)));
+                assert!(matches!(harness.event().await, Some(LogEvent::SnapshotUnreadable)));
             }
         }
     });
 }
 
-/// A snapshot counts only once it is completely written.
+/// Appends are acknowledged while a snapshot is being written. The snapshot takes effect only once
+/// it is complete.
 #[test]
 fn appends_continue_while_snapshot_is_written() {
     run(async {
@@ -208,7 +208,7 @@ fn appends_continue_while_snapshot_is_written() {
         feed(&channel, 3, append).await;
         let mut harness = shared.into_inner();
         while harness.snapshots == 0 {
-            harness.next_event().await.expect("log writer should be running");
+            harness.event().await.expect("log writer should be running");
         }
         assert!(harness.execute(&APPEND).await);
         let recovered = inspect(&disk, SMALL_SEGMENTS).await.expect("log should be intact");
@@ -231,7 +231,7 @@ fn abandoned_snapshot_leaves_no_file() {
             .await
             .expect("the writer should accept the chunk");
         drop(channel);
-        assert!(matches!(harness.next_event().await, Some(LogEvent::SnapshotAbandoned)));
+        assert!(matches!(harness.event().await, Some(LogEvent::SnapshotAbandoned)));
         assert_eq!(snapshots(&disk), Vec::<String>::new());
         assert!(harness.execute(&APPEND).await && harness.execute(&SNAPSHOT).await);
         let recovered = inspect(&disk, SMALL_SEGMENTS).await.expect("log should be intact");
@@ -239,8 +239,8 @@ fn abandoned_snapshot_leaves_no_file() {
     });
 }
 
-/// A leader's snapshot at the same or a later index replaces a local snapshot at any stage of being
-/// written.
+/// A snapshot from the leader at the same or a later index supersedes a local snapshot, no matter
+/// how much of the local one has been written.
 #[test]
 fn install_supersedes_local_snapshot() {
     for (ahead, fed_before, fed_after) in
@@ -273,7 +273,8 @@ fn install_supersedes_local_snapshot() {
     }
 }
 
-/// A large obsolete file is truncated step by step, under a name that the next startup deletes.
+/// A large obsolete file is renamed and then truncated in steps. If the node crashes meanwhile, the
+/// next startup deletes the file.
 #[test]
 fn large_files_are_freed_incrementally() {
     run(async {

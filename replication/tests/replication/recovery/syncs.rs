@@ -1,4 +1,5 @@
-//! Tests of when data becomes durable if no reply waits for the sync.
+//! Tests of when data becomes durable in the fsync modes that acknowledge a write before syncing
+//! it.
 
 use std::time::Duration;
 
@@ -69,7 +70,7 @@ fn everysec_syncs_under_load() {
     });
 }
 
-/// When a requested sync is reported, all earlier writes are durable.
+/// Once a requested sync is reported as complete, all earlier writes are durable.
 #[test]
 fn explicit_sync_works_in_every_mode() {
     run(async {
@@ -87,15 +88,15 @@ fn explicit_sync_works_in_every_mode() {
             assert!(harness.execute(&LogOp::Append { count: 5, bytes: 20 }).await);
             assert!(fsync == Fsync::Always || durable().await < 6, "{fsync:?}");
             harness.send(LogRequest::Sync { index: 6 }).await;
-            let report = harness.next_event().await;
+            let report = harness.event().await;
             assert!(matches!(report, Some(LogEvent::Synced { index: 6 })), "{report:?}");
             assert_eq!(durable().await, 6, "{fsync:?}");
         }
     });
 }
 
-/// An append waits neither for a background sync nor for the next segment, until some data has been
-/// unsynced for a second.
+/// Appends do not block on a background sync or on preparing the next segment, unless some data has
+/// been unsynced for a second.
 #[test]
 fn appends_continue_during_background_sync() {
     run(async {
@@ -125,8 +126,8 @@ fn appends_continue_during_background_sync() {
     });
 }
 
-/// An append does not wait for the log sync that a snapshot requires. The entries before the
-/// snapshot still become durable with it.
+/// Appends do not block on the log sync that a snapshot requires. The entries up to the snapshot's
+/// index still become durable together with the snapshot.
 #[test]
 fn appends_continue_during_snapshot_sync() {
     run(async {
@@ -153,8 +154,8 @@ fn appends_continue_during_snapshot_sync() {
     });
 }
 
-/// If each sync covers a lot of data, the next segment is not filled with zeroes first. Preparing
-/// it takes one disk operation instead of one per chunk.
+/// If each sync covers a lot of data, the next segment is not zero-filled in advance. Preparing it
+/// then takes one disk operation instead of one per chunk.
 #[test]
 fn large_groups_skip_zero_fill() {
     run(async {
@@ -175,8 +176,8 @@ fn large_groups_skip_zero_fill() {
     });
 }
 
-/// Either background worker may exit independently. The log writer then stops immediately, not when
-/// it next needs that worker.
+/// If either background worker exits, the log writer stops immediately instead of when it next
+/// needs that worker.
 #[test]
 fn a_log_does_not_outlive_its_workers() {
     run(async {

@@ -1,5 +1,5 @@
-//! A log that has lost its tail is refused, and the error names the missing entries. Crashes and
-//! backups cause no false alarm.
+//! A log that has lost its tail is rejected with an error that names the missing entries. Crashes
+//! and backups do not cause false positives.
 
 use steadfast_replication::driver::OpenError;
 use steadfast_replication::ports::{Disk, File};
@@ -87,7 +87,8 @@ async fn startup_error(disk: &MemoryDisk) -> String {
     text
 }
 
-/// Any number of deleted last segments is detected in every fsync mode, however the node stopped.
+/// Deleting any number of trailing segments is detected in every fsync mode, regardless of how the
+/// node stopped.
 #[test]
 fn deleted_segments_are_refused() {
     run(async {
@@ -115,8 +116,8 @@ fn deleted_segments_are_refused() {
     });
 }
 
-/// A last segment that is zeroed or truncated from any entry on is refused: after a clean stop, and
-/// after a kill of an idle node.
+/// A last segment that is zeroed or truncated starting at any entry is rejected, both after a clean
+/// shutdown and after an idle node is killed.
 #[test]
 fn a_zeroed_or_truncated_tail_is_refused() {
     run(async {
@@ -160,8 +161,8 @@ fn a_directory_without_meta_and_log_is_refused() {
     });
 }
 
-/// The recorded end is readable even if the log is damaged, follows a truncation by a new leader,
-/// and is exact only after a clean stop.
+/// The recorded end of the log is readable even if the log is damaged. It moves back when a new
+/// leader truncates the log, and is exact only after a clean shutdown.
 #[test]
 fn the_recorded_end_can_be_read() {
     run(async {
@@ -217,8 +218,8 @@ fn a_backup_with_a_newer_record_opens() {
     });
 }
 
-/// A node without a readable record starts with a warning, and writes a new one. One damaged slot
-/// needs no warning.
+/// If `end-of-log` is missing or unreadable, the node starts with a warning and rewrites the file.
+/// A single damaged slot does not cause a warning.
 #[test]
 fn a_lost_record_is_reported_and_replaced() {
     run(async {
@@ -241,8 +242,8 @@ fn a_lost_record_is_reported_and_replaced() {
     });
 }
 
-/// A power cut at any operation of a clean stop causes no false alarm, and a full disk does not
-/// prevent the record.
+/// A power cut at any point during a clean shutdown is not reported as a lost tail. The end of the
+/// log is recorded even on a full disk.
 #[test]
 fn interrupted_stop_is_not_reported_as_lost_tail() {
     run(async {
