@@ -234,6 +234,13 @@ impl ArgGenerator<'_, '_> {
             // Do not inject invalid arguments into long commands, because a single one would fail
             // the whole command.
             _ if !self.is_long && self.rng.one_in(40) => self.rng.choose_bytes(&INVALID_ARGS),
+            _ => self.ordinary_value(token),
+        }
+    }
+
+    /// Returns a value for a token that needs no special case and was not chosen to be invalid.
+    fn ordinary_value(&mut self, token: &'static str) -> Vec<u8> {
+        match token {
             "value" | "message" => self.content(),
             "timeout" => self.rng.choose_bytes(&["0", "1", "0.5", "100"]),
             "digest" => self.rng.choose_bytes(&DIGESTS),

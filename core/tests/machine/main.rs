@@ -30,6 +30,7 @@ mod small_memory;
 mod table;
 mod waiting;
 mod wall_time;
+mod watch;
 mod work;
 
 // These modules are shared with other test binaries.

@@ -10,14 +10,15 @@
 //!   copy of a directory never reuses an incarnation.
 //! * `bootstrap` runs until the node belongs to a cluster. After that, `members` keeps the links
 //!   and the stored node metadata up to date.
-//! * `outbound` orders the messages to the event loop, and `wal_queue` orders the requests to the
-//!   log writer.
+//! * `inputs` orders the driver's inputs, `outbound` orders the messages to the event loop, and
+//!   `wal_queue` orders the requests to the log writer.
 //! * `divergence`, `match_index` and `commit_latency` report the state's health, the members'
 //!   progress and the commit latency.
 
 mod bootstrap;
 mod commit_latency;
 mod divergence;
+mod inputs;
 mod match_index;
 mod members;
 mod open;
@@ -26,16 +27,15 @@ mod wal_queue;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
-use tokio::time::{Interval, MissedTickBehavior, interval};
 
 pub use open::{LogWriterTask, OpenError, RecoveredNode, open};
 
 use commit_latency::CommitLatencyTracker;
+use inputs::{DriverInput, InputSources};
 use members::MembershipState;
 use outbound::EventQueue;
 use wal_queue::WalQueue;
@@ -234,15 +234,8 @@ impl Driver {
         };
         let state = self.restore.map(|chunks| (restored_index, chunks));
         running.outbound.begin(state, self.replay);
-        let mut ticker = interval(self.config.tick);
-        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut sources = InputSources {
-            log_done: self.log_done,
-            requests,
-            peer_events,
-            ticker,
-            _events: events,
-        };
+        let mut sources =
+            InputSources::new(self.log_done, requests, peer_events, events, self.config.tick);
         running.publish_members();
         running.finish_iteration()?; // a sole voter becomes the leader immediately
         while !running.stopped {
@@ -347,57 +340,6 @@ impl Driver {
                 None => return Err(FatalError::WriterStopped),
             }
         }
-    }
-}
-
-/// The channels and the timer that feed the driver.
-struct InputSources<'a> {
-    log_done: mpsc::Receiver<LogEvent>,
-    requests: &'a mut mpsc::Receiver<DriverRequest>,
-    peer_events: mpsc::Receiver<PeerEvent>,
-    ticker: Interval,
-    /// Keeps the channel open for a node without peers.
-    _events: mpsc::Sender<PeerEvent>,
-}
-
-#[allow(clippy::large_enum_variant)] // only one value exists at a time, on the stack
-enum DriverInput {
-    Log(Option<LogEvent>),
-    Request(Option<DriverRequest>),
-    Peer(PeerEvent),
-    Tick,
-}
-
-impl InputSources<'_> {
-    async fn next(&mut self) -> DriverInput {
-        tokio::select! {
-            // the log writer first, because it unblocks replies; ticks last, see `tick_is_due`
-            biased;
-            done = self.log_done.recv() => DriverInput::Log(done),
-            message = self.requests.recv() => DriverInput::Request(message),
-            Some(event) = self.peer_events.recv() => DriverInput::Peer(event),
-            _ = self.ticker.tick() => DriverInput::Tick,
-        }
-    }
-
-    /// Polls the ticker without waiting. Under load, `next` always finds another input ready first,
-    /// and without ticks the node would send no heartbeats or retries. Call this after draining the
-    /// queues, so that a node that has stalled handles its leader's messages before it advances its
-    /// election timer.
-    fn tick_is_due(&mut self) -> bool {
-        // `next` registers the real waker before it sleeps
-        let mut context = Context::from_waker(Waker::noop());
-        self.ticker.poll_tick(&mut context).is_ready()
-    }
-
-    fn try_next(&mut self) -> Option<DriverInput> {
-        if let Ok(done) = self.log_done.try_recv() {
-            return Some(DriverInput::Log(Some(done)));
-        }
-        if let Ok(message) = self.requests.try_recv() {
-            return Some(DriverInput::Request(Some(message)));
-        }
-        self.peer_events.try_recv().ok().map(DriverInput::Peer)
     }
 }
 
@@ -765,14 +707,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
                 self.links
                     .send(to, &PeerFrame { rejoin_reply: Some(message), ..PeerFrame::default() });
             }
-            Output::Rejoined => {
-                tracing::info!(
-                    "rejoin complete: all data was recovered from the other nodes, and this node \
-                     votes again"
-                );
-                self.meta.rejoin = RejoinState::NotNeeded;
-                self.save_meta(true)?;
-            }
+            Output::Rejoined => self.finish_rejoin()?,
             Output::LogLost(lost) => return self.handle_lost_log(lost),
             Output::RepeatedDivergence(error) => {
                 return self.stop_after_saving_meta(FatalError::Diverged(error));
@@ -780,6 +715,16 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             Output::Fatal(error) => return Err(error.into()),
         }
         Ok(())
+    }
+
+    /// Records on disk that this node has recovered from the loss of its log.
+    fn finish_rejoin(&mut self) -> Result<(), FatalError> {
+        tracing::info!(
+            "rejoin complete: all data was recovered from the other nodes, and this node votes \
+             again"
+        );
+        self.meta.rejoin = RejoinState::NotNeeded;
+        self.save_meta(true)
     }
 
     /// Forwards ops in order, in frames of at most `FORWARD_BYTES_MAX` bytes.

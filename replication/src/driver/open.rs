@@ -154,14 +154,7 @@ pub async fn open<D: Disk>(
     // Only a standalone node forms its cluster here. Peers may know a networked node from before it
     // lost its disk, so such a node must go through bootstrap.
     if config.members.is_empty() && !config.joins && meta.formation.is_empty() {
-        let record = BootstrapRecord::single_node(meta.node_id, meta.storage_id);
-        meta.formation = record.encode();
-        let initial_membership =
-            bootstrap_membership(&record, &config.members, &MemberList::default());
-        (meta.member_list, meta.voter_set) = (
-            initial_membership.member_list.encode(),
-            VoterSet::from_membership(&initial_membership),
-        );
+        form_standalone_cluster(&mut meta, &config);
     }
     let random = SecureRng::new(entropy, config.seed, meta.incarnation);
     update_secret(&mut meta, &config, &random);
@@ -198,6 +191,15 @@ pub async fn open<D: Disk>(
         entries,
         incarnations,
     })
+}
+
+/// Records in `meta` a new cluster whose only member is this node.
+fn form_standalone_cluster(meta: &mut NodeMeta, config: &ReplicationConfig) {
+    let record = BootstrapRecord::single_node(meta.node_id, meta.storage_id);
+    meta.formation = record.encode();
+    let initial_membership = bootstrap_membership(&record, &config.members, &MemberList::default());
+    (meta.member_list, meta.voter_set) =
+        (initial_membership.member_list.encode(), VoterSet::from_membership(&initial_membership));
 }
 
 /// Ensures that every member has a stored secret, so that even a single or recovered node can later

@@ -42,7 +42,7 @@ pub enum ChangeError {
     IdInUse(u64),
     /// A former member had this id.
     #[error(
-        "node {0} was a member once, and node ids cannot be reused: choose an id that was never \
+        "node {0} is a former member, and node ids cannot be reused: choose an id that was never \
          used"
     )]
     IdRetired(u64),

@@ -2,7 +2,8 @@
 //! that a node would recover.
 
 use super::dir::{read_prefix, unused};
-use super::recovery::{self, RecoveryScan};
+use super::recovery;
+use super::recovery_scan::{self, RecoveryScan};
 use super::wal::log_end::{self, LogEnd};
 use super::wal::record::{HEADER_BYTES, SegmentHeader, SegmentId};
 use super::wal::segment::segment_of;
@@ -71,12 +72,12 @@ fn describe_segment(disk: &impl Disk, name: &str, segment: u64) -> Result<String
     let header = SegmentHeader::decode(&read_prefix(disk, name, HEADER_BYTES)?);
     let damaged = |offset, reason: &str| StoreError::damaged(disk.describe(name), offset, reason);
     let header = header.ok_or_else(|| damaged(0, "header checksum mismatch"))?;
-    let (_, bytes) = recovery::read_segment(disk, header.storage_id, segment)?;
+    let (_, bytes) = recovery_scan::read_segment(disk, header.storage_id, segment)?;
     let segment_id = SegmentId { storage_id: header.storage_id, segment };
     let mut scan = RecoveryScan::from_group(header.first_group);
-    let scanned = recovery::scan_segment(&mut scan, &bytes, segment_id, &|_| false);
+    let scanned = recovery_scan::scan_segment(&mut scan, &bytes, segment_id, &|_| false);
     scanned.map_err(|(offset, reason)| damaged(offset, reason))?;
-    recovery::check_tail(disk, &mut scan, &bytes, segment_id, false)?;
+    recovery_scan::check_tail(disk, &mut scan, &bytes, segment_id, false)?;
     let entries = match (scan.entries.first(), scan.entries.last()) {
         (Some(first), Some(last)) => format!("entries {} to {}", first.index, last.index),
         _ => "no entries".to_owned(),

@@ -1,7 +1,8 @@
 //! The data directory, built on the `Disk` port. It holds the write-ahead log (`wal`), snapshot
 //! files (`snapshot`), and the node's metadata and other small files (`dir`). `recovery` opens it,
-//! `scrub` verifies it while the node runs, and `backup` handles copied directories. `check`,
-//! `salvage` and `create` are used by the offline tools, and `memory` is a disk for tests.
+//! using `recovery_scan` to read the log. `scrub` verifies it while the node runs, and `backup`
+//! handles copied directories. `check`, `salvage` and `create` are used by the offline tools, and
+//! `memory` is a disk for tests.
 //!
 //! * Every write that `write_loop` has reported is as durable as the `Fsync` mode guarantees. A
 //!   failed sync stops the node.
@@ -27,6 +28,7 @@ mod create;
 mod dir;
 pub mod memory;
 mod recovery;
+mod recovery_scan;
 mod salvage;
 mod scrub;
 mod snapshot;

@@ -31,7 +31,8 @@ pub(crate) struct Proposals<O> {
     start: usize,
     waiting: VecDeque<WaitingRequest<O>>,
     numbered: VecDeque<NumberedBatch<O>>,
-    proposals_inflight: usize,
+    /// The number of proposals in `numbered`.
+    inflight: usize,
     bytes_inflight: usize,
     next_sequence: u64,
     /// The last sequence number that was applied.
@@ -72,7 +73,7 @@ impl<O> Proposals<O> {
             start: 0,
             waiting: VecDeque::new(),
             numbered: VecDeque::new(),
-            proposals_inflight: 0,
+            inflight: 0,
             bytes_inflight: 0,
             next_sequence: 1,
             applied_sequence: 0,
@@ -122,7 +123,7 @@ impl<O> Proposals<O> {
 
     /// Returns the number of proposals that are numbered but not yet applied.
     pub(crate) fn proposals_inflight(&self) -> usize {
-        self.proposals_inflight
+        self.inflight
     }
 
     /// Returns the total size of the in-flight proposals.
@@ -133,7 +134,7 @@ impl<O> Proposals<O> {
     /// Returns the memory used by all unapplied requests. Waiting requests count twice, because
     /// numbering copies them.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let first = self.next_sequence - self.proposals_inflight as u64;
+        let first = self.next_sequence - self.inflight as u64;
         let applied_parts =
             (self.applied_sequence.min(self.last_sequence()) + 1).saturating_sub(first) as usize;
         let freed = (applied_parts - applied_parts % PARTS_PER_ALLOCATION) * PROPOSAL_BYTES_MAX;
@@ -245,7 +246,7 @@ impl<O> Proposals<O> {
         }
         self.next_sequence = last_sequence + 1;
         self.requests_inflight += owners.len();
-        self.proposals_inflight += part_count;
+        self.inflight += part_count;
         self.bytes_inflight += bytes;
         let numbered_batch =
             NumberedBatch { last_sequence, proposals: part_count, bytes, owners, settled: 0 };
@@ -324,13 +325,12 @@ impl<O> Proposals<O> {
 
     /// Subtracts a batch from the in-flight counters after it was removed from `numbered`.
     fn release(&mut self, batch: &NumberedBatch<O>) {
-        self.proposals_inflight -= batch.proposals;
+        self.inflight -= batch.proposals;
         self.bytes_inflight -= batch.bytes;
         self.requests_inflight -= batch.owners.len();
         assert!(
             !self.numbered.is_empty()
-                || (self.proposals_inflight, self.bytes_inflight, self.requests_inflight)
-                    == (0, 0, 0),
+                || (self.inflight, self.bytes_inflight, self.requests_inflight) == (0, 0, 0),
             "only numbered batches are counted as in flight"
         );
     }

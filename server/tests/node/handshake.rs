@@ -225,6 +225,13 @@ fn client_names(server: Server) {
     });
 }
 
+/// Asserts that a line of `CLIENT INFO` or `CLIENT LIST` contains all of `fields`.
+fn assert_fields(line: &str, fields: &[&str]) {
+    for field in fields {
+        assert!(line.trim_end().split(' ').any(|item| item == *field), "{field} is not in {line}");
+    }
+}
+
 /// `CLIENT INFO` and `CLIENT LIST` select the right connections and have the fields that client
 /// libraries read.
 fn client_info_and_list(server: Server) {
@@ -240,17 +247,9 @@ fn client_info_and_list(server: Server) {
             Ok(Reply::Verbatim(text)) => String::from_utf8_lossy(&text).into_owned(),
             reply => panic!("{argv:?} returned {reply:?}"),
         };
-        let has = |line: &str, fields: &[&str]| {
-            for field in fields {
-                assert!(
-                    line.trim_end().split(' ').any(|item| item == *field),
-                    "{field} is not in {line}"
-                );
-            }
-        };
         let info = lines(&["CLIENT", "INFO"]);
         assert!(info.ends_with('\n') && info.lines().count() == 1, "{info}");
-        has(
+        assert_fields(
             &info,
             &[
                 "name=one",
@@ -267,11 +266,11 @@ fn client_info_and_list(server: Server) {
             .lines()
             .find(|line| line.contains("name=other"))
             .expect("the other client is listed");
-        has(
+        assert_fields(
             line,
             &["db=3", "flags=x", "multi=1", "resp=2", "cmd=get", "sub=0", "psub=0", "redir=-1"],
         );
-        has(line, &["idle=0", "qbuf=0", "obl=0", "oll=0", "omem=0", "events=r"]);
+        assert_fields(line, &["idle=0", "qbuf=0", "obl=0", "oll=0", "omem=0", "events=r"]);
         for name in ["qbuf-free", "argv-mem", "multi-mem", "tot-mem"] {
             let value = line.split(' ').find_map(|item| item.strip_prefix(name)?.strip_prefix('='));
             let value = value.and_then(|value| value.parse::<u64>().ok());

@@ -190,6 +190,11 @@ impl SwarmBuilder {
         }
     }
 
+    /// Returns a fault that cuts `node` off from a random set of hosts.
+    fn random_cut(&mut self, node: Target, direction: CutDirection, held: bool) -> Fault {
+        Fault::Cut { node, direction, from: self.random_cut_from(), held }
+    }
+
     fn add(&mut self, families: &[FaultFamily], at: u64) {
         let (node, duration_ms, when) = (self.target(), self.random_duration(), Trigger::At(at));
         match self.rng.pick(families) {
@@ -201,25 +206,17 @@ impl SwarmBuilder {
             FaultFamily::StopAtIo => self.add_stop_at_io(duration_ms),
             FaultFamily::PowerCutAll => self.push(when, duration_ms, Fault::PowerCutAll),
             FaultFamily::Partition => {
-                let from = self.random_cut_from();
-                self.push(
-                    when,
-                    duration_ms,
-                    Fault::Cut { node, direction: CutDirection::Both, from, held: false },
-                );
+                let cut = self.random_cut(node, CutDirection::Both, false);
+                self.push(when, duration_ms, cut);
             }
             FaultFamily::OneWay => {
                 let direction = self.rng.pick(&[CutDirection::Out, CutDirection::In]);
-                let from = self.random_cut_from();
-                self.push(when, duration_ms, Fault::Cut { node, direction, from, held: false });
+                let cut = self.random_cut(node, direction, false);
+                self.push(when, duration_ms, cut);
             }
             FaultFamily::Hold => {
-                let from = self.random_cut_from();
-                self.push(
-                    when,
-                    duration_ms,
-                    Fault::Cut { node, direction: CutDirection::Both, from, held: true },
-                );
+                let cut = self.random_cut(node, CutDirection::Both, true);
+                self.push(when, duration_ms, cut);
             }
             FaultFamily::LateMessage => self.add_late_message(),
             FaultFamily::Flap => self.add_flapping(node, at),

@@ -141,25 +141,11 @@ impl World<'_> {
             Fault::PowerCutAll => return self.cut_all_power(planned, now),
             Fault::Cut { direction, from, held, .. } => {
                 let links = self.links(index, *direction, *from).into_iter();
-                let effect = |(one, other)| {
-                    if *held {
-                        FaultEffect::Held(one, other)
-                    } else {
-                        FaultEffect::Partition(one, other)
-                    }
-                };
-                links.map(|link| new_effect(effect(link), 0)).collect()
+                links.map(|link| new_effect(cut_effect(link, *held), 0)).collect()
             }
             Fault::SlowNetwork { ms, .. } => {
                 let links = self.links(index, CutDirection::Out, CutFrom::Peers).into_iter();
-                let pair = |(one, other): (String, String)| {
-                    if one < other {
-                        FaultEffect::Delay(one, other)
-                    } else {
-                        FaultEffect::Delay(other, one)
-                    }
-                };
-                links.map(|link| new_effect(pair(link), *ms)).collect()
+                links.map(|link| new_effect(delay_effect(link), *ms)).collect()
             }
             Fault::Pause { .. } | Fault::Suspend { .. } => {
                 let is_up = self.nodes.get(index).is_some_and(|node| node.down_until.is_none());
@@ -333,4 +319,14 @@ impl World<'_> {
         }
         links
     }
+}
+
+/// Returns the effect that cuts a link, or holds its messages back if `held` is set.
+fn cut_effect((one, other): (String, String), held: bool) -> FaultEffect {
+    if held { FaultEffect::Held(one, other) } else { FaultEffect::Partition(one, other) }
+}
+
+/// Returns the effect that delays a link. It is the same for both directions of the link.
+fn delay_effect((one, other): (String, String)) -> FaultEffect {
+    if one < other { FaultEffect::Delay(one, other) } else { FaultEffect::Delay(other, one) }
 }

@@ -141,28 +141,13 @@ struct World<'a> {
 
 /// Runs `plan`, optionally with an injected bug, and checks the result.
 pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
-    if let Some(injected_bug) = bug {
-        injected_bug.activate();
-    }
-    panics::start_recording();
-    coverage::reset();
-    heap::reset();
-    let trace = SharedTrace::default();
-    let observations = Rc::new(RefCell::new(Observations::default()));
-    let history = SharedHistory::default();
-    let recorder = Recorder { history, observations, trace: SharedTrace::clone(&trace) };
+    let recorder = begin_run(bug);
     let shared = Rc::new(RefCell::new(SharedClientState::default()));
     let mut world = World::new(plan, &recorder, bug);
     let clients = world.add_clients(&shared);
     shared.borrow_mut().clients = clients;
     let drive_violations = world.drive(&shared, clients);
-    world.check_durability();
-    world.check_disk_usage();
-    world.check_memory_usage();
-    world.check_wall_time();
-    world.check_unresponsive_nodes(
-        shared.borrow().unresponsive_nodes.as_deref().unwrap_or_default(),
-    );
+    check_world(&mut world, &shared.borrow());
     // List the violations closest to the root cause first.
     let mut violations = std::mem::take(&mut world.violations);
     violations.append(&mut recorder.observations.borrow_mut().violations);
@@ -176,23 +161,13 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     let marks = reached_marks();
     // Dropping the world also drops its clients, which share the recorder.
     drop(world);
-    let (log, finals, installs) = {
-        let mut observations = recorder.observations.borrow_mut();
-        (
-            std::mem::take(&mut observations.log),
-            std::mem::take(&mut observations.final_states),
-            observations.installs,
-        )
-    };
+    let log = std::mem::take(&mut recorder.observations.borrow_mut().log);
+    let finals = std::mem::take(&mut recorder.observations.borrow_mut().final_states);
+    let installs = recorder.observations.borrow().installs;
     let operations = std::mem::take(&mut recorder.history.borrow_mut().operations);
     let subscriptions = std::mem::take(&mut recorder.history.borrow_mut().subscriptions);
     let is_modeled = plan.header.mix.is_modeled();
-    let model = if is_modeled { Model::default() } else { Model::with_reference() };
-    let log_violations = log::check_with_model(model, &operations, &log, ClockModel::of(plan));
-    let checker_results = run_history_checkers(&operations, log_violations, bug);
-    fault_counters.count(fault_counts::SEARCHED, checker_results.searched as u64);
-    fault_counters.count(fault_counts::UNDECIDED, checker_results.undecided as u64);
-    violations.extend(checker_results.into_violations());
+    violations.extend(check_history(plan, bug, &operations, &log, &mut fault_counters));
     violations.extend(rejections::check(&operations));
     violations.extend(divergence::check(&operations, &recorder.observations.borrow()));
     violations.extend(messages::check(&subscriptions, &log));
@@ -215,7 +190,7 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
             class.has_bounded_clocks(),
         ));
     }
-    let mut trace = trace.lock().expect("the trace mutex is not poisoned");
+    let mut trace = recorder.trace.lock().expect("the trace mutex is not poisoned");
     violations.extend(sessions::check(plan, trace.events(), &log));
     violations.extend(discovery::check(&shared.discovery_replies, trace.events()));
     Report {
@@ -232,6 +207,46 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
         fault_counters,
         marks,
     }
+}
+
+/// Activates the injected bug, resets what earlier runs have recorded, and returns a new recorder.
+fn begin_run(bug: Option<InjectedBug>) -> Recorder {
+    if let Some(injected_bug) = bug {
+        injected_bug.activate();
+    }
+    panics::start_recording();
+    coverage::reset();
+    heap::reset();
+    let trace = SharedTrace::default();
+    let observations = Rc::new(RefCell::new(Observations::default()));
+    let history = SharedHistory::default();
+    Recorder { history, observations, trace }
+}
+
+/// Runs the checks that inspect the nodes and their disks at the end of a run.
+fn check_world(world: &mut World<'_>, shared: &SharedClientState) {
+    world.check_durability();
+    world.check_disk_usage();
+    world.check_memory_usage();
+    world.check_wall_time();
+    world.check_unresponsive_nodes(shared.unresponsive_nodes.as_deref().unwrap_or_default());
+}
+
+/// Checks the clients' operations against the log and the model, and counts the checkers' searches.
+fn check_history(
+    plan: &Plan,
+    bug: Option<InjectedBug>,
+    operations: &[Operation],
+    log: &BTreeMap<u64, LogRecord>,
+    fault_counters: &mut FaultCounts,
+) -> Vec<Violation> {
+    let model =
+        if plan.header.mix.is_modeled() { Model::default() } else { Model::with_reference() };
+    let log_violations = log::check_with_model(model, operations, log, ClockModel::of(plan));
+    let checker_results = run_history_checkers(operations, log_violations, bug);
+    fault_counters.count(fault_counts::SEARCHED, checker_results.searched as u64);
+    fault_counters.count(fault_counts::UNDECIDED, checker_results.undecided as u64);
+    checker_results.into_violations()
 }
 
 /// Returns the number of hits of each coverage mark that was reached, by name.

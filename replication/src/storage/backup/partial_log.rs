@@ -17,7 +17,7 @@
 
 use bytes::Bytes;
 
-use crate::storage::recovery::RecoveryScan;
+use crate::storage::recovery_scan::RecoveryScan;
 use crate::storage::wal::reader::EntryInfo;
 use crate::storage::wal::record::{
     RECORD_HEADER_BYTES, RECORD_MAGIC, SECTOR_BYTES, SegmentId, decode_group, decode_record_header,

@@ -21,7 +21,7 @@ use crate::codec::ByteCursor;
 use crate::ports::{Disk, File};
 use crate::storage::backup::{self, Origin};
 use crate::storage::dir::{creation_time, read_prefix, read_range, remove_if_exists, reserve};
-use crate::storage::recovery::{RecoveryScan, scan_segment};
+use crate::storage::recovery_scan::{RecoveryScan, scan_segment};
 use crate::storage::{IoContext, NodeMeta, StoreError, is_no_space, snapshot};
 
 const MAGIC: &[u8; 8] = b"SFEND\0\0\x01";

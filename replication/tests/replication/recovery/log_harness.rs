@@ -316,7 +316,7 @@ impl LogHarness {
     /// Executes one operation and waits for its completion. Returns `false` if the log writer has
     /// stopped.
     pub(crate) async fn execute(&mut self, op: &LogOp) -> bool {
-        let (last, term) = self.current().last();
+        let (last, _) = self.current().last();
         match *op {
             LogOp::Append { count, bytes } => {
                 let term = self.current().hard_state.term.max(1);
@@ -357,29 +357,7 @@ impl LogHarness {
                 };
                 self.wait_for(is_snapshot_end).await
             }
-            LogOp::Install { ahead, contradicting } => {
-                let known = if contradicting { self.committed } else { last };
-                let index = known + 1 + ahead;
-                let hard_state = HardState {
-                    term: self.current().hard_state.term.max(term) + 1,
-                    vote: 0,
-                    commit: index,
-                };
-                let meta = snapshot_meta(index, hard_state.term);
-                self.committed = index;
-                self.push_state(|state| {
-                    // A crash during the install may leave the snapshot without the hard state.
-                    *state = LogState { base: (index, meta.term), entries: Vec::new(), ..*state };
-                    state.hard_state.term = hard_state.term;
-                    state.hard_state.vote = 0;
-                });
-                self.number += 1;
-                let Some(received) = self.receive(&meta).await else { return false };
-                let number = self.number;
-                let hard_state = Some(hard_state);
-                self.send(LogRequest::Install { number, meta, received, hard_state }).await;
-                self.settle_as(true).await
-            }
+            LogOp::Install { ahead, contradicting } => self.install(ahead, contradicting).await,
             LogOp::SaveMeta => {
                 self.incarnation += 1;
                 self.send(LogRequest::SaveMeta { meta: meta(self.incarnation), must_sync: true })
@@ -391,6 +369,32 @@ impl LogHarness {
                 self.fatal.is_none()
             }
         }
+    }
+
+    /// Executes `LogOp::Install`. Returns `false` if the log writer has stopped.
+    async fn install(&mut self, ahead: u64, contradicting: bool) -> bool {
+        let (last, term) = self.current().last();
+        let known = if contradicting { self.committed } else { last };
+        let index = known + 1 + ahead;
+        let hard_state = HardState {
+            term: self.current().hard_state.term.max(term) + 1,
+            vote: 0,
+            commit: index,
+        };
+        let meta = snapshot_meta(index, hard_state.term);
+        self.committed = index;
+        self.push_state(|state| {
+            // A crash during the install may leave the snapshot without the hard state.
+            *state = LogState { base: (index, meta.term), entries: Vec::new(), ..*state };
+            state.hard_state.term = hard_state.term;
+            state.hard_state.vote = 0;
+        });
+        self.number += 1;
+        let Some(received) = self.receive(&meta).await else { return false };
+        let number = self.number;
+        let hard_state = Some(hard_state);
+        self.send(LogRequest::Install { number, meta, received, hard_state }).await;
+        self.settle_as(true).await
     }
 
     async fn settle_as(&mut self, must_sync: bool) -> bool {

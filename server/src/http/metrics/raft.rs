@@ -19,9 +19,24 @@ pub(in crate::http) fn add_status(
 ) {
     add_role_and_members(families, node, status);
     add_state_health(families, status);
-    let has_leader = status.leader_id() != 0;
+    add_raft_state(families, status, clock);
+    add_storage(families, status);
     let wall_ms = status.wall_offset().to_wall(UnixMillis(status.log_time_ms(clock)));
     let ahead_ms = wall_ms as i64 - clock.wall_ms() as i64;
+    let help = "Offset of the cluster's wall time (used by TIME and EXPIREAT) from this machine's \
+         clock, in seconds";
+    families.gauge("steadfast_clock_offset_seconds", help, ahead_ms as f64 / 1e3);
+    let help = "Time from proposing a write until it is committed, in seconds";
+    families.histogram("steadfast_commit_duration_seconds", help, status.commit_latency());
+    if let Some(syncs) = status.sync_latency() {
+        let help = "Duration of log fsync calls in seconds";
+        families.histogram("steadfast_fsync_duration_seconds", help, syncs);
+    }
+}
+
+/// Adds the term, the leader, and this node's progress in the log.
+fn add_raft_state(families: &mut MetricFamilies, status: &Status, clock: &impl Clock) {
+    let has_leader = status.leader_id() != 0;
     for (name, help, value) in [
         ("steadfast_raft_term", "Current Raft term", status.term() as f64),
         (
@@ -60,6 +75,14 @@ pub(in crate::http) fn add_status(
             "Whether this node has lost its log and is recovering it from the other nodes",
             flag(status.is_rejoining()),
         ),
+    ] {
+        families.gauge(name, help, value);
+    }
+}
+
+/// Adds the metrics of the latest snapshot, the log after it, and the disk.
+fn add_storage(families: &mut MetricFamilies, status: &Status) {
+    for (name, help, value) in [
         (
             "steadfast_snapshot_index",
             "Index of the last entry in the latest snapshot",
@@ -80,20 +103,8 @@ pub(in crate::http) fn add_status(
             "Whether writes are rejected because the disk is full",
             flag(status.disk_full()),
         ),
-        (
-            "steadfast_clock_offset_seconds",
-            "Offset of the cluster's wall time (used by TIME and EXPIREAT) from this machine's \
-             clock, in seconds",
-            ahead_ms as f64 / 1e3,
-        ),
     ] {
         families.gauge(name, help, value);
-    }
-    let help = "Time from proposing a write until it is committed, in seconds";
-    families.histogram("steadfast_commit_duration_seconds", help, status.commit_latency());
-    if let Some(syncs) = status.sync_latency() {
-        let help = "Duration of log fsync calls in seconds";
-        families.histogram("steadfast_fsync_duration_seconds", help, syncs);
     }
 }
 
