@@ -15,8 +15,8 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 type Patch = (&'static str, &'static str, &'static str);
 
 const PATCHES: &[Patch] = &[
-    // Number objects as they are created, so that tables can hash the number instead of the
-    // address.
+    // Give each object a sequential ID when it is created, so that tables can hash the ID instead
+    // of the address.
     ("lobject.h", "} GCheader;", "lu_byte used_by_types[2]; unsigned int id; @"),
     ("lstate.h", "} global_State;", "struct global_State *parent; unsigned int last_id; @"),
     ("lstate.c", "g->mainthread = L;", "@ g->parent = NULL; g->last_id = 0;"),
@@ -50,8 +50,8 @@ const PATCHES: &[Patch] = &[
     ("ltable.c", "const TValue *p = luaH_getnum(t, key);", "sf_check_writable(L, t); @"),
     ("ltable.c", "const TValue *p = luaH_getstr(t, key);", "sf_check_writable(L, t); @"),
     ("lapi.c", "hvalue(obj)->metatable = mt;", "sf_check_writable(L, hvalue(obj)); @"),
-    // The pattern matcher iterates with `goto` and recursion instead of loops, so it has to be
-    // charged explicitly. It also needs a depth limit.
+    // The pattern matcher iterates with `goto` and recursion instead of loops, so its work has to
+    // be metered explicitly. It also needs a depth limit.
     (
         "lstrlib.c",
         "match (MatchState *ms, const char *s, const char *p) {",

@@ -40,7 +40,7 @@ struct Connection {
     id: u64,
     db: u16,
     watched: Vec<WatchedKey>,
-    /// The commands queued since MULTI, and whether any was rejected.
+    /// The commands queued since MULTI, and whether any of them was rejected.
     queue: Option<(Vec<QueuedCommand>, bool)>,
 }
 

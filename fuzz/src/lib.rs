@@ -145,8 +145,8 @@ pub fn snapshot_decode(input: &[u8]) {
 }
 
 /// Checks that the RDB and AOF readers stop at the end of the file or at the first corruption. The
-/// decoded data must be no larger than the input, apart from integers and compressed key names,
-/// which expand.
+/// decoded data must be no larger than the input, except that integers and compressed key names may
+/// expand.
 pub fn redis_files(input: &[u8]) {
     let mut file = InputReader::new(input, 0);
     if let Ok(mut rdb) = RdbReader::new(&mut file) {

@@ -76,13 +76,13 @@ pub trait Disk: Send + Sync + 'static {
     }
     /// Removes a file. Durable only after `sync_directory`.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes all creations, renames and removals before the call durable.
+    /// Makes all earlier creations, renames and removals durable.
     fn sync_directory(&self) -> impl Future<Output = io::Result<()>>;
-    /// Returns the free space in bytes. Used to maintain the reserve that keeps a full disk
-    /// recoverable.
+    /// Returns the free space in bytes. Used to maintain the reserve that lets a node recover from
+    /// a full disk.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// Returns a value that distinguishes a file from all of its copies, even on other machines, or
-    /// `None` if the system has none.
+    /// Returns a value that distinguishes a file from all of its copies, even those on other
+    /// machines. Returns `None` if the system provides no such value.
     ///
     /// # Errors
     /// The same errors as `open`.

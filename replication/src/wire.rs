@@ -201,20 +201,23 @@ pub struct PeerFrame {
     /// a leader, and `SLACK_UNKNOWN` if there is no bound.
     #[prost(uint64, tag = "4")]
     pub slack_ms: u64,
-    /// Echoes the most recent reading of the receiver's clock that the sender has seen on this
-    /// stream, in microseconds; 0 if none. It bounds this frame's transit time.
+    /// Echoes the latest reading of the receiver's clock that the sender has seen on this stream,
+    /// in microseconds, or 0 if there is none. The receiver uses it to bound this frame's transit
+    /// time.
     #[prost(uint64, tag = "5")]
     pub echo_us: u64,
     /// A digest of the sender's state.
     #[prost(message, optional, tag = "6")]
     pub checkpoint: Option<StateDigest>,
-    /// A rejoin request: the incarnation of a sender that has lost its log. 0 otherwise.
+    /// If nonzero, this frame is a rejoin request from a node that has lost its log, and the value
+    /// is that node's incarnation.
     #[prost(uint64, tag = "7")]
     pub rejoin_incarnation: u64,
     /// The reply to a rejoin request.
     #[prost(message, optional, tag = "8")]
     pub rejoin_reply: Option<RejoinReply>,
-    /// The id of a query for the leader's match indexes; 0 otherwise.
+    /// If nonzero, this frame is a query for the leader's match indexes, and the value is the
+    /// query's id.
     #[prost(uint64, tag = "9")]
     pub match_index_query: u64,
     /// The reply to a match index query.

@@ -26,8 +26,8 @@ pub(crate) enum InspectTarget {
     Log {
         /// The data directory.
         dir: String,
-        /// The first entry to print. It may precede the newest snapshot if the log has not been
-        /// compacted.
+        /// The first entry to print. It may be older than the newest snapshot if the log has not
+        /// been compacted.
         #[arg(long)]
         from: Option<u64>,
         /// The last entry to print.

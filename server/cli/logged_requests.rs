@@ -11,8 +11,8 @@ const SHOWN_BYTES_MAX: usize = 64;
 const SHOWN_CALLS_MAX: usize = 8;
 
 /// Assigns each request a number within its entry. Entries must be visited consecutively, because a
-/// large batch is split across entries. Its requests are numbered in the entry that holds the last
-/// part.
+/// large batch is split across entries. The requests of such a batch are numbered within the entry
+/// that holds its last part.
 #[derive(Default)]
 pub(crate) struct RequestNumbers {
     /// The parts received so far, by node and incarnation. `None` if the batch was dropped when its

@@ -119,8 +119,8 @@ fn hide_arguments(config: &Config) {
 fn limit_allocator(config: &Config, dir: &Path) {
     if let Err(error) = ALLOCATOR.set_limit(config.memory_bytes(), dir) {
         tracing::warn!(
-            "cannot set up a temporary file in {} for memory that does not fit: {error}. The node runs without it, and may exceed its \
-             memory limit when its heap is fragmented",
+            "cannot set up a temporary file in {} for spilling excess memory: {error}. The node \
+             runs without it, and may exceed its memory limit when its heap is fragmented",
             dir.display()
         );
     }
@@ -227,8 +227,8 @@ fn run_on(
     Ok(result?)
 }
 
-/// Loads the configuration. An environment variable that is not valid UTF-8 is an error. Otherwise,
-/// a non-UTF-8 password would be treated as unset.
+/// Loads the configuration. Fails if an environment variable is not valid UTF-8, because a
+/// non-UTF-8 password would otherwise be treated as unset.
 fn read_config(args: &[String]) -> Result<LoadedConfig, Box<dyn Error>> {
     let invalid = std::cell::Cell::new(None);
     let loaded = Config::load(args, &|name| {

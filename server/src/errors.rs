@@ -75,7 +75,7 @@ pub(crate) const FILTERED_DUMP_UNSUPPORTED: ReplyError =
 /// FAILOVER.
 pub(crate) const NO_FAILOVER: ReplyError = ReplyError::from_static(
     "ERR FAILOVER is not needed and has no effect: use `steadfast cluster stepdown` to transfer \
-     leadership. A leader also transfers it before it stops (SIGTERM, SHUTDOWN)",
+     leadership. A leader also transfers leadership before it stops (SIGTERM, SHUTDOWN)",
 );
 /// RAFT STEPDOWN on a single node.
 pub(crate) const NO_OTHER_NODE: ReplyError = ReplyError::from_static(
@@ -181,8 +181,8 @@ pub(crate) const BUSY_WITH_FUNCTION: ReplyError = ReplyError::from_static(
 );
 /// SCRIPT KILL or FUNCTION KILL of a script that is in the log.
 pub(crate) const UNKILLABLE: ReplyError = ReplyError::from_static(
-    "UNKILLABLE The script is in the replicated log, so every node must run it to the same end. Wait until it finishes or exceeds \
-     script-instructions-max.",
+    "UNKILLABLE The script is in the replicated log, so it must have the same outcome on every \
+     node. Wait until it finishes or exceeds script-instructions-max.",
 );
 /// The error that ends a killed script or function.
 pub(crate) const SCRIPT_KILLED: ReplyError =
@@ -220,16 +220,18 @@ pub(crate) const EXEC_ABORTED: ReplyError =
 /// The queued commands exceed the maximum request size.
 pub(crate) const TRANSACTION_TOO_LARGE: ReplyError = ReplyError::from_static(
     "ERR the transaction is larger than --max-request; nothing was applied, and EXEC will fail. \
-     Send it in parts",
+     Split it into smaller transactions",
 );
 
 /// A request does not fit into the memory budget for clients.
 pub(crate) const NO_MEMORY_FOR_REQUEST: ReplyError = ReplyError::from_static(
-    "OOM this node does not have enough free memory for the request; it was not applied. Send it in parts, or give the node more memory",
+    "OOM this node does not have enough free memory for the request; it was not applied. Split it \
+     into smaller requests, or give the node more memory",
 );
 /// The reply to a read does not fit into the memory budget for clients.
 pub(crate) const NO_MEMORY_FOR_REPLY: ReplyError = ReplyError::from_static(
-    "OOM this node does not have enough free memory for the reply; nothing was changed. Read less at once, or give the node more memory",
+    "OOM this node does not have enough free memory for the reply; nothing was changed. Request \
+     less data at a time, or give the node more memory",
 );
 /// Another connection does not fit into the memory budget for clients.
 pub(crate) const NO_MEMORY_FOR_CONNECTION: ReplyError = ReplyError::from_static(
@@ -277,8 +279,8 @@ pub(crate) fn loading(reason: &str) -> ReplyError {
 
 /// This node's state differs from another voter's, and it is not yet known which one is correct.
 pub(crate) const STATE_DISPUTED: ReplyError = ReplyError::from_static(
-    "LOADING this node's data differs from another node's, and more voters must report to decide which is right; the command was not \
-     applied. Try again later, or on another node",
+    "LOADING this node's data differs from another node's, and it is waiting for more voters to \
+     confirm which is correct; the command was not applied. Try again later, or on another node",
 );
 
 /// The state of this node has diverged, and is being replaced.
@@ -419,7 +421,7 @@ mod tests {
             "try again",
             "use another node",
             "starting with WATCH",
-            "Send it in parts",
+            "Split it into smaller",
         ];
         for (prefix, error) in definite {
             let text = text(&error);

@@ -76,13 +76,14 @@ pub(crate) struct Lifecycle {
 }
 
 impl Lifecycle {
-    /// Returns whether the node has registered and has applied its flags and files. After that, it
-    /// serves either the clients or the importer.
+    /// Returns whether the node has registered and has applied the settings from its flags and
+    /// files. From then on, it serves either the clients or the importer.
     pub(crate) const fn has_started(&self) -> bool {
         self.has_started
     }
 
-    /// Whether all clients are served. Until then, the ACL users in the state may be outdated.
+    /// Whether the node is serving all clients. Until it is, the ACL users in the state may be
+    /// stale.
     pub(crate) const fn is_serving(&self) -> bool {
         self.has_started && self.importer.is_none()
     }

@@ -49,8 +49,7 @@ pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)
 }
 
-/// Creates the file `new`, which is to replace `original`, with the group and the permissions of
-/// the original.
+/// Creates the file `new` as a replacement for `original`, with the same group and permissions.
 pub(crate) fn create_replacement(new: &Path, original: &Path) -> io::Result<File> {
     let file = private_file().create(true).truncate(true).open(new)?;
     // Copy the permissions only if the group could be set, because otherwise they would grant
@@ -63,9 +62,9 @@ pub(crate) fn create_replacement(new: &Path, original: &Path) -> io::Result<File
     Ok(file)
 }
 
-/// Removes other users' permissions from an existing data directory. A directory that belongs to
-/// another user or has other uses is left unchanged, because the node's files in it are private
-/// anyway. `unix_socket` is the path of the node's socket, or empty.
+/// Removes other users' permissions from an existing data directory. The directory is left
+/// unchanged if it belongs to another user or has other uses. That is safe, because the node's own
+/// files are private anyway. `unix_socket` is the path of the node's socket, or empty.
 pub fn make_directory_private(directory: &Path, unix_socket: &Path) {
     let display_path = directory.display();
     match restrict(directory, unix_socket) {

@@ -60,10 +60,10 @@ pub struct NodeDependencies<N, P, D, C> {
 /// Where the replication driver and the log writer run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Placement {
-    /// On dedicated threads, so that a long command adds latency but never causes the node to lose
-    /// leadership. A node without peers cannot lose leadership, so its loops run on the event
-    /// loop's thread to avoid context switches. Snapshot writes and log syncs block on the disk, so
-    /// each always has its own thread.
+    /// Runs the loops on dedicated threads, so that a long command adds latency but never causes
+    /// the node to lose leadership. A node without peers cannot lose leadership, so its loops run
+    /// on the event loop's thread to avoid context switches. Snapshot writes and log syncs block on
+    /// the disk, so they always get their own threads.
     Threads,
     /// As tasks of the calling runtime.
     Tasks,

@@ -25,7 +25,7 @@ use crate::check::observer::Observations;
 use crate::ports::net::ClientStream;
 use crate::trace::{Actor, EventKind, SharedTrace, readable, record_event};
 
-/// Exceeds the longest time that a node may keep a request waiting.
+/// How long a client waits for a reply. This is longer than a node may keep a request waiting.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(12);
 /// The error that stands in for an unparsable reply. No node ever sends this text.
 pub const MALFORMED: &str = "MALFORMED reply";
@@ -437,7 +437,8 @@ impl Connection {
 /// Reads the next reply from `stream`. `input` holds bytes that were read but not yet consumed.
 ///
 /// # Errors
-/// Returns any error of the stream, or `UnexpectedEof` if the stream ends within the reply.
+/// Returns any error of the stream, or `UnexpectedEof` if the stream ends in the middle of the
+/// reply.
 pub async fn read_reply(
     stream: &mut ClientStream,
     input: &mut Vec<u8>,

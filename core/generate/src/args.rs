@@ -103,7 +103,7 @@ struct ArgGenerator<'a, 'b> {
     range_kind: RangeKind,
     /// Set if the command has many arguments. Such a command uses the keys that hold large values.
     is_long: bool,
-    /// The most recent key and field, which determine the values that follow them.
+    /// The most recently generated key and field. They determine which values are generated next.
     key: Vec<u8>,
     field: Vec<u8>,
 }
@@ -153,8 +153,8 @@ pub(crate) fn fill(
     argv
 }
 
-/// Adds and removes options so that the reply is well defined. For example, a scan gets a COUNT so
-/// that it finishes in one call.
+/// Adds and removes options so that the reply is well defined. For example, a scan gets a large
+/// COUNT so that it finishes in one call.
 fn adjust_slots(rng: &mut GeneratorRng<'_>, name: &str, slots: &mut Vec<Slot>) {
     if name.ends_with("SCAN") && !slots.contains(&Slot::Option("COUNT")) {
         slots.extend([Slot::Option("COUNT"), Slot::Value("count")]);
@@ -408,14 +408,14 @@ impl ArgGenerator<'_, '_> {
         }
     }
 
-    /// Generates a field or member that the current key is likely to have.
+    /// Generates a field or member that is likely to exist in the current key.
     fn member(&mut self) -> Vec<u8> {
         let rng = &mut *self.rng;
         match (self.key.as_slice(), self.name) {
             (_, "HINCRBY" | "HINCRBYFLOAT") if rng.one_in(4) => rng.numbered("t", 3),
             (_, "HINCRBY") => rng.numbered("n", 4),
             (_, "HINCRBYFLOAT") => rng.numbered("d", 4),
-            // Always use the same member, so that `inf` gets added to `-inf`.
+            // Always use the same member, so that the test eventually adds `inf` to `-inf`.
             (b"z0", "ZINCRBY") => b"m0".to_vec(),
             (b"hw", _) => rng.numbered("f", 700),
             (b"tw" | b"zw" | b"ew", _) => rng.numbered("m", 700),

@@ -138,7 +138,7 @@ fn key_type_for(rng: &mut GeneratorRng<'_>, spec: &CommandSpec<Handler>) -> &'st
     }
 }
 
-/// Returns whether an argument is an integer other than 0 and 1.
+/// Returns whether an argument is an integer other than 0 or 1.
 fn parses_as_number(argument: &[u8]) -> bool {
     let number = std::str::from_utf8(argument).ok().and_then(|text| text.parse::<i64>().ok());
     number.is_some_and(|number| !(0..=1).contains(&number))

@@ -80,7 +80,7 @@ pub(crate) fn caller(rng: &mut GeneratorRng<'_>, read_only: bool) -> Vec<u8> {
 }
 
 /// Generates a FUNCTION RESTORE payload with up to two libraries. The second library is always
-/// invalid, because Redis could report either of two valid libraries in a conflict error.
+/// invalid. If both were valid, Redis could name either one in a conflict error.
 pub(crate) fn payload(rng: &mut GeneratorRng<'_>) -> Vec<u8> {
     let mut body = Vec::new();
     let first = (!rng.one_in(8)).then(|| library(rng));

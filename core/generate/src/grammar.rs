@@ -57,8 +57,8 @@ impl SyntaxParser {
         Self(tokens.into_iter().peekable())
     }
 
-    /// Parses alternatives up to a closing bracket or the end. Also returns whether they may
-    /// repeat.
+    /// Parses alternatives up to a closing bracket or the end of the input. Also returns whether
+    /// the alternatives may repeat.
     fn alternatives(&mut self) -> (Vec<Vec<SyntaxNode>>, bool) {
         let (mut all, mut current, mut repeats) = (Vec::new(), Vec::new(), false);
         while let Some(token) = self.0.next() {

@@ -53,7 +53,7 @@ const GENERIC_CLASSES: [KeyClass; 10] = [
 ];
 
 impl KeyClass {
-    /// Returns the key names of this class. Keys that end in `w` grow large.
+    /// Returns the key names of this class. Keys whose names end in `w` hold large values.
     const fn names(self) -> &'static [&'static str] {
         match self {
             Self::Text => &["s0", "s1", "s2", "s3"],

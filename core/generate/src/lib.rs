@@ -2,8 +2,8 @@
 //!
 //! Arguments are derived from each command's documented syntax, so a new command and its options
 //! are covered as soon as they are in the table. The caller supplies the random numbers, and the
-//! same numbers produce the same steps. Steps are independent of each other, so a failing sequence
-//! can be minimized.
+//! same numbers always produce the same test steps. Steps are independent of each other, so a
+//! failing sequence can be minimized.
 //!
 //! This crate is only for tests and the simulator. Shipped code must not depend on it.
 

@@ -41,9 +41,9 @@ const NEWER_OPTIONS: &[(&str, &[&str])] = &[
 
 /// Returns whether a command can be compared with Redis 7.4.
 ///
-/// A `since` version that starts with 0 belongs to a Redis module. The hash field expiry commands
-/// of 7.4 are also excluded, because Redis keeps counting an expired field until that field is
-/// accessed.
+/// Commands from Redis modules, whose `since` version starts with 0, are excluded. So are the hash
+/// field expiry commands added in 7.4, because Redis keeps counting an expired field until that
+/// field is accessed.
 pub fn is_redis_comparable(spec: &CommandSpec<Handler>) -> bool {
     !["7.4", "8.", "9.", "0."].iter().any(|newer| spec.since.starts_with(newer))
 }

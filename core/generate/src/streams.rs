@@ -22,8 +22,8 @@ pub(crate) fn placeholder(
     by_id: bool,
 ) -> Option<Vec<u8>> {
     Some(match placeholder {
-        // Avoid approximate trimming in comparisons, because for `MINID ~` Redis also considers the
-        // deleted entries of a node.
+        // Avoid approximate trimming when comparing with Redis. For `MINID ~`, Redis also takes the
+        // deleted entries in a stream node into account.
         "~" if rng.redis_comparable => b"=".to_vec(),
         "~" | "=" | "$" => placeholder.as_bytes().to_vec(),
         "id" | "last-id" | "lastid" | "max-deleted-id" | "start" | "end" | "*"

@@ -56,8 +56,8 @@ impl Compiled {
 
 /// A cache entry.
 struct CacheEntry {
-    /// The source, which is compared on every hit. Otherwise, a SHA-1 collision would make replicas
-    /// run different code, depending on which source they had cached.
+    /// The source text, which is compared on every cache hit. Without this check, a SHA-1 collision
+    /// could make replicas run different code, depending on which source they had cached.
     text: Box<[u8]>,
     compiled: Rc<Compiled>,
     /// The value of `Compiler::uses` when this entry was last used.
@@ -192,7 +192,7 @@ fn syntax_error(kind: SourceKind, message: Value<'_>) -> ReplyError {
     ReplyError::new(format!("ERR Error compiling {description}: {}", quoted(message)))
 }
 
-/// Wraps the host during compilation and records peak memory usage. It hides the amount of
+/// Wraps the host during compilation and records peak memory usage. The wrapper hides the amount of
 /// available memory, which would otherwise affect garbage collection.
 struct CompilerHost<'h> {
     host: &'h mut dyn ScriptHost,

@@ -157,8 +157,8 @@ impl<'a> ToReply<'a> {
         }
     }
 
-    /// Converts each item of an iterator. Each converted item contains `replies` replies. `items`
-    /// is called twice, first to count the items and then to convert them.
+    /// Converts each item of an iterator. `replies` is the number of reply elements per item.
+    /// `items` is called twice, first to count the items and then to convert them.
     fn collect<I: Iterator, T>(
         self,
         items: impl Fn() -> I,

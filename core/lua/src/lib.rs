@@ -2,7 +2,7 @@
 //! [`ScriptEngine`].
 //!
 //! A script's result and cost depend only on the script, its arguments, its budgets and the replies
-//! of its commands. Each run gets a fresh Lua state. The sandbox and the compiled code are
+//! to the commands it calls. Each run gets a fresh Lua state. The sandbox and the compiled code are
 //! immutable and shared between runs. Instructions and memory are charged as they are used.
 //!
 //! From the bottom up: `meter` and `context` hold the budgets of a run, `vm` wraps the interpreter,

@@ -18,7 +18,7 @@ pub(crate) const VALUE_INSTRUCTIONS: u64 = 6;
 const ALLOCATION_INSTRUCTIONS: u64 = 12;
 /// The number of instructions between polls of the host.
 const POLL_INSTRUCTIONS: u64 = 100_000;
-/// Memory is reserved from the host in multiples of this size. The first step is free, so that a
+/// Memory is reserved from the host in chunks of this size. The first chunk is free, so that a
 /// small script can still run on a node that has reached its memory limit.
 const STEP_BYTES: usize = 32 << 10;
 /// The minimum heap growth that triggers a collection when memory is plentiful.
@@ -40,7 +40,7 @@ pub(crate) struct Meter<'h> {
     next_check: Cell<u64>,
     /// Bytes in use, including garbage.
     used_bytes: Cell<usize>,
-    /// Bytes reserved from the host, plus the free first step.
+    /// Bytes reserved from the host, plus the initial free chunk.
     reserved_bytes: Cell<usize>,
     /// Bytes that were in use after the last collection.
     live_bytes: Cell<usize>,
@@ -175,9 +175,9 @@ impl<'h> Meter<'h> {
         }
     }
 
-    /// Requests a collection if memory usage has doubled since the last collection, or has grown by
-    /// more than half of the available memory. This must also be called after each command, because
-    /// the command may have reduced the available memory.
+    /// Requests a garbage collection if memory usage has doubled since the last one, or has grown
+    /// by more than half of the available memory. Call this after each command too, because the
+    /// command may have reduced the available memory.
     pub(crate) fn plan_collection(&self) {
         let live = self.live_bytes.get();
         let growth = self.used_bytes().saturating_sub(live);

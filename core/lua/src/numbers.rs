@@ -1,5 +1,5 @@
-//! Prints and parses numbers as C and Redis do, without the C library, so that every platform gives
-//! the same results.
+//! Prints and parses numbers the way C and Redis do. The C library is not used, so every platform
+//! gives the same results.
 
 use smallvec::SmallVec;
 use steadfast_core::base::number::print_double;

@@ -36,8 +36,8 @@ impl SourceKind {
     }
 }
 
-/// Builds the sandbox and returns it with its size in bytes. The result is the same every time, and
-/// no script is charged for the work.
+/// Builds the sandbox and returns it along with its size in bytes. The result is deterministic, and
+/// the work is not charged to any script.
 pub(crate) fn build(kind: SourceKind) -> (Frozen, usize) {
     let mut host = UnlimitedHost;
     let context = RunContext::new(&mut host, u64::MAX);

@@ -1,4 +1,5 @@
-//! The permission check for a command. Gateways, apply and scripts all use this same check.
+//! The permission check for a command. Gateways, the state machine and scripts all use this same
+//! check.
 
 use alloc::format;
 use alloc::string::String;
@@ -17,15 +18,15 @@ pub struct AclRequest<'a> {
     name: &'static str,
     categories: Categories,
     flags: Flags,
-    /// Whether the options `BY` and `GET` can name further keys.
+    /// Set for SORT, whose `BY` and `GET` options can refer to additional keys.
     is_sort: bool,
     /// The position of each key in `argv`, and the permissions that it needs.
     keys: Vec<(usize, KeyAccess)>,
     argv: &'a [&'a [u8]],
 }
 
-/// The reason why a command is denied. If several selectors deny it, the reason that sorts highest
-/// is reported.
+/// The reason a command was denied. If several selectors deny the command, the highest-ranked
+/// reason is reported.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DenialReason {
     /// The command is not allowed.
@@ -44,8 +45,8 @@ pub enum DenialReason {
 }
 
 impl<'a> AclRequest<'a> {
-    /// Creates a request to run the command that `spec` declares. If the keys cannot be located,
-    /// none are checked, because the handler will reject the call.
+    /// Creates a request to run the command described by `spec`. If the key arguments cannot be
+    /// located, no keys are checked, because the handler will reject the call anyway.
     pub fn new<H>(spec: &CommandSpec<H>, argv: &'a [&'a [u8]]) -> Self {
         let keys =
             spec.keys.with_flags(argv).into_iter().flatten().filter(|(_, flags)| flags.is_key());

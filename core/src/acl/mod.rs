@@ -28,14 +28,14 @@ pub use user::{PasswordHash, RuleError, User, hash_password, hex};
 use crate::base::xxh3::xxh3_128;
 use crate::spec::Table;
 
-/// The user of connections that have not authenticated as another user.
+/// The user that a connection runs as until it authenticates as another user.
 pub const DEFAULT: &[u8] = b"default";
 /// When this is the last argument of a logged `ACL LOAD`, the passwords of `default` are left
 /// unchanged.
 pub const KEEP_PASSWORDS: &[u8] = b"KEEPPASS";
 /// The limit on the encoded size of all users, in bytes.
 pub const BYTES_MAX: usize = 16 << 20;
-/// Estimated bytes of memory per byte of an encoded user.
+/// Estimated memory usage, in bytes, for each byte of a user's encoding.
 const MEMORY_PER_BYTE: usize = 4;
 
 /// Undo record: a user's name and previous value, or `None` if the user did not exist.

@@ -57,7 +57,7 @@ impl Users {
         }
     }
 
-    /// Returns whether these users match the defaults, ignoring the passwords of `default`.
+    /// Returns whether these users match the defaults, ignoring the `default` user's passwords.
     pub fn have_only_requirepass(&self) -> bool {
         *self == Self::default().with(AclPart::DefaultPasswords, self)
     }

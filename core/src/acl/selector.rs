@@ -26,7 +26,7 @@ enum RuleTarget {
     Category(Categories),
     /// A command, or a subcommand.
     Command,
-    /// A command whose first argument equals the text after the last `|`.
+    /// Matches a command only if its first argument equals the text after the rule's last `|`.
     FirstArgument,
 }
 
@@ -54,15 +54,15 @@ pub(super) fn has_spaces(text: &[u8]) -> bool {
     text.iter().any(|byte| matches!(*byte, 0 | b' ' | 9..=13))
 }
 
-/// Returns the name of a command or category in a rule. It may be of any length, so callers
+/// Returns the command or category name in a rule. The name may be arbitrarily long, so callers
 /// validate it before copying it.
 fn as_name(text: &[u8]) -> Result<&str, RuleError> {
     core::str::from_utf8(text).map_err(|_| RuleError::Unknown)
 }
 
 impl Selector {
-    /// Creates a selector that allows nothing, except all channels if `all_channels` is set
-    /// (`acl-pubsub-default`).
+    /// Creates a selector with no permissions. If `all_channels` is set (`acl-pubsub-default`), it
+    /// allows all channels.
     pub(crate) fn new(all_channels: bool) -> Self {
         Self { all_channels, ..Self::default() }
     }
@@ -248,7 +248,7 @@ impl Selector {
         self.all_channels || self.channels.iter().any(|entry| is_match(entry))
     }
 
-    /// Returns whether all channels are allowed, and the allowed patterns.
+    /// Returns `(all_channels_allowed, allowed_patterns)`.
     pub(super) const fn channels(&self) -> (bool, &Vec<Box<[u8]>>) {
         (self.all_channels, &self.channels)
     }

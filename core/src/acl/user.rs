@@ -44,7 +44,7 @@ pub enum RuleError {
 }
 
 impl RuleError {
-    /// Returns the error message, which matches Redis where Redis has the same error.
+    /// Returns the error message. Errors that also exist in Redis use Redis's wording.
     pub const fn text(self) -> &'static str {
         match self {
             Self::Unknown => "Unknown command or category name in ACL",
@@ -87,8 +87,8 @@ pub struct User {
 }
 
 impl User {
-    /// Creates a disabled user without permissions, except all channels if `all_channels` is set
-    /// (`acl-pubsub-default`).
+    /// Creates a disabled user with no permissions. If `all_channels` is set
+    /// (`acl-pubsub-default`), the user may access all channels.
     pub fn new(all_channels: bool) -> Self {
         Self {
             is_enabled: false,
@@ -197,7 +197,7 @@ impl User {
         self
     }
 
-    /// Replaces this user's passwords, or `nopass`, with those of another user.
+    /// Replaces this user's passwords and `nopass` flag with those of another user.
     #[must_use]
     pub(super) fn with_passwords_of(self, other: &Self) -> Self {
         Self {

@@ -23,15 +23,15 @@ pub(crate) const ELEMENT_BYTES: usize = 16;
 
 const _: () = assert!(size_of::<Reply<'_>>() <= REPLY_BYTES);
 
-/// Counts the memory of the running request against a limit. The default has no limit.
+/// Tracks the memory usage of the running request against a limit. The default budget is unlimited.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     /// The limit on the sum of `held` and `reserved`.
     limit: Cell<u64>,
-    /// The limit that all replicas share. `limit` is lower than this if the replica would first
-    /// have to release memory of its own.
+    /// The limit shared by all replicas. `limit` may be lower if this replica would first have to
+    /// free some of its node-local memory.
     shared_limit: Cell<u64>,
-    /// Bytes of the state and the undo list when the running command began.
+    /// The size in bytes of the state and the undo list when the running command began.
     held: Cell<u64>,
     /// Bytes reserved by the running command and by the enclosing script or transaction.
     reserved: Cell<u64>,
@@ -41,7 +41,8 @@ pub(crate) struct Budget {
     peak: Cell<u64>,
 }
 
-/// The reservations that existed before a command began. They outlive the command.
+/// The reservations that existed before a command began. They remain in place after the command
+/// ends.
 #[derive(Clone, Copy, Debug, Default)]
 #[must_use]
 pub(crate) struct OuterReservations(u64);
@@ -61,7 +62,8 @@ impl Budget {
         "OOM the command needs more memory than is available; it was not applied",
     );
 
-    /// Starts a request. The state holds `held` bytes, and the total may grow to `limit`.
+    /// Starts a request. `held` is the current size of the state in bytes, and total usage may grow
+    /// to `limit`.
     #[inline]
     pub(crate) fn start(&self, held: u64, limit: u64) {
         self.limit.set(limit);
@@ -179,15 +181,16 @@ impl Budget {
         self.try_reserve_temporary(member.len())
     }
 
-    /// Reserves an element of `length` bytes that is stored `copies` times in a collection, and
-    /// returns whether it fits.
+    /// Reserves memory for `copies` copies of a collection element of `length` bytes, and returns
+    /// whether they fit.
     pub(crate) fn try_reserve_element(&self, length: usize, copies: usize) -> bool {
         // The collection first builds the entry in a buffer.
         self.try_reserve(copies * (length + ELEMENT_BYTES))
             && self.try_reserve_temporary(2 * length)
     }
 
-    /// Reserves a copy of `bytes` as an element of a reply, and returns whether it fits.
+    /// Reserves memory for a reply element that holds a copy of `bytes`, and returns whether it
+    /// fits.
     pub(crate) fn try_reserve_copy(&self, bytes: &[u8]) -> bool {
         self.try_reserve(bytes.len() + ALLOCATION_BYTES + 2 * REPLY_BYTES)
     }

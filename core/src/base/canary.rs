@@ -27,19 +27,19 @@ pub enum Canary {
     /// A resent batch is executed again.
     ResendApplied,
     /// A leader that restarts from a snapshot forgets the proposals that it delivered during the
-    /// restore, and then treats all further proposals as gaps. This was a real bug, found by seeds
-    /// 9, 22, 77 and 230 at commit 36edf18.
+    /// restore, and then treats every later proposal as out of sequence. This was a real bug, found
+    /// by seeds 9, 22, 77 and 230 at commit 36edf18.
     RestoreLosesSequences,
     /// Heartbeat responses wait for pending disk writes.
     HeartbeatsAwaitDisk,
-    /// A leader whose disk stays slower than a follower's keeps its leadership.
+    /// A leader does not step down even though its disk is consistently slower than a follower's.
     SlowLeaderStays,
 
     // ---- elections and log replication ----
     /// Votes and vote requests are sent before the hard state is durable. Append responses still
     /// wait for it.
     VoteBeforeFsync,
-    /// The vote of the last term is lost on restart.
+    /// The vote cast in the most recent term is lost on restart.
     VoteForgotten,
     /// A vote is not treated as a change to the hard state if its term is already on disk.
     VoteNotPersisted,
@@ -73,7 +73,7 @@ pub enum Canary {
     TokensWrapAround,
     /// Stream entries that are delivered to a consumer group are not added to its pending list.
     DeliveryNotPending,
-    /// Entries that are delivered by a blocking group read still count as new for the group.
+    /// Entries delivered by a blocking group read are still treated as undelivered.
     GroupCursorNotAdvanced,
     /// A new stream entry wakes only the first waiter.
     OneReaderWoken,
@@ -126,9 +126,10 @@ pub enum Canary {
     // ---- reads ----
     /// Raft trusts its tick-based lease when it should confirm leadership with a quorum.
     ReadLease,
-    /// A lease outlasts the period during which the voters withhold their votes.
+    /// A lease outlasts the period during which voters refuse to vote for another candidate.
     LeaseTooLong,
-    /// A lease starts when the responses to a round arrive, rather than when the round was sent.
+    /// A lease starts when the responses to a read round arrive, rather than when the requests were
+    /// sent.
     LeaseStartsAtResponse,
     /// A new leader has a lease immediately, before it knows the commit index.
     LeaseAtElection,
@@ -150,8 +151,8 @@ pub enum Canary {
     ReadBeforeApplied,
     /// A node serves clients before its own registration is applied.
     ServesTooEarly,
-    /// A read does not wait for log time to reach a deadline that has already passed by the local
-    /// clock.
+    /// A read does not wait for log time to catch up with a deadline that has already passed
+    /// according to the local clock.
     ReadPastDeadline,
     /// A read treats a key as expired based on the local clock.
     ReadExpiresByClock,
@@ -175,7 +176,7 @@ pub enum Canary {
     WakeUpLost,
     /// The waiters of a dead gateway stay blocked and pop elements that no client receives.
     GhostWaiters,
-    /// A leader never expires the session of a silent gateway.
+    /// A leader never expires the session of an unresponsive gateway.
     SessionNeverExpires,
     /// A leader does not log that a gateway is unreachable.
     UnreachableNotLogged,
@@ -211,8 +212,8 @@ pub enum Canary {
     CorruptionTreatedAsEnd,
     /// Recovery does not compare the log with its recorded end.
     LogEndIgnored,
-    /// Compaction only checks which write group was current when the newest snapshot was taken, and
-    /// ignores the entries after the snapshot.
+    /// Compaction looks only at which write group was current when the newest snapshot was taken,
+    /// so it removes entries that are newer than the snapshot.
     CompactsTooMuch,
     /// Compaction ignores lagging members.
     CompactionIgnoresFollowers,
@@ -255,13 +256,15 @@ pub enum Canary {
     WrongPrefixResumed,
 
     // ---- log time ----
-    /// A new leader continues from its own wall clock, even if that is earlier than the last stamp.
+    /// A new leader resumes log time from its own wall clock, even if that clock is behind the last
+    /// stamp.
     ClockStepsBack,
-    /// A new leader continues from its own wall clock, unless that is earlier than the last stamp.
+    /// A new leader resumes log time from its own wall clock, unless that clock is behind the last
+    /// stamp.
     LeaderTrustsItsClock,
-    /// Log time immediately follows a jump of the leader's wall clock.
+    /// When the leader's wall clock jumps, log time immediately jumps with it.
     ClockFollowsJumps,
-    /// Keys expire by wall time, so a step forward shortens their TTLs.
+    /// Keys expire by wall time, so a forward clock jump shortens their TTLs.
     KeysExpireByWallTime,
     /// Wall time is stepped to match the leader's clock even if the other clocks disagree.
     MinorityStepsWallTime,
@@ -277,7 +280,7 @@ pub enum Canary {
     // ---- commands ----
     /// The `latest` time of a request is ignored.
     LatestIgnored,
-    /// The parts of the first split batch are kept and prepended to the next one.
+    /// The parts of the first split batch are kept and prepended to the next split batch.
     PartsKept,
     /// Random choices depend on how many commands this replica has executed since startup.
     ReplicaDependentSeed,
@@ -287,8 +290,8 @@ pub enum Canary {
     KeepTtlClears,
     /// An overwritten hash field keeps its deadline.
     FieldKeepsDeadline,
-    /// If a write would be a no-op on a node's applied state, the node replies to it without a read
-    /// index.
+    /// If a write would be a no-op on a node's applied state, the node replies without obtaining a
+    /// read index.
     NoOpWithoutIndex,
     /// A deadline can be moved earlier but not later.
     DeadlineOnlySooner,
@@ -312,13 +315,13 @@ pub enum Canary {
     SubmittedWriteRejected,
     /// Immediate replies overtake earlier pending replies.
     LocalRepliesOvertake,
-    /// Commands keep running while their client does not read its replies.
+    /// A client's commands keep running even though the client is not reading the replies.
     OutputUnbounded,
     /// When the disk is full, deletes are rejected like any other write.
     DeletesNeedDiskSpace,
     /// A command whose reply was lost to a snapshot install is reported as not applied.
     LostReplyRejected,
-    /// A node that knows that its state has diverged still accepts commands.
+    /// A node keeps accepting commands after detecting that its state has diverged.
     DivergedNodeServes,
     /// Subscribers stay connected after a snapshot install has skipped messages.
     SubscribersKept,
@@ -335,7 +338,7 @@ pub enum Canary {
     MessageSkipped,
     /// Messages of some entries are delivered twice.
     MessageTwice,
-    /// Only the first key that expires in an entry causes a notification.
+    /// If several keys expire in one entry, only the first triggers a notification.
     ExpiryEventsDropped,
     /// PUBLISH does not count pattern subscribers.
     PatternsUncounted,

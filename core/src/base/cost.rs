@@ -36,8 +36,8 @@ const SLOT_BYTES: u64 = 16;
 pub(crate) const VISIT: usize = ENTRY_BYTES as usize;
 /// The work of looking up one entry or key.
 pub(crate) const SEARCH: usize = ENTRIES_PER_SEARCH * VISIT;
-/// The number of passes that a command may make over its input for free, for example one per
-/// pattern or consumer group. Further passes count as excess work.
+/// The number of free passes that a command may make over its input. For example, a command may
+/// make one pass per pattern or consumer group. Additional passes count as excess work.
 pub(crate) const FREE_PASSES: usize = 16;
 /// The maximum excess work of one command, about two seconds. Excess work is any work that is not
 /// linear in the size of the arguments and the data they refer to.
@@ -57,8 +57,8 @@ pub(crate) fn check_excess(times: usize, work: usize, cause: &str) -> Result<()>
     )))
 }
 
-/// A running total of work. It wraps around and includes reads that only this node has served, so
-/// only differences are meaningful.
+/// A running total of work. Only differences between values are meaningful, because the total wraps
+/// around and includes reads served locally by this node.
 #[derive(Debug, Default)]
 pub(crate) struct Work {
     /// Grows by the same amount on every replica that runs a command.

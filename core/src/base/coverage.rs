@@ -18,8 +18,8 @@ pub enum Rarity {
     Rare,
     /// At least one in 10 000.
     VeryRare,
-    /// A dedicated scenario must reach the mark within a few seeds. The swarm either reaches it too
-    /// rarely or is not allowed to generate the necessary faults.
+    /// A dedicated scenario must reach the mark within a few seeds. Used for marks that the swarm
+    /// reaches too rarely, or that need faults the swarm is not allowed to generate.
     Designed,
 }
 
@@ -69,7 +69,7 @@ marks! {
     TransferReceived Common "transfer-received" "The leader asked a node to campaign immediately.";
     ProposalDropped Rare "proposal-dropped" "An entry was rejected during a leadership transfer.";
     ConflictTruncated Common "conflict-truncated" "A later leader overwrote two or more entries of a follower's log.";
-    AppendRejected Common "append-rejected" "A follower rejected an append and hinted where its log ends.";
+    AppendRejected Common "append-rejected" "A follower rejected an append and sent a hint about where its log ends.";
     FollowerLeftBehind Common "follower-left-behind" "A leader compacted its log past a follower's last entry.";
     EntriesReadFromDisk Rare "entries-read-from-disk" "A follower needed entries that the leader had to read from disk.";
     AppendsThrottled Rare "appends-throttled" "A node ignored appends because its apply backlog was at the limit.";
@@ -87,7 +87,7 @@ marks! {
     ScrubFoundCorruption Designed "scrub-found-corruption" "A disk scrub found corruption.";
     StatesCompared Common "states-compared" "A node confirmed that its state matches the majority of voters.";
     StateDiverged Designed "state-diverged" "A node found that its state had diverged, and stopped serving.";
-    LeaderStateChosen Designed "leader-state-chosen" "No state had a majority, so the leader's state won.";
+    LeaderStateChosen Designed "leader-state-chosen" "No state was shared by a majority, so the leader's state was chosen.";
     StateRepaired Designed "state-repaired" "A diverged node replaced its state and resumed serving.";
     StateScrubbed Common "state-scrubbed" "A node completed a scrub of its in-memory state.";
     LevelRaised Designed "level-raised" "The semantics level was raised after all members were upgraded.";
@@ -102,12 +102,14 @@ marks! {
     PartsJoined Rare "parts-joined" "The state machine received the last part of a batch.";
     TooLate Common "too-late" "A request was logged after its deadline and was not executed.";
     UnknownReturned Common "unknown-returned" "A request timed out with an UNKNOWN error.";
-    ReplyLost Designed "reply-lost" "A snapshot covered a request whose client was still waiting for the reply.";
+    ReplyLost Designed "reply-lost" "A request was applied through a snapshot while its client was still waiting for the \
+         reply.";
 
     // Reads.
     ReadRetried Common "read-retried" "An unanswered read round was retried.";
-    ReadDropped Common "read-dropped" "The leader changed during a read round, which was resent to the new leader.";
-    ReadAwaitedTick Common "read-awaited-tick" "A read found a key that had expired by the local clock but not yet by log time.";
+    ReadDropped Common "read-dropped" "The leader changed during a read round, so the round was retried with the new leader.";
+    ReadAwaitedTick Common "read-awaited-tick" "A read found a key that had expired according to the local clock, but not yet in log \
+         time.";
     ReadLoggedWithWrite Common "read-logged-with-write" "A pending read was logged together with a later write.";
     ReadAbandoned Common "read-abandoned" "A pending read failed because no quorum responded in time or the node was stopping.";
 
@@ -145,7 +147,7 @@ marks! {
     WaiterTimedOut Common "waiter-timed-out" "A waiter timed out.";
     WaiterDropped Rare "waiter-dropped" "Waiters were dropped because their gateway restarted or its session expired.";
     WaiterSkipped Designed "waiter-skipped" "A waiter on an unreachable node was skipped, and the element was kept for other waiters.";
-    GatewaySessionExpired Common "gateway-session-expired" "A leader logged that the session of a silent gateway had expired.";
+    GatewaySessionExpired Common "gateway-session-expired" "A leader logged that the session of an unresponsive gateway had expired.";
     SnapshotKeptKey Common "snapshot-kept-key" "A key changed before the snapshot in progress had written it.";
     SnapshotKeptDatabase Designed "snapshot-kept-database" "A database was flushed before the snapshot in progress had written it.";
     SnapshotSplitValue Rare "snapshot-split-value" "A snapshot split a value into chunks.";
@@ -160,13 +162,13 @@ marks! {
     ReadWhileRestoring Rare "read-while-restoring" "A read was served from the old state while the new state was being restored.";
 
     // Log time.
-    JumpClamped Common "jump-clamped" "A leader's wall clock was at least a second off, and log time did not follow it.";
+    JumpClamped Common "jump-clamped" "A leader's wall clock was off by at least a second, and log time did not follow it.";
     WallTimeStepped Common "wall-time-stepped" "A majority of clocks agreed on a different wall time, and the leader logged the new \
          offset.";
     StaleSamplesDropped Common "stale-samples-dropped" "A node resumed from a pause and discarded its queued time samples.";
     VoterSamplesTrusted Rare "voter-samples-trusted" "A node resumed from a pause and trusted the time samples in the voters' replies.";
-    LogTimeFromWallClocks Common "log-time-from-wall-clocks" "A leader had stamps in its log but no time samples, and continued from the wall clocks \
-         of a majority.";
+    LogTimeFromWallClocks Common "log-time-from-wall-clocks" "A leader had stamps in its log but no time samples, so it resumed log time from a \
+         majority of wall clocks.";
     StampHeldBack Common "stamp-held-back" "A new leader's time was earlier than the last stamp in its log.";
     LogTimeBehind Common "log-time-behind" "A node's estimate of log time was ahead of the leader's upper bound and was lowered.";
     WallWithinBounds Common "wall-within-bounds" "A new leader used its wall clock, which was within the bounds of its time samples.";
@@ -177,7 +179,7 @@ marks! {
     NothingToEvict Designed "nothing-to-evict" "Memory was full, and no key could be evicted.";
     OverBudget Designed "over-budget" "A request exceeded its memory budget and was rolled back.";
     VictimSpared Designed "victim-spared" "A key chosen for eviction was kept because it had changed in the meantime.";
-    ExpiredAtDeadline Common "expired-at-deadline" "A key expired in the exact millisecond of its deadline.";
+    ExpiredAtDeadline Common "expired-at-deadline" "A key expired at the exact millisecond of its deadline.";
     ExecAborted Common "exec-aborted" "EXEC was aborted because a watched key had changed.";
     NoScript Common "no-script" "EVALSHA named a script that is not in the cache.";
     WatchRejected Rare "watch-rejected" "EXEC was rejected because an earlier WATCH had been rejected.";
@@ -197,7 +199,7 @@ marks! {
     WipedNodeRejected Rare "wiped-node-rejected" "A node with an empty or replaced disk was not allowed to vote under its old id.";
     StreamTimedOut Common "stream-timed-out" "A peer stream was closed because it was idle for too long.";
     StreamReplaced Rare "stream-replaced" "A peer's stream was replaced by a newer one.";
-    NewerIncarnationKnown VeryRare "newer-incarnation-known" "A stream was closed because the log contained a newer incarnation of the peer.";
+    NewerIncarnationKnown VeryRare "newer-incarnation-known" "A stream was closed because the log recorded a newer incarnation of the peer.";
 }
 
 static COUNTS: [AtomicU32; Mark::ALL.len()] = [const { AtomicU32::new(0) }; Mark::ALL.len()];

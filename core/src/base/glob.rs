@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 
 use super::error::{ReplyError, Result};
 
-/// The maximum number of pattern bytes in classes and repeated stars. These are the only pattern
-/// bytes that are read without consuming a subject byte.
+/// The maximum number of pattern bytes in character classes and repeated stars. These are the only
+/// pattern bytes that are read without consuming a subject byte.
 const CLASS_AND_STAR_BYTES_MAX: usize = 1024;
 /// The maximum length, in subject bytes, of a segment that lies between two stars and contains `?`
 /// or a class.
@@ -95,7 +95,7 @@ struct Segment<'a> {
 }
 
 impl<'a> Segment<'a> {
-    /// The segment up to the first star of `pattern`, or `None` if it would match more than
+    /// Returns the segment up to the first star in `pattern`, or `None` if it would match more than
     /// `length_max` bytes.
     fn first_of(pattern: &'a [u8], length_max: usize) -> Option<Self> {
         let mut segment = Self { text: &[], length: 0, is_literal: true, class_bytes: 0 };
@@ -113,7 +113,7 @@ impl<'a> Segment<'a> {
         Some(Self { text: &pattern[..at], ..segment })
     }
 
-    /// For each position of the segment, whether `byte` matches there.
+    /// Yields, for each position in the segment, whether `byte` matches at that position.
     fn positions(&self, byte: u8) -> impl Iterator<Item = bool> {
         let mut rest = self.text;
         (0..self.length).map(move |_| {
@@ -123,7 +123,7 @@ impl<'a> Segment<'a> {
         })
     }
 
-    /// Whether the segment matches `window`, which has the segment's length.
+    /// Returns whether the segment matches `window`. Both must have the same length.
     fn matches(&self, window: &[u8]) -> bool {
         let mut rest = self.text;
         window.iter().all(|byte| {
@@ -172,7 +172,8 @@ impl<'a> Segment<'a> {
     }
 }
 
-/// Whether `byte` matches the first element of `pattern`, and the length of that element.
+/// Returns whether `byte` matches the first element of `pattern`, along with the length of that
+/// element.
 #[inline]
 fn match_element(pattern: &[u8], byte: u8) -> (bool, usize) {
     match pattern {

@@ -68,7 +68,7 @@ fn parse_arg<'a>(mut rest: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
     }
 }
 
-/// A closing quote must be followed by a space or nothing.
+/// A closing quote must be followed by a space or the end of the line.
 fn check_after_quote(rest: &[u8]) -> Option<&[u8]> {
     rest.first().is_none_or(u8::is_ascii_whitespace).then_some(rest)
 }

@@ -403,8 +403,8 @@ fn setbit_no_op(view: &View<'_>, args: Args<'_>) -> Option<Reply<'static>> {
     already_has_bit(&view.string(key).ok()??, offset, bit).then(|| Reply::flag(bit))
 }
 
-/// Returns true if `offset` is within `value` and already has this bit, so that setting it is a
-/// no-op.
+/// Returns true if `offset` is within `value` and the bit there already equals `bit`, so that
+/// setting it is a no-op.
 fn already_has_bit(value: &[u8], offset: u64, bit: bool) -> bool {
     offset / 8 < value.len() as u64 && bitmap::is_set(value, offset) == bit
 }

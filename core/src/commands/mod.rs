@@ -5,8 +5,8 @@
 //! reaches the state only through a `View` or a `Txn`. CONTRIBUTING.md describes how to add a
 //! command.
 //!
-//! Commands about a node or a connection are in the server crate. They never enter the log, so
-//! nothing node-local reaches the state.
+//! Commands that operate on a node or a connection are in the server crate. They never enter the
+//! log, so nothing node-local reaches the state.
 
 mod bitmap;
 mod connection;

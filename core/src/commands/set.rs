@@ -506,15 +506,15 @@ fn lookup<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>
     keys.iter().map(|key| view.get::<Set>(key)).collect()
 }
 
-/// Looks up the sets and charges the work of visiting all of their members.
+/// Looks up the sets and charges for visiting all of their members.
 fn lookup_for_union<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>> {
     let sets = lookup(view, keys)?;
     view.work().search(sets.iter().flatten().map(|set| set.len()).sum());
     Ok(sets)
 }
 
-/// Looks up the sets and charges the work of probing each one for every member of the smallest set.
-/// Returns `None` if a key is missing.
+/// Looks up the sets and charges for checking each member of the smallest set against every other
+/// set. Returns `None` if a key is missing.
 fn lookup_for_intersection<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Option<Vec<SetRef<'a>>>> {
     let sets: Option<Vec<SetRef<'_>>> = lookup(view, keys)?.into_iter().collect();
     let smallest = sets.iter().flatten().map(|set| set.len()).min().unwrap_or(0);

@@ -55,9 +55,9 @@ const USERS_TAG: u8 = 255;
 /// The size of a setting's id and value.
 const SETTING_BYTES: usize = 9;
 
-/// An error from decoding an entry. It means that the entry was written by newer software or that
-/// there is a bug, because the log's checksums catch disk corruption earlier. The node must stop,
-/// because other nodes may be able to apply the entry.
+/// An error from decoding an entry. Disk corruption is caught earlier by the log's checksums, so
+/// this error means either that newer software wrote the entry or that there is a bug. The node
+/// must stop, because other nodes may be able to apply the entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EntryError {
     /// The input ends in the middle of a field, or a length exceeds its container.
@@ -147,7 +147,7 @@ pub enum Op<'a> {
         /// The initial replicated settings that differ from the defaults, in the format of
         /// `Settings::read`.
         settings: &'a [u8],
-        /// The initial ACL users. Empty means only an unrestricted `default` user.
+        /// The initial ACL users. If empty, the only user is an unrestricted `default`.
         users: &'a [u8],
     },
     /// Registers a new incarnation of a gateway.
@@ -172,7 +172,7 @@ pub enum Op<'a> {
         node: u64,
         /// The gateway's incarnation.
         incarnation: u64,
-        /// Set if the gateway is unreachable. Replies to its waiters would then be lost.
+        /// Set if the gateway is unreachable, in which case replies to its waiters would be lost.
         is_unreachable: bool,
     },
     /// Advances log time.
@@ -291,8 +291,8 @@ pub struct Principal<'a> {
 }
 
 impl Principal<'_> {
-    /// The principal of the node's own requests. It bypasses ACL rules, and its name is not a valid
-    /// user name.
+    /// The principal for requests that the node issues itself. It bypasses ACL rules, and its name
+    /// is not a valid user name.
     pub const INTERNAL: Principal<'static> =
         Principal { user: b" ", renamed: RenamedCommands(&[]) };
 }

@@ -204,12 +204,12 @@ impl Arena {
         self.segments[number] = Segment { bytes, dead: 0 };
     }
 
-    /// Frees one segment of a discarded arena. Returns false if none was left.
+    /// Frees one segment of a discarded arena. Returns false if there are no segments left.
     pub(crate) fn free_step(&mut self) -> bool {
         self.segments.pop().is_some()
     }
 
-    /// Returns the total and the dead bytes, after checking the counters.
+    /// Verifies the counters and returns `(total_bytes, dead_bytes)`.
     #[cfg(test)]
     pub(crate) fn byte_counts(&self) -> (usize, usize) {
         let sum = |of: fn(&Segment) -> usize| self.segments.iter().map(of).sum::<usize>();

@@ -1,6 +1,6 @@
-//! All mutations of items and databases. Each one updates the digest, the memory estimate, the
-//! expiry index and the copy-on-write data of a snapshot in progress. Undo uses the same methods as
-//! commands. `work` is charged for the bytes that are hashed.
+//! All mutations of items and databases. Each mutation updates the digest, the memory estimate, the
+//! expiry index and the copy-on-write data of any snapshot in progress. Undo uses the same methods
+//! as commands. The bytes that are hashed are charged to `work`.
 
 use alloc::vec::Vec;
 
@@ -318,8 +318,8 @@ impl Keyspace {
         after.digest.wrapping_sub(before.digest)
     }
 
-    /// Removes an item from the memory estimate and the expiry index before the bytes in `range`
-    /// change. Returns its digest contribution, which the caller must subtract.
+    /// Removes an item from the memory estimate and the expiry index. Call this before changing the
+    /// bytes in `range`. Returns the item's digest contribution, which the caller must subtract.
     #[must_use]
     fn subtract_contribution(&mut self, location: Location, range: (usize, usize)) -> u128 {
         let database = &mut self.databases[location.db];

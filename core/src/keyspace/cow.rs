@@ -21,9 +21,10 @@ const COPY_OVERHEAD_BYTES: usize = 160;
 /// The original versions of a database's items that changed before the snapshot had written them.
 #[derive(Debug)]
 pub(crate) struct FrozenDatabase {
-    /// The database's number at the start of the snapshot. SWAPDB may have changed it since.
+    /// The database's number when the snapshot started. SWAPDB may have changed the number since
+    /// then.
     pub(crate) number: usize,
-    /// The slot and position of the first item that is not written yet.
+    /// The slot and position of the first item that has not been written yet.
     next: (usize, usize),
     /// The slots by group. A group is empty until one of its slots changes, so that a small
     /// database needs little memory.
@@ -121,8 +122,8 @@ impl FrozenDatabase {
         }
     }
 
-    /// Frees the copies that the snapshot has written. Returns the slots completed since the last
-    /// call.
+    /// Frees the copies that the snapshot has already written. Returns the slots that the snapshot
+    /// has finished since the last call.
     pub(crate) fn release_written(
         &mut self,
         WriteProgress { slot, item, entries }: WriteProgress,

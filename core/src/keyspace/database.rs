@@ -44,8 +44,8 @@ impl MemoryUsage {
         self.locks.count_all(&database.locks, is_added);
     }
 
-    /// Adds a lock-like item to, or subtracts it from, the lock counts in both `usages`: the
-    /// database's and the total. Does nothing for other items.
+    /// Adds a lock-like item to the lock counts, or subtracts it. `usages` holds the database's
+    /// usage and the total usage, and both are updated. Does nothing for other items.
     #[inline(always)]
     #[allow(clippy::inline_always)] // avoids copying the large item struct
     pub(super) fn account_lock(usages: [&mut Self; 2], item: &ItemRef<'_>, is_added: bool) {
@@ -166,7 +166,7 @@ impl Database {
         old
     }
 
-    /// Adds to the digests of a slot and of the database.
+    /// Adds `terms` to both the slot's digest and the database's digest.
     pub(super) fn add_to_digest(&mut self, slot: u16, terms: u128) {
         let mut slot = self.slots.at_mut(slot);
         slot.digest = slot.digest.wrapping_add(terms);

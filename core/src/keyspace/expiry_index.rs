@@ -62,7 +62,7 @@ impl ExpiryIndex {
         self.order.iter().copied()
     }
 
-    /// Frees one entry of a discarded database. Returns false if none was left.
+    /// Frees one entry of a discarded database. Returns false if there are no entries left.
     pub(super) fn free_step(&mut self) -> bool {
         self.order.pop_first().is_some() || self.fields.pop_first().is_some()
     }

@@ -22,8 +22,8 @@ impl Database {
         }
     }
 
-    /// Frees the copies that the snapshot has written. Returns the slots completed since the last
-    /// call.
+    /// Frees the copies that the snapshot has already written. Returns the slots that the snapshot
+    /// has finished since the last call.
     fn release_written(
         &mut self,
         number: usize,
@@ -58,8 +58,8 @@ impl Keyspace {
         }
     }
 
-    /// Ends the snapshot in progress, if there is one. Returns the flushed databases that it still
-    /// needed.
+    /// Ends the snapshot in progress, if there is one. Returns the flushed databases that were
+    /// being retained for it.
     pub(crate) fn thaw(&mut self, free_queue: &mut FreeQueue) -> Vec<Database> {
         self.is_frozen = false;
         self.databases.iter_mut().for_each(|database| database.thaw(free_queue));
@@ -83,7 +83,7 @@ impl Keyspace {
         None
     }
 
-    /// Whether the snapshot in progress would have to copy an item if it changed.
+    /// Returns whether an item must be copied for the snapshot in progress before it changes.
     pub(crate) fn is_needed_by_snapshot(&self, location: Location) -> bool {
         let frozen = self.databases[location.db].frozen();
         frozen.is_some_and(|frozen| frozen.needs(usize::from(location.slot), location.position))

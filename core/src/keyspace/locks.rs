@@ -1,12 +1,13 @@
 //! Decides which lock-like keys are protected from eviction.
 //!
-//! A lock-like key is a string that was created by a single command with `NX` and a TTL. This is
+//! A lock-like key is a string that was created by a single command with `NX` and a TTL, which is
 //! how locks are acquired. Cache entries and idempotency keys are often created the same way, and
-//! the only difference is that there are many more of them. Protection is therefore limited to a
+//! the only difference is that they far outnumber locks. Protection is therefore limited to a
 //! fraction of memory.
 //!
-//! The memory of lock-like keys is counted by size class and TTL class. The counts are derived from
-//! the keys alone, so they are equal on all replicas and are not part of snapshots or the digest.
+//! The memory usage of lock-like keys is tracked by size class and TTL class. The counts are
+//! derived from the keys alone, so they are equal on all replicas and are not part of snapshots or
+//! the digest.
 
 use alloc::vec::Vec;
 
@@ -54,8 +55,8 @@ impl LockLike {
         self.size_class() + self.ttl_class()
     }
 
-    /// Returns the weight at which another key counts as clearly heavier: about twice the size or
-    /// twice the TTL.
+    /// Returns the weight at which another key is considered significantly heavier than this one:
+    /// about twice the size or twice the TTL.
     pub(crate) fn heavier_weight(self) -> usize {
         self.weight() + CLASSES_PER_DOUBLING
     }
@@ -95,7 +96,7 @@ impl Histogram {
         self.0.iter().take(class + 1).sum()
     }
 
-    /// Returns the total bytes of all classes that hold no more bytes than `class`.
+    /// Returns the total bytes in all classes whose byte count is at most that of `class`.
     fn as_rare_as(&self, class: usize) -> u64 {
         let class_bytes = self.0.get(class).copied().unwrap_or(0);
         self.0.iter().filter(|bytes| **bytes <= class_bytes).sum()
@@ -133,12 +134,12 @@ impl LockUsage {
     }
 
     /// Returns whether a key belongs to one of three protected groups: the smallest keys, the
-    /// tokens with the shortest TTLs, and the tokens with the rarest TTLs. Each group is limited to
-    /// `share` bytes.
+    /// token-sized keys with the shortest TTLs, and the token-sized keys with the least common
+    /// TTLs. Each group is limited to `share` bytes.
     ///
-    /// Three groups are needed because a flood of cache entries may be smaller than the locks,
-    /// shorter-lived, or both. The locks lose their protection only if the entries also have the
-    /// same TTL as the locks.
+    /// Three groups are needed because the entries in a flood of cache writes may be smaller than
+    /// the locks, shorter-lived, or both. The locks lose their protection only if those entries
+    /// also have the same TTL as the locks.
     pub(crate) fn protects(&self, lock: LockLike, share: u64) -> bool {
         let (by_ttl, ttl) = (&self.tokens_by_ttl, lock.ttl_class());
         self.by_size.up_to(lock.size_class()) <= share

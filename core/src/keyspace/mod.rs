@@ -58,7 +58,7 @@ pub(crate) struct Keyspace {
     usage: MemoryUsage,
     /// Whether a snapshot is in progress.
     is_frozen: bool,
-    /// Databases that were flushed before the snapshot in progress had written them.
+    /// Databases that were flushed before the snapshot in progress could write them.
     flushed: Vec<Database>,
     /// A reusable buffer for computing digest terms.
     scratch: Vec<u8>,
@@ -196,8 +196,8 @@ impl Keyspace {
         panic!("{}: database {}, slot {}", slot::UNREADABLE, location.db, location.slot)
     }
 
-    /// Returns the location of an item that a lookup could not decode. That lookup has panicked,
-    /// and the node must stop even if the panic was caught.
+    /// Returns the location of an item that a lookup failed to decode, if any. Such a lookup
+    /// panics, and the node must stop even if the panic was caught.
     pub(crate) const fn unreadable(&self) -> Option<Location> {
         self.unreadable.get()
     }

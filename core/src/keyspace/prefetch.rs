@@ -28,7 +28,7 @@ pub(super) struct PrefetchCache {
     /// The concatenated keys.
     bytes: Vec<u8>,
     keys: Vec<PrefetchedKey>,
-    /// The index of the key that was looked up last. Earlier keys are no longer searched.
+    /// The index of the most recently looked-up key. Earlier keys are no longer searched.
     current: usize,
 }
 

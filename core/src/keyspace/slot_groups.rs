@@ -77,9 +77,9 @@ impl Slots {
         }
     }
 
-    /// Compacts one segment of a slot's arena if enough of the arena is dead. This takes at most
-    /// tens of microseconds, which is a fraction of the time spent on the writes that created the
-    /// dead bytes.
+    /// Compacts one segment of a slot's arena if enough of the arena is dead space. This takes at
+    /// most tens of microseconds, which is a fraction of the time spent on the writes that created
+    /// the dead space.
     #[inline]
     pub(crate) fn compact(&mut self, number: u16, hash_key: [u64; 2]) {
         let group = self.groups.get_mut(usize::from(number) / GROUP_SLOTS).and_then(Option::as_mut);

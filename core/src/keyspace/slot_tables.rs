@@ -1,8 +1,8 @@
-//! Memory accounting for the slot tables of the databases beyond the first 16.
+//! Memory accounting for the slot tables of databases beyond the first 16.
 //!
-//! Such a database is charged for each group of slots that contains a key, so the charge is the
-//! same on every replica. Groups without keys are freed, so the slots of these databases cannot
-//! record their last deletion.
+//! Such a database is charged for each slot group that contains a key, so the charge is the same on
+//! every replica. Empty groups are freed, so slots in these databases cannot record their last
+//! deletion.
 
 use alloc::vec::Vec;
 
@@ -10,7 +10,7 @@ use super::slot::{GROUP_SLOTS, SlotGroup};
 use super::{Database, Keyspace, Location, is_charged};
 use crate::base::key_hash::SLOTS;
 
-/// The size of a non-empty database, excluding its groups. Most of it is the key counts.
+/// The size of a non-empty database, excluding its groups. The key counts account for most of it.
 const BASE_BYTES: u64 = 72 << 10;
 /// The size of a group, including the unused part of its arena and its copy-on-write table during a
 /// snapshot.
@@ -67,7 +67,8 @@ impl Keyspace {
         }
     }
 
-    /// Recomputes the charge of a database. It is 0 for the first 16 databases and for empty ones.
+    /// Recomputes the memory charged for a database's slot tables. The charge is 0 for the first 16
+    /// databases and for empty databases.
     pub(super) fn update_charge(&mut self, db: usize) {
         let database = &mut self.databases[db];
         let mut bytes = 0;

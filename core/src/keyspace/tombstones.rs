@@ -1,9 +1,9 @@
-//! Records the most recent deletions per key. WATCH on a missing key must detect that the key was
-//! created and deleted in the meantime.
+//! Records the most recently deleted keys. If a client watches a missing key, EXEC must detect
+//! whether the key has since been created and deleted again.
 //!
-//! A slot only records its last deletion of any key. Relying on that alone would abort transactions
-//! because of unrelated keys, and some clients treat an abort as a real conflict (arq drops the
-//! job).
+//! A slot records only its last deletion, without the key. Relying on that alone would abort
+//! transactions because of unrelated keys, and some clients treat an abort as a real conflict (arq
+//! drops the job).
 
 use alloc::collections::VecDeque;
 
@@ -16,7 +16,7 @@ const TOMBSTONES_MAX: usize = 8192;
 pub(crate) struct Tombstones {
     /// The id of each deleted key and the revision of its last change, oldest first.
     latest: VecDeque<(u64, u64)>,
-    /// The list is complete for keys whose last change is after this revision.
+    /// The list includes every deleted key whose last change came after this revision.
     complete_after: u64,
 }
 

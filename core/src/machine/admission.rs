@@ -19,9 +19,9 @@ use crate::base::error::{ReplyError, Result};
 use crate::entry::RequestBody;
 use crate::state::{MemoryLimits, Savepoint};
 
-/// The state may always grow by this many bytes between two snapshot steps, however much memory the
-/// snapshot retains. The snapshot's memory is overestimated for collections, because most of it is
-/// shared with the live state.
+/// The state may always grow by this many bytes between two snapshot steps, no matter how much
+/// memory the snapshot retains. The snapshot's memory usage is overestimated for collections,
+/// because they share most of their memory with the live state.
 const SNAPSHOT_TOLERANCE_BYTES: u64 = 4 << 20;
 /// The minimum number of bytes that a snapshot may copy between two steps.
 const SNAPSHOT_COPIES_BYTES_MIN: u64 = 1 << 20;
@@ -119,7 +119,7 @@ impl StateMachine {
     }
 
     /// Runs `request` and either commits or rolls back all of its changes. `request` may be called
-    /// several times. Keys named in `body` are not evicted to make space. If `body` is `None`,
+    /// several times. Keys named in `body` are never evicted to make room. If `body` is `None`,
     /// nothing is evicted.
     ///
     /// # Errors
@@ -168,8 +168,8 @@ impl StateMachine {
         self.state.holds_local_memory() || self.local_limits.client_bytes > 0
     }
 
-    /// Returns how large the state plus a request may get before replica-local memory must be
-    /// released.
+    /// Returns the maximum combined size of the state and a request. Above this size, replica-local
+    /// memory must be released.
     fn local_limit(&mut self, stored: u64) -> u64 {
         let local = &mut self.local_limits;
         local.stored_min = local.stored_min.min(stored);
@@ -206,7 +206,7 @@ impl StateMachine {
     /// Rolls back a failed attempt and frees memory for a retry.
     ///
     /// # Errors
-    /// A retry would fail too.
+    /// Fails if a retry could not succeed either.
     #[cold]
     fn prepare_retry(
         &mut self,
@@ -255,7 +255,7 @@ impl StateMachine {
         )))
     }
 
-    /// Releases replica-local memory until there is space for an additional `bytes` bytes.
+    /// Releases replica-local memory until there is room for `bytes` additional bytes.
     pub(super) fn release_local_memory_for(&mut self, bytes: u64, sink: &mut dyn Sink) {
         let stored = self.state.stored_bytes();
         while self.holds_local_memory() && stored + bytes > self.local_limit(stored) {

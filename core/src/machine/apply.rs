@@ -140,7 +140,8 @@ impl StateMachine {
                 let source = source(proposal, request, position);
                 let context = RequestContext::new(request, rng.next(), is_local, source);
                 if sink.should_skip(request) {
-                    // its seed was already generated, so later requests get the same seeds
+                    // the request's seed has already been generated, so skipping it does not change
+                    // later seeds
                     self.skip(request);
                     continue;
                 }

@@ -82,8 +82,8 @@ impl StateMachine {
         sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
     ) {
-        // One retry checks all of a waiter's keys. So each waiter is retried only once, unless
-        // another waiter has been served since.
+        // A retry checks all of a waiter's keys, so a waiter is not retried again unless another
+        // waiter has been served in between.
         let mut retried = BTreeSet::new();
         let mut first = Some(first);
         while let Some((db, key)) = first.take().or_else(|| self.state.next_ready()) {
@@ -156,8 +156,8 @@ impl StateMachine {
         View::new(&self.state, db, now, now.time, seed).key_info(key).map(|info| info.type_name)
     }
 
-    /// Returns whether a waiter is blocked on a key of type `kind`, or must be retried whenever one
-    /// of its keys changes or disappears.
+    /// Returns whether a waiter should be retried for a key of type `kind`. This is the case if it
+    /// is waiting for that type, or if it wakes whenever one of its keys changes or is deleted.
     fn awaits_type(&self, waiter_id: u64, kind: Option<TypeName>) -> bool {
         let spec = self.state.waiters.get(waiter_id).and_then(|waiter| lookup(waiter.name()));
         let Some(Handler::Block { kind: awaited_type, awaits, .. }) = spec.map(|spec| spec.handler)

@@ -22,10 +22,11 @@ use crate::state::notify::EventClass;
 const MISSES_MAX: usize = 256;
 /// The maximum number of keys evicted for a small request. Evicting this many takes about a second.
 const EVICTED_KEYS_MAX: u64 = 250_000;
-/// For every this many buffered bytes, a multipart request may evict one extra key.
+/// A multipart request may evict one extra key for each multiple of this many bytes that it has
+/// buffered.
 const REQUEST_BYTES_PER_EVICTED_KEY: u64 = 512;
 /// How many leading arguments may be inspected before a request is charged for its memory. Keys
-/// among these arguments are never evicted to make space for the same request.
+/// among these arguments are never evicted to make room for the same request.
 const LEADING_ARGUMENTS: usize = 1024;
 
 impl StateMachine {
@@ -35,7 +36,7 @@ impl StateMachine {
         self.state.memory_limit()
     }
 
-    /// Returns how many bytes the data may exceed [`Self::memory_limit`] by while eviction catches
+    /// Returns how far the data may exceed [`Self::memory_limit`], in bytes, while eviction catches
     /// up.
     pub fn memory_slack(&self) -> u64 {
         self.memory_limit().map_or(0, |limit| self.state.slack(limit))
@@ -46,13 +47,13 @@ impl StateMachine {
         self.state.is_full()
     }
 
-    /// Returns whether eviction is needed and the leader has not reported that nothing is left to
-    /// evict.
+    /// Returns whether eviction is pending. This is false once the leader has reported that nothing
+    /// is left to evict.
     pub fn awaits_eviction(&self) -> bool {
         self.state.exhausted_at == u64::MAX && self.exceeds_limit()
     }
 
-    /// Returns whether the data exceeds its limit under a policy that evicts.
+    /// Returns whether the data exceeds its limit and the policy allows eviction.
     pub fn exceeds_limit(&self) -> bool {
         self.evicts() && self.memory_limit().is_some_and(|limit| self.used_bytes() > limit)
     }
@@ -62,7 +63,7 @@ impl StateMachine {
         self.used_bytes() >= self.state.exhausted_at
     }
 
-    /// Returns whether writes are rejected only because the keys that the policy would evict are
+    /// Returns whether writes are being rejected solely because all eviction candidates are
     /// protected.
     pub fn is_full_of_protected_keys(&self) -> bool {
         let is_volatile = self.settings().policy().is_volatile();
@@ -78,8 +79,8 @@ impl StateMachine {
     }
 
     /// Returns how many bytes of lock-like keys are protected from eviction. Returns `None` if
-    /// there is no memory limit, the policy does not evict, or `evict-protect` does not cover
-    /// locks.
+    /// there is no memory limit, the policy does not allow eviction, or `evict-protect` does not
+    /// cover locks.
     pub fn lock_like_protection_limit(&self) -> Option<u64> {
         let is_relevant = self.evicts() && self.settings().protects_locks_and_queues();
         self.memory_limit().filter(|_| is_relevant).map(|_| self.state.lock_share())
@@ -181,7 +182,7 @@ impl StateMachine {
         bytes <= self.evicted_keys_max().saturating_mul(average)
     }
 
-    /// Evicts about `target` bytes for a request that is `shortfall` bytes short, and returns the
+    /// Evicts about `target` bytes for a request that needs `shortfall` more bytes, and returns the
     /// number of bytes freed. Evicts nothing if the shortfall exceeds the evictable bytes.
     pub(super) fn evict_for_request(
         &mut self,
@@ -237,8 +238,8 @@ impl StateMachine {
         self.state.local.lru.report_reads(enabled && is_relevant);
     }
 
-    /// Returns one `USED` command per database. Each lists the keys that this node has read
-    /// recently and that would otherwise soon be evicted.
+    /// Returns one `USED` command per database. Each command lists keys that this node has read
+    /// recently and that would soon be evicted if the reads went unreported.
     pub fn take_read_reports(&self) -> BTreeMap<u16, Vec<Vec<u8>>> {
         let mut calls = BTreeMap::new();
         for (db, key) in self.state.local.lru.take_unreported() {

@@ -33,7 +33,7 @@ pub struct MemoryStats {
     pub functions: u64,
     /// The size of all libraries.
     pub library_bytes: u64,
-    /// Keys that a client on any node is blocked on.
+    /// The number of keys with at least one blocked client, across all nodes.
     pub blocking_keys: u64,
     /// Keys whose deletion would unblock a client.
     pub wake_on_delete_keys: u64,
@@ -228,8 +228,8 @@ impl StateMachine {
         self.state.local.stats.reset_lookups(LookupCounts::default());
     }
 
-    /// Estimates the bytes that are retained only because a snapshot in progress has not written
-    /// them yet.
+    /// Estimates the memory, in bytes, that is retained only because a snapshot in progress has not
+    /// written the data yet.
     pub fn frozen_bytes(&self) -> u64 {
         self.state.keyspace.frozen_bytes()
     }

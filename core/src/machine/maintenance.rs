@@ -8,9 +8,9 @@ use crate::snapshot::{self, SnapshotDecoder, SnapshotEncoder, SnapshotError};
 use crate::state::scrub::Corruption;
 
 impl StateMachine {
-    /// Starts a snapshot of the current state, and returns its index. [`Self::step_snapshot`]
-    /// writes it while further entries are applied. An earlier snapshot that is still in progress
-    /// is abandoned.
+    /// Starts a snapshot of the current state, and returns its index. [`Self::step_snapshot`] then
+    /// writes it incrementally while entries continue to be applied. Any snapshot that is already
+    /// in progress is abandoned.
     pub fn begin_snapshot(&mut self) -> u64 {
         self.snapshot_encoder = Some(SnapshotEncoder::begin(&mut self.state));
         self.renew_snapshot_allowance();
@@ -85,13 +85,14 @@ impl StateMachine {
         self.state.unfreed()
     }
 
-    /// Queues all keys for [`Self::reclaim`], because another state is about to replace this one.
+    /// Queues all keys to be freed by [`Self::reclaim`]. Called when another state is about to
+    /// replace this one.
     pub fn discard_keys(&mut self) {
         self.abandon_snapshot();
         self.state.discard_keys();
     }
 
-    /// Queues the state of `previous`, which this state machine has replaced, for
+    /// Queues `previous`, the state machine that this one replaced, to be freed by
     /// [`Self::reclaim`].
     pub fn defer_free(&mut self, previous: Self) {
         self.state.free_later(previous.state);

@@ -20,8 +20,9 @@ const TRANSACTION_ABORTED: ReplyError = ReplyError::from_static(
 const LEADING_ARGUMENTS: usize = 16;
 
 impl StateMachine {
-    /// Returns the number of followers that the leader has reached within `min-replicas-max-lag`,
-    /// as of the last entry. Returns `None` if writes need no replicas.
+    /// Returns the number of followers that the leader has been in contact with within
+    /// `min-replicas-max-lag`, as of the last entry. Returns `None` if writes do not require any
+    /// replicas.
     #[inline]
     pub fn good_replicas(&self) -> Option<u64> {
         self.state.good_replicas()

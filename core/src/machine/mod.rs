@@ -57,8 +57,8 @@ use crate::txn::{Handler, ReadHandler, Sandbox, View, temporary_bytes};
 /// The maximum number of expired keys deleted per entry. The rest are treated as absent until later
 /// entries delete them.
 const EXPIRED_PER_ENTRY_MAX: usize = 1000;
-/// A read with only a command name and a key, such as GET, does not copy its arguments and is not
-/// charged for them.
+/// A read that consists of only a command name and a key, such as GET, does not copy its arguments
+/// and is not charged for them.
 const UNCHARGED_ARGUMENTS_MAX: usize = 2;
 
 /// Receives the results of applying an entry. Most methods have empty defaults, so a sink that
@@ -80,8 +80,8 @@ pub trait Sink {
     fn should_skip(&mut self, _request: &Request<'_>) -> bool {
         false
     }
-    /// Called after a local client's command has run, before the reply to the command or its
-    /// transaction.
+    /// Called after a local client's command has run, but before the reply to that command or its
+    /// transaction is reported.
     fn command_executed(&mut self, _command: &ExecutedCommand<'_>) {}
     /// Signals that the next reply belongs to a transaction.
     fn transaction_finished(&mut self) {}
@@ -105,8 +105,8 @@ pub trait Sink {
     }
     /// Receives the outcome of a request that was blocked.
     fn served(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
-    /// Called when a local subscriber has missed messages, because its gateway's session expired or
-    /// a request produced more keyspace notifications than fit in memory.
+    /// Called when a local subscriber has missed messages. This happens when its gateway's session
+    /// expires, or when a request produces more keyspace notifications than fit in memory.
     fn messages_lost(&mut self, _subscriber: Subscriber) {}
     /// Delivers a published message to a local subscriber. As in Redis 7.2 and later, the message
     /// is delivered after the reply to the request that published it. A client that subscribes to
@@ -187,8 +187,8 @@ pub struct Statistics {
     pub requests: u64,
     /// Keys evicted to free memory.
     pub evicted_keys: u64,
-    /// The number of evicted keys that were lock-like, but that `evict-protect` could no longer
-    /// protect.
+    /// The number of lock-like keys that were evicted because `evict-protect` could no longer
+    /// protect them.
     pub evicted_lock_like_keys: u64,
     /// Requests rejected because memory was full.
     pub rejected_oom: u64,
@@ -379,7 +379,7 @@ impl StateMachine {
         Ok(Applied { index, stamp: self.state.stamp })
     }
 
-    /// Deletes the keys and the fields that are due at the start of an entry.
+    /// Deletes the keys and hash fields that have expired as of the start of an entry.
     fn expire_keys(&mut self, stamp: Stamp, sink: &mut dyn Sink) {
         let now = self.state.stamp.time.0;
         let expired_max = self.state.notifiable_keys().clamp(1, EXPIRED_PER_ENTRY_MAX);
@@ -434,8 +434,8 @@ impl StateMachine {
         }
     }
 
-    /// Registers a gateway's new incarnation. The state keeps the highest incarnation of each node
-    /// id forever.
+    /// Registers a gateway's new incarnation. The highest incarnation of each node id is retained
+    /// permanently.
     fn register(&mut self, node: u64, incarnation: u64, announced: &str, sink: &mut dyn Sink) {
         if self.state.gateways_mut().register(node, incarnation, announced) {
             self.state.raise_revision_to_log_time();

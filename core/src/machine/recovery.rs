@@ -34,8 +34,9 @@ impl StateMachine {
     /// subscriptions, partially received requests and memory limits.
     ///
     /// `newest_stamp` is the latest known stamp of the old cluster, even if its entry was not
-    /// applied here. Log time and fencing tokens continue from this stamp. Its wall offset is kept
-    /// too, because with an older offset, any clock step since then would be mistaken for downtime.
+    /// applied here. Log time and fencing tokens continue from this stamp. The stamp's wall offset
+    /// is kept too. If an older offset were used, any later clock step would be mistaken for
+    /// downtime.
     pub fn move_to_new_cluster(
         &mut self,
         cluster_id: u128,

@@ -165,7 +165,7 @@ impl StateMachine {
         calls: impl Iterator<Item = Call<'e>>,
         argv: &mut Vec<&'e [u8]>,
     ) -> bool {
-        // Only a multipart request can have enough arguments to matter.
+        // Only a multipart request can have enough arguments to affect the budget.
         if self.state.gateways.partial_bytes() == 0 {
             return true;
         }
@@ -193,8 +193,8 @@ impl StateMachine {
         // changed if it was created after WATCH.
         let record = self.state.keyspace.item(location).record;
         let now = self.state.stamp.time.0;
-        // If a hash has expired fields that have not been deleted yet, its contents at the time of
-        // WATCH are unknown, so treat it as changed.
+        // A hash may have expired fields that have not been deleted yet. Its contents at the time
+        // of WATCH are then unknown, so treat it as changed.
         let has_expired_fields =
             record.value.as_ttl_hash().is_some_and(|hash| hash.has_expired_fields(now));
         present == record.is_live(now)

@@ -140,8 +140,8 @@ impl StateMachine {
         let (db, now) = (view.db(), view.now_with_offset());
         self.within_read_budget(earlier_bytes, |machine| {
             let state = &mut machine.state;
-            // Call `end_script` here as well. A panic would skip the script's own call, and the
-            // rest of the transaction would then diverge on this replica.
+            // Call `end_script` here as well. A panic would skip the call that the script normally
+            // makes, and the rest of the transaction would then diverge on this replica.
             let (mark, request) = (state.mark(), state.begin_script());
             let mut reply = Err(READ_PANICKED);
             let completed = sandbox.contain(&mut |engine, monitor| {

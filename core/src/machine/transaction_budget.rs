@@ -21,8 +21,8 @@ use crate::entry::{Call, Transaction};
 use crate::state::State;
 use crate::state::settings::Settings;
 
-/// The allowance of a command, in instructions: a fixed part, a part per argument, and a part per
-/// byte of its arguments.
+/// A command's allowance, in instructions. It is the sum of a fixed amount, an amount per argument,
+/// and an amount per argument byte.
 const ALLOWANCE_PER_COMMAND: u64 = 2000;
 const ALLOWANCE_PER_ARGUMENT: u64 = 256;
 const ALLOWANCE_PER_BYTE: u64 = 4;
@@ -71,7 +71,7 @@ impl<'e> TransactionBudget<'e> {
         Self { transaction, replicated: budget, local: budget, mark: 0 }
     }
 
-    /// Checks the budgets, and must be called before each command. Returns an error reply if the
+    /// Checks the budgets. Must be called before each command. Returns an error reply if the
     /// command is a read and the read budget is exhausted.
     ///
     /// # Errors
@@ -115,7 +115,8 @@ fn is_read(state: &State, argv: &[&[u8]]) -> bool {
     resolve(argv).is_ok_and(|spec| is_logged_read(state, spec, argv))
 }
 
-/// Returns the total size of the distinct keys that a transaction's commands name.
+/// Returns the total size of the data in the keys that a transaction's commands refer to, counting
+/// each key once.
 fn named_bytes(state: &State, transaction: &Transaction<'_>) -> u64 {
     let (mut seen, mut argv, mut bytes) = (BTreeSet::new(), Vec::new(), 0);
     for call in transaction.calls() {

@@ -21,7 +21,7 @@ const BLOCK_BYTES_MAX: usize = 4096;
 #[derive(Debug)]
 pub struct DeferredValue {
     metadata: Metadata,
-    /// The time of the snapshot. Deadlines arrive in log time and are written in wall time.
+    /// The time of the snapshot, used to convert deadlines from log time to wall time.
     now: Now,
     elements: usize,
     block_count: u64,

@@ -10,7 +10,7 @@ use crate::base::error::ReplyError;
 
 /// The opcode that precedes a library.
 const OPCODE_FUNCTION: u8 = 245;
-/// The opcode that the release candidates of Redis 7.0 used.
+/// The opcode used by the Redis 7.0 release candidates.
 const OPCODE_FUNCTION_PRE_GA: u8 = 246;
 
 /// Returns a payload that contains the given library sources.

@@ -152,8 +152,8 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
         match kind {
             rdb_type::HASH => {
                 let count = self.count()?;
-                // Trust the count only if the input could hold that many pairs, at two bytes or
-                // more each.
+                // Trust the count only if the input is long enough for that many pairs. Each pair
+                // takes at least two bytes.
                 if count <= self.rest.len() as u64 / 2 {
                     hash.reserve(count as usize);
                 }

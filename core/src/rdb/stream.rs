@@ -21,8 +21,9 @@ use crate::base::stamp::{UnixMillis, WallOffset};
 use crate::types::{ConsumerGroup, NodeLimits, Stream, StreamEntry, StreamId};
 
 /// Guards against decompression bombs. A listpack stores shared field names once, but the decoder
-/// expands them for every entry. The expanded names may total at most this many times the size of
-/// the listpack. A listpack with no more than this many entries is always within the limit.
+/// expands them for every entry. This is the maximum ratio of the expanded names' total size to the
+/// size of the listpack. A listpack whose entry count does not exceed this value is always within
+/// the limit.
 const NAME_EXPANSION_MAX: usize = 1024;
 /// The value of a group's `entries-read` counter when it is unknown.
 const ENTRIES_READ_UNKNOWN: u64 = u64::MAX;

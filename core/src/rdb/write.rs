@@ -111,8 +111,8 @@ fn put_zset(out: &mut Vec<u8>, zset: &Zset) {
     } else {
         out.push(rdb_type::ZSET_2);
         put_length(out, zset.len() as u64);
-        // Write in descending order, so that Redis inserts each member at the head of its skiplist,
-        // which is fastest.
+        // Write in descending order. Redis then inserts each member at the head of its skiplist,
+        // which is the fastest case.
         for (member, score) in zset.as_ref().iter_back_from(zset.len()) {
             put_string(out, member);
             out.extend_from_slice(&score.to_le_bytes());

@@ -80,7 +80,7 @@ impl ScriptCache {
         self.all.get(sha).is_some_and(|script| is_evaled || script.evaled.is_none())
     }
 
-    /// Returns the ids of the loaded scripts in sorted order, and the ids of the EVAL scripts from
+    /// Returns two lists of ids: the SCRIPT LOAD scripts in sorted order, and the EVAL scripts from
     /// least to most recently run.
     pub(crate) fn names(
         &self,
@@ -144,8 +144,8 @@ impl ScriptCache {
         self.bytes - self.evaled_bytes + size(body) <= BYTES_MAX
     }
 
-    /// Evicts the least recently run script if that is needed to add `body`. Call it until it
-    /// returns `None`.
+    /// Evicts the least recently run script if necessary to make room for `body`. Call this
+    /// repeatedly until it returns `None`.
     pub(crate) fn evict_for(&mut self, body: &[u8], is_evaled: bool) -> Option<ScriptUndo> {
         let is_full = self.bytes + size(body) > BYTES_MAX;
         let (_, oldest) = self.evaled.first_key_value()?;
@@ -160,7 +160,7 @@ impl ScriptCache {
     }
 }
 
-/// The scripts that this node has run as reads. This LRU cache is not replicated.
+/// The read-only scripts that this node has run locally. This LRU cache is not replicated.
 #[derive(Debug, Default)]
 pub(crate) struct LocalScriptCache(ScriptCache);
 

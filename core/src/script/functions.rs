@@ -198,7 +198,7 @@ pub(crate) struct LibraryUndo(Box<str>, Option<Arc<Library>>);
 #[derive(Debug, Default)]
 pub(crate) struct Libraries {
     all: BTreeMap<Box<str>, Arc<Library>>,
-    /// Maps each lower-case function name to its library and its index within that library.
+    /// Maps each lower-case function name to the function's library and its index in that library.
     functions: BTreeMap<String, (Arc<Library>, usize)>,
     /// An upper bound on the length of function names. It never shrinks, so it may differ between
     /// replicas.
@@ -329,7 +329,7 @@ mod tests {
         }
     }
 
-    /// Lookups ignore case, and follow the replacement and removal of libraries.
+    /// Lookups ignore case, and stay correct when libraries are replaced or removed.
     #[test]
     fn functions_are_found_by_name() {
         let mut libraries = Libraries::default();

@@ -149,8 +149,8 @@ pub trait ScriptEngine {
         host: &mut dyn ScriptHost,
     ) -> Result<Reply<'static>, ScriptFailure>;
 
-    /// The instructions that the last `check`, `run`, `load` or `call` used, including the commands
-    /// that the script called.
+    /// Returns the number of instructions used by the last `check`, `run`, `load` or `call`,
+    /// including any commands that the script called.
     fn last_run_instructions(&self) -> u64 {
         0
     }

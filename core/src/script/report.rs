@@ -7,12 +7,13 @@ use alloc::vec::Vec;
 
 use crate::base::error::ReplyError;
 
-/// The limit on the bytes of calls kept for `MONITOR`, which receives them only after the script
-/// has ended.
+/// The maximum total size of the calls buffered for `MONITOR`, in bytes. `MONITOR` receives the
+/// calls only after the script has ended.
 const CALLS_BYTES_MAX: usize = 1 << 20;
 /// The memory overhead per argument of a recorded call.
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
-/// The length of the error prefix that is kept to recognize the error in the script's reply.
+/// The length of the error prefix that is kept in order to recognize the same error in the script's
+/// reply.
 const ERROR_PREFIX_BYTES: usize = 64;
 /// The number of `redis.log` levels.
 const LOG_LEVELS: usize = 4;
@@ -49,7 +50,7 @@ pub struct ScriptReport {
     /// A prefix of the most recent error.
     last_error: Vec<u8>,
     log_lines: Vec<(u8, Vec<u8>)>,
-    /// Lines that were logged at each level, including the dropped ones.
+    /// The number of lines logged at each level, including dropped lines.
     logged: [u64; LOG_LEVELS],
     has_contents: bool,
 }
@@ -116,8 +117,8 @@ impl ScriptReport {
         *self.errors.entry(code_of(&self.last_error).to_vec()).or_default() += 1;
     }
 
-    /// Records the error that a script replies with. If it is the error of the last failed call, it
-    /// is counted only once, as in Redis.
+    /// Records the error that a script replies with. If the script's last failed call returned the
+    /// same error, the error is counted only once, as in Redis.
     pub(crate) fn end_with_error(&mut self, error: &ReplyError) {
         let last = core::mem::take(&mut self.last_error);
         if let Some(count) = self.errors.get_mut(code_of(&last))

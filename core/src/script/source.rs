@@ -50,8 +50,8 @@ pub struct Script<'a> {
     pub code: &'a [u8],
     /// The declared flags.
     pub flags: ScriptFlags,
-    /// Whether the script has a shebang line. If so, flags that it does not list are explicitly
-    /// off.
+    /// Whether the script has a shebang line. If it does, any flag not listed on that line is
+    /// explicitly off.
     pub has_shebang: bool,
 }
 
@@ -110,8 +110,9 @@ impl<'a> Script<'a> {
     }
 }
 
-/// Splits `text` before its first line break. Returns `None` if there is none within 1024 bytes.
-/// The limit exists because the line is parsed on every call, and that work is not charged.
+/// Splits `text` before its first line break. Returns `None` if there is no line break in the first
+/// 1024 bytes. The limit exists because the line is parsed on every call, and that work is not
+/// metered.
 pub(crate) fn split_shebang(text: &[u8]) -> Option<(&[u8], &[u8])> {
     text.iter().take(1024).position(|byte| *byte == b'\n').map(|end| text.split_at(end))
 }

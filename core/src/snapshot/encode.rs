@@ -21,7 +21,7 @@ use crate::types::digest::deletion_term;
 use crate::types::value::{Content, Item, ItemRef, TtlClass};
 use crate::types::value_reader::{ReadPosition, read_chunk};
 
-/// Visiting this many slots costs as much of the step budget as writing one byte.
+/// The number of slots that can be visited for the cost of writing one byte.
 const SLOTS_PER_BYTE: usize = 4;
 
 /// The maximum number of subscribers in one section.
@@ -37,8 +37,8 @@ pub(crate) struct SnapshotEncoder {
     subscriptions: vec::IntoIter<SubscriptionChunk>,
     cursor: Cursor,
     digest: u128,
-    /// The databases that are not yet fully written, each with its digest from when the snapshot
-    /// began. The cursor is in the first database.
+    /// The databases that have not been fully written yet, along with their digests at the start of
+    /// the snapshot. The cursor points into the first of these databases.
     pending: VecDeque<(usize, u128)>,
     /// The sum of the digest terms written so far for the current database.
     sum: u128,
@@ -52,8 +52,8 @@ struct Cursor {
     db: usize,
     slot: usize,
     item: usize,
-    /// How much of the item's value has been written. The start position means that the item's
-    /// header has not been written either.
+    /// How much of the item's value has been written. While this is at the start position, the
+    /// item's header has not been written either.
     progress: ReadPosition,
 }
 

@@ -40,13 +40,13 @@
 //! list     = count u32 · (length u32 · bytes)*
 //! ```
 //!
-//! `type` also specifies the value's encoding and whether the key is lock-like and therefore has a
-//! TTL class (`types::value::tag`). A tree-encoded value has `length` entries, each prefixed with
-//! its length as a varint, and a list value also stores the number of its first element. Any other
-//! value has `length` bytes. A value that does not fit in its section may be split at any byte, and
-//! continues in the sections of kind 7 that directly follow. A slot may have several sections, in
-//! order. All sections of kind 4 precede the first of kind 5. A channel may have several sections
-//! of kind 8.
+//! `type` also specifies the value's encoding and whether the key is lock-like
+//! (`types::value::tag`). Only lock-like keys have a TTL class. A tree-encoded value has `length`
+//! entries, each prefixed with its length as a varint, and a list value also stores the number of
+//! its first element. Any other value has `length` bytes. A value that does not fit in its section
+//! may be split at any byte, and continues in the sections of kind 7 that directly follow. A slot
+//! may have several sections, in order. All sections of kind 4 precede the first of kind 5. A
+//! channel may have several sections of kind 8.
 //!
 //! All integers are little-endian. Decoding validates all input, never panics, and never allocates
 //! more than the input's size.

@@ -23,8 +23,8 @@ pub(super) enum ValueDecoder {
     Entries {
         value: Value,
         remaining: usize,
-        /// The number of trailing entries that belong to the second tree: field deadlines, or a
-        /// stream's bookkeeping.
+        /// The number of trailing entries that belong to the second tree, which holds field
+        /// deadlines or a stream's metadata.
         secondary_count: usize,
         /// The bytes of an incomplete entry.
         partial: Vec<u8>,
@@ -36,7 +36,7 @@ pub(super) enum ValueDecoder {
 const INVALID_VALUE: SnapshotError = SnapshotError::Damaged("a value is invalid for its type");
 
 impl ValueDecoder {
-    /// Begins to read a value of `length` bytes or entries. The meaning of `first` depends on the
+    /// Starts reading a value of `length` bytes or entries. The meaning of `first` depends on the
     /// encoding's [`Layout`].
     pub(super) fn new(
         (type_name, Encoding { tag, layout, .. }): (TypeName, Encoding),

@@ -62,7 +62,7 @@ pub struct CommandSpec<H> {
     pub arity: Arity,
     /// Where the keys are, and what the command does with each.
     pub keys: Keys,
-    /// When the command is allowed and how it is treated.
+    /// Flags that control when the command is allowed and how it is handled.
     pub flags: Flags,
     /// The ACL categories, except those implied by the flags (see [`Self::acl_categories`]).
     pub categories: Categories,

@@ -1,8 +1,8 @@
 //! The flags of a table entry.
 
 bitflags::bitflags! {
-    /// When a command is allowed, and how it is treated. The handler, not a flag, determines
-    /// whether the command goes through the log.
+    /// Flags that control when a command is allowed and how it is handled. Whether a command goes
+    /// through the log is determined by its handler, not by a flag.
     #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
     pub struct Flags: u64 {
         /// Takes O(1) or O(log n) time.
@@ -48,8 +48,7 @@ bitflags::bitflags! {
 
         /// A node-local command that has a separate implementation for scripts.
         const IN_SCRIPTS = 1 << 18;
-        /// Never blocked by `CLIENT PAUSE`, because clients send it when they connect or to end the
-        /// pause.
+        /// Never blocked by `CLIENT PAUSE`, because clients need it to connect or to end the pause.
         const NO_PAUSE = 1 << 19;
         /// Runs immediately inside `MULTI` instead of being queued.
         const NO_QUEUE = 1 << 20;
@@ -77,7 +76,7 @@ bitflags::bitflags! {
         const REQUEST_ALL_SHARDS = 1 << 30;
         /// Tip: a cluster client splits the command by its keys' slots.
         const REQUEST_MULTI_SHARD = 1 << 31;
-        /// Tip: a cluster client needs its own rule to route the command.
+        /// Tip: a cluster client needs command-specific logic to route the command.
         const REQUEST_SPECIAL = 1 << 32;
         /// Tip: one successful reply is enough.
         const RESPONSE_ONE_SUCCEEDED = 1 << 33;
@@ -89,7 +88,7 @@ bitflags::bitflags! {
         const RESPONSE_AGG_MIN = 1 << 36;
         /// Tip: the result is the sum of the replies.
         const RESPONSE_AGG_SUM = 1 << 37;
-        /// Tip: a cluster client needs its own rule to combine the replies.
+        /// Tip: a cluster client needs command-specific logic to combine the replies.
         const RESPONSE_SPECIAL = 1 << 38;
     }
 }
@@ -100,8 +99,8 @@ impl Flags {
         self.intersects(Self::SUBSCRIBES.union(Self::UNSUBSCRIBES))
     }
 
-    /// The [command tips](https://redis.io/docs/latest/develop/reference/command-tips/) among these
-    /// flags, as `COMMAND` names them.
+    /// Returns the [command tips](https://redis.io/docs/latest/develop/reference/command-tips/)
+    /// among these flags, using the names that `COMMAND` reports.
     pub fn tips(self) -> impl Iterator<Item = &'static str> {
         let names = [
             (Self::NONDETERMINISTIC, "nondeterministic_output"),

@@ -7,8 +7,8 @@ bitflags::bitflags! {
     /// effect on the value. The other flags describe the effect on user data.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct KeyFlags: u16 {
-        /// Does not change the value. Without other flags, it means that only metadata, such as the
-        /// length, is read.
+        /// The command does not change the value. If no other flag is set, it reads only metadata,
+        /// such as the length.
         const RO = 1;
         /// Changes the value.
         const RW = 1 << 1;

@@ -24,7 +24,7 @@ pub enum Keys {
         /// What the command does with each key.
         flags: KeyFlags,
     },
-    /// The first argument; the other arguments decide what the command does with it (SET).
+    /// The first argument is the key. How it is accessed depends on the other arguments (SET).
     Variable {
         /// All flags that any call may have.
         flags: KeyFlags,
@@ -84,10 +84,10 @@ pub enum Keys {
 pub enum AwaitedKeys {
     /// Any of them.
     All,
-    /// Any of them, but only while all of them exist. Deleting a key also deletes the consumer
-    /// group that the command reads from.
+    /// The command waits on any of its keys, but only while all of them exist. Deleting a key also
+    /// deletes the consumer group that the command reads from.
     AllWhileExisting,
-    /// Only the first key. The command moves elements from it to the second key.
+    /// The command waits only on the first key, from which it moves elements to the second key.
     First,
 }
 
@@ -131,7 +131,7 @@ impl Keys {
         }
     }
 
-    /// The declared flags of the `nth` key of a call, counted from 0.
+    /// Returns the declared flags of a call's `nth` key (zero-based).
     pub const fn flags(self, nth: usize) -> KeyFlags {
         match (self, nth) {
             (Self::Range { flags, .. } | Self::Counted { flags, .. }, _) => flags,

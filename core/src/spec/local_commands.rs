@@ -224,8 +224,8 @@ pub const WAITAOF: CommandSpec<()> = CommandSpec {
     complexity: "O(1)",
 };
 
-/// A stand-in for any other node-local command when a script checks its user's permissions. The
-/// core does not know the command's categories, so it assumes the most restricted ones.
+/// A stand-in for any other node-local command, used when a script checks its user's permissions.
+/// The core does not know the command's categories, so it assumes the most privileged ones.
 pub(crate) const ANY: CommandSpec<()> =
     CommandSpec { name: "", flags: flags!(ADMIN), categories: categories!(), ..SELECT };
 

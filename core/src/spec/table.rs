@@ -11,7 +11,7 @@ use crate::base::error::{ReplyError, Result};
 
 const INDEX_BITS: u32 = 10;
 const INDEX_SIZE: usize = 1 << INDEX_BITS;
-/// The maximum bytes of arguments that an unknown-command error quotes.
+/// The maximum number of argument bytes quoted in an unknown-command error.
 const SHOWN_BYTES_MAX: usize = 128;
 
 /// A set of commands with a case-insensitive index over their names.
@@ -147,7 +147,8 @@ impl<H> Table<H> {
         self.resolve_top_level(argv).unwrap_or_else(|| self.resolve_subcommand(argv))
     }
 
-    /// Like [`Self::resolve`], but returns `None` unless the first argument alone names an entry.
+    /// Like [`Self::resolve`], but does not look up subcommands. Returns `None` unless the first
+    /// argument names an entry by itself.
     #[inline]
     pub fn resolve_top_level(&self, argv: &[&[u8]]) -> Option<Result<&'static CommandSpec<H>>> {
         let IndexEntry { spec, is_subcommand, .. } = *self.find(argv.first()?)?;

@@ -174,7 +174,7 @@ impl State {
     }
 
     /// A value that a snapshot still needs is not edited in place. The edit runs on a clone
-    /// instead, and the snapshot keeps the original only if the edit changes something.
+    /// instead, and the original is saved for the snapshot only if the edit changes something.
     fn can_edit_in_place(&self, location: Location) -> bool {
         !self.keyspace.is_needed_by_snapshot(location) && self.pending.journal.has_capacity()
     }

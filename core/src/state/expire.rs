@@ -38,8 +38,8 @@ impl State {
     }
 
     /// Removes an expired key and returns its name. The key was already logically absent, so the
-    /// revision does not change. The key's last change is recorded as the slot's deletion, which
-    /// aborts a WATCH that began before the key was created.
+    /// revision does not change. The revision of the key's last change is recorded as the slot's
+    /// deletion revision. This aborts any transaction whose WATCH began before the key was created.
     fn expire_key(&mut self, location: Location) -> Box<[u8]> {
         let Item { key, record } = self.replicated.keyspace.remove(location);
         if !is_injected(Canary::NoInvalidationOnExpiry) {

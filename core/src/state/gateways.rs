@@ -2,8 +2,8 @@
 //! exactly once.
 //!
 //! The state permanently keeps each node's highest incarnation and the sequence number of its last
-//! applied proposal. Only the next sequence number is applied. A gateway resends a proposal until
-//! it is applied, so a leader change only causes a delay.
+//! applied proposal. A proposal is applied only if it has the next sequence number. A gateway
+//! resends a proposal until it is applied, so a leader change only causes a delay.
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
@@ -72,11 +72,11 @@ pub(crate) struct Gateway {
     pub(crate) announced: String,
     /// The data capacity in bytes that the node last announced, or 0 if it never did.
     pub(crate) capacity_bytes: u64,
-    /// The configuration of the node's last startup (`machine/start_config.rs`), or empty if it was
-    /// not reported.
+    /// The configuration that the node last started with (`machine/start_config.rs`), or empty if
+    /// it was not reported.
     pub(crate) start_record: Vec<u8>,
     pub(crate) joined: Vec<u8>,
-    /// Set if parts of the current batch were dropped. None of the batch is then executed.
+    /// Set if parts of the current batch were dropped, in which case the whole batch is skipped.
     pub(crate) dropped: Option<DropReason>,
     /// When the node became unreachable from the leader. Its waiters are skipped while this is set.
     pub(crate) unreachable_since: Option<UnixMillis>,

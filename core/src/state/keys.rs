@@ -1,6 +1,6 @@
-//! The changes that commands make to whole keys and databases. Each one sets the revision, wakes
-//! blocked requests, records the key for client-side caching and for LRU, and pushes its inverse
-//! onto the undo list.
+//! The changes that commands make to whole keys and databases. Each change sets the revision, wakes
+//! blocked requests, records the key for client-side caching and LRU, and pushes an inverse
+//! operation onto the undo list.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -77,8 +77,8 @@ impl State {
         });
     }
 
-    /// The TTL class of the key at `location`, if it is lock-like and has the value `token`.
-    /// Clients extend a lock by setting its token again.
+    /// Returns the TTL class of the key at `location`, if the key is lock-like and its value is
+    /// `token`. Clients extend a lock by setting the same token again.
     #[inline]
     fn renewed_lock(&self, location: Location, token: &[u8]) -> Option<TtlClass> {
         let record = self.keyspace.item(location).record;

@@ -8,8 +8,8 @@ use crate::base::stamp::{NEVER, Stamp, UnixMillis};
 
 /// The epoch of revisions: the start of 2025, in Unix milliseconds.
 const REVISION_EPOCH_MS: u64 = 1_735_689_600_000;
-/// Each millisecond of log time allows for 2^10 revisions, which is more than a cluster can
-/// consume.
+/// Each millisecond of log time provides 2^10 revisions, which is more than a cluster can use in
+/// that time.
 const REVISION_BITS: u32 = 10;
 
 impl State {

@@ -68,8 +68,8 @@ impl Replicated {
         }
     }
 
-    /// Returns how many bytes over the limit multi-part requests would be if they grew by `extra`
-    /// bytes, or 0 if they would fit.
+    /// Returns the number of bytes by which multi-part requests would exceed the limit if they grew
+    /// by `extra` bytes, or 0 if they would fit.
     pub(crate) fn multipart_shortfall(&self, extra: u64) -> u64 {
         let Some(capacity) = self.gateways.min_capacity() else { return 0 };
         let headroom = headroom(capacity);
@@ -86,8 +86,9 @@ impl State {
         self.stored_bytes() + self.pending.undo.bytes()
     }
 
-    /// Bytes of keyspace notifications that the running request may produce. Notifications are not
-    /// part of its budget, because they must not prevent a deletion.
+    /// Returns the maximum total size of the keyspace notifications that the running request may
+    /// produce. Notifications are not charged to the request's budget, because they must never
+    /// prevent a deletion.
     pub(crate) fn notification_bytes_max(&self) -> usize {
         let Some(capacity) = self.gateways.min_capacity() else {
             return NOTIFICATION_BYTES_MAX as usize;

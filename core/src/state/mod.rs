@@ -1,21 +1,22 @@
-//! The state of one replica, every change to it, and undo. This module does not use the command
-//! table.
+//! The state of one replica, all operations that change it, and their undo logic. This module does
+//! not use the command table.
 //!
 //! [`State`] has three parts:
 //!
-//! * [`Replicated`] is equal on all replicas at the same log index. Snapshots and the digest cover
-//!   only this part. Other modules can read it, but change it only through the methods of `State`.
-//! * `RequestState` belongs to the running request: its undo list, its budget, and the messages and
-//!   wake-ups that it has caused.
+//! * [`Replicated`] is identical on all replicas at the same log index. Snapshots and the digest
+//!   cover only this part. Other modules can read it, but can change it only through the methods of
+//!   `State`.
+//! * `RequestState` belongs to the running request. It holds the request's undo list, its budget,
+//!   and the messages and wake-ups that it has caused.
 //! * `LocalState` belongs to this node. Nothing in the other two parts may depend on it.
 //!
 //! Every change that a command makes pushes its exact inverse onto the undo list (`undo.rs`). The
 //! request then either commits or is rolled back (`rollback.rs`). A small collection is copied
-//! before it is changed. A large one is changed in place, with a journal (`edit.rs`). Expiry and
-//! changes to gateways and blocked clients happen between requests, and are never undone.
+//! before it is changed. A large one is changed in place, with a journal (`edit.rs`). Expiry, and
+//! changes to gateways and blocked clients, happen between requests and are never undone.
 //!
-//! Each command that changes a key gets the next *revision*. WATCH compares revisions, and they
-//! also serve as fencing tokens.
+//! Each command that changes a key gets the next *revision*. Revisions are used by WATCH and also
+//! serve as fencing tokens.
 
 mod edit;
 pub mod eviction;
@@ -81,7 +82,7 @@ struct RequestState {
     /// The key hashes of the strings that were partially overwritten. Undo needs every later
     /// version of these strings.
     edited: BTreeSet<u64>,
-    /// The keys that were given an existing value by a rename.
+    /// The keys that received an existing value through a rename.
     moved: RenamedKeys,
     /// Whether the running command has been assigned a revision.
     has_revision: bool,

@@ -94,7 +94,7 @@ impl EventClasses {
             .collect()
     }
 
-    /// Returns whether any notifications are published, which requires `K` or `E`.
+    /// Returns whether any notifications are published. This requires the `K` or `E` flag.
     pub(crate) const fn is_on(self) -> bool {
         self.intersects(Self::KEYSPACE.union(Self::KEYEVENT))
     }
@@ -173,7 +173,8 @@ impl State {
         self.check_matching_work(2 * count, CHANNEL_PREFIX_BYTES + average)
     }
 
-    /// Returns how many keys one entry can send notifications for without exceeding the work limit.
+    /// Returns the maximum number of keys for which one entry can send notifications without
+    /// exceeding the work limit.
     pub(crate) fn notifiable_keys(&self) -> usize {
         let patterns = if self.settings().events().is_on() {
             self.subscriptions.count(SubscriptionKind::Pattern)

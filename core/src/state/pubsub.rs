@@ -20,10 +20,11 @@ use crate::base::xxh3::{xxh3_64, xxh3_128};
 
 /// The limit on the total bytes of all subscriptions.
 const SUBSCRIPTIONS_BYTES_MAX: usize = 256 << 20;
-/// The bytes that a subscription counts against that limit, excluding its name.
+/// The bytes that each subscription counts against the size limit, excluding its name.
 const SUBSCRIPTION_BYTES: usize = 96;
-/// The estimated memory of a subscription, excluding two copies of its name. This includes the undo
-/// record and the confirmation of an UNSUBSCRIBE, so that unsubscribing never needs more memory.
+/// The estimated memory usage of a subscription, excluding the two copies of its name. The estimate
+/// includes the undo record and the confirmation for a later UNSUBSCRIBE, so that unsubscribing
+/// never needs additional memory.
 pub(crate) const SUBSCRIPTION_MEMORY_BYTES: usize = 768;
 /// The estimated bytes of a message awaiting delivery, and of each of its receivers.
 const MESSAGE_BYTES: usize = 384;
@@ -153,7 +154,7 @@ type SubscribersByName = BTreeMap<Arc<[u8]>, BTreeSet<Subscriber>>;
 /// All subscriptions of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
-    /// For each kind, the subscribers of each name. No set is empty.
+    /// For each kind, maps each name to its subscribers. The sets are never empty.
     names: [SubscribersByName; 3],
     /// For each subscribed client, the names that it subscribes to, by kind.
     clients: BTreeMap<Subscriber, [BTreeSet<Arc<[u8]>>; 3]>,
@@ -275,8 +276,8 @@ impl State {
     }
 
     /// Queues a keyspace notification. If it would push the request's notifications over their
-    /// limit, this notification and all later ones are dropped, and their receivers are recorded as
-    /// having missed one.
+    /// limit, this notification and all later ones are dropped, and their receivers are marked as
+    /// having missed a message.
     pub(super) fn publish_notification(&mut self, channel: &[u8], payload: &[u8]) {
         let (named, matched) = self.subscriptions.receivers(false, channel);
         self.charge_publish(channel, named + matched);
@@ -508,7 +509,7 @@ impl Subscriptions {
     }
 }
 
-/// Some of the subscribers to one name, as stored in a snapshot.
+/// A subset of one name's subscribers, as stored in a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SubscriptionChunk {
     pub(crate) kind: SubscriptionKind,

@@ -48,7 +48,7 @@ impl State {
         }
     }
 
-    /// Queues a deleted key if a blocked request must be woken when that key is deleted.
+    /// Queues a deleted key if any blocked request needs to be woken by the deletion.
     pub(super) fn signal_deleted(&mut self, db: usize, key: &[u8]) {
         if self.waiters.next_woken_by_delete(db, key, 0).is_some() {
             self.signal(db, key);

@@ -37,8 +37,8 @@ pub struct Replicated {
     pub(crate) keyspace: Keyspace,
     pub(crate) revision: u64,
     pub(crate) tombstones: Tombstones,
-    /// The total size of all keys when the leader found nothing to evict, or `u64::MAX` if eviction
-    /// is not exhausted.
+    /// The total size of all keys at the time the leader found nothing to evict, or `u64::MAX` if
+    /// eviction is not exhausted.
     pub(crate) exhausted_at: u64,
 
     pub(crate) gateways: Gateways,
@@ -104,8 +104,8 @@ impl Replicated {
         Lru::new(self.settings.lru_mode(), self.stamp.time.0)
     }
 
-    /// Returns the number of other nodes that the leader has reached within `min-replicas-max-lag`,
-    /// or `None` if writes need no replicas.
+    /// Returns the number of other nodes that the leader has been in contact with within
+    /// `min-replicas-max-lag`, or `None` if writes do not require any replicas.
     #[inline]
     pub(crate) fn good_replicas(&self) -> Option<u64> {
         let (_, lag_seconds) = self.settings.min_replicas()?;

@@ -25,7 +25,8 @@ pub(crate) struct Savepoint {
     expected: (u64, u64),
 }
 
-/// Marks the state as torn if it is dropped, which happens only while a panic unwinds.
+/// A guard that marks the state as torn when dropped. It is dropped only while a panic is
+/// unwinding.
 struct TearGuard<'a>(&'a mut State);
 
 impl Drop for TearGuard<'_> {
@@ -46,8 +47,8 @@ impl State {
         outcome
     }
 
-    /// Must be called after catching a command's panic and before the rollback. If the rollback
-    /// could not restore the state, this panics again, which stops the node.
+    /// Must be called after catching a command's panic and before rolling back. If a rollback would
+    /// not be able to restore the state, this function panics again, which stops the node.
     #[cold]
     pub(crate) fn assert_can_roll_back(&mut self) {
         self.assert_readable();

@@ -49,7 +49,7 @@ impl State {
 
     /// Empties the replicated cache and the node-local cache.
     pub(crate) fn flush_scripts(&mut self) {
-        // a rollback does not restore it: NOSCRIPT is always a safe reply
+        // not restored on rollback, because NOSCRIPT is always a safe reply
         self.local.scripts = LocalScriptCache::default();
         let scripts = core::mem::take(&mut self.replicated.scripts);
         self.pending.undo.push(Undo::ScriptsFlushed(Box::new(scripts)));

@@ -18,8 +18,8 @@ use crate::types::value_reader::{ReadPosition, read_chunk};
 const ITEM_BYTES: usize = 64;
 /// The bytes charged to the budget for an empty slot.
 const SLOT_BYTES: usize = 4;
-/// How many times the scrub restarts a slot that keeps changing before it skips the slot until the
-/// next round.
+/// The maximum number of times the scrub restarts a slot that keeps changing. After that, the slot
+/// is skipped until the next round.
 const RESTARTS_MAX: u32 = 8;
 /// The minimum budget after a restart, because a busy slot may change between any two steps.
 const RESTART_BYTES: usize = 64 << 10;
@@ -60,8 +60,8 @@ struct SlotProgress {
     digest: u128,
     sum: u128,
     item: usize,
-    /// How much of the current item's value has been verified. The start position means that its
-    /// key has not been verified either.
+    /// How much of the current item's value has been verified. While this is at the start position,
+    /// the item's key has not been verified either.
     value_offset: ReadPosition,
 }
 

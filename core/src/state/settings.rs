@@ -18,8 +18,8 @@ use crate::spec::args::keyword;
 use crate::types::NodeLimits;
 use crate::types::hyperloglog::SPARSE_BYTES_MAX;
 
-/// The highest allowed instruction limit for scripts. A script that reached this limit would block
-/// every node for several minutes.
+/// The maximum value of the instruction limit for scripts. A script that ran this many instructions
+/// would block every node for several minutes.
 const SCRIPT_INSTRUCTIONS_MAX: i64 = 50_000_000_000;
 
 /// The maximum number of databases, because the log and snapshots store a database number in 16

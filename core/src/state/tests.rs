@@ -306,7 +306,8 @@ fn free_queue_stays_bounded_under_repeated_writes() {
     }
 }
 
-/// A cheap command must not free much inline, even if it edits a large value before deleting it.
+/// A cheap command must free only a small amount of memory inline, even if it edits a large value
+/// before deleting it.
 #[test]
 fn edited_then_deleted_value_is_freed_lazily() {
     let fields: Vec<_> = (0..20_000_u32).map(u32::to_le_bytes).collect();
@@ -376,7 +377,7 @@ fn scrub_accepts_intact_state() {
     }
 }
 
-/// The slot changes between any two steps, and is larger than one step's budget.
+/// The slot is too large to scrub in one step, and changes after every step.
 #[test]
 fn scrub_verifies_busy_slot() {
     let (mut state, mut scrub) = (State::default(), Scrub::default());

@@ -53,7 +53,8 @@ pub(super) enum Undo {
     },
     /// This many keys were deleted in a row. [`UndoList::pop_removal`] returns them.
     Removed(usize),
-    /// The string was `length` bytes long and contained `bytes` at `offset`.
+    /// Before a partial overwrite, the string was `length` bytes long and contained `bytes` at
+    /// `offset`.
     Overwritten {
         location: Location,
         /// The previous revision and fencing token.
@@ -87,7 +88,7 @@ pub(super) enum Undo {
         other: usize,
         swapped_at: (u64, u64),
     },
-    /// The request was blocked as the waiter with this number.
+    /// The request blocked, and was registered as the waiter with this number.
     Blocked(u64),
     Script(cache::ScriptUndo),
     ScriptsFlushed(Box<ScriptCache>),
@@ -125,7 +126,8 @@ impl Undo {
             Self::Flushed { old, is_repeated, .. } => {
                 (u64::from(*is_repeated) * DATABASE_BYTES + old.charged_bytes(), 0)
             }
-            // Until the commit, the database beyond the first 16 may hold empty groups.
+            // Until the request commits, the swapped database beyond the first 16 may hold empty
+            // groups.
             Self::Swapped { one, other, .. } if is_charged(*one) != is_charged(*other) => {
                 (DATABASE_BYTES, 0)
             }
@@ -182,7 +184,7 @@ impl UndoList {
         }
     }
 
-    /// Takes the deleted key for which [`Self::pop`] has just returned [`Undo::Removed`].
+    /// Takes the deleted key. Call this right after [`Self::pop`] has returned [`Undo::Removed`].
     pub(super) fn pop_removal(&mut self) -> Removal {
         let removal = self.removals.pop().expect("every counted deletion is stored");
         self.kept -= removal.item.as_ref().used_bytes();

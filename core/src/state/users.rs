@@ -1,5 +1,6 @@
-//! Changes ACL users, and checks permissions when an entry is applied. The outcome therefore does
-//! not depend on which users the gateway knew about when it accepted the request.
+//! Changes ACL users, and checks permissions at apply time. Because the check happens at apply
+//! time, its outcome does not depend on the gateway's view of the users when it accepted the
+//! request.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

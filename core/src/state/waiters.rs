@@ -1,6 +1,6 @@
-//! Blocked requests, such as a BLPOP on an empty list. Waiters are replicated, so a push serves the
-//! earliest one, regardless of which node is the leader or where the clients are connected.
-//! `machine/blocking.rs` decides when they are served.
+//! Blocked requests, such as a BLPOP on an empty list. Waiters are replicated, so a push always
+//! serves the earliest waiter, regardless of which node is the leader or where the clients are
+//! connected. `machine/blocking.rs` decides when waiters are served.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -17,8 +17,8 @@ const KEY_BYTES: usize = 352;
 /// The number of copies of each key in the indexes.
 const KEY_COPIES: usize = 3;
 
-/// The origin of a request. The request is at `position` in the batch that the given gateway
-/// incarnation completed with proposal `sequence`.
+/// Identifies where a request came from. `position` is the request's index in its batch, and
+/// `sequence` is the proposal with which the gateway incarnation completed that batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct RequestSource {
     pub(crate) node: u64,
@@ -157,8 +157,8 @@ impl Waiters {
         self.digest
     }
 
-    /// Returns the number of the next waiter. It is replicated, because it determines the queue
-    /// order.
+    /// Returns the number that the next waiter will get. The counter is replicated, because it
+    /// determines the queue order.
     pub(crate) const fn next_number(&self) -> u64 {
         self.next
     }
@@ -268,8 +268,7 @@ impl Waiters {
         all.into_iter().flat_map(move |all| all.range(from..).copied())
     }
 
-    /// Returns the first waiter, starting at number `from`, that must be woken when `key` is
-    /// deleted.
+    /// Returns the first waiter numbered `from` or higher that must be woken when `key` is deleted.
     pub(crate) fn next_woken_by_delete(&self, db: usize, key: &[u8], from: u64) -> Option<u64> {
         if self.wake_on_delete.is_empty() {
             return None;
@@ -279,7 +278,7 @@ impl Waiters {
             .map(|(.., number)| *number)
     }
 
-    /// Returns the keys of a database whose deletion wakes a waiter.
+    /// Returns the keys in a database that would wake a waiter if they were deleted.
     pub(crate) fn wake_on_delete_keys(&self, db: usize) -> Vec<Box<[u8]>> {
         let entries = self
             .wake_on_delete

@@ -15,7 +15,7 @@ const ARGUMENT_BYTES: usize = 96;
 /// How many temporary copies of an argument a command may make, for example as a search key or in
 /// an error message.
 const ARGUMENT_COPIES: usize = 2;
-/// Charges up to this size take the fast path and skip the lower command-specific estimates.
+/// Charges up to this size take the fast path, which skips the tighter command-specific estimates.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 /// Bytes copied by one edit of a tree that is shared with the undo list: one leaf, plus a fraction
 /// of its ancestors.
@@ -62,15 +62,15 @@ fn temporary_bytes_for_command(spec: &CommandSpec<Handler>, argv: &[&[u8]]) -> u
 }
 
 impl<'a> View<'a> {
-    /// Returns the memory budget. A command must reserve memory in it before allocating.
+    /// Returns the memory budget. A command must reserve memory from the budget before allocating.
     pub(crate) fn budget(&self) -> &'a Budget {
         self.state.budget()
     }
 }
 
 impl Txn<'_> {
-    /// Returns the memory budget. A command must reserve memory in it before allocating. The handle
-    /// remains usable while a value is being modified.
+    /// Returns the memory budget. A command must reserve memory from the budget before allocating.
+    /// The handle remains usable while a value is being modified.
     pub(crate) fn budget(&self) -> Rc<Budget> {
         Rc::clone(self.state.budget())
     }

@@ -12,8 +12,8 @@ use crate::script::cache::sha_text;
 use crate::script::functions::{ConflictPolicy, Libraries, Library, LibraryHeader};
 use crate::script::{FunctionRef, Script};
 
-/// The instruction budget for loading a library is the budget of a call divided by this value. It
-/// is smaller because every call pays the loading cost again.
+/// The instruction budget for loading a library is the budget for a call divided by this value. The
+/// load budget is smaller because every call pays the loading cost again.
 const LOAD_BUDGET_DIVISOR: u64 = 10;
 
 impl<'a> View<'a> {

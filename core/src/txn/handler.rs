@@ -11,14 +11,14 @@ use crate::spec::args::Args;
 use crate::spec::{AwaitedKeys, CommandSpec, Table};
 use crate::types::value::TypeName;
 
-/// Runs a command that only reads. A `View` has no way to write.
+/// Runs a read-only command. A `View` does not allow writes.
 pub type ReadHandler = for<'a> fn(&View<'a>, Args<'_>) -> Result<Reply<'a>>;
 
 /// Runs a command that may change the state.
 pub type WriteHandler = fn(&mut Txn<'_>, Args<'_>) -> Result<Reply<'static>>;
 
-/// Returns the reply to a write if it is a no-op: it would change nothing, send no notification,
-/// and not fail. Returns `None` otherwise.
+/// Returns the reply to a write if the write is a no-op, meaning that it would succeed without
+/// changing anything or sending a notification. Returns `None` otherwise.
 pub type NoOpHandler = fn(&View<'_>, Args<'_>) -> Option<Reply<'static>>;
 
 /// Runs a command that may block.
@@ -60,7 +60,7 @@ pub enum Handler {
     Block {
         /// Runs the call. It is run again whenever one of its keys may have become ready.
         run: BlockHandler,
-        /// For a read-only command, serves calls without `BLOCK` from applied state.
+        /// Serves calls without `BLOCK` from the applied state. Set only for read-only commands.
         read: Option<ReadHandler>,
         /// The type of key that can unblock the command.
         kind: TypeName,

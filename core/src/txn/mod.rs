@@ -50,8 +50,8 @@ use crate::state::settings::Settings;
 use crate::types::collection::Collection;
 use crate::types::value::{CollectionRef, ItemRef, TypeName, Value, ValueRef};
 
-/// The cost of visiting a key, measured in collection elements. It is two because a key is stored
-/// separately from its slot entry.
+/// The cost of visiting a key, as an equivalent number of collection elements. The value is 2
+/// because a key is stored separately from its slot entry.
 const KEY_VISITS: usize = 2;
 
 /// What a write does to the expiry of the key it sets.
@@ -499,8 +499,8 @@ impl<'a> Txn<'a> {
         self.state.notify(db, EventClass::Generic, event, key);
     }
 
-    /// Publishes the notifications that are due before a value is stored at `key` in the selected
-    /// database.
+    /// Publishes the notifications that must be sent before a value is stored at `key` in the
+    /// selected database.
     fn notify_new(&mut self, key: &[u8]) {
         self.state.notify_new(self.db, key, self.now.0, false);
     }
@@ -521,8 +521,9 @@ impl<'a> Txn<'a> {
     }
 
     /// Modifies the collection of type `T` at `key`, starting from an empty collection if the key
-    /// does not exist. `apply` returns `(result, changed)`. If `modified_revision` is true, `event`
-    /// is published. A collection that ends up empty is deleted. A newly created key has no expiry.
+    /// does not exist. `apply` returns its result and whether it changed the collection. If the
+    /// collection changed, `event` is published. A collection that ends up empty is deleted. A
+    /// newly created key has no expiry.
     ///
     /// # Errors
     /// The key holds another type (WRONGTYPE), or the budget is exceeded. In both cases `apply` is

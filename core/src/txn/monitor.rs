@@ -24,7 +24,7 @@ pub trait Sandbox {
 
 /// A hook that is called periodically while a script runs.
 pub trait ScriptMonitor {
-    /// Called after about every half millisecond of script execution.
+    /// Called roughly every half millisecond while a script runs.
     ///
     /// # Errors
     /// Returning an error aborts the script with that error. The error is ignored if the script

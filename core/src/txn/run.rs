@@ -8,7 +8,8 @@ use crate::spec::args::Args;
 use crate::spec::{CommandSpec, Flags, KeyFlags};
 use crate::state::notify::EventClass;
 
-/// The maximum reply size of a read that goes through the log. Such a reply has to be copied.
+/// The maximum reply size for a read that goes through the log. The size is limited because the
+/// reply has to be copied.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 /// The error for a reply that is too large to copy. Replies are copied in scripts, in transactions,
 /// and for reads that are logged together with a later write.

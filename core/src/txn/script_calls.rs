@@ -36,8 +36,8 @@ impl Txn<'_> {
         outcome
     }
 
-    /// Handles a call that does not resolve to a table entry that scripts may call. `forbidden` is
-    /// set if the entry exists but is not allowed in scripts.
+    /// Handles a call to a command that is unknown or that scripts may not call. `forbidden` is set
+    /// if the command is in the table but is not allowed in scripts.
     #[cold]
     fn call_unresolved(
         &mut self,

@@ -11,9 +11,9 @@ use crate::script::cache::{ScriptSha, parse_sha};
 use crate::spec::CommandSpec;
 
 impl<'a> View<'a> {
-    /// Returns the body of the script with this hex SHA-1, if `EVALSHA` on this node would find it
-    /// both inside and outside a transaction. A command that runs on every replica sees only the
-    /// replicated cache.
+    /// Returns the body of the script with this hex SHA-1, but only if `EVALSHA` on this node would
+    /// find it both inside and outside a transaction. The distinction matters because a command
+    /// that runs on every replica sees only the replicated cache.
     pub fn script(&self, sha: &[u8]) -> Option<&'a [u8]> {
         let (state, sha) = (self.state, parse_sha(sha)?);
         let sees_local = self.may_expose_local_state() && !state.settings().notifies_misses();

@@ -163,7 +163,7 @@ impl Txn<'_> {
         let engine = self.engine.take().ok_or(Self::NESTED)?;
         let mark = self.state.work().mark();
         let outcome = work(engine, self);
-        // The work of the commands that the script called has already been counted.
+        // The work done by the script's Redis calls has already been counted.
         let counted = self.state.work().instructions_since(mark);
         self.state.work().add_instructions(engine.last_run_instructions().saturating_sub(counted));
         self.engine = Some(engine);

@@ -9,8 +9,8 @@ use crate::types::value::{CollectionVariant, Value};
 const EDITS_PER_ID: usize = 2;
 
 impl Txn<'_> {
-    /// Modifies the stream at `key`. `apply` returns a result and whether it changed anything. The
-    /// caller publishes any notification.
+    /// Modifies the stream at `key`. `apply` returns a result and a flag that is true if it changed
+    /// anything. The caller is responsible for publishing notifications.
     ///
     /// # Errors
     /// The key is missing or holds another type, or the budget is exceeded.

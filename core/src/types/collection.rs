@@ -97,7 +97,7 @@ pub(crate) trait Collection: CollectionVariant + Clone + Default {
     }
     /// Frees the indexes. Called on a clone that is used only to write a snapshot.
     fn drop_indexes(&mut self) {}
-    /// Frees the first `count` entries of a clone once the snapshot has written them. The remaining
-    /// entries keep their ranks.
+    /// Frees the first `count` entries of a clone once they have been written to the snapshot. The
+    /// remaining entries keep their ranks.
     fn drop_written(&mut self, _count: usize, _queue: &mut FreeQueue) {}
 }

@@ -87,8 +87,8 @@ pub(crate) fn chunk_terms_starting_in(key: &[u8], value: &[u8], from: usize, to:
     chunk_terms(key, value, from.next_multiple_of(CHUNK_BYTES), to)
 }
 
-/// Returns the byte range whose chunk terms change when `edited` is overwritten in a string that
-/// grows from `shorter` to `longer` bytes. Undoing the edit changes the same range.
+/// Returns the byte range that must be rehashed when the range `edited` is overwritten and the
+/// string grows from `shorter` to `longer` bytes. Undoing the edit rehashes the same range.
 pub(crate) fn rehashed_range(
     (shorter, longer): (usize, usize),
     edited: core::ops::Range<usize>,

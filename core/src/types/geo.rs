@@ -214,7 +214,7 @@ impl Shape {
         }
         let cell = cell(steps);
         let cell_bounds = cell.bounds();
-        // Skip the neighbors on sides that the shape does not cross.
+        // Skip a neighboring cell if the shape does not extend into it.
         let reaches = |east: i32, north: i32| {
             steps < 2
                 || !(north < 0 && cell_bounds.south < bounds.south

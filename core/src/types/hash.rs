@@ -321,7 +321,7 @@ impl Collection for Hash {
         Encoding::new(tag::HASH_TTL_LARGE, "hashtable", Layout::TwoTrees),
     ];
     const IS_QUEUE: bool = false;
-    const SECOND_TREES: usize = 2; // deadlines are ordered by field and by time
+    const SECOND_TREES: usize = 2; // deadlines are indexed twice: by field and by time
     const EDITS: usize = 1;
 
     fn view(&self) -> HashRef<'_> {
@@ -470,7 +470,8 @@ mod tests {
         }
     }
 
-    /// A long field or value, or a 513th field, converts a hash to the large encoding permanently.
+    /// A hash is permanently converted to the large encoding when it gets a long field, a long
+    /// value, or more than 512 fields.
     #[test]
     fn encoding_thresholds_match_redis() {
         for (field, value, small) in [(64, 64, true), (65, 1, false), (1, 65, false)] {

@@ -166,8 +166,8 @@ impl TtlHash {
         is_new
     }
 
-    /// Returns whether `field`, whose deadline is `deadline`, exists and has not expired by `now`.
-    /// Only stored fields have deadlines, so the lookup is skipped if there is a deadline.
+    /// Returns whether `field` exists and has not expired by `now`. `deadline` is the field's
+    /// deadline. A field with a deadline always exists, so the lookup is skipped in that case.
     pub(super) fn is_live(&self, field: &[u8], deadline: u64, now: u64) -> bool {
         if deadline == NEVER {
             self.fields.find(&key_prefix(field)).is_some()

@@ -463,7 +463,7 @@ const SELF_TEST_ELEMENTS: u32 = 3000;
 /// The approximate number of bytes that the self-test scans.
 pub(crate) const SELF_TEST_BYTES: usize = 2 * SELF_TEST_ELEMENTS as usize * SPARSE_BYTES_MAX;
 
-/// Returns whether the sparse and dense encodings agree after a few thousand elements, and the
+/// Adds a few thousand elements, and returns true if the sparse and dense encodings agree and the
 /// estimate is within 4%. The standard error is 0.81%.
 pub(crate) fn self_test() -> Result<bool, CorruptHll> {
     let (mut sparse, mut dense) = (empty(), empty());

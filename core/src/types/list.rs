@@ -337,8 +337,8 @@ impl List {
         }
     }
 
-    /// Updates the reported encoding. As in Redis, the threshold for shrinking is lower than that
-    /// for growing.
+    /// Updates the reported encoding. As in Redis, a list converts back to a listpack at a lower
+    /// threshold than it converts to a quicklist.
     fn update_encoding(&mut self) {
         if let Self::Large(large) = self {
             let limit = LISTPACK_BYTES_MAX / if large.is_quicklist { 2 } else { 1 };

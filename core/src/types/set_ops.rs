@@ -23,7 +23,8 @@ impl Set {
         let base = sets.iter().enumerate().filter(|(_, set)| set.forces_large_encoding());
         let base_index = base.max_by_key(|(_, set)| set.len()).map(|(at, _)| at);
         let mut result = match base_index.and_then(|at| sets.get(at)) {
-            // The clone shares its nodes, but edits may copy all of them.
+            // The clone shares its nodes with the original, but edits may end up copying all of
+            // them.
             Some(SetRef::Large(sorted)) if budget.try_reserve(sorted.entries().bytes()) => {
                 Self::from_sorted((*sorted).clone())
             }

@@ -112,8 +112,9 @@ macro_rules! value_types {
                 match self { Self::String => &[STRING_ENCODING], $(Self::$type => $type::ENCODINGS,)* }
             }
 
-            /// Returns `(Collection::TREES, Collection::SECOND_TREES)` for this type. These are the
-            /// number of stored copies of each entry in the first and second tree.
+            /// Returns `(Collection::TREES, Collection::SECOND_TREES)` for this type. They give the
+            /// number of stored copies of each entry of the first and the second tree,
+            /// respectively.
             const fn tree_copies(self) -> (usize, usize) {
                 match self { Self::String => (0, 0), $(Self::$type => ($type::TREES, $type::SECOND_TREES),)* }
             }
@@ -565,8 +566,8 @@ pub(crate) const fn log_class(number: u64) -> u8 {
     (4 * (power - 1)) as u8 + ((number >> (power - 2)) & 3) as u8
 }
 
-/// The class of the TTL that a lock-like key was created with. The remaining TTL would not work for
-/// this purpose, because it eventually becomes short for every key.
+/// The class of a lock-like key's original TTL. The remaining TTL would be useless for classifying
+/// keys, because it eventually becomes short for every key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TtlClass(NonZeroU8);
 

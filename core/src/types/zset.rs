@@ -295,8 +295,8 @@ impl<'a> ZsetRef<'a> {
 
     /// Returns the number of members that sort before `member`, including `member` itself if
     /// `or_equal` is set. The result is exact if the members are in lexicographic order, as they
-    /// are when all scores are equal. Otherwise, it is an arbitrary rank at which a lower member is
-    /// followed by one that is not lower.
+    /// are when all scores are equal. Otherwise, the result is one of the ranks where the
+    /// comparison with `member` flips, as with a binary search on unsorted data.
     pub(crate) fn count_lex_below(self, member: &[u8], or_equal: bool) -> usize {
         let Some((_, score)) = self.nth(0) else { return 0 };
         let mut entry = encode_entry(member, score);
@@ -307,8 +307,8 @@ impl<'a> ZsetRef<'a> {
             self.nth(rank)
                 .is_some_and(|(existing, _)| existing < member || or_equal && existing == member)
         };
-        // Members with the lowest score are in lexicographic order, and usually all members have
-        // that score.
+        // Members that share the lowest score are in lexicographic order. Usually, all members have
+        // the same score.
         let (mut below, mut end) = (self.seek(&entry), self.len());
         if !is_below(below) {
             return below;

@@ -167,8 +167,8 @@ fn functions_cannot_bypass_permissions() {
     assert_eq!(world.query("FCALL f 0 SET a 2"), "+OK");
 }
 
-/// An ACL change applies to requests that were admitted before it but run after it: commands,
-/// transactions and blocked commands. This includes the user `default`.
+/// An ACL change applies to commands, transactions and blocked commands that were admitted before
+/// the change but run after it. This holds for the `default` user too.
 #[test]
 fn permissions_are_checked_at_apply_time() {
     let mut world = world("+@all ~*");
@@ -259,7 +259,7 @@ fn renamed_commands_are_renamed_in_scripts() {
     assert_eq!(eval("GET a"), "1");
 }
 
-/// A request that carries a password runs only while its user accepts that password.
+/// A request that carries a password runs only if that password is still valid for its user.
 #[test]
 fn apply_rejects_a_revoked_password() {
     let mut world = world("on >old ~* +@all");
@@ -437,8 +437,8 @@ fn rule() -> impl Strategy<Value = &'static str> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A user's listed rules recreate the same user, so a restored replica handles further rules
-    /// like the other replicas.
+    /// A user can be recreated exactly from its listed rules, so later rules have the same effect
+    /// on a restored replica as on the others.
     #[test]
     fn user_rules_round_trip(rules in vec(rule(), 0..12), all_channels in any::<bool>()) {
         let mut user = User::new(all_channels);

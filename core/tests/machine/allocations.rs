@@ -145,7 +145,7 @@ impl Fixture {
         Self { world, keys, payloads, refused: 0, large: 0 }
     }
 
-    /// Restores the large values, and removes what the last command has created.
+    /// Restores the large values, and removes anything that the last command created.
     fn reset(&mut self, last: &Argv) {
         let delete = std::iter::once(b"DEL".to_vec()).chain(last.iter().cloned()).collect();
         let cleanup = [

@@ -97,8 +97,8 @@ fn scripts_are_charged_for_commands() {
     assert!(tried > 70, "{tried}");
 }
 
-/// A short command cannot make a node copy more than the size of the stored data or a few
-/// megabytes.
+/// The amount of data that a short command can make a node copy is bounded by the size of the
+/// stored data, or by a few megabytes.
 #[test]
 fn short_commands_cannot_produce_huge_replies() {
     let mut world = World::new();
@@ -169,7 +169,8 @@ fn scripts_are_charged_for_long_values_and_patterns() {
     }
 }
 
-/// Scripts claim a queue by renaming it, so the cost must not depend on its length.
+/// Scripts claim a queue by renaming it, so the cost of a rename must not depend on the queue's
+/// length.
 #[test]
 fn rename_is_cheap() {
     let mut world = populated_world();
@@ -208,7 +209,8 @@ fn common_commands_are_cheap() {
     }
 }
 
-/// The first line of a script is parsed without being charged, so its length is limited.
+/// Parsing the first line of a script is not charged to the budget, so the line's length is
+/// limited.
 #[test]
 fn a_long_shebang_is_rejected() {
     let mut world = world();

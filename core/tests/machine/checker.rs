@@ -122,7 +122,7 @@ fn tolerances_of(call: &Call, unchanged: Option<(&ReplicaPair, u16)>) -> Vec<Tol
     if let Some((replicas, db)) = unchanged
         && let [_, key] = &call.argv[..]
     {
-        // The order must match for encodings in which Redis has a defined order.
+        // The order must match if Redis defines an order for this encoding.
         let encoding = replicas.read(db, &[b"OBJECT".to_vec(), b"ENCODING".to_vec(), key.clone()]);
         let is_ordered = ["listpack", "intset"]
             .iter()

@@ -108,7 +108,7 @@ impl StreamShrinker {
     }
 }
 
-/// Returns `false` for a transaction that would be rejected while it is queued.
+/// Returns `false` for a transaction that would be rejected at queue time.
 fn is_valid(step: &Step) -> bool {
     let Step::Exec(_, calls) = step else { return true };
     calls

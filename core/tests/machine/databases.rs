@@ -41,8 +41,8 @@ fn the_setting_limits_every_command() {
     }
 }
 
-/// The database count is never lowered so far that it hides a key. Writes beyond the count are
-/// rejected.
+/// The database count is never lowered so far that a key becomes inaccessible. Writes to databases
+/// beyond the count are rejected.
 #[test]
 fn lowering_the_setting_hides_no_key() {
     let mut world = world_with(1024);
@@ -81,8 +81,8 @@ fn keys_of_high_databases_are_removed() {
     assert_eq!(in_use(&world), [0; 0]);
 }
 
-/// Eviction and lock protection follow keys through SWAPDB and FLUSHDB of high databases, even if
-/// wall time differs from log time. A restored replica evicts the same keys.
+/// Eviction and lock protection keep track of keys across SWAPDB and FLUSHDB on high-numbered
+/// databases, even if wall time differs from log time. A restored replica evicts the same keys.
 #[test]
 fn eviction_follows_swapped_and_flushed_databases() {
     for policy in ["allkeys-lru", "allkeys-lfu", "volatile-ttl"] {
@@ -158,7 +158,8 @@ fn small_world() -> World {
     world
 }
 
-/// Returns a command with 100 keys named after `db`, each followed by `value`.
+/// Returns a command with 100 keys whose names are derived from `db`. Each key is followed by
+/// `value`.
 fn on_keys(command: &str, db: u16, value: &str) -> String {
     let keys: Vec<String> = (0..100).map(|key| format!(" {db}:{key}{value}")).collect();
     format!("{command}{}", keys.concat())

@@ -261,9 +261,9 @@ fn addresses_are_announced() {
     );
 }
 
-/// The semantics level never decreases, and is part of the state and of snapshots. A release that
-/// does not support a level rejects both the entry that sets the level and any state already at
-/// that level.
+/// The semantics level never decreases, and is part of the state and of snapshots. If a release
+/// does not support a level, it rejects the entry that sets that level, as well as any state that
+/// is already at that level.
 #[test]
 fn semantics_level_is_raised_by_an_entry() {
     let mut world = World::new();
@@ -731,8 +731,9 @@ fn test_sandbox_catches_panics() {
     assert!(TestSandbox::default().contain(&mut |_, _| ()));
 }
 
-/// A command may free memory synchronously only in proportion to what it allocates. RENAME does not
-/// allocate the value that it moves, so the replaced value is freed incrementally.
+/// The amount of memory that a command frees synchronously must be proportional to the amount that
+/// it allocates. RENAME does not allocate the value that it moves, so the value that it overwrites
+/// is freed incrementally.
 #[test]
 fn value_replaced_by_rename_is_freed_incrementally() {
     let mut world = World::new();

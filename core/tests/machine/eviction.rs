@@ -162,7 +162,7 @@ fn reads_on_other_nodes_count() {
             }
         }
         assert_eq!(leader.machine.digest(), other.machine.digest());
-        // each key is missed once before it is set
+        // the first read of each key misses, because the key is not set yet
         let missed_max = if policy == "allkeys-lru" { 20 } else { 60 };
         assert!(
             missed <= missed_max && reported < 6000,
@@ -225,8 +225,8 @@ fn tiny_limit_rejects_the_first_key() {
     assert_eq!(configured_world("maxmemory 1").query("SET key 1"), OOM_ERROR);
 }
 
-/// If there are no victims, writes are rejected at the limit. While victims remain, memory use may
-/// slightly exceed the limit until the leader has evicted them.
+/// If nothing can be evicted, writes are rejected once memory use reaches the limit. If keys can be
+/// evicted, memory use may slightly exceed the limit until the leader evicts them.
 #[test]
 fn writes_are_rejected_when_no_victim_remains() {
     let mut world = configured_world("maxmemory 1000 maxmemory-policy allkeys-lru");

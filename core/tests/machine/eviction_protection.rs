@@ -179,8 +179,8 @@ fn writes_are_accepted_while_eviction_catches_up() {
     assert!(world.machine.awaits_eviction());
 }
 
-/// A stream with a TTL that a client is blocked on is evicted last, and the client is then released
-/// with an error.
+/// If a client is blocked on a stream that has a TTL, the stream is evicted last. The client is
+/// then unblocked with an error.
 #[test]
 fn stream_with_blocked_reader_is_evicted_last() {
     let mut world = cache("allkeys-lru");

@@ -4,8 +4,8 @@ use steadfast_core::entry::push_transaction;
 
 use crate::world::{CLIENT, NO_LIMIT, World, split_args};
 
-/// Runs one request and formats its key accesses: `+` changed, `<` read before the change, `>` read
-/// after any change, `*` all keys changed.
+/// Runs one request and formats its key accesses. `+` marks a changed key, `<` a key read before it
+/// changed, and `>` a key read after any change to it. `*` means that all keys changed.
 fn tracked_keys(world: &mut World, db: u16, lines: &[&str]) -> String {
     world.machine.set_key_tracking(true);
     let recorded = if let [line] = lines {

@@ -252,8 +252,8 @@ fn a_small_request_does_not_evict_very_many_keys() {
     assert_eq!(world.query(&format!("SETRANGE large {} x", 9 * MIB)), format!(":{}", 9 * MIB + 1));
 }
 
-/// The parts of a request are discarded as soon as they exceed the budget. The request is still
-/// rejected after a snapshot restore.
+/// The parts of a request are discarded as soon as they exceed the budget. The request is rejected
+/// even if the replica is restored from a snapshot in the meantime.
 #[test]
 fn a_request_in_parts_is_charged_as_it_arrives() {
     let mut world = world_with_capacity(1);

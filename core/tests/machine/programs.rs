@@ -145,8 +145,8 @@ fn run_seed(seed: u64, sandbox: &mut TestSandbox) -> (Program, Vec<ProgramOutcom
             let scale = 65_536 << rng.below(4);
             let limited = program.run(sandbox, AMPLE_INSTRUCTIONS, Some(rng.below(scale)));
             if !is_defined {
-                // With less memory the garbage collector runs at different times, which this
-                // program may observe.
+                // With less memory, the garbage collector runs at different times, and this program
+                // could observe the difference.
                 return (program, vec![ample, limited]);
             }
             limited

@@ -100,7 +100,8 @@ fn contents(world: &World) -> Vec<(&'static str, String)> {
     all.map(|(db, key)| (key, read(db, "DUMP", key) + &read(db, "PEXPIRETIME", key))).collect()
 }
 
-/// Applies a step. A transaction watches the key `a` as missing, so that some transactions abort.
+/// Applies a step. Each transaction watches the key `a` and expects it to be missing, so that some
+/// transactions abort.
 fn apply_step(world: &mut World, step: &Step) -> Recorded {
     world.now += step.millis;
     if !step.transaction {
@@ -322,7 +323,8 @@ proptest! {
         prop_assert_eq!(one.snapshot(), other.snapshot());
     }
 
-    /// A batch has the same outcome as its requests in separate proposals or in separate entries.
+    /// A batch has the same outcome as if its requests were sent in separate proposals or separate
+    /// entries.
     #[test]
     fn batch_equals_individual_requests(before in steps(4), commands in vec(command(), 1..10)) {
         let random = |command: &Argv| command[0] == b"RANDOMKEY";

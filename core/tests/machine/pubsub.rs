@@ -163,8 +163,8 @@ fn subscriptions_are_bounded() {
     assert!(recorded.replies()[0].starts_with(">[subscribe "));
 }
 
-/// A snapshot contains every subscription, even if one channel spans several sections, and the
-/// restored replica delivers to them.
+/// A snapshot contains every subscription, even if one channel spans several sections. The restored
+/// replica delivers messages to all subscribers.
 #[test]
 fn snapshots_hold_subscriptions() {
     let mut world = World::new();

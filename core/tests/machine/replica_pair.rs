@@ -1,5 +1,5 @@
-//! Two state machines that apply the same commands and must agree. Also checks that each write that
-//! is predicted to be a no-op really is one.
+//! Two state machines that apply the same commands and must agree. Also verifies that writes
+//! predicted to be no-ops really are no-ops.
 
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};

@@ -138,8 +138,8 @@ fn the_local_cache_is_bounded() {
     }
 }
 
-/// If a key has expired according to the node's clock, a script waits until the log has expired it
-/// too. Until then, the script neither sees the key nor reports it as missing.
+/// If a key has expired according to the node's clock, a script waits until the key has also
+/// expired in log time. Until then, the script neither sees the key nor reports it as missing.
 #[test]
 fn a_script_waits_for_the_log_to_expire_a_key() {
     let mut world = lua_world();

@@ -1,5 +1,5 @@
-//! A Lua engine with a small memory limit for scripts. The budget of a request is at least several
-//! MiB, which a short script never exhausts.
+//! A Lua engine with a small memory limit for scripts. It is needed because a request's budget is
+//! at least several MiB, which a short script would never exhaust.
 
 use std::cell::Cell;
 

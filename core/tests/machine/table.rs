@@ -19,7 +19,7 @@ pub fn golden_script(spec: &CommandSpec<Handler>) -> PathBuf {
     root().join(format!("{group:?}/{}.golden", spec.name.replace('|', "_")).to_lowercase())
 }
 
-/// The golden script that is named after a command must run it successfully at least once.
+/// Each command must succeed at least once in the golden script that is named after it.
 #[test]
 fn every_command_has_a_script_that_runs_it() {
     let mut missing = Vec::new();

@@ -221,15 +221,15 @@ fn undoing_small_edits_is_cheap() {
     assert_eq!(world.machine.digest(), untouched.machine.digest());
 }
 
-/// BITFIELD limits the number of operations multiplied by the key length.
+/// For BITFIELD, the product of the operation count and the key length is limited.
 #[test]
 fn bitfield_limits_operations_on_a_long_key() {
     let line = format!("BITFIELD {}{}", "k".repeat(1_000_000), " INCRBY u8 0 1".repeat(10_000));
     assert_too_long(&mut World::new(), &line, "long key");
 }
 
-/// SORT limits two products: the number of elements times the size of the patterns, and the number
-/// of elements times the length of a shared weight.
+/// SORT limits two products: element count × pattern size, and element count × length of a shared
+/// weight.
 #[test]
 fn sort_limits_its_patterns() {
     let mut world = World::new();
@@ -250,8 +250,7 @@ fn sort_limits_its_patterns() {
     assert_eq!(world.query("SORT l BY x* GET # GET y* STORE to"), ":20000");
 }
 
-/// Stream commands limit two products: entries times consumer groups, and streams times the length
-/// of a name.
+/// Stream commands limit two products: entries × consumer groups, and streams × name length.
 #[test]
 fn streams_limit_their_groups() {
     let mut world = World::new();
@@ -293,7 +292,8 @@ fn payload_with_shared_name(entries: u16) -> Vec<u8> {
     payload
 }
 
-/// RESTORE limits how many times a short payload can make it process a long field name.
+/// A short RESTORE payload can cause a long field name to be processed only a limited number of
+/// times.
 #[test]
 fn restore_limits_shared_field_names() {
     let mut world = World::new();
@@ -324,8 +324,8 @@ fn a_waiter_is_retried_once_for_all_its_keys() {
     assert_eq!(world.run_as(8, "XADD q999 6 f v").served.len(), 1);
 }
 
-/// When there are many pattern subscriptions, a command is limited in how many keys it may send
-/// notifications for, and in the length of its channel name.
+/// With many pattern subscriptions, there are limits on the number of keys that one command can
+/// send notifications for, and on the length of a channel name.
 #[test]
 fn many_pattern_subscriptions_limit_one_command() {
     let mut world = World::new();
@@ -342,8 +342,8 @@ fn many_pattern_subscriptions_limit_one_command() {
     assert_eq!(world.run_as(8, "SET x1 v").messages.len(), 1);
 }
 
-/// The number of rules per user is limited. So is the number of the user's patterns multiplied by
-/// the number of keys in one command.
+/// The number of rules per user is limited. So is the product of the user's pattern count and the
+/// number of keys in a command.
 #[test]
 fn acl_rules_are_limited() {
     let mut world = World::new();

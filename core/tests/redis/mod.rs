@@ -72,14 +72,14 @@ impl Drop for FakeClock {
 }
 
 impl Redis {
-    /// Starts the Redis 7.4 executable that `STEADFAST_REDIS` names. Panics if the variable is not
+    /// Starts the Redis 7.4 executable given by `STEADFAST_REDIS`. Panics if the variable is not
     /// set.
     pub fn start() -> Self {
         Self::start_with("STEADFAST_REDIS", |_| None)
     }
 
-    /// Starts the executable that the environment variable names, with a clock that only
-    /// `set_clock` advances. Panics if the variable is not set.
+    /// Starts the executable given by the environment variable. Its clock advances only when
+    /// `set_clock` is called. Panics if the variable is not set.
     pub fn start_with_fake_clock(variable: &str) -> Self {
         Self::start_with(variable, |port| Some(FakeClock::new(port)))
     }

@@ -36,7 +36,7 @@ pub enum FatalError {
          this node."
     )]
     WriterStopped,
-    /// The log writer's queue, which holds this many requests, is full.
+    /// The log writer's queue is full. The value is the queue's capacity in requests.
     #[error(
         "the log writer's queue is full ({0} requests). Every acknowledged write is in the log; \
          restart this node, and check its disk if this happens again."
@@ -75,16 +75,17 @@ pub enum FencedError {
     /// The node with this id was removed from its cluster.
     #[error("{text}.", text = removed_message(*.0))]
     Removed(u64),
-    /// The node with this id has served as a single node while its cluster continued without it.
+    /// The node with this id has been running as a single-node cluster while its original cluster
+    /// continued without it.
     #[error(
         "a peer lists node {0} as a member of a cluster that this data directory has no record \
          of. The directory was empty or is an old copy, and this node has served separately from \
          that cluster. The other nodes have the writes that they acknowledged, and this directory \
-         has the writes made here since. To return to that cluster, start a new node here with an \
-         empty directory, --join and an unused id, and add it with `steadfast cluster replace \
-         {0}`. To keep this directory instead, for example because it is the only intact one, \
-         start this node with --adopt-copy for as long as the other nodes have their old \
-         directories."
+         has the writes that were made on this node since the split. To return to that cluster, \
+         start a new node here with an empty directory, --join and an unused id, and add it with \
+         `steadfast cluster replace {0}`. To keep this directory instead, for example because it \
+         is the only intact one, start this node with --adopt-copy. Keep that option for as long \
+         as the other nodes have their old directories."
     )]
     SplitBrain(u64),
 }

@@ -22,7 +22,7 @@ use crate::membership::{LearnerGoal, Member};
 use crate::storage::{SnapshotStream, StateChunk};
 use crate::types::{Checkpoint, CommittedEntry};
 
-/// Capacity of both channels, in messages. It exceeds the number of messages that the protocol
+/// The capacity of each channel, in messages. It exceeds the number of messages that the protocol
 /// allows in flight. That number is large because all parts of a request are sent together, and the
 /// largest request (1 GiB by default) has about 4,100 parts.
 pub const CHANNEL_MESSAGES_MAX: usize = 16 * 1024;

@@ -44,7 +44,8 @@ pub struct Status {
     rejoining: AtomicBool,
     level: AtomicU32,
     disk_scrub_rounds: AtomicU64,
-    /// End of the leader's lease on the monotonic clock, in microseconds; 0 without one.
+    /// When the leader's lease expires, in microseconds on the monotonic clock. 0 if there is no
+    /// lease.
     lease_until_us: AtomicU64,
     disk_full: AtomicBool,
     last_leader_id: AtomicU64,
@@ -102,7 +103,7 @@ impl Status {
         synced_index, set_synced_index;
     }
 
-    /// Returns the latencies from submission to commit of this node's proposals.
+    /// Returns the submit-to-commit latencies of this node's proposals.
     pub fn commit_latency(&self) -> &LatencyHistogram {
         &self.commit_latency
     }
@@ -277,8 +278,8 @@ impl Status {
         lock(&self.rejecting).insert(peer);
     }
 
-    /// Returns an explanation and a fix if this node cannot reach a majority and a voter has
-    /// rejected its secret.
+    /// If this node cannot reach a majority and a voter has rejected its secret, returns a message
+    /// that explains the problem and how to fix it.
     fn secret_problem(&self) -> Option<String> {
         let rejecting = lock(&self.rejecting).clone();
         if rejecting.is_empty() {
@@ -287,7 +288,7 @@ impl Status {
         let voters = self.members().into_iter().filter(|member| member.is_voter);
         let (linked, unlinked): (Vec<u64>, Vec<u64>) =
             voters.map(|member| member.id).partition(|id| self.is_connected(*id));
-        // This node is among the unlinked voters, and counts towards its own majority.
+        // `unlinked` includes this node, which counts towards its own majority.
         let lacks_majority = linked.len() + 2 <= unlinked.len();
         let ids: Vec<String> =
             unlinked.iter().filter(|id| rejecting.contains(id)).map(u64::to_string).collect();

@@ -17,7 +17,7 @@ use crate::ports::{Clock, Net};
 use crate::secret::ClusterSecret;
 use crate::storage::{DamagePolicy, FenceReason, LogRequest, RejoinState};
 
-/// How long to dial a new node before its addition fails.
+/// How long to keep dialing a new node before giving up on adding it.
 const PENDING_MEMBER_TIMEOUT_TICKS: u32 = 200;
 
 /// A node that is being added and has not yet reported its storage id.
@@ -158,7 +158,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             self.status.record_rejected_secret(peer);
         }
         // If this node lost its disk, it also lost the generated secret and cannot authenticate the
-        // members of its old cluster. It must not keep serving separately from them.
+        // members of its old cluster. It must not keep running as a separate cluster.
         let may_have_lost_its_disk = self.member_state.bootstrapped_alone
             && self.member_state.configured_secret.is_empty()
             && self.member_list.version() == 0;
@@ -182,9 +182,10 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
     /// Handles a voter's notice that this node's removal is final in the voter's log.
     ///
     /// The node is fenced only after a majority of voters have sent a notice. Any future majority
-    /// then includes a node that has the removal, so this node's vote is no longer needed. Voters
-    /// that this node does not know yet are dialled at the addresses in the notice, because all the
-    /// voters that it knows may leave before a majority has confirmed the removal.
+    /// then includes a node whose log contains the removal, so this node's vote is no longer
+    /// needed. If the notice lists voters that this node does not know yet, the node dials them.
+    /// Otherwise, all the voters that it knows could leave before a majority has confirmed the
+    /// removal.
     fn handle_removal_notice(
         &mut self,
         peer: u64,
@@ -225,8 +226,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
         Ok(())
     }
 
-    /// Fences this node because it has served separately from its cluster, unless the directory was
-    /// adopted.
+    /// Fences this node because of a split brain, unless the operator has adopted the directory.
     fn fence_split_brain(&mut self) -> Result<(), FatalError> {
         if self.member_state.is_adopted { Ok(()) } else { self.fence(FenceReason::LeftBehind) }
     }
@@ -399,7 +399,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
         self.step(Input::Change { ticket, change });
     }
 
-    /// Advances the pending member's timer, and rejects its addition on timeout.
+    /// Advances the pending member's timer, and rejects the request to add it on timeout.
     pub(super) fn tick_pending_member(&mut self) {
         let Some(pending) = &mut self.member_state.pending else { return };
         pending.ticks_left -= 1;

@@ -146,8 +146,8 @@ struct RunningDriver<N: Net, C: Clock> {
     meta: NodeMeta,
     /// Member addresses from the configuration.
     members: Vec<Member>,
-    /// The latest member list that is final in the local log, or else the one received when this
-    /// node joined.
+    /// The latest member list that is final in the local log. If there is none yet, this is the
+    /// list received when this node joined.
     member_list: MemberList,
     member_state: MembershipState,
     links: Links<N>,
@@ -318,7 +318,7 @@ impl Driver {
         let admission = Admission::new(members.clone(), *joins, secret, &self.meta.secret, random);
         let mut links = Links::start(net, clock, self.identity(), admission, listener, events);
         links.dial(if self.meta.formation.is_empty() {
-            // A joining node dials no peer. The leader that adds it dials it.
+            // A joining node does not dial any peers. It waits for the leader to connect.
             let others = self.config.members.iter().filter(|member| member.id != self.meta.node_id);
             others.filter(|_| !self.config.joins).cloned().collect()
         } else {
@@ -357,7 +357,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
                 self.retry_meta_save()?;
                 if let Some(ticks) = &mut self.shutdown_ticks_left {
                     *ticks = ticks.saturating_sub(1);
-                    // retry, because no follower may have been active enough at the last attempt
+                    // retry, in case no follower was active enough at the last attempt
                     self.step(Input::TransferLeadership { to: None });
                 }
             }
@@ -373,7 +373,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             PeerEvent::State { peer, peer_state } => {
                 return self.handle_peer_state(peer, peer_state);
             }
-            // The log is closed, so nothing that the frame requires could be persisted.
+            // The log is closed, so handling the frame could not persist anything.
             PeerEvent::Frame { .. } if self.log.is_closed() => {}
             PeerEvent::Frame { from, frame } => {
                 let time_sample = frame.time_sample();

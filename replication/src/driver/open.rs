@@ -67,7 +67,7 @@ fn advice_on_damage(error: &StoreError) -> String {
         return String::new();
     }
     format!(
-        ". This node does not start, because it may have lost acknowledged data; no file was \
+        ". This node will not start, because it may have lost acknowledged data; no file was \
          changed. In a multi-node cluster, the other nodes have the data: replace this node with \
          a new one that has an empty directory (steadfast cluster replace). For a single node, \
          restore a backup: empty the directory, unpack the backup, and wait for `tar` to finish. \
@@ -166,7 +166,7 @@ pub async fn open<D: Disk>(
     let snapshot = snapshot.map(|(meta, _)| meta);
     let mut summary = LogSummary::default();
     // A single node does not need the summary. It has no peers to validate, and it becomes the
-    // leader only after its restored state has supplied the log time.
+    // leader only after it has read the log time from its restored state.
     if meta.has_peers() {
         for chunk in store.entries(&span).map_err(store_error)? {
             summary.observe(&chunk.map_err(store_error)?);
@@ -351,8 +351,8 @@ impl<D: Disk> RecoveredNode<D> {
         self.meta.node_id
     }
 
-    /// Returns the loops to run. The workers block for longer than the log writer, so each needs
-    /// its own thread even if the other loops share one.
+    /// Returns the loops to run. The workers can block for longer than the log writer does, so each
+    /// worker needs its own thread, even if the other loops share a thread.
     pub fn into_parts(mut self) -> (StorageWorkers<D>, LogWriterTask<D>, Driver) {
         let (worker, link) = self.store.create_workers();
         let (log, requests) = mpsc::channel(LOG_MESSAGES_MAX);

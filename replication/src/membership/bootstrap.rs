@@ -243,8 +243,8 @@ impl Bootstrapper {
     /// Ends a period and drops reports that were not renewed during it. Such reports are stale: the
     /// peer may since have formed a cluster or lost its disk.
     pub fn end_period(&mut self) -> BootstrapDecision {
-        // A sole initial member never expires the reports that block its bootstrap, because the
-        // peers may be only briefly unreachable. An operator has to intervene.
+        // If this node is the only initial member, reports that block its bootstrap never expire,
+        // because the peers may be unreachable only briefly. An operator has to intervene.
         if !self.is_sole_initial_member() {
             self.statuses.retain(|_, (_, old)| !std::mem::replace(old, true));
         }
@@ -268,7 +268,7 @@ impl Bootstrapper {
     /// Returns the next step, based on the reports received so far.
     pub fn decision(&self) -> BootstrapDecision {
         // A report that this node is registered with another disk takes precedence, because it
-        // proves that this disk never joined that cluster.
+        // proves that the current disk never joined that cluster.
         let weight = |status: &PeerStatus| match status {
             PeerStatus::Forming(_) | PeerStatus::OtherCluster => 0,
             PeerStatus::Excluded { reason: ExclusionReason::Unknown, .. } => 1,
@@ -287,7 +287,7 @@ impl Bootstrapper {
             )) => {
                 let text = self.exclusion_message(*peer, ExclusionReason::Unknown);
                 return BootstrapDecision::Wait(format!(
-                    "{text}. That cluster has the voters {voters:?}"
+                    "{text}. That cluster's voters are {voters:?}"
                 ));
             }
             Some((peer, (PeerStatus::Excluded { reason, .. }, _))) => {
@@ -374,8 +374,9 @@ impl Bootstrapper {
                 "node {peer} belongs to a cluster whose secret this node does not have: {HOW_TO_PROVIDE}"
             )),
             PeerClaim::OtherSecret => Some(format!(
-                "node {peer} and this node do not have the same cluster secret. No cluster has been formed: start all nodes with the \
-                 same --cluster-secret-file or STEADFAST_CLUSTER_SECRET, or all with neither and with empty directories"
+                "node {peer} and this node do not have the same cluster secret. No cluster has \
+                 been formed: start all nodes with the same --cluster-secret-file or \
+                 STEADFAST_CLUSTER_SECRET, or start them all with empty directories and no secret"
             )),
             PeerClaim::AwaitsSecret | PeerClaim::OffersSecret(_) | PeerClaim::OtherList(_) => None,
         }

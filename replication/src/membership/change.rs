@@ -49,7 +49,7 @@ pub enum ChangeError {
     /// The new node does not support the semantics level of the log.
     #[error(
         "node {0} runs an older release that does not support the log's semantics level: start it \
-         with the release that the other nodes run"
+         with the same release as the other nodes"
     )]
     OlderRelease(u64),
     /// The list of members and former members is full.

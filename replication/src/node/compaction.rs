@@ -39,9 +39,9 @@ impl Node {
         is_long && applied > saved || self.snapshot_requested && applied >= saved.max(1)
     }
 
-    /// Returns the log size in bytes at which this node takes a snapshot. Each member's threshold
-    /// is an eighth of the interval higher than the previous member's. Otherwise all members would
-    /// take their snapshots at the same time and delay the quorum.
+    /// Returns the log size in bytes at which this node takes a snapshot. The members' thresholds
+    /// are staggered by 1/8 of the interval. Otherwise, all members would take their snapshots at
+    /// the same time and delay the quorum.
     fn snapshot_threshold(&self) -> u64 {
         let own_id = self.config.node_id;
         let lower_ids = self.raw.raft.prs().iter().filter(|(id, _)| **id < own_id).count() as u64;
@@ -50,8 +50,8 @@ impl Node {
 
     /// Returns the snapshot interval in bytes of log. Scaling the interval with the size of the
     /// state ensures that snapshots use no more disk bandwidth than the log (Raft thesis, section
-    /// 5.1.2). The interval is not scaled after a membership change, because startup would have to
-    /// hold all entries after the change in memory.
+    /// 5.1.2). The interval is not scaled after a membership change, because at startup the node
+    /// would have to keep every entry that follows the change in memory.
     fn snapshot_interval_bytes(&self) -> u64 {
         let (min_bytes, last) = (self.config.snapshot_log_bytes, self.snapshot_bytes());
         if !self.config.snapshot_log_grows || self.raw.store().has_membership_changed() {
@@ -166,8 +166,8 @@ impl Node {
         self.taking_snapshot = false;
         self.snapshot_retry_at = if self.no_space { self.ticks + SNAPSHOT_RETRY_TICKS } else { 0 };
         if meta.index < self.snapshot_index() {
-            // A snapshot from the leader was installed while the local one was being saved, so the
-            // log no longer reaches back to the local one.
+            // A snapshot from the leader was installed while the local snapshot was being saved, so
+            // the log no longer reaches back to the local snapshot's index.
             coverage::reached(Mark::SnapshotSuperseded);
             return;
         }

@@ -31,13 +31,13 @@ pub struct NodeConfig {
     pub snapshot_log_bytes: u64,
     /// See `ReplicationConfig::snapshot_log_grows`.
     pub snapshot_log_grows: bool,
-    /// Bytes of log before a snapshot that are kept for slow followers.
+    /// How many bytes of log to keep before the snapshot index, for slow followers.
     pub tail_bytes: u64,
     /// See `ReplicationConfig::held_bytes`.
     pub held_bytes: u64,
-    /// The encoded settings of the first entry, if this node bootstraps the cluster.
+    /// The encoded settings to put in the first entry, if this node bootstraps the cluster.
     pub settings: Vec<u8>,
-    /// The encoded ACL users of the first entry, if this node bootstraps the cluster.
+    /// The encoded ACL users to put in the first entry, if this node bootstraps the cluster.
     pub users: Vec<u8>,
     /// The highest semantics level that this release supports.
     pub level: u32,

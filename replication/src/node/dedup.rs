@@ -81,8 +81,8 @@ impl GatewaySessions {
         session.map_or(0, |session| session.last_sequence)
     }
 
-    /// Returns (node, incarnation) for the unexpired sessions, whose clients may still have
-    /// replicated state.
+    /// Returns (node, incarnation) for each unexpired session. The clients of these sessions may
+    /// still have replicated state.
     pub(crate) fn unexpired(&self) -> impl Iterator<Item = (u64, u64)> {
         let unexpired = self.gateways.iter().filter(|(_, session)| !session.is_expired);
         unexpired.map(|(node, session)| (*node, session.incarnation))

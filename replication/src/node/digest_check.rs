@@ -24,8 +24,8 @@ const CHECKPOINTS_MAX: usize = 1024;
 /// The interval at which an unconfirmed checkpoint is resent, in election timeouts.
 const RESEND_TIMEOUTS: u64 = 16;
 /// How long a node keeps serving during a dispute, in election timeouts. A diverged peer's digest
-/// often arrives just before the digest that completes the majority, and healthy nodes must not
-/// stop serving because of that.
+/// often arrives just before the digest that completes the majority, and that short gap must not
+/// make healthy nodes stop serving.
 const DISPUTE_GRACE_TIMEOUTS: u64 = 2;
 
 /// The result of comparing the digests at an index.
@@ -35,7 +35,7 @@ pub(super) enum Comparison {
     Pending,
     /// A majority of the voters has this node's digest.
     Agreed,
-    /// A majority of the voters has a different digest, which this variant contains.
+    /// A majority of the voters has a different digest. Contains that digest.
     Diverged(u128),
     /// The listed voters disagree with this node, and other voters have not reported yet.
     Disputed(Vec<u64>),
@@ -232,7 +232,8 @@ impl Node {
     }
 
     /// Requests the peers' digests if the newest checkpoint is unconfirmed. Also repeats the
-    /// comparison, because a change of leader or voter set may decide it without new reports.
+    /// comparison, because a new leader or voter set may settle the outcome without any new
+    /// reports.
     pub(super) fn query_peers(&mut self) {
         let checked = self.checkpoints.checked();
         if let Some(local) = self.checkpoints.newest().filter(|it| it.index > checked) {
@@ -292,7 +293,7 @@ impl Node {
             self.send_report(from, winner, ReportKind::Decision { term });
         }
         // Only the current leader's decision counts. If two leaders accepted each other's decision,
-        // both would discard their state and there would be none left to copy.
+        // both would discard their state, leaving no state to copy.
         if kind == (ReportKind::Decision { term }) && from == self.raw.raft.leader_id {
             self.apply_decision(checkpoint);
         }

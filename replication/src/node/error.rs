@@ -20,7 +20,7 @@ pub enum NodeError {
     /// The committed membership change at this index cannot be decoded.
     #[error(
         "entry {0} is a membership change that this release does not support. Nothing was lost: \
-         start this node with the release that the other nodes run."
+         start this node with the same release as the other nodes."
     )]
     ChangeUnknown(u64),
     /// Raft rejected a committed membership change.
@@ -57,10 +57,12 @@ pub struct LostEntries {
 /// The state has diverged so many times that another repair is unlikely to help.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the state of node {node_id} has diverged from the cluster's {DIVERGENCES_MAX} times within an hour, last at entry {index}, so \
-     the node has stopped. The other nodes hold every acknowledged write. If only this node diverges, test the memory of its \
-     machine and check that it runs the same build as the others. If several do, look for a script whose result depends on the \
-     node. Then start this node again: it replaces its state before it serves."
+    "the state of node {node_id} has diverged from the cluster's {DIVERGENCES_MAX} times within \
+     an hour, last at entry {index}, so the node has stopped. The other nodes hold every \
+     acknowledged write. If only this node diverges, run a memory test on its machine and check \
+     that it runs the same build as the others. If several do, look for a script whose result \
+     depends on the node. Then start this node again. It will replace its state before it serves \
+     requests."
 )]
 pub struct RepeatedDivergence {
     pub(super) node_id: u64,

@@ -56,8 +56,8 @@ pub(super) fn is_well_formed(message: &Message) -> bool {
                     && (term..=message.term).contains(&entry.term)
             })
         }
-        // A deposed leader may announce one snapshot and then send a newer one that it saved in a
-        // later term. Such a snapshot is also dropped.
+        // A deposed leader may announce one snapshot, but then send a newer snapshot that it saved
+        // in a later term. This check drops the newer snapshot too.
         MessageType::MsgSnapshot => message.get_snapshot().get_metadata().term <= message.term,
         _ => true,
     }

@@ -115,8 +115,8 @@ impl Lease {
 #[derive(Debug)]
 pub(crate) struct VoteHold {
     election_timeout: Duration,
-    /// The end of the hold, or `None` before the first step. The first step starts a full timeout,
-    /// because the node may have acknowledged a leader before it restarted.
+    /// When the hold ends, or `None` before the first step. The first step starts a hold of one
+    /// full election timeout, because the node may have acknowledged a leader before it restarted.
     until: Option<Duration>,
 }
 

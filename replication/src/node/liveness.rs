@@ -1,5 +1,5 @@
-//! Detects unreachable gateways. Without this, their blocked clients would consume values that they
-//! never receive, and their subscribers would still be counted. The leader logs that a gateway is
+//! Detects unreachable gateways. Without this, their blocked clients would pop values that are
+//! never delivered, and their subscribers would still be counted. The leader logs that a gateway is
 //! unreachable, and later that its session has expired. If the gateway is still alive, it detects
 //! the expiry when it applies that entry, and continues with its next sequence number.
 
@@ -34,9 +34,10 @@ impl Node {
     /// timeout. A later incarnation does not count, because the earlier incarnation's clients are
     /// gone.
     ///
-    /// If a node has not responded yet, its timeout starts when this node became leader. For the
-    /// previous leader, it starts at that leader's last message instead. The previous leader has
-    /// probably failed, and the first pushes after a failover would otherwise go to its waiters.
+    /// If a node has not responded yet, its timeout is measured from when this node became leader.
+    /// The exception is the previous leader, whose timeout is measured from its last message. That
+    /// node has probably failed, and the first pushes after a failover would otherwise go to its
+    /// waiters.
     fn is_reachable(&self, node: u64, incarnation: u64) -> bool {
         if node == self.config.node_id {
             return incarnation == self.config.incarnation;

@@ -43,8 +43,8 @@ pub(crate) struct LogClock {
     estimate: Option<ClockEstimate>,
     /// Set on a leader: `(log time, corresponding monotonic time)`, both in microseconds.
     leading: Option<(u64, u64)>,
-    /// Elapsed microseconds that are carried over because they do not yet amount to one microsecond
-    /// of slew.
+    /// Elapsed microseconds that are carried over to the next call, because they are too few to
+    /// allow one microsecond of slew.
     unslewed_us: u64,
     last_step: Option<Duration>,
     /// The leader's samples are ignored until this time.
@@ -152,7 +152,7 @@ impl LogClock {
     /// Anchors log time when this node becomes leader. Does nothing if it is already anchored. Log
     /// time starts at the local wall clock, `wall_us`, clamped to the estimated bounds. If no voter
     /// has an estimate, the whole cluster was down. Log time then continues from `majority_us`, the
-    /// latest time that the wall clocks of a majority have reached.
+    /// latest time that a majority of the wall clocks have reached.
     pub(crate) fn become_leader(&mut self, now: Duration, wall_us: u64, majority_us: u64) {
         if self.leading.is_some() {
             return;
@@ -286,7 +286,7 @@ mod tests {
         TimeSample { log_time_ms, slack: Some(Duration::ZERO), sent_after: None }
     }
 
-    /// Returns a leader's sample that was sent after `after_ms` on the receiver's clock.
+    /// Returns a leader's sample that was sent after the receiver's clock read `after_ms`.
     fn sample_after(log_time_ms: u64, after_ms: u64) -> TimeSample {
         TimeSample { sent_after: Some(at(after_ms)), ..sample(log_time_ms) }
     }

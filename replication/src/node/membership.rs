@@ -38,10 +38,10 @@ pub(super) struct ChangeTracker {
     pending: VecDeque<PendingChange>,
     /// The tick at which each peer last responded to this leader in its current term.
     pub(super) last_response: BTreeMap<u64, u64>,
-    /// `(id, tick of its last message)` of the last leader that this node followed.
+    /// The last leader that this node followed, as `(id, tick of its last message)`.
     pub(super) last_leader: (u64, u64),
-    /// A committed entry that removes this node while it is the leader, followed by all later
-    /// committed entries.
+    /// If a committed entry removes this node while it is the leader, holds that entry and all
+    /// later committed entries.
     pub(super) deferred_entries: Vec<eraftpb::Entry>,
     /// For each responsive learner: the commit index that it must reach, and the tick at which the
     /// round started.
@@ -58,13 +58,13 @@ impl ChangeTracker {
     }
 }
 
-/// The maximum number of pending changes, and how long each may wait, in election timeouts.
+/// The maximum number of pending changes, and the number of election timeouts that each may wait.
 const PENDING_CHANGES_MAX: usize = 16;
 const PENDING_CHANGE_TIMEOUTS: u64 = 10;
 
 impl Node {
-    /// Returns whether these nodes are a majority of the voters, and also of the outgoing voters
-    /// during joint consensus.
+    /// Returns whether these nodes are a majority of the voters. During joint consensus, they must
+    /// also be a majority of the outgoing voters.
     pub(super) fn is_quorum(&self, ids: &[u64]) -> bool {
         self.raw.raft.prs().has_quorum(&ids.iter().copied().collect())
     }
@@ -288,8 +288,9 @@ impl Node {
     }
 
     /// Transfers leadership, preferably to a node that is not being replaced. After a failed
-    /// transfer, backs off and then prefers a different target. The target may be unable to become
-    /// leader because it is restoring a snapshot, and each attempt blocks writes.
+    /// transfer, backs off and then prefers a different target. The backoff is needed because each
+    /// attempt blocks writes, and a target that is restoring a snapshot may be unable to become
+    /// leader.
     pub(super) fn transfer_to_successor(&mut self) {
         if self.ticks < self.changes.next_transfer_at || self.raw.raft.lead_transferee.is_some() {
             return;

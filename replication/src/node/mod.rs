@@ -127,10 +127,10 @@ pub struct Node {
     taking_snapshot: bool,
     /// Whether a snapshot is needed regardless of the log's size.
     snapshot_requested: bool,
-    /// The earliest tick for the next snapshot, after a failed one.
+    /// After a failed snapshot, the earliest tick at which to retry.
     snapshot_retry_at: u64,
-    /// Bytes of log since the last snapshot, and how many of them the snapshot in progress will
-    /// cover.
+    /// Bytes of log written since the last snapshot, and how many of those bytes the snapshot in
+    /// progress will cover.
     log_bytes: u64,
     log_bytes_covered: u64,
     proposals: u64,
@@ -140,7 +140,7 @@ pub struct Node {
     /// Set after the log was lost, until this node has recovered every entry that it may have
     /// acknowledged.
     rejoining: Option<Rejoining>,
-    /// Set when the rejoin is complete, while its completion is being persisted.
+    /// Set after the rejoin has completed, until that fact has been persisted.
     rejoined: bool,
     /// For each peer that lost its log: the `(term, peer incarnation)` in which its progress was
     /// last reset.
@@ -150,16 +150,16 @@ pub struct Node {
     /// The tick of each peer's last rejoin request. A peer repeats the request until it has caught
     /// up.
     rejoining_peers: BTreeMap<u64, u64>,
-    /// The commit of every membership change up to this index is recorded on disk.
+    /// For every membership change up to this index, the disk records that the change is committed.
     durable_change_index: u64,
-    /// Whether the node has emitted an output that stops it.
+    /// Whether the node has emitted a fatal output.
     is_stopped: bool,
 }
 
 struct UnpersistedReady {
     number: u64,
-    /// Later readies that have nothing to write wait for this one. This is the number of the last
-    /// of them.
+    /// The number of the last ready that is merged into this one. Later readies are merged if they
+    /// have nothing to write.
     through: u64,
     /// The tick at which the ready was emitted.
     since: u64,
@@ -354,8 +354,8 @@ impl Node {
         // leader's last message slightly later, and a premature vote request would delay the
         // election by another full timeout.
         let jitter = 2 + mix(self.config.seed ^ mix(term) ^ role) % (ticks as u64 - 2);
-        // A node that is not allowed to campaign uses the longest timeout, so that its election
-        // timer still runs past the period in which Raft rejects vote requests.
+        // A node that is not allowed to campaign uses the longest timeout. Its election timer then
+        // still runs past the period in which Raft rejects vote requests.
         let extra_ticks = if cannot_campaign { ticks - 1 } else { jitter as usize };
         self.raw.raft.set_randomized_election_timeout(ticks + extra_ticks);
         let would_campaign = self.raw.raft.state != StateRole::Leader
@@ -367,8 +367,8 @@ impl Node {
     }
 
     /// Returns whether this node may campaign. The newest snapshot must be restored and applied
-    /// first. Otherwise Raft would look for compacted entries, and the node could not detect gaps
-    /// in sequence numbers. A sole voter campaigns at startup regardless.
+    /// first. Otherwise Raft would look for compacted entries, and the node would be unable to
+    /// detect gaps in sequence numbers. A sole voter always campaigns at startup.
     fn may_campaign(&self) -> bool {
         let applied = self.raw.raft.raft_log.applied;
         let has_state = self.committed.is_some() && applied >= self.raw.store().base_index();
@@ -725,8 +725,8 @@ fn raft_config(config: &NodeConfig, applied: u64) -> Config {
     }
 }
 
-/// Returns the maximum number of messages in flight to one peer. When memory is tight, they are
-/// limited to an eighth of the log's memory limit.
+/// Returns the maximum number of messages in flight to one peer. When memory is tight, their total
+/// size is limited to 1/8 of the log's memory limit.
 fn inflight_max(held_bytes: u64) -> usize {
     let messages = usize::try_from(held_bytes / MESSAGE_BYTES_MAX / 8).unwrap_or(usize::MAX);
     messages.clamp(INFLIGHT_MESSAGES_MIN, INFLIGHT_MESSAGES_MAX)

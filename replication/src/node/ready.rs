@@ -155,7 +155,7 @@ impl Node {
     }
 
     /// Emits a Raft message. A leader's messages and all vote responses carry the sender's log
-    /// time, so that the next leader can continue from it.
+    /// time, so that the next leader can continue from that time.
     pub(super) fn send(&mut self, now: Duration, message: eraftpb::Message) {
         let kind = message.get_msg_type();
         let time_sample = match kind {

@@ -5,8 +5,8 @@
 //! It recovers in three steps:
 //!
 //! 1. *Muted.* The node ignores Raft messages and asks every voter for its term. Once all have
-//!    replied to this incarnation, the highest reported term is an upper bound for any candidate
-//!    that received this node's vote. The node adopts that term and never votes in it. The node
+//!    replied to this incarnation, the highest reported term is an upper bound on the terms in
+//!    which this node may have voted. The node adopts that term and never votes in it. The node
 //!    queries the voters named in the replies, and also the voters that it stored separately from
 //!    the log. The stored voters are needed because a node in a two-node cluster may have voted for
 //!    a newly added third node that its peer does not know about yet.
@@ -21,7 +21,7 @@
 //!
 //! This is the recovery protocol of Viewstamped Replication Revisited (Liskov and Cowling 2012,
 //! section 4.3), with three differences. First, all other voters must reply, not just a quorum,
-//! because their votes are durable while this node's vote is lost. Second, the leader resets the
+//! because their votes are durable while this node's vote was lost. Second, the leader resets the
 //! node's progress before it reports its last index. Third, acknowledgements in step 2 count
 //! towards commits, because they are durable.
 
@@ -258,7 +258,7 @@ impl Node {
             ),
             RejoinPhase::AwaitingLeader if !rejoining.lost_nodes_are_minority() => format!(
                 "is waiting for a leader, but an election may need the vote of {}: if no leader \
-                 is elected for a long time, restore a backup of all nodes",
+                 is elected for a long time, restore all nodes from backup",
                 names(rejoining.lost_peers())
             ),
             RejoinPhase::AwaitingLeader => "is waiting for a leader".to_owned(),
@@ -445,8 +445,9 @@ mod tests {
         }
     }
 
-    /// A voter that was replaced, or removed from a cluster of five, is skipped. A voter removed
-    /// from a cluster of three may have been elected with this node's vote.
+    /// A voter is skipped if it was replaced, or if it was removed from a five-node cluster. A
+    /// voter that was removed from a three-node cluster may have been elected with this node's
+    /// vote.
     #[test]
     fn removed_voter_is_skipped_only_when_safe() {
         let mut replaced = with_known_voters(&[1, 2, 3], &[]);
@@ -491,8 +492,8 @@ mod tests {
         );
     }
 
-    /// Two rejoining nodes out of five do not need to wait for each other. Two out of three do,
-    /// even if the three are the outgoing voters.
+    /// Two rejoining nodes out of five do not need to wait for each other. Two out of three must
+    /// wait, even if those three are the outgoing voters.
     #[test]
     fn rejoining_minority_does_not_wait_for_itself() {
         for (voters, adopted_term) in [(&[1, 2, 3, 4, 5][..], Some(6)), (&[1, 2, 3], None)] {
@@ -531,7 +532,7 @@ mod tests {
         }
     }
 
-    /// A lagging member keeps reporting a removed voter until the member has caught up.
+    /// A lagging member keeps reporting a removed voter until it catches up.
     #[test]
     fn latest_reply_replaces_earlier_voter_set() {
         let mut rejoining = without_known_voters();

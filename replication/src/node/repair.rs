@@ -25,7 +25,7 @@ const REPAIR_CONTEXT: &[u8] = b"repair";
 const REPORT_TICKS: u64 = 4;
 const REPORT_EXPIRY_TICKS: u64 = 4 * REPORT_TICKS;
 /// A diverged node campaigns only after this many election timeouts without a leader. It must
-/// campaign eventually, because it may be the only node whose log is recent enough to win.
+/// campaign eventually, because it may be the only node whose log is up to date enough to win.
 const LEADERLESS_TIMEOUTS: u64 = 8;
 /// A node stops when it diverges this many times within `REPEAT_WINDOW`.
 pub(super) const DIVERGENCES_MAX: usize = 3;
@@ -130,8 +130,8 @@ impl Repair {
         self.peers.remove(&peer);
     }
 
-    /// Records the end of a transfer to `peer`. The next transfer is delayed, so that requests that
-    /// are still in flight do not trigger it.
+    /// Records the end of a transfer to `peer`. The next transfer is delayed, so that requests
+    /// still in flight do not immediately trigger another one.
     pub(super) fn on_snapshot_sent(&mut self, peer: u64, tick: u64) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.next_send_at = tick + REPORT_EXPIRY_TICKS;
@@ -196,9 +196,9 @@ impl Node {
             return self.outputs.push_back(Output::RepeatedDivergence(error));
         }
         tracing::error!(
-            "the state of node {id} differs from the cluster's at entry {index}: it stops serving \
-             until a snapshot from the leader has replaced its state. Its most recent replies may \
-             have been wrong"
+            "the state of node {id} differs from the cluster's at entry {index}: it will not \
+             serve requests until a snapshot from the leader has replaced its state. Its most \
+             recent replies may have been wrong"
         );
         self.report_divergence();
     }

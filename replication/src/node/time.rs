@@ -68,14 +68,16 @@ impl Node {
         self.wall_clocks.agreed_error_us(local, cluster_us, age_max, |ids| self.is_quorum(ids))
     }
 
-    /// Returns the offset that corrects an error in wall time, and requests an entry to carry it.
+    /// Returns the offset that corrects an error in wall time, and requests a log entry to
+    /// replicate that offset.
     fn step_wall_time(&mut self, offset: WallOffset, error_us: i64) -> WallOffset {
         // Round up. If wall time lagged behind a client's clock, PTTL would exceed the TTL that the
         // client intended with PXAT.
         let step_ms = error_us.saturating_add(999).div_euclid(1000);
         coverage::reached(Mark::WallTimeStepped);
         tracing::warn!(
-            "the clocks of a majority differ from the cluster's wall time, which steps by {:+.3} s. Keys keep their remaining TTLs",
+            "the clocks of a majority differ from the cluster's wall time, which is being stepped \
+             by {:+.3} s. Keys keep their remaining TTLs",
             step_ms as f64 / 1e3
         );
         self.tick_requested = true;

@@ -8,7 +8,7 @@ use steadfast_core::base::coverage::{self, Mark};
 use super::Node;
 
 /// The number of consecutive election timeouts for which a leader's disk may lag. A shorter stall,
-/// such as while syncing a snapshot, does not trigger a transfer.
+/// such as one caused by syncing a snapshot, does not trigger a transfer.
 const LAGGING_TIMEOUTS_MAX: u32 = 6;
 
 /// Detects when a leader's disk is persistently slower than a follower's. It does not trigger if

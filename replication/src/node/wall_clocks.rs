@@ -115,7 +115,7 @@ impl WallClocks {
         u64::try_from(reached).unwrap_or(0)
     }
 
-    /// Returns how far a majority's clocks are ahead of the cluster's wall time, `cluster_us`.
+    /// Returns how far the clocks of a majority are ahead of the cluster's wall time, `cluster_us`.
     /// Returns `None` unless those clocks agree with each other and definitely differ from
     /// `cluster_us`. The smallest difference within the majority is used, so that a step never has
     /// to be reversed.
@@ -172,8 +172,8 @@ impl WallClocks {
         None
     }
 
-    /// Resets the agreement on a node that is not the leader, so that it does not carry over to a
-    /// later term.
+    /// Resets the agreement when this node is not the leader, so that the agreement does not carry
+    /// over to a later term.
     pub(crate) fn forget_agreement(&mut self) {
         self.agreement = None;
     }

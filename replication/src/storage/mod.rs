@@ -148,9 +148,9 @@ pub enum StoreError {
          copy lacks the node's later votes and acknowledgements, so voting from it could lose \
          acknowledged writes. Nothing was changed. If the node was stopped when the copy was made \
          and has not run since (a move to another disk), or if you are restoring all nodes from \
-         copies together, start it once with --adopt-copy. Otherwise restore the most recent \
-         directory, or replace this node with a new one that has an empty directory (steadfast \
-         cluster replace)."
+         copies together, start the node once with --adopt-copy. Otherwise restore the most \
+         recent directory, or replace this node with a new one that has an empty directory \
+         (steadfast cluster replace)."
     )]
     Copied {
         /// The file whose creation time revealed the copy.

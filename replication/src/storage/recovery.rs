@@ -136,8 +136,8 @@ pub(super) struct RecoveryPlan {
     origin: Origin,
 }
 
-/// Reads the whole directory without modifying it. An error means that a node must not start from
-/// it.
+/// Reads the whole directory without modifying it. If this fails, the node must not start from this
+/// directory.
 pub(super) fn plan_recovery(
     disk: &impl Disk,
     config: &LogConfig,
@@ -577,8 +577,9 @@ mod tests {
         }
     }
 
-    /// A power failure during compaction may leave any of the segments that were being deleted. The
-    /// log must still open. A missing segment that is required must be detected.
+    /// After a power failure during compaction, any of the segments that were being deleted may
+    /// still exist. The log must still open, and a missing segment must be detected if it is
+    /// required.
     #[test]
     fn recovery_ignores_segments_left_by_interrupted_compaction() {
         let all_files = files();

@@ -78,7 +78,7 @@ impl Scrub {
             }
             let Err(error) = self.check(disk, *target, &mut throttle).await else { continue };
             // Ignore the error if the file is being deleted. Such a file is renamed before it is
-            // truncated, so it no longer opens.
+            // truncated, so it can no longer be opened under its old name.
             if disk.open(&target.name()).is_ok() {
                 return Some((*target, error));
             }

@@ -129,8 +129,9 @@ impl Challenge {
         self.encode_to_vec()
     }
 
-    /// Whether the sender of this challenge sends its secret to the sender of `other`. Only a
-    /// generated secret is shared, and only while both nodes are forming the same cluster.
+    /// Returns whether the node that sent this challenge should share its secret with the node that
+    /// sent `other`. Only a generated secret is shared, and only while both nodes are forming the
+    /// same cluster.
     fn shares_secret_with(&self, other: &Self) -> bool {
         self.bootstrap.as_ref().zip(other.bootstrap.as_ref()).is_some_and(|(sender, receiver)| {
             let is_listed = self.from != other.from && receiver.list.contains(self.from);

@@ -87,8 +87,8 @@ pub struct FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// Performs one read. Returns the body if that completes a frame, and then resets for the next
-    /// frame.
+    /// Performs one read. If the read completes a frame, returns its body and resets the decoder
+    /// for the next frame.
     ///
     /// # Errors
     /// The stream's errors, `TimedOut` if no data arrives within `step_timeout`, or `InvalidData`

@@ -165,7 +165,7 @@ pub(super) enum HandshakeError {
     InvalidId(u64),
     #[error(
         "node {peer} supports semantics levels up to {level}, but the cluster is at level \
-         {needed}: upgrade it to the release that the other nodes run"
+         {needed}: upgrade it to the same release as the other nodes"
     )]
     OlderRelease { peer: u64, level: u32, needed: u32 },
     #[error(

@@ -53,8 +53,8 @@ impl InitialList {
         (!self.matches(remote)).then(|| {
             PeerClaim::OtherList(format!(
                 "node {peer} was started with --cluster {remote}, but this node with --cluster \
-                 {self}. No cluster has been formed: restart the node whose list is wrong with \
-                 the right one. It can keep its id and its directory"
+                 {self}. No cluster has been formed: correct the wrong list and restart that \
+                 node. It can keep its id and its directory"
             ))
         })
     }

@@ -14,8 +14,8 @@ pub use log::{CommittedEntry, EntryRange, HardState, LogEntry, SnapshotMeta};
 pub(crate) use write_order::WriteOrder;
 
 /// The maximum size of a proposal. A larger batch is sent in parts, so that heartbeats never queue
-/// behind a huge value. Frames, entries and Raft messages have the same limit, which a 400 kB/s
-/// link can transfer within an election timeout.
+/// behind a huge value. Frames, entries and Raft messages have the same limit. A 400 kB/s link can
+/// transfer this much within an election timeout.
 pub const PROPOSAL_BYTES_MAX: usize = 256 << 10;
 /// The maximum total size of the proposals that have been sent to the leader but not yet applied.
 /// This paces the parts of a large request.

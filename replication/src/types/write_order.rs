@@ -38,7 +38,8 @@ impl WriteOrder {
                 "an append leaves no gap: entry {} after {self:?}",
                 first.index
             );
-            // The hard state of an install may commit entries that are appended after it.
+            // The hard state that accompanies an install may commit entries that are only appended
+            // later.
             let committed = self.hard_state.commit.min(self.last_index);
             assert!(
                 first.index > committed,

@@ -185,7 +185,7 @@ fn divergence_survives_a_restart() {
 }
 
 /// A diverged leader steps down. It still counts towards the quorum for writes and elections, but
-/// neither becomes leader nor causes a dispute.
+/// does not become leader again or cause a dispute.
 #[test]
 fn a_diverged_leader_steps_down_and_keeps_its_vote() {
     run(async {
@@ -236,7 +236,7 @@ fn a_diverged_node_passes_on_the_longest_log() {
     });
 }
 
-/// A member that needs a snapshot does not get the state of a diverged leader.
+/// A diverged leader does not send its state to a member that needs a snapshot.
 #[test]
 fn a_diverged_leader_sends_no_snapshot() {
     run(async {
@@ -286,8 +286,8 @@ fn the_leader_wins_without_a_majority() {
     }
 }
 
-/// Makes the states of the leader and a follower differ while the third voter is down. Returns
-/// those two nodes, and the id and disk of the third.
+/// Creates a state mismatch between the leader and a follower while the third voter is down.
+/// Returns those two nodes, and the id and disk of the third voter.
 async fn create_dispute(net: &MemoryNet) -> (Vec<RunningNode>, u64, MemoryDisk) {
     let mut nodes = start_three_leader_first(net).await;
     let id = nodes[2].id;

@@ -274,8 +274,8 @@ fn dialer_cannot_inject_or_fetch_secret() {
     });
 }
 
-/// Crashes one node at each disk operation of cluster formation in turn, and then crashes all
-/// nodes. After a restart, the nodes must still share one secret.
+/// For each disk operation during cluster formation, crashes one node at that operation and then
+/// crashes all nodes. After a restart, the nodes must still share one secret.
 #[test]
 fn a_generated_secret_survives_a_crash_during_formation() {
     for victim in 0..3 {
@@ -339,10 +339,10 @@ fn a_wiped_member_does_not_get_the_generated_secret() {
     });
 }
 
-/// A single node can add a node that is configured with its secret. If the first node then loses
-/// its disk, it can no longer authenticate the member that dials it, but it still does not
-/// bootstrap a second cluster. If a partition causes it to bootstrap one anyway, it stops when the
-/// partition heals.
+/// A single node can add a second node that is configured with the first node's secret. If the
+/// first node then loses its disk, it can no longer authenticate the second node, but it still does
+/// not bootstrap another cluster. If a partition causes it to bootstrap one anyway, it stops when
+/// the partition heals.
 #[test]
 fn a_single_node_grows_with_its_generated_secret() {
     run(async {
@@ -411,14 +411,14 @@ fn a_secret_is_rotated_by_two_rolling_restarts() {
         restart(&net, &mut nodes, 2, &old).await;
         sleep(TIMEOUT * 4).await;
         assert!(!nodes[2].is_registered() && !nodes[0].status.is_connected(3));
-        // A secret that no peer accepted does not replace the stored one.
+        // A secret does not replace the stored secret unless a peer has accepted it.
         restart(&net, &mut nodes, 2, "").await;
         wait_until_serving(&nodes).await;
     });
 }
 
-/// A member whose secret is rejected by a majority reports the secret as the reason it is waiting.
-/// The other members report nothing, and the reason is cleared once the links are up.
+/// If a majority rejects a member's secret, the member reports this as its wait reason. The other
+/// members report nothing, and the reason is cleared once the links are up.
 #[test]
 fn member_reports_wrong_secret() {
     run(async {
@@ -445,7 +445,7 @@ fn member_reports_wrong_secret() {
     });
 }
 
-/// No cluster forms while only some nodes have a configured secret, and the node ids remain usable.
+/// If only some nodes have a configured secret, no cluster forms, and the node ids remain usable.
 #[test]
 fn nodes_with_different_secrets_form_no_cluster() {
     run(async {

@@ -1,9 +1,9 @@
 //! Randomized tests of three nodes without I/O.
 //!
 //! The seeded network loses, duplicates, delays and reorders messages. Disks complete requests
-//! late, are sometimes full, and lose unfinished requests in a crash. Applying lags behind, several
-//! inputs can precede one flush, and leaders transfer leadership. Each seed runs thousands of steps
-//! without an async runtime, so bugs in `Node` itself show up here first.
+//! late, are sometimes full, and lose unfinished requests in a crash. Entries are applied with a
+//! delay, several inputs can arrive between flushes, and leaders transfer leadership. Each seed
+//! runs thousands of steps without an async runtime, so bugs in `Node` itself show up here first.
 
 mod disk;
 mod follower;
@@ -200,8 +200,7 @@ impl TestCluster {
     }
 
     /// Checks the stamp of a newly applied entry. Log time must advance at the same rate as real
-    /// time across leader changes, because at least one member knows the current log time at any
-    /// moment.
+    /// time across leader changes, because at least one member always knows the current log time.
     fn check_stamp(&mut self, payload: &[u8]) {
         let Ok((stamp, _)) = entry::decode_entry(payload) else { return };
         let ahead = stamp.time.0.saturating_sub(self.now);

@@ -141,8 +141,8 @@ fn three_nodes_apply_everything_once() {
     });
 }
 
-/// The match index of a partitioned node covers only the entries that it has acknowledged. It
-/// catches up once the node reconnects.
+/// The match index of a partitioned node covers only the entries that the node has acknowledged.
+/// The index catches up once the node reconnects.
 #[test]
 fn any_node_can_query_match_indexes() {
     run(async {
@@ -467,8 +467,8 @@ fn storage_id_comes_from_disk_not_seed() {
     });
 }
 
-/// The other members reject an older copy of a member's directory, even right after a restart,
-/// because their log records its latest incarnation.
+/// The other members reject an older copy of a member's directory, even right after they restart,
+/// because their logs record that member's latest incarnation.
 #[test]
 fn an_older_copy_of_a_member_is_refused() {
     run(async {
@@ -500,9 +500,9 @@ fn an_older_copy_of_a_member_is_refused() {
     });
 }
 
-/// A copy made since a member's last restart has the same restart count, so it is detected by its
-/// file creation times instead. It opens only with `--adopt-copy`, and is treated as the original
-/// from then on. A single node accepts a copy without that option.
+/// A copy that was made after a member's last restart has the same restart count, so it is detected
+/// by its file creation times instead. It can only be opened with `--adopt-copy`, and is treated as
+/// the original from then on. A single node accepts a copy without that option.
 #[test]
 fn a_copy_of_a_member_does_not_start() {
     run(async {

@@ -312,7 +312,8 @@ impl Clock for TestClock {
 /// An applied proposal: (node, incarnation, sequence number, batch).
 pub type AppliedProposal = (u64, u64, u64, Vec<u8>);
 
-/// A state machine that applies only the next proposal of each registered gateway.
+/// A state machine that applies a proposal only if it is the next in sequence from a registered
+/// gateway.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct TestStateMachine {
     pub index: u64,

@@ -132,8 +132,8 @@ impl InstantCluster {
     }
 }
 
-/// A node that lost its log would not accept leadership, and the leader would give up its lease for
-/// nothing.
+/// Leadership is not transferred to a node that lost its log. That node would not accept it, and
+/// the leader would give up its lease for nothing.
 #[test]
 fn leadership_is_not_transferred_to_rejoining_node() {
     for rejoining_count in [1, 2] {
@@ -274,9 +274,9 @@ fn level_is_activated_when_all_members_support_it() {
     assert!(matches!(&cluster.rejected[..], [(1, reason)] if reason.contains("older release")));
 }
 
-/// A response only marks the connected incarnation as reachable, and a broken link is recorded in
-/// the log immediately. A leadership transfer does not make any node count as unreachable, even
-/// before it has responded to the new leader.
+/// A response marks only the connected incarnation as reachable, and a broken link is recorded in
+/// the log immediately. After a leadership transfer, no node counts as unreachable, even if it has
+/// not responded to the new leader yet.
 #[test]
 fn reachability_is_tracked_per_incarnation() {
     let (mut cluster, leader) = InstantCluster::new();

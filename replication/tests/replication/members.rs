@@ -56,8 +56,8 @@ fn exit_error(node: &RunningNode) -> Option<String> {
     node.observed.borrow().exit_result.clone().and_then(Result::err)
 }
 
-/// A single node adds others, which catch up and become voters. One node then replaces another,
-/// which is notified of its removal and stops.
+/// A single node adds other nodes, which catch up and become voters. Then one node is replaced. The
+/// replaced node is notified of its removal and stops.
 #[test]
 fn a_cluster_grows_and_changes() {
     run(async {
@@ -130,7 +130,7 @@ fn learner_detects_dead_leader() {
 }
 
 /// A node is removed while it is partitioned, and knows only one of the two voters that can confirm
-/// the removal. It gets the other voter's address from the one it knows.
+/// the removal. That voter gives it the address of the other voter.
 #[test]
 fn removed_node_queries_unknown_voters() {
     run(async {

@@ -84,7 +84,8 @@ async fn closed_log(idles: bool) -> (BTreeMap<String, Vec<u8>>, LogHarness) {
     (closed.disk.files(), closed)
 }
 
-/// Returns whether startup needs the file. The `tails` module tests damage to `end-of-log`.
+/// Returns whether the file is required at startup. Damage to `end-of-log` is tested separately, in
+/// the `tails` module.
 fn holds_data(name: &str) -> bool {
     !["spare", "end-of-log"].contains(&name)
 }
@@ -118,8 +119,7 @@ fn closed_log_recovers_completely() {
     });
 }
 
-/// A truncated file is rejected at any length, because a segment is allocated in full before it is
-/// used.
+/// Any truncation of a file is rejected, because a segment is fully preallocated before it is used.
 #[test]
 fn truncated_file_is_rejected() {
     run(async {
@@ -172,7 +172,7 @@ fn oversized_file_is_rejected() {
     });
 }
 
-/// A missing file causes an error, unless it was not needed.
+/// A missing file causes an error, unless recovery does not need that file.
 #[test]
 fn a_missing_file_is_noticed() {
     run(async {
@@ -281,8 +281,8 @@ fn only_last_write_can_be_treated_as_torn() {
     });
 }
 
-/// Returns the states that the disk could be in after a power cut. They keep none, all, or a random
-/// subset of the unsynced bytes and directory entries.
+/// Returns the states that the disk could be in after a power cut. In each state, none, all, or a
+/// random subset of the unsynced bytes and directory entries survive.
 fn power_cuts(disk: &MemoryDisk, seed: u64) -> impl Iterator<Item = MemoryDisk> {
     let disk = disk.clone();
     (0..5).map(move |cut| {
@@ -439,7 +439,7 @@ fn an_install_makes_its_hard_state_durable() {
     });
 }
 
-/// After a failed sync, the log writer acknowledges nothing and retries nothing. It reports the
+/// After a failed sync, the log writer does not acknowledge or retry any write. It reports the
 /// error and stops.
 #[test]
 fn failed_sync_stops_log_writer() {

@@ -257,8 +257,8 @@ fn copy_is_rejected_despite_pending_quarantine() {
     });
 }
 
-/// Each node saves the voter set in its metadata. It needs the set when its log is damaged, because
-/// it quarantines the log only if there are at least three voters.
+/// Each node saves the voter set in its metadata, so that the set is available even if the log is
+/// damaged. A node quarantines a damaged log only if there are at least three voters.
 #[test]
 fn voter_set_is_persisted() {
     run(async {

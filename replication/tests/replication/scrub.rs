@@ -152,7 +152,7 @@ fn corrupted_snapshot_is_not_resent_forever() {
     });
 }
 
-/// The scrub reports no false corruption while segments and snapshots are created and deleted.
+/// The scrub reports no false positives while segments and snapshots are being created and deleted.
 #[test]
 fn intact_files_are_not_rewritten() {
     run(async {

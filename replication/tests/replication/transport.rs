@@ -138,8 +138,8 @@ fn excluded(reason: ExclusionReason) -> Option<PeerStatus> {
     Some(PeerStatus::Excluded { reason, voters: vec![1, 2], addresses: Vec::new() })
 }
 
-/// Asserts that `welcome` contains no storage id, which would let an unknown peer impersonate that
-/// node.
+/// Asserts that `welcome` contains no storage id. An unknown peer could use a leaked id to
+/// impersonate a node.
 fn assert_reveals_no_storage_id(welcome: &Welcome) {
     let bytes = welcome.to_bytes();
     for storage in [11_u128, 22] {
@@ -275,7 +275,7 @@ fn garbage_closes_only_its_stream() {
             let unauthenticated =
                 net.for_node(2).connect("", 1).await.expect("connect should succeed");
             for mut stream in [unauthenticated, authenticated(&net).await] {
-                // the stream may be closed before all is read
+                // the stream may be closed before all bytes are read
                 let _ = timeout(TIMEOUT, stream.write_all(&bytes)).await;
                 let mut rest = Vec::new();
                 let ended = timeout(TIMEOUT, stream.read_to_end(&mut rest)).await;

@@ -34,7 +34,7 @@ pub(crate) struct Endpoint {
     pub(crate) connect_timeout: Option<Duration>,
     /// The socket read and write timeout. With `None`, blocking commands can wait indefinitely.
     pub(crate) reply_timeout: Option<Duration>,
-    /// Whether to try the host's IPv4 (`true`) or IPv6 (`false`) addresses first.
+    /// Which of the host's addresses to try first: IPv4 if `true`, IPv6 if `false`.
     pub(crate) prefers_ipv4: Option<bool>,
 }
 

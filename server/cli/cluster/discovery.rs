@@ -143,8 +143,8 @@ pub(super) fn leader(args: &ClusterArgs) -> Result<Leader, ClusterError> {
         .map_or(ClusterError::NoLeader, |(node, error)| leader_unreachable_error(node, error)))
 }
 
-/// If the leader is unreachable from this machine, returns it along with its connection error. Of
-/// the reports that name a leader, the one with the highest term is used.
+/// If the leader is unreachable from this machine, returns it along with its connection error. If
+/// the reports disagree about the leader, the one with the highest term wins.
 pub(super) fn unreachable_leader<'a>(
     probed: &'a [ProbedNode],
     seed: Option<&NodeReport>,
@@ -163,7 +163,7 @@ pub(super) fn leader_unreachable_error(node: &ListedNode, error: &io::Error) -> 
     }
 }
 
-/// Returns a copy of `args` whose seed is not the node `leaving`, if another node is reachable.
+/// Returns a copy of `args` that uses a node other than `leaving` as the seed, if one is reachable.
 /// This is needed because a node stops responding once it is removed.
 pub(super) fn avoid_node(args: &ClusterArgs, leaving: u64) -> ClusterArgs {
     let others = connect_to_seed(args).and_then(|(mut connection, report)| {

@@ -233,7 +233,8 @@ fn state(
     }
 }
 
-/// Returns a problem description if `leaders` has more than one element. It must be sorted by term.
+/// Returns a problem description if there is more than one leader. `leaders` must be sorted by
+/// term.
 fn find_multiple_leaders(leaders: &[&NodeReport]) -> Option<String> {
     let [.., earlier, later] = leaders else { return None };
     Some(format!(

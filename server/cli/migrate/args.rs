@@ -28,7 +28,7 @@ pub(crate) struct ImportArgs {
     /// node.
     #[arg(long, requires = "from")]
     pub(crate) from_tls: bool,
-    /// Exit once the initial copy is complete and has caught up with the source.
+    /// Exit once the initial copy is complete and the target has caught up with the source.
     #[arg(long, requires = "from")]
     pub(crate) until_synced: bool,
     /// The target node.

@@ -92,8 +92,8 @@ struct Follower {
     batches: Batches,
     source_offset: watch::Receiver<PolledOffset>,
     copied: bool,
-    /// Set when the import is stopping. After this many offset polls, the loop exits as soon as the
-    /// target reaches the polled offset.
+    /// Set when the import is stopping. Once the poll count reaches this value, the loop exits as
+    /// soon as the target has caught up with the polled offset.
     final_poll: Option<u64>,
     /// Whether the source failed to respond to the final poll.
     source_lost: bool,

@@ -236,8 +236,8 @@ impl Source {
         }
     }
 
-    /// Performs a full resynchronization. Returns the connection, positioned at the command stream,
-    /// and the replication ID.
+    /// Performs a full resynchronization. Returns the replication ID and the connection, which is
+    /// positioned at the start of the command stream.
     fn full_sync(
         &self,
         progress: &Arc<SyncProgress>,

@@ -64,8 +64,8 @@ impl<'a> InputDirs<'a> {
                 (!input.has_diverged(), input.log.end(), input.is_reliable())
             })
         };
-        // Prefer the best reliable log if the reliable nodes form a majority. Any later entries in
-        // the other directories were then never committed.
+        // Prefer the best reliable log if the reliable nodes form a majority. In that case, any
+        // later entries in the other directories were never committed.
         let majority_source = best(true).filter(|(_, input)| {
             let end = input.log.end().index;
             has_majority(&all, input) && all.iter().all(|other| other.log.committed() <= end)
@@ -108,8 +108,8 @@ impl<'a> InputDirs<'a> {
         }
     }
 
-    /// Returns the highest index that the source's log ever reached or that any directory records
-    /// as committed.
+    /// Returns the highest index that the source's log ever reached, or the highest commit index
+    /// recorded in any directory, whichever is greater.
     pub(super) fn highest_index(&self) -> u64 {
         let committed = self.all.iter().map(|input| input.log.committed());
         committed.fold(self.source().log.reached(), u64::max)
@@ -147,8 +147,9 @@ impl<'a> InputDirs<'a> {
             let sets: Vec<String> = voters.halves().map(|half| format!("{half:?}")).collect();
             let sets = if sets.is_empty() { "unknown".to_owned() } else { sets.join(" and ") };
             risks.push(format!(
-                "the nodes with intact directories, {:?}, are not a majority of the voters ({sets}), so entries after {end} may be only \
-                 on other nodes (add a --dir for each)",
+                "the nodes with intact directories, {:?}, are not a majority of the voters \
+                 ({sets}), so entries after {end} may exist only on other nodes (add a --dir for \
+                 each)",
                 reliable_nodes(&self.all).into_iter().collect::<Vec<_>>()
             ));
         }
@@ -161,8 +162,8 @@ impl<'a> InputDirs<'a> {
     }
 }
 
-/// Returns the nodes whose directories are all reliable. An intact backup does not make a node
-/// reliable if its newer directory is damaged.
+/// Returns the nodes whose directories are all reliable. If a node's newer directory is damaged, an
+/// intact backup does not make that node reliable.
 fn reliable_nodes(all: &[InputDir<'_>]) -> BTreeSet<u64> {
     let has_unreliable_dir =
         |node| all.iter().any(|it| it.node() == Some(node) && !it.is_reliable());

@@ -84,8 +84,8 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
     }
     skipped.iter().for_each(|line| println!("Skipped: request {line}"));
     if !skipped.is_empty() {
-        // A skipped request may have been applied and acknowledged before it began to crash nodes.
-        // The log does not record this.
+        // A skipped request may have been applied and acknowledged before it started crashing
+        // nodes. The log does not show whether that happened.
         risks.push(format!(
             "--skip leaves out {} requests that may have been acknowledged",
             skipped.len()
@@ -94,7 +94,7 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
     if rejected_after_skip > 0 {
         println!(
             "Warning: {rejected_after_skip} later requests were refused because memory was full. \
-             Without the skip they may have succeeded."
+             Without the skip they might have succeeded."
         );
     }
     let (keys, time) =

@@ -1,5 +1,5 @@
 //! Ctrl-C handling. At the prompt, Ctrl-C ends MONITOR and SUBSCRIBE. During a long scan, it stops
-//! the scan and the partial results are printed.
+//! the scan and prints the partial results.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -85,7 +85,8 @@ fn version() -> String {
     format!("{REDIS_VERSION} (steadfast {})", env!("CARGO_PKG_VERSION"))
 }
 
-/// An error or early exit that ends the tool, or the current command at the prompt.
+/// An error or early exit. It terminates the tool or, in interactive mode, only the current
+/// command.
 #[derive(Debug)]
 pub(crate) struct CliError {
     /// The message for standard error. Empty if there is nothing to print.

@@ -110,7 +110,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option(
         &["-t"],
         "timeout",
-        "Connection timeout in seconds. 0 uses the system's timeout.",
+        "Connection timeout in seconds. Use 0 for the system default.",
         |options, value| {
             let timeout = seconds(value);
             let duration =

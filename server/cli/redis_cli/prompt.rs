@@ -184,7 +184,8 @@ fn create_editor(session: &mut Session) -> Result<Prompt, CliError> {
     Ok(editor)
 }
 
-/// The remaining arguments of a command. The hint is only displayed, and never inserted.
+/// A hint that shows the remaining arguments of a command. It is displayed but never inserted into
+/// the line.
 struct ArgumentHint(String);
 
 impl Hint for ArgumentHint {

@@ -27,7 +27,7 @@ pub(super) struct Session {
     db: i64,
     in_multi: bool,
     db_before_multi: i64,
-    /// Set only at the prompt, where errors do not end the tool.
+    /// Set only in interactive mode, where errors do not make the tool exit.
     pub(super) interrupts: Option<Interrupts>,
 }
 
@@ -201,7 +201,7 @@ impl Session {
         })
     }
 
-    /// Returns a reader of the unparsed input, such as an RDB transfer.
+    /// Returns a reader for raw input, such as an RDB transfer.
     pub(crate) fn raw(&mut self) -> Result<&mut impl BufRead, CliError> {
         let connection = self.connection.as_mut();
         connection

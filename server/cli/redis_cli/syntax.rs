@@ -149,7 +149,7 @@ impl Syntax {
     }
 }
 
-/// Returns the parts of a sequence. Any other syntax is returned as a single part.
+/// Returns the parts of a sequence. If `syntax` is not a sequence, it is returned as the only part.
 fn flatten(syntax: Syntax) -> impl Iterator<Item = Syntax> {
     let parts = match syntax {
         empty if empty.is_empty() => Vec::new(),

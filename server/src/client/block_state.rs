@@ -1,5 +1,5 @@
-//! Tracks whether a client is blocked, and on what. A connection runs commands only in the
-//! `Running` state, so the states are mutually exclusive.
+//! Tracks whether a client is blocked, and on what. The states are mutually exclusive, because a
+//! connection runs commands only in the `Running` state.
 
 use std::cell::Cell;
 

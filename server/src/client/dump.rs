@@ -1,4 +1,4 @@
-//! Streams an RDB file to a client for SYNC. The file is converted from a snapshot at the rate that
+//! Streams an RDB file to a client for SYNC. The file is generated from a snapshot, only as fast as
 //! the client reads it.
 
 use std::io;

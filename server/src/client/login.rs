@@ -43,14 +43,14 @@ impl Credential {
     }
 
     /// Returns true if the login raced with an earlier ACL change and should have failed. `user` is
-    /// the result of that change, and `changed` is its log time.
+    /// the user after that change, and `changed` is the log time of the change.
     pub(crate) fn was_revoked(&self, user: &User, changed: UnixMillis) -> bool {
         changed < self.time && !user.accepts(&self.password)
     }
 }
 
-/// The login that was in effect when a connection ran a long-lived command, meaning one whose
-/// effect continues after the next `AUTH`.
+/// The login that was in effect when a connection ran a long-lived command. A command is long-lived
+/// if its effect outlasts the next `AUTH`.
 #[derive(Debug)]
 pub(crate) struct PastLogin {
     user: UserName,
@@ -71,9 +71,9 @@ impl PastLogin {
     }
 
     /// Returns true if the login or the command raced with an earlier change to user `name` and
-    /// should have failed. `changed` is the log time of that change, and `updated_user` is its
-    /// result, or `None` if the user was deleted. As in Redis, a change made after the command ran
-    /// does not cancel its effect.
+    /// should have failed. `changed` is the log time of that change. `updated_user` is the user
+    /// after the change, or `None` if the user was deleted. As in Redis, a change made after the
+    /// command ran does not undo the command.
     pub(crate) fn was_revoked(
         &self,
         name: &[u8],

@@ -68,8 +68,8 @@ pub(crate) struct Client {
     quota: Cell<ProposalQuota>,
     /// The index of the last applied entry that contained a request from this client.
     last_write: Cell<u64>,
-    /// If a request timed out, the sequence number that must be applied before its outcome is
-    /// known. Otherwise 0.
+    /// The sequence number that must be applied before the outcome of a timed-out request is known,
+    /// or 0 if no request has timed out.
     unknown_until: Cell<u64>,
     /// The bytes of unprocessed input, and the free capacity of the input buffer.
     input: Cell<(usize, usize)>,
@@ -114,7 +114,8 @@ impl Client {
         replies.wake();
     }
 
-    /// Updates the charge for the session, and closes the connection if it does not fit.
+    /// Updates the memory charged for the session, and closes the connection if the session no
+    /// longer fits in the budget.
     pub(crate) fn charge_session(&self) {
         let bytes = self.session.borrow().memory_bytes(&[]);
         if !self.is_closed() && !self.account.set_session(bytes) {
@@ -190,8 +191,8 @@ impl Client {
         self.session.borrow_mut().events.run_command(name, argv)
     }
 
-    /// Records that the client has no subscriptions in the applied state. It remains a subscriber
-    /// while a subscription change is in flight.
+    /// Records that the client has no subscriptions in the applied state. The client still counts
+    /// as a subscriber while a subscription change is in flight.
     pub(crate) fn record_no_subscriptions(&self) {
         if !self.replies.borrow().is_subscribing() {
             self.is_subscriber.set(false);

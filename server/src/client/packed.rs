@@ -1,5 +1,5 @@
-//! Compact storage for commands that run later. The commands share one allocation, and no command
-//! takes more space than it did on the wire.
+//! Compact storage for deferred commands. The commands share one allocation, and no command takes
+//! more space than it did on the wire.
 
 /// The size of an encoded count or length.
 const LENGTH_BYTES: usize = size_of::<u32>();

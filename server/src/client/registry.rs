@@ -89,7 +89,8 @@ impl Clients {
         self.next_id.replace(self.next_id.get() + 1)
     }
 
-    /// Creates a client and charges its connection to the budget. [`Self::insert`] must follow.
+    /// Creates a client and charges its connection to the budget. The caller must then call
+    /// [`Self::insert`].
     pub(crate) fn create(&self, session: Session, connection_bytes: usize) -> Rc<Client> {
         let account = Account::new(&self.budget, session.id, connection_bytes);
         let client = Rc::new(Client::new(session, account));

@@ -202,7 +202,7 @@ pub struct Session {
     pub events: SentinelSubscriptions,
     /// An open transaction.
     pub multi: Option<Multi>,
-    /// The name of the last EXEC exactly as the client sent it, for MONITOR.
+    /// The command name of the last EXEC, with the client's capitalization, for MONITOR.
     pub exec_name: [u8; 4],
     /// Preconditions of the next EXEC.
     pub watched: WatchedKeys,
@@ -322,8 +322,8 @@ impl Session {
         }
     }
 
-    /// Returns the protocol for the current command's reply, which is silent if CLIENT REPLY
-    /// suppresses it. Push messages always use `protocol`.
+    /// Returns the protocol for the current command's reply. If CLIENT REPLY suppresses the reply,
+    /// returns the silent protocol. Push messages always use `protocol`.
     pub fn reply_protocol(&self) -> Protocol {
         if self.reply_mode == ReplyMode::On { self.protocol } else { Protocol::Silent }
     }
@@ -361,8 +361,8 @@ impl Session {
     }
 
     /// Returns the variable part of the session's memory, assuming that `more_keys` are also
-    /// watched. A transaction counts twice, because EXEC copies it. The client and library names
-    /// count four times, because CLIENT LIST copies them.
+    /// watched. A transaction is counted twice, because EXEC copies it. The client and library
+    /// names are counted four times, because CLIENT LIST copies them.
     pub fn memory_bytes(&self, more_keys: &[&[u8]]) -> usize {
         let more: usize = more_keys.iter().map(|key| key.len() + ARG_OVERHEAD_BYTES).sum();
         let watched =

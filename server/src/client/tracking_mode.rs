@@ -1,4 +1,4 @@
-//! A connection's CLIENT TRACKING and CLIENT CACHING settings, which determine the reads that are
+//! A connection's CLIENT TRACKING and CLIENT CACHING settings, which determine which reads are
 //! tracked.
 
 use std::collections::BTreeSet;

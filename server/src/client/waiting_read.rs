@@ -57,8 +57,8 @@ impl ReadPurpose {
     }
 }
 
-/// The tick that a read is waiting for. A read waits when it finds data that is past its expiry
-/// time, but that no log entry has expired yet.
+/// The tick that a read is waiting for. A read waits if it finds data whose expiry time has passed
+/// but that has not yet been expired by a log entry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AwaitedTick {
     /// The log time to wait for.

@@ -315,7 +315,8 @@ fn setuser(config: &Config, argv: &[&[u8]]) -> Result<Argv> {
     }
     // Limit the size here, because no memory budget covers the copies made below.
     if argv.iter().map(|arg| arg.len()).sum::<usize>() > BYTES_MAX {
-        let text = "ERR the ACL rules are too long: all users together may take 16 MiB. Nothing was changed";
+        let text = "ERR the ACL rules are too long: all users combined are limited to 16 MiB. Nothing \
+             was changed";
         return Err(ReplyError::from_static(text));
     }
     let rules = &argv[3..];

@@ -128,8 +128,8 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     ],
 };
 
-/// Requests a snapshot, because the log is compacted after each snapshot. If a snapshot is already
-/// in progress, it captures an older state, so a second one is scheduled.
+/// Requests a snapshot, because the log is compacted after each snapshot. A snapshot that is
+/// already in progress captures an older state, so in that case a second one is scheduled.
 fn bgrewriteaof(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let state = if node.replica.is_saving() { "scheduled" } else { "started" };
     node.replica.request_snapshot();

@@ -227,7 +227,8 @@ fn kill_filter(users: &Users, args: &[&[u8]]) -> Result<KillFilter> {
 pub(super) enum ClientType {
     Normal,
     Subscriber,
-    /// `master` or `replica`. It matches no client, because peers do not connect as clients.
+    /// `master` or `replica`. This type never matches a client, because peers do not connect as
+    /// clients.
     Node,
 }
 

@@ -79,7 +79,7 @@ pub(crate) fn config_change(
 pub(super) fn configure(node: &mut Context<'_>, config: Config) -> Result<(), ListenError> {
     if let Err(error) = node.listeners.apply(node.front.env.config(), &config) {
         // Another program may have taken the new port while the new address was being committed. If
-        // the new address is already announced, revert to the old one.
+        // the new address has already been announced, revert to the old one.
         let (old, new) = (node.config().announced(), config.announced());
         if old != new && node.machine().announced(node.replica.node_id()).unwrap_or("") == new {
             let args = ["CONFIG", "SET", "announced", &old].map(|arg| arg.as_bytes().to_vec());

@@ -270,8 +270,8 @@ pub(crate) fn allows_unauthenticated(node: &impl AuthContext) -> bool {
     node.config().allows_unauthenticated(node.users(), node.check_serving().is_ok())
 }
 
-/// Returns whether `default` accepts any password. Returns `false` during startup, when this is not
-/// yet known.
+/// Returns whether `default` accepts all passwords. Returns `false` during startup, when this is
+/// not yet known.
 fn needs_no_password(node: &impl AuthContext) -> bool {
     node.users().default_user().needs_no_password() && node.check_serving().is_ok()
 }

@@ -105,7 +105,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     ],
 };
 
-/// MEMORY DOCTOR reports no findings below this many bytes of used memory.
+/// MEMORY DOCTOR reports nothing if the node uses less memory than this, in bytes.
 const DOCTOR_MIN_BYTES: u64 = 5 << 20;
 const TOO_LITTLE_DATA_REPORT: &str = "This node uses too little memory for a meaningful analysis. Try again when it holds more \
      data.\n";

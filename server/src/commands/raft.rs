@@ -1,8 +1,8 @@
 //! Commands that change the cluster's membership. They must be sent to the leader.
 //!
 //! A command replies OK if the change is already in effect. Otherwise it replies with a ticket
-//! number, and the client polls `INFO raft`. That section lists the current members, and the ticket
-//! number and reason for each rejected change.
+//! number, and the client polls `INFO raft`. That section lists the current members. It also lists
+//! each rejected change, with its ticket number and the reason.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;

@@ -8,7 +8,8 @@ use super::Config;
 
 impl Config {
     /// Returns whether an unauthenticated client may act as `default`. Until the node is serving,
-    /// `users` may be outdated, so the node's flags and files must not require a password either.
+    /// `users` may be stale. During that time, access is also denied if the node's flags or files
+    /// require a password.
     pub(crate) const fn allows_unauthenticated(&self, users: &Users, is_serving: bool) -> bool {
         users.is_default_open() && (is_serving || self.users.is_default_open())
     }
@@ -21,8 +22,8 @@ impl Config {
         is_forced && default.is_enabled() && default.has_password(password)
     }
 
-    /// Returns the principal (user and command renames) for the commands that a script calls when
-    /// `user` runs it on this node.
+    /// Returns the principal (user and command renames) that applies to a script's commands when
+    /// `user` runs the script on this node.
     pub(crate) fn script_caller<'a>(&'a self, user: Option<&'a [u8]>) -> Principal<'a> {
         match user.unwrap_or(DEFAULT) {
             user if user == Principal::INTERNAL.user => Principal::INTERNAL,
@@ -30,9 +31,9 @@ impl Config {
         }
     }
 
-    /// Returns the real name of the command that clients call `name`, or `None` if no commands are
-    /// renamed. A NUL is appended to the name of a disabled command so that no command matches it.
-    /// Error messages are cut off at that byte.
+    /// Returns the real name of the command that clients know as `name`, or `None` if no commands
+    /// are renamed. If the command is disabled, a NUL byte is appended to its name so that the
+    /// lookup fails. Error messages are truncated at that byte.
     pub(crate) fn real_name(&self, name: &[u8]) -> Option<Vec<u8>> {
         if self.renamed.is_empty() {
             return None;

@@ -37,8 +37,8 @@ pub enum Effect {
     Repeated(fn(&mut Config, &[String]) -> Result<(), ValueError>),
     /// Part of the replicated state (`core/src/state/settings.rs`), so it applies to all nodes.
     Replicated,
-    /// Accepted but ignored. Holds the default value. If the user sets a value, it is stored only
-    /// so that CONFIG GET can report it.
+    /// Accepted but ignored. Holds the default value. A value that the user sets is stored only so
+    /// that CONFIG GET can report it.
     Ignored(&'static str),
     /// Not supported. Holds the only accepted value, which CONFIG GET reports. Any other value
     /// prevents startup.

@@ -1,10 +1,10 @@
 //! Memory limits for clients: `maxmemory-clients` and `client-output-buffer-limit`.
 //!
 //! `client-output-buffer-limit` bounds a connection's unsent output, per client class, as in Redis.
-//! Subscribers need a limit because messages are pushed to them. Normal clients do not, because
-//! their commands stop running while they are not reading replies. If normal clients do have a
-//! limit, it is checked before each large reply is sent. The soft limit is also checked once per
-//! second.
+//! Subscribers need a limit because messages are pushed to them. Normal clients do not need one,
+//! because the node pauses the commands of a client that is not reading its replies. If a limit is
+//! set for normal clients, it is checked before each large reply is sent. The soft limit is also
+//! checked once per second.
 
 use std::time::Duration;
 
@@ -63,8 +63,8 @@ impl OutputLimits {
         format!("normal {} slave {} pubsub {}", normal.show(), replica.show(), pubsub.show())
     }
 
-    /// Returns these limits updated from `text`, which holds one or more `class hard soft seconds`
-    /// groups.
+    /// Returns a copy of these limits with the changes in `text` applied. `text` holds one or more
+    /// `class hard soft seconds` groups.
     ///
     /// # Errors
     /// `text` is malformed. The message matches Redis's.

@@ -162,7 +162,7 @@ pub(super) const SOCKETS: &[Directive] = &[
         "unixsocket",
         ValueSyntax::Text("path"),
         "path of a Unix socket for local clients. A stale socket file is replaced. Protected mode \
-         allows these clients",
+         does not block these clients",
         Effect::Startup(accessors(
             |c| c.unixsocket.clone(),
             |c, text| set_parsed(&mut c.unixsocket, text),
@@ -250,8 +250,8 @@ pub(super) const TLS: &[Directive] = &[
     file!("tls-client-key-file", "private key for `tls-client-cert-file`", client_key),
     file!(
         "tls-ca-cert-file",
-        "CA certificate for verifying clients, in PEM format. With `tls-cluster` it also verifies \
-         nodes, so this CA must sign all node certificates and no others",
+        "CA certificate for verifying clients, in PEM format. With `tls-cluster` it is also used \
+         to verify nodes, so this CA must sign every node certificate and nothing else",
         ca_file
     ),
     directive(

@@ -79,7 +79,7 @@ const MAX_REQUEST_MAX: usize = CHANNEL_MESSAGES_MAX / 2 * PROPOSAL_BYTES_MAX;
 pub struct Config {
     /// The addresses to listen on for clients, in Redis's `bind` syntax.
     pub bind: String,
-    /// Whether a server without a password accepts only local clients.
+    /// Whether only local clients are accepted when no password is set.
     pub protected_mode: bool,
     /// Port for clients; 0 for none.
     pub port: u16,
@@ -110,7 +110,8 @@ pub struct Config {
     pub join: bool,
     /// The file with the cluster secret; empty for none.
     pub cluster_secret_file: String,
-    /// The cluster secret from that file or the environment; empty to use the stored one.
+    /// The cluster secret from `cluster-secret-file` or the environment; empty to use the stored
+    /// secret.
     pub cluster_secret: ClusterSecret,
     /// The `host:port` announced to clients; empty to derive it from the other settings.
     pub announce: String,
@@ -132,11 +133,12 @@ pub struct Config {
     pub proto_max_bulk_len: usize,
     /// The maximum number of connected clients.
     pub maxclients: usize,
-    /// The idle time after which a connection is closed, except for subscribers; zero for never.
+    /// How long a connection may be idle before it is closed; zero to disable. Subscribers are
+    /// exempt.
     pub timeout: Duration,
-    /// The idle time after which TCP keepalive probes are sent; zero for never.
+    /// How long a connection may be idle before TCP keepalive probes are sent; zero to disable.
     pub tcp_keepalive: Duration,
-    /// How long a script runs before other clients get `BUSY`; zero for never.
+    /// How long a script may run before other clients get `BUSY`; zero to disable.
     pub busy_reply_threshold: Duration,
     /// Limits on unsent output, by client class.
     pub output_limits: OutputLimits,
@@ -180,8 +182,8 @@ pub struct Config {
     /// The number of snapshot bytes encoded per step. Concurrent writes can force a larger step.
     /// There is no flag for it; the simulator lowers it.
     pub snapshot_step_bytes: usize,
-    /// Paces snapshots: for each byte of old values that concurrent writes force a snapshot to
-    /// retain, at least this many snapshot bytes are written. There is no flag for it.
+    /// Controls the pace of snapshots. Concurrent writes force a snapshot to retain old values. For
+    /// each byte retained, at least this many snapshot bytes are written. There is no flag for it.
     pub snapshot_pace: u64,
     /// The lowest snapshot threshold when `snapshot_log_bytes` is 0. It matches Redis's minimum
     /// size for an AOF rewrite. There is no flag for it.
@@ -505,9 +507,9 @@ impl Config {
         }
     }
 
-    /// Returns the limit for data plus the old values retained by a snapshot in progress. It is the
-    /// data limit plus a quarter of the remaining memory. While the limit is exceeded, writes wait
-    /// for the snapshot. Returns `None` if there is no limit.
+    /// Returns the combined limit for the data and the old values that a snapshot in progress
+    /// retains. It equals the data limit plus a quarter of the remaining memory. While this limit
+    /// is exceeded, writes wait for the snapshot. Returns `None` if there is no limit.
     pub(crate) const fn snapshot_limit_bytes(&self) -> Option<u64> {
         let data = self.data_limit_bytes();
         let rest = self.memory_bytes().saturating_sub(data + PROCESS_BYTES);

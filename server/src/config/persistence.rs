@@ -86,7 +86,7 @@ impl Persistence {
     }
 
     /// Returns whether the node writes an RDB file on SIGINT (if `is_interrupt`) or SIGTERM. `None`
-    /// means that it does so only if there are `save` rules.
+    /// means that it writes one only if there are `save` rules.
     pub(crate) fn saves_on_signal(&self, is_interrupt: bool) -> Option<bool> {
         let options = if is_interrupt { &self.on_sigint } else { &self.on_sigterm };
         options.split(' ').find(|option| option.ends_with("save")).map(|option| option == "save")

@@ -77,7 +77,7 @@ pub(super) const TABLE: &[Directive] = &[
         "logfile",
         ValueSyntax::Text("file"),
         "path of the log file. The default is standard output. The file can be rotated at any \
-         time: after it is moved, the next line creates a new one",
+         time: after it is moved, a new file is created for the next log line",
         Effect::Startup(Accessors {
             show: |c| c.logs.file.clone(),
             set: |c, text| set_parsed(&mut c.logs.file, text),
@@ -114,8 +114,8 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "metrics-port",
         PORT,
-        "HTTP port for `/metrics`, `/healthz` and `/readyz`. 0 disables it. It requires no \
-         password and exposes no secrets (docs/monitoring.md)",
+        "HTTP port for `/metrics`, `/healthz` and `/readyz`. Use 0 to disable it. The endpoint \
+         requires no password and exposes no secrets (docs/monitoring.md)",
         Effect::Startup(Accessors {
             show: |c| c.metrics_port.to_string(),
             set: |c, text| set_parsed(&mut c.metrics_port, text),

@@ -38,7 +38,7 @@ impl Config {
     }
 
     fn rewritten(&self, text: &str, replicated: &Settings, users: &Users) -> String {
-        // The password from the environment and one-time flags must not become permanent.
+        // Do not persist one-time flags or a password that came from the environment.
         let default = Self {
             requirepass: self.sources.environment_password.clone(),
             reapply_config: self.reapply_config,

@@ -86,7 +86,7 @@ pub(super) const NETWORK: &[Directive] = &[
     directive(
         "tcp-keepalive",
         SECONDS,
-        "idle seconds before TCP keepalive probes are sent to a client. 0 disables them",
+        "seconds of inactivity before TCP keepalive probes are sent to a client. 0 disables them",
         Effect::Runtime(accessors(
             |c| c.tcp_keepalive.as_secs().to_string(),
             |c, text| set_seconds(&mut c.tcp_keepalive, text),
@@ -186,7 +186,7 @@ pub(super) const CLIENTS: &[Directive] = &[
         "client-output-buffer-limit",
         ValueSyntax::List("class hard soft seconds"),
         "limits on a client's unsent output. For each class (normal or pubsub), give a hard \
-         limit, a soft limit, and the seconds for which the soft limit may be exceeded",
+         limit, a soft limit, and how many seconds the soft limit may be exceeded for",
         Effect::Runtime(accessors(
             |c| c.output_limits.show(),
             |c, text| {
@@ -429,8 +429,8 @@ pub(super) const CLUSTER: &[Directive] = &[
         "sentinel-port",
         PORT,
         "additional port for Sentinel clients, such as 26379. It is needed by clients that verify \
-         roles, such as redis-rs. ROLE returns `sentinel` on this port, and followers report \
-         themselves as replicas on `port`",
+         roles, such as redis-rs. ROLE returns `sentinel` on this port, and setting it also makes \
+         followers report themselves as replicas on `port`",
         Effect::Startup(accessors(
             |c| c.sentinel_port.to_string(),
             |c, text| set_parsed(&mut c.sentinel_port, text),
@@ -485,8 +485,8 @@ pub(super) const STORAGE: &[Directive] = &[
         "when the log is synced to disk. `always` syncs before a write is acknowledged. With \
          `everysec`, a power failure can lose up to one second of writes. With `no`, it can lose \
          everything that the OS has not flushed. `everysec` and `no` apply only to a standalone \
-         node: a cluster always syncs. CONFIG SET accepts a weaker value, which takes effect \
-         after CONFIG REWRITE and a restart",
+         node: a cluster always syncs. CONFIG SET accepts a weaker value, but it takes effect \
+         only after CONFIG REWRITE and a restart",
         Effect::Runtime(accessors(fsync::show, fsync::request)),
     ),
     directive(
@@ -526,10 +526,10 @@ pub(super) const REPLICATED: &[Directive] = &[
     directive(
         "databases",
         ValueSyntax::Number(1, i32::MAX as i64),
-        "number of databases. Values above 65536 are treated as 65536. The number is never \
-         lowered so far that it would exclude a database that contains keys. An unused database \
-         costs nothing. A database in use takes up to 3 MB on top of `maxmemory`. For databases \
-         16 and higher, this overhead counts against the data limit derived from `memory-limit`",
+        "number of databases. Values above 65536 are treated as 65536. The setting cannot be \
+         lowered far enough to exclude a database that contains keys. An unused database costs \
+         nothing. A database in use takes up to 3 MB on top of `maxmemory`. For databases 16 and \
+         higher, this overhead counts against the data limit derived from `memory-limit`",
         Effect::Replicated,
     ),
     directive(
@@ -586,7 +586,7 @@ pub(super) const REPLICATED: &[Directive] = &[
     directive(
         "lfu-decay-time",
         ValueSyntax::Number(0, i32::MAX as i64),
-        "idle minutes after which a key's LFU counter drops by one. 0 disables decay",
+        "minutes of inactivity after which a key's LFU counter drops by one. 0 disables decay",
         Effect::Replicated,
     ),
     directive(
@@ -609,8 +609,8 @@ pub(super) const REPLICATED: &[Directive] = &[
         name: "min-replicas-max-lag",
         aliases: &["min-slaves-max-lag"],
         syntax: ValueSyntax::Number(0, i32::MAX as i64),
-        description: "seconds for which an unreachable node still counts toward `min-replicas-to-write`. 0 \
-             disables the check",
+        description: "number of seconds that an unreachable node still counts toward \
+             `min-replicas-to-write`. 0 disables the check",
         effect: Effect::Replicated,
     },
     directive(

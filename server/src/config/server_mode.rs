@@ -85,7 +85,7 @@ impl ServerMode {
 
 impl Config {
     /// Whether followers report themselves as replicas. Cluster and Sentinel clients may check a
-    /// node's role, whereas some plain clients refuse to write to a replica.
+    /// node's role and expect replicas, but some ordinary clients refuse to write to a replica.
     pub(crate) const fn reports_replicas(&self) -> bool {
         self.mode.cluster_enabled || self.sentinel_port != 0
     }

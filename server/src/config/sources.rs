@@ -1,6 +1,5 @@
-//! Collects the directives of files, standard input and flags into one list, as `redis-server`
-//! does: it expands `include`, resolves relative paths, and drops directives that a later one
-//! overrides.
+//! Collects directives from files, standard input and flags into one list, as `redis-server` does.
+//! It expands `include`, resolves relative paths, and drops directives that are overridden later.
 
 use std::fs;
 use std::io::{self, Read};
@@ -39,7 +38,8 @@ pub(super) struct DirectiveCollector {
     /// resolved against it.
     dir: Option<PathBuf>,
     stdin: String,
-    /// Text to use in place of standard input, which a running node must not read again.
+    /// Text to use in place of standard input. A running node must not read standard input a second
+    /// time.
     saved_stdin: Option<String>,
 }
 

@@ -8,8 +8,8 @@ use super::secret::Secret;
 use super::sources::{DirectiveCollector, absolute};
 use super::{Config, ConfigSources};
 
-/// The environment variable with default flags, which the config file and the command line
-/// override.
+/// The environment variable that holds default flags. The config file and the command line override
+/// these flags.
 const SETTINGS_VARIABLE: &str = "STEADFAST_SETTINGS";
 
 /// The result of loading the configuration.
@@ -19,8 +19,8 @@ pub struct LoadedConfig {
     pub config: Config,
     /// One-sentence messages to log, for example about ignored settings.
     pub notes: Vec<String>,
-    /// The text read from standard input. It is passed to the background process, which cannot read
-    /// it again.
+    /// The text read from standard input. It is passed on to the background process, because
+    /// standard input can be read only once.
     pub stdin: Secret,
 }
 
@@ -38,7 +38,7 @@ impl Config {
         Self::load_with_stdin(arguments, environment, None)
     }
 
-    /// Loads the settings, using `saved_stdin`, if given, instead of reading standard input.
+    /// Loads the settings. If `saved_stdin` is given, it is used in place of standard input.
     pub(super) fn load_with_stdin(
         arguments: &[String],
         environment: &dyn Fn(&str) -> Option<String>,
@@ -114,8 +114,8 @@ fn leading_name(arg: &str) -> &str {
     &arg[..end.unwrap_or(arg.len())]
 }
 
-/// Returns the leading arguments that are safe to quote in an error. Stops at a mistyped flag for a
-/// secret, as in `--port 1 -requirepass x`.
+/// Returns the leading arguments that are safe to quote in an error. Stops at a mistyped flag whose
+/// value is a secret, as in `--port 1 -requirepass x`.
 fn args_before_secret(args: &[String]) -> &[String] {
     let names_secret =
         |arg: &String| is_secret(leading_name(arg.trim_start_matches('-')).as_bytes());

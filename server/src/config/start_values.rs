@@ -1,5 +1,5 @@
-//! Decides which of the replicated settings and users in a node's flags and files are applied at
-//! startup. The rules are in docs/security.md, and `replica/startup.rs` applies the result.
+//! Decides which replicated settings and users to apply at startup, out of those in the node's
+//! flags and files. The rules are in docs/security.md, and `replica/startup.rs` applies the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,8 +56,8 @@ pub(crate) struct StartRecord {
     hashes: BTreeMap<String, String>,
     /// The ACL parts that were not configured at the last startup, but have since been written by
     /// CONFIG REWRITE or ACL SAVE. If such a part is missing again after a restart, it is not
-    /// removed from the cluster, because the node's original file may have been restored, as
-    /// happens in Kubernetes.
+    /// removed from the cluster. The node's original file may simply have been restored, as happens
+    /// in Kubernetes.
     only_saved: BTreeSet<String>,
 }
 
@@ -157,8 +157,9 @@ impl ConfiguredValues {
                     is_forced || part == Some(AclPart::DefaultRules) && has_password
                 }
                 StartKind::Restart => is_changed(name, previous),
-                // All members may have been started with the same value, and a client of a member
-                // that started earlier may have changed it since. Do not revert that change.
+                // All members may have been started with the same value. If another member started
+                // earlier, one of its clients may already have changed that value. Do not revert
+                // that change.
                 StartKind::Initial(others) => {
                     is_configured(name) && others.iter().all(|other| is_changed(name, other))
                 }
@@ -225,7 +226,8 @@ impl ConfiguredValues {
                 );
             }
             format!(
-                "{difference}. The node uses the cluster's value. To apply its own to all nodes, start it once with --reapply-config"
+                "{difference}. The node uses the cluster's value. To apply this node's value to \
+                 all nodes, start it once with --reapply-config"
             )
         };
         configured.map(warning).collect()

@@ -97,8 +97,8 @@ impl Config {
     /// startup, `requirepass` still applies if the file gives `default` no password.
     pub(crate) fn load_arguments(&self, users: Users) -> Vec<Vec<u8>> {
         // Usually the cluster keeps its current passwords, because `requirepass` may have been set
-        // or revoked through another node. This node's `requirepass` only replaces passwords that
-        // came from the file.
+        // or revoked through another node. This node's `requirepass` replaces only the passwords
+        // that came from the file.
         let keeps_passwords = users.default_user().needs_no_password()
             && (!self.requirepass.is_empty() || !self.members.is_empty())
             && self.sources.default_user != DefaultDefinition::WithPasswords;
@@ -135,8 +135,8 @@ pub(super) fn user_line(before: &[UserLine], args: &[String]) -> Result<UserLine
     Ok((name.clone(), rules.to_vec()))
 }
 
-/// Returns a rule for use in an error message. Only command rules are shown, because any other
-/// argument could be part of a password whose `>` prefix was left out.
+/// Returns a rule in a form that is safe to show in an error message. Only command rules are shown,
+/// because any other argument could be part of a password that is missing its `>` prefix.
 fn redact_rule(rule: &[u8]) -> String {
     match rule {
         [b'+' | b'-', ..] => String::from_utf8_lossy(rule).into_owned(),

@@ -88,9 +88,10 @@ impl EventLoop {
         self.config().real_name(name)
     }
 
-    /// Applies the rules for new connections to the connections that were accepted during startup,
-    /// now that the ACL users are loaded. A client that has already logged in stays connected.
-    /// During startup, the node accepts a password only if it is certain to be valid afterwards.
+    /// Called once the ACL users are loaded. Applies the rules for new connections to the
+    /// connections that were accepted during startup. A client that has already logged in stays
+    /// connected, because the node accepts a password during startup only if it is certain to
+    /// remain valid.
     pub(super) fn recheck_early_clients(&self) {
         if !self.is_open() {
             return;
@@ -186,8 +187,8 @@ impl EventLoop {
         }
     }
 
-    /// Disconnects a client if its user was deleted or killed, its login was revoked, or it lost
-    /// access to a channel that it is subscribed to.
+    /// Disconnects a client if its user was deleted or targeted by CLIENT KILL, its login was
+    /// revoked, or it lost access to a channel that it is subscribed to.
     pub(super) fn apply_user_events(&mut self, events: &UserEvents) {
         if !self.front.lifecycle.is_serving() {
             return; // these entries are older than any login

@@ -349,8 +349,8 @@ fn subscribe_at_sentinel(
     client.charge_session();
 }
 
-/// Whether this is a line of an HTTP request. A malicious web page can make a browser send one,
-/// with commands in the following lines.
+/// Whether this is a line of an HTTP request. A malicious web page can make a browser send an HTTP
+/// request whose later lines are Redis commands.
 pub(super) fn is_http(argv: &[&[u8]]) -> bool {
     let name = argv[0];
     name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")

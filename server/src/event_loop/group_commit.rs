@@ -1,5 +1,5 @@
 //! Group commit: ends event loop iterations and passes their requests to the replication layer as a
-//! batch. It never waits for new requests, and only collects those that have already arrived on a
+//! batch. It never waits for new requests. It only collects those that have already arrived on a
 //! socket.
 
 use std::time::Duration;

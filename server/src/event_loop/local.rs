@@ -27,8 +27,8 @@ use crate::stats::RunningCommand;
 /// The arguments of a command.
 type OwnedArgv = Vec<Vec<u8>>;
 
-/// The memory that a node-local command may use for each byte of its arguments, and for each
-/// argument. Handlers copy their arguments, and errors quote them.
+/// The memory that a node-local command may use per byte of its arguments, and per argument. It is
+/// needed because handlers copy their arguments, and error messages quote them.
 pub(super) const LOCAL_BYTES_PER_BYTE: usize = 8;
 const LOCAL_BYTES_PER_ARGUMENT: usize = 256;
 /// The size of a reply tree that describes one command with its subcommands.
@@ -295,7 +295,8 @@ impl EventLoop {
         Some(args.iter().map(|arg| arg.as_bytes().to_vec()).collect())
     }
 
-    /// Runs a CLIENT UNBLOCK inside a transaction that does not need to go through the log.
+    /// Runs a CLIENT UNBLOCK that was queued in a transaction and does not need to go through the
+    /// log.
     fn unblock_locally(&mut self, argv: &[&[u8]]) -> Reply<'static> {
         let parsed = parse_unblock(argv);
         parsed.map_or_else(Reply::Error, |(target, mode)| {

@@ -99,7 +99,7 @@ impl EventLoop {
         let calls = multi.calls.commands().filter(|_| refused.next() != Some(true));
         let calls = calls.filter_map(|argv| match find(&argv) {
             Ok(ResolvedCommand::Local(_)) => {
-                // a queued SELECT affects later commands, although it has not run yet
+                // a queued SELECT has not run yet, but already affects later commands
                 db = selected_database(&argv, databases).unwrap_or(db);
                 let replacement = replacements.next()?.as_ref()?;
                 Some((db as u16, replacement.iter().map(Vec::as_slice).collect()))
@@ -135,7 +135,7 @@ impl EventLoop {
         client: &Client,
         calls: &PackedCommands,
     ) -> (ExecPlan, Vec<Option<Vec<Vec<u8>>>>) {
-        // a queued CONFIG SET affects later commands, although it has not run yet
+        // a queued CONFIG SET has not run yet, but already affects later commands
         let mut config = None;
         let (mut plan, mut replacements) = (ExecPlan::default(), Vec::new());
         let mut login = QueuedLogin::new(&client.session.borrow());

@@ -1,7 +1,7 @@
 //! Handles `AUTH` and `HELLO` inside a transaction. They run on this node after the state machine
-//! has applied the other commands, all of which run as the user that sent `EXEC`. Redis also checks
-//! each command against the user that is logged in at that point in the transaction, so this module
-//! performs that check in advance.
+//! has applied the other commands. Those commands all run as the user that sent `EXEC`. Redis,
+//! however, also checks each command against whichever user is logged in at that point in the
+//! transaction. This module performs that check in advance.
 
 use steadfast_core::acl::{AclRequest, DEFAULT, Users};
 use steadfast_core::base::error::ReplyError;

@@ -142,8 +142,9 @@ impl EventLoop {
         self.front.stats.activity.report_script(&script.report, now, limits);
     }
 
-    /// Proposes the script at the head of the reply queue, because it was replaced or flushed while
-    /// it was waiting and may now write. Returns true if the script was rejected instead.
+    /// Proposes the script at the head of the reply queue. This is needed if the script was
+    /// replaced or flushed while it was waiting, because it may now write. Returns true if the
+    /// script was rejected instead.
     ///
     /// Ordering is preserved: if a later write on the connection had been proposed, the script
     /// would have been proposed along with it.

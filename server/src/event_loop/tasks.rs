@@ -17,9 +17,10 @@ use crate::replica::snapshot::SnapshotPacer;
 /// An iteration stops taking events from the Raft driver after this long. Many events can
 /// accumulate during a restore.
 const ITERATION_MAX: Duration = Duration::from_millis(1);
-/// The pause between two steps of freeing deleted values. About 200 MB are freed per second.
+/// The pause between steps when freeing deleted values. At this pace, about 200 MB are freed per
+/// second.
 const FREE_PAUSE: Duration = Duration::from_millis(1);
-/// How often a snapshot that is waiting for a slow receiver checks whether to stop waiting.
+/// How often a snapshot that is blocked on a slow receiver checks whether it should stop waiting.
 const RECEIVER_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// Starts all background tasks. `events` come from the Raft driver.

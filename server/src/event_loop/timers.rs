@@ -99,8 +99,8 @@ impl EventLoop {
         self.close_log_if_drained();
     }
 
-    /// Times out clients that have waited for memory for half of `request-timeout` without any
-    /// being released.
+    /// Times out clients that are waiting for memory, if no memory has been released for half of
+    /// `request-timeout`.
     fn expire_memory_waits(&self, elapsed: Duration) {
         let has_large_backlog = self.replica.proposals().memory_bytes() > self.budget().limit() / 4
             || self.backpressure.has_parked();

@@ -56,8 +56,8 @@ impl Admission<'_> {
         // Until the ACL users are known, a password may be required.
         let open = self.loading.is_none() && self.is_open;
         let rejection = is_refused.then(|| self.loading.unwrap_or(errors::PROTECTED));
-        // A TLS connection gets the error after the handshake, and counts as a client until then.
-        // Otherwise an attacker could open an unlimited number of pending handshakes.
+        // A rejected TLS connection gets the error after the handshake, and counts as a client
+        // until then. Otherwise an attacker could open an unlimited number of pending handshakes.
         if let Some(error) = rejection.as_ref().filter(|_| !endpoints.is_tls) {
             return Err(error.clone());
         }

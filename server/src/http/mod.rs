@@ -36,8 +36,8 @@ use crate::os::{SystemClock, TokioNet};
 const CONNECTIONS_MAX: usize = 512;
 /// Maximum lifetime of a connection, including the time to send the response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait for a report from the event loop. Redis clients would consider the server slow
-/// long before this timeout.
+/// How long to wait for a report from the event loop. By the time this expires, Redis clients would
+/// long since have considered the server slow.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before retrying a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -162,7 +162,7 @@ struct HttpServer {
 
 impl HttpServer {
     /// Waits for the first report. The event loop does not start until the data directory is open,
-    /// so a missing report is normal until the first one has arrived.
+    /// so it is normal to get no reports at first.
     async fn wait_for_event_loop(&self) {
         let (sender, receiver) = oneshot::channel();
         if self.report_requests.send(ReportRequest(sender)).await.is_ok()
@@ -286,7 +286,8 @@ enum NotReady {
     #[error("the state of this node has diverged from the cluster's and is being replaced")]
     Diverged,
     #[error(
-        "the state of this node differs from another voter's, and more voters must report to decide which is right"
+        "the state of this node differs from another voter's, and it is waiting for more voters \
+         to confirm which is correct"
     )]
     Disputed,
     /// The Raft driver is waiting, for the given reason.

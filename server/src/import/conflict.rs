@@ -1,8 +1,8 @@
 //! Handles Redis files in the directory of a node that already has data.
 //!
-//! An unrecognized `dump.rdb` may be a restored backup, and a modified append-only file means that
-//! Redis has run in the directory since this node last did. In either case there are two
-//! conflicting histories, so the node refuses to start until the operator chooses one.
+//! An unrecognized `dump.rdb` may be a restored backup. A modified append-only file means that
+//! Redis has used the directory since this node last ran. In either case there are two conflicting
+//! histories, so the node refuses to start until the operator chooses one.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -93,9 +93,9 @@ fn newer_append_only(config: &Config, known: &KnownFiles) -> Option<String> {
 fn conflict_error(config: &Config, conflict: &str) -> FirstStartError {
     let advice = if is_cluster_member(config) {
         "A cluster member cannot load the file by itself. Move the file out of the directory and \
-         start the node. To load the file's data into the cluster, then run `steadfast restore \
-         FILE --empty-first --host NODE`. Alternatively, start once with --import-redis no to \
-         ignore the file"
+         start the node. Afterwards, to load the file's data into the cluster, run `steadfast \
+         restore FILE --empty-first --host NODE`. Alternatively, start once with --import-redis \
+         no to ignore the file"
     } else {
         "Choose which data to keep: start once with --import-redis newer to delete this node's \
          data and load the file, or with --import-redis no to keep this node's data"
@@ -153,7 +153,8 @@ pub(super) fn rdb_to_load_in_memory(config: &Config, known: &KnownFiles) -> Opti
     let has_log = node_files(known.dir()).next().is_some();
     if has_log {
         tracing::warn!(
-            "{} holds the log of a durable node. It is neither read nor changed; a start with --appendonly yes uses it again",
+            "{} holds the log of a durable node. It is neither read nor changed; restart with \
+             --appendonly yes to use it again",
             config.dir
         );
     }

@@ -117,8 +117,8 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         Ok(())
     }
 
-    /// Logs in to the target. Succeeds if the node has no password, because the password may come
-    /// from an environment variable that is meant for other nodes.
+    /// Logs in to the target. Succeeds even if the target has no password, because the given
+    /// password may come from an environment variable that is meant for other nodes.
     pub async fn authenticate(&mut self, user: &str, password: &str) -> Result<(), ImportError> {
         loop {
             let result = match user {
@@ -584,7 +584,7 @@ mod tests {
 
     use super::*;
 
-    /// A missing eviction count must be an error, because evicted keys would go unnoticed. A
+    /// A missing eviction count must be an error, because evictions would otherwise go unnoticed. A
     /// setting with no value must be reported instead of being set to an empty string.
     #[test]
     fn missing_values_are_reported() {

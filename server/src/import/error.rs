@@ -103,7 +103,7 @@ pub enum FirstStartError {
     Copy(#[source] ImportError),
     #[error(
         "this node cannot start, because the Redis files in its directory contain unsupported \
-         data: {0}. The Redis files are unchanged, so the previous image can still start with \
+         data: {0}. The Redis files are unchanged, so the previous container image can still load \
          them. To import everything else, start this node with --import-redis supported"
     )]
     Unsupported(String),

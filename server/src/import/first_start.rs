@@ -8,9 +8,9 @@
 //! is therefore never served.
 //!
 //! An operator may unpack a backup over an interrupted import, or take a backup during an import.
-//! To detect this, the marker records its own creation time and which restored copy, if any, the
-//! directory held (`ImportMarker`). Data from a backup is deleted only if the backup contains a
-//! marker, which shows that the data is incomplete.
+//! To detect these cases, the marker records its own creation time. If the directory held a
+//! restored copy, the marker also records the ID of that copy (`ImportMarker`). Data from a backup
+//! is deleted only if the backup contains a marker, which shows that the data is incomplete.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -69,8 +69,8 @@ pub fn start_initial_import(
         return Ok(None);
     };
     tracing::warn!(
-        "importing {} before serving clients. The import changes no file and is not repeated at \
-         later starts",
+        "importing {} before serving clients. The import does not modify the files and is not \
+         repeated on later startups",
         format_paths(&files)
     );
     if let Some((other, at)) = &files.ignored {
@@ -160,8 +160,8 @@ fn files_to_import(
     Ok(Some(files))
 }
 
-/// Records a completed import. If the node crashes in this function, it either repeats the import
-/// with the same files or recognizes them as imported when it restarts.
+/// Records a completed import. If the node crashes in this function, then after a restart it either
+/// repeats the import with the same files or recognizes them as already imported.
 fn record_import(known: &mut KnownFiles, names: &RedisFileNames, marker: &File) -> io::Result<()> {
     known.record_present(names, |status| match status {
         Some(status @ (FileStatus::Saved | FileStatus::Imported)) => status,

@@ -72,8 +72,8 @@ impl BackupMetadata {
 mod tests {
     use super::*;
 
-    /// The memory limit or the restoring user's new rules could cause later commands to be
-    /// rejected.
+    /// The memory limit and the restoring user's new rules are applied late, because they could
+    /// cause subsequent commands to be rejected.
     #[test]
     fn maxmemory_and_restoring_user_are_applied_last() {
         for (restoring_user, last) in [("", "default on nopass"), ("bob", "bob on (+get ~b)")] {

@@ -16,8 +16,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 /// Number of bytes to buffer before writing.
 const OUTPUT_BYTES: usize = 64 << 10;
 const INPUT_BYTES: usize = 16 << 10;
-/// Errors that abort the import. The command was not applied or its outcome is unknown, so later
-/// commands could produce wrong data.
+/// Errors that abort the import. After any of them, the command either was not applied or has an
+/// unknown outcome, so later commands could produce wrong data.
 const FATAL_ERRORS: [&str; 11] = [
     "CLUSTERDOWN",
     "LOADING",

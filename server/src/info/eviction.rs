@@ -18,7 +18,7 @@ pub(super) struct EvictionInfo {
     pub(super) evicted_keys: u64,
     /// Requests rejected because of the limit.
     pub(super) refused: u64,
-    /// The subset of `refused` that was rejected because only protected keys were left.
+    /// How many of the writes in `refused` were rejected because only protected keys were left.
     pub(super) refused_protected: u64,
     /// Whether writes are currently rejected because only protected keys are left.
     pub(super) is_full_of_protected_keys: bool,

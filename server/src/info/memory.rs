@@ -1,4 +1,4 @@
-//! The INFO section `memory`. `used_memory` is the memory that the state machine accounts to keys
+//! The INFO section `memory`. `used_memory` is the memory that the state machine attributes to keys
 //! and values. It is the same on every node, and the memory limit applies to it. `used_memory_rss`
 //! is the memory of the whole process.
 

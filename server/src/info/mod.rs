@@ -136,7 +136,7 @@ impl<'a> SectionContext<'a> {
     }
 }
 
-/// When a section is included without being requested by name.
+/// Determines when a section is included even though it was not requested by name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Inclusion {
     Always,

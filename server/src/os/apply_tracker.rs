@@ -32,9 +32,9 @@ const FREE_BYTES_MIN: u64 = 4 << 20;
 /// Longer user names are truncated.
 const USER_BYTES_MAX: usize = 64;
 
-/// Positions of the words in a record. An index of 0 means that no entry is being applied. A
-/// request number or user length of 0 means none. The file has the same layout, with each word in
-/// little-endian order.
+/// Positions of the words in a record. An index of 0 means that no entry is being applied.
+/// Likewise, a request number of 0 means no request, and a user length of 0 means no user. The file
+/// has the same layout, with each word in little-endian order.
 const INDEX: usize = 0;
 const REQUEST: usize = 1;
 const USER_LENGTH: usize = 2;
@@ -132,8 +132,8 @@ impl ApplyPosition {
         Some(Self { index, request: Some(request).filter(|request| request.number > 0) })
     }
 
-    /// Returns instructions for dropping this request from the data directory `dir`, including what
-    /// is lost.
+    /// Returns instructions for dropping this request from the data directory `dir`, including a
+    /// description of what would be lost.
     pub(super) fn how_to_skip(&self, dir: &Path) -> String {
         let (target, lost) = match &self.request {
             Some(request) => (
@@ -146,9 +146,10 @@ impl ApplyPosition {
             ),
         };
         format!(
-            "stop the node and run `steadfast recover --dir {} --output NEW_DIR --skip {target} --accept-loss`. That writes a new data \
-             directory without {lost}. In a cluster, stop ALL nodes and give a --dir for each, or writes that this node lacks are lost \
-             (docs/disaster-recovery.md).",
+            "stop the node and run `steadfast recover --dir {} --output NEW_DIR --skip {target} \
+             --accept-loss`. That writes a new data directory without {lost}. In a cluster, stop \
+             ALL nodes and give a --dir for each, or any writes that this node is missing will be \
+             lost (docs/disaster-recovery.md).",
             dir.display()
         )
     }
@@ -213,9 +214,11 @@ impl Observer for ApplyTracker {
             fs::read(dir.join(FILE_NAME)).ok().and_then(|bytes| ApplyPosition::decode(&bytes))
         {
             tracing::warn!(
-                "the previous start ended while replaying {position}. If the node was just stopped or killed at that moment, nothing is \
-                 wrong and nothing was lost: do nothing, the entry is replayed now. Act only if every start fails at this same entry. \
-                 If the node runs out of memory, give it more first. As a last resort, {}",
+                "the previous start ended while replaying {position}. If the node simply happened \
+                 to be stopped or killed then, nothing is wrong and nothing was lost. No action \
+                 is needed: the entry will be replayed now. Act only if every start fails at this \
+                 same entry. If the node runs out of memory, first try giving it more. As a last \
+                 resort, {}",
                 position.how_to_skip(dir)
             );
             self.died_at.set(Some(position.index));

@@ -86,9 +86,9 @@ impl DirWatcher {
                 }
             } else if event.file_name().is_some() && !flags.contains(ReadFlags::OPEN) {
                 // A file is being read, possibly by a reader that has already closed the directory.
-                // Reads by this process also extend the grace period, which merely keeps files
-                // longer. Opens do not extend it, because a busy node creates files constantly and
-                // would then never delete any.
+                // Reads by this process also extend the grace period, but that only keeps files
+                // around longer. Opening a file does not extend it. A busy node creates files
+                // constantly, so it would otherwise never delete any.
                 let deadline = now + self.grace;
                 let closed = state.readers.iter_mut().filter_map(|reader| reader.until.as_mut());
                 closed.for_each(|until| *until = (*until).max(deadline));
@@ -100,7 +100,7 @@ impl DirWatcher {
     }
 }
 
-/// Handles a close of the directory, assuming that the most recent reader has closed it.
+/// Handles a close event for the directory, and attributes it to the most recent reader.
 fn handle_close(readers: &mut [DirReader], now: Duration, grace: Duration) {
     let (deadline, uncertain_deadline) = (now + grace, now + UNCERTAIN_READER_TIMEOUT.max(grace));
     let may_be_open = |reader: &&mut DirReader| reader.until.is_none_or(|until| until > deadline);

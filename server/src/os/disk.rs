@@ -21,8 +21,8 @@ use crate::private_files::{DIRECTORY_MODE, private_file};
 #[derive(Debug)]
 pub struct FileDisk {
     directory: PathBuf,
-    /// The directory, opened only once so that the watcher can attribute later opens to other
-    /// processes. Listing moves its cursor.
+    /// The directory handle. It is opened only once, so that the watcher can attribute later opens
+    /// to other processes. Listing the directory moves the handle's cursor.
     list_handle: Mutex<File>,
     /// A second handle, for syncing concurrently with a listing.
     sync_handle: File,

@@ -1,5 +1,5 @@
 //! The data directory of a node without persistence. The node writes the log and snapshots as
-//! usual, but the bytes are discarded, so memory does not hold a second copy of the data. This
+//! usual, but the bytes are discarded to avoid keeping a second copy of the data in memory. This
 //! works because a single node never reads those files while it runs, as long as scrubbing is
 //! disabled.
 

@@ -320,8 +320,8 @@ unsafe impl dlmalloc::Allocator for MappedFile {
     }
 }
 
-/// Returns the page size. The `rustix` implementation crashes under Valgrind, which is used to
-/// count this allocator's instructions.
+/// Returns the page size. Avoids the `rustix` implementation, which crashes under Valgrind.
+/// Valgrind is used to count this allocator's instructions.
 fn page_size() -> usize {
     // SAFETY: `sysconf` has no preconditions.
     unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }

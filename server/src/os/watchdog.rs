@@ -20,9 +20,10 @@ const TICK: Duration = Duration::from_secs(1);
 /// An entry is logged once it has run for `SLOW_TICKS`, and then every `REPEAT_TICKS`.
 const SLOW_TICKS: u64 = 3;
 const REPEAT_TICKS: u64 = 60;
-/// The number of ticks from a signal until the watchdog terminates the process.
-/// `EXIT_TICKS_IF_SLOW` applies if the current entry is slow, and `EXIT_TICKS` if any other entry
-/// is being applied. Both are below the ten seconds after which `docker stop` kills the process.
+/// The number of ticks between a signal and the watchdog terminating the process.
+/// `EXIT_TICKS_IF_SLOW` applies if the entry being applied is slow, and `EXIT_TICKS` applies to any
+/// other entry. Both are shorter than the ten seconds that `docker stop` waits before it kills the
+/// process.
 const EXIT_TICKS_IF_SLOW: u64 = 2;
 const EXIT_TICKS: u64 = 8;
 
@@ -122,8 +123,9 @@ impl EntryTimer {
         self.ticks += 1;
         if self.ticks % REPEAT_TICKS == SLOW_TICKS {
             tracing::warn!(
-                "still applying {position} after {} seconds. This node runs no other command until the entry is applied, and a restart would \
-                 only begin it again. Wait if you can. Only if it never finishes, {}",
+                "still applying {position} after {} seconds. This node runs no other command \
+                 until the entry is applied, and a restart would only run the entry again. Wait \
+                 if you can. As a last resort, if it never finishes, {}",
                 self.ticks,
                 position.how_to_skip(dir)
             );

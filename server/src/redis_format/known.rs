@@ -19,7 +19,7 @@ const LIST_FILE: &str = "redis-files";
 /// The number of bytes fingerprinted at each end of an append-only file. This is enough because the
 /// file is only ever appended to.
 const END_BYTES: usize = 4096;
-/// The prefixes of the node's own file names. The node's own file names never contain `.rdb`.
+/// The prefixes of the node's own file names. None of those names contains `.rdb`.
 const RESERVED_PREFIXES: [&str; 11] = [
     "end-of-log",
     "import-under-way",
@@ -101,8 +101,8 @@ pub(crate) enum FileStatus {
     /// The file is about to become `Saved` or `Imported`. This status covers a crash between
     /// changing the file and updating the list, which cannot be done atomically.
     Pending,
-    /// The node replaced this file, which it had not written itself. An archive taken while the
-    /// node was running may still contain the file.
+    /// The node replaced this file, and the file was not one that the node had written. An archive
+    /// taken while the node was running may still contain the file.
     Replaced,
 }
 
@@ -250,8 +250,8 @@ impl KnownFiles {
     /// `name` has an entry in the list. A node without persistence only renames the file.
     ///
     /// # Errors
-    /// Writing the list or renaming the file failed, in which case the old file is still in place,
-    /// or syncing the directory failed.
+    /// Fails if the list cannot be written or the file cannot be renamed. In both cases, the old
+    /// file is still in place. Also fails if the directory cannot be synced.
     pub(crate) fn install(
         &mut self,
         written: &Path,

@@ -12,7 +12,7 @@ use super::input::{InputReader, ReadError};
 use super::value::{RdbValueKind, ValueWalker, module_name};
 use super::version::RdbVersion;
 
-/// The auxiliary field with the highest fencing token that the writing node had issued.
+/// The auxiliary field that holds the highest fencing token issued by the node that wrote the file.
 pub(super) const FENCING_TOKEN: &str = "steadfast-fencing-token";
 /// The auxiliary field that marks a file as saved by a node under `dbfilename`.
 pub(super) const SAVE_MARKER: &str = "steadfast-save";
@@ -81,7 +81,7 @@ pub enum RdbItem {
     Library(Vec<u8>),
     /// A description of metadata that was skipped. All keys and values can be loaded without it.
     Skipped(String),
-    /// The highest fencing token issued by the writing node, in decimal digits.
+    /// The highest fencing token issued by the node that wrote the file, in decimal.
     FencingToken(Vec<u8>),
     /// A replicated setting from a backup: its name, a space and its value.
     Setting(Vec<u8>),
@@ -110,7 +110,7 @@ pub struct RdbReader<'a, R> {
     input: &'a mut InputReader<R>,
     version: RdbVersion,
     db: u64,
-    /// Describes skipped metadata of the last key, until it has been reported.
+    /// A description of the last key's skipped metadata. Cleared once it has been reported.
     skipped: Option<&'static str>,
 }
 

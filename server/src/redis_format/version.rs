@@ -30,7 +30,8 @@ impl RdbVersion {
         self.0 > VERSION_READ_MAX
     }
 
-    /// Whether a file ends with a checksum, which is 0 if checksums were switched off.
+    /// Whether a file of this version ends with a checksum. The stored checksum is 0 if checksums
+    /// were disabled.
     pub(super) const fn has_checksum(self) -> bool {
         self.0 >= 5
     }

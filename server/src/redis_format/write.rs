@@ -101,7 +101,8 @@ impl RdbWriter {
         for (name, value) in state.settings().all() {
             self.aux_field("steadfast-setting", format!("{name} {value}").as_bytes(), out);
         }
-        // As in Redis, `requirepass` alone is not copied to another server with the data.
+        // As in Redis, a password that was set only with `requirepass` is not copied to another
+        // server along with the data.
         let has_users = !state.users().have_only_requirepass();
         for (name, user) in state.users().iter().filter(|_| has_users) {
             self.aux_field("steadfast-user", &acl_line(name, &user.rules()), out);

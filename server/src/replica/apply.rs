@@ -184,7 +184,8 @@ struct ClientSink<'a, 'c> {
     observer: &'a dyn Observer,
     limits: OutputLimits,
     cx: ApplyContext<'c>,
-    /// The client of the last command. Pipelined commands are consecutive, so this saves a lookup.
+    /// The client that sent the last command. Caching it saves a lookup, because pipelined commands
+    /// are consecutive.
     last_client: Option<&'c Rc<Client>>,
     /// When the clock was last read.
     now: Duration,

@@ -117,7 +117,7 @@ impl Replica {
     }
 
     /// Queues the cleanup request identified by the ticket of `to`. If the client is still
-    /// connected, its blocked command may yet be served before the cleanup is applied.
+    /// connected, its blocked command may still be served before the cleanup is applied.
     pub(super) fn propose_cleanup(&mut self, env: &Env, to: ReplyTo) {
         assert!(is_cleanup(to.ticket), "expected a cleanup ticket");
         let (id, unblocks) = (to.client.id, to.ticket == UNBLOCK_TICKET);
@@ -170,9 +170,9 @@ impl Replica {
     }
 
     /// Disconnects subscribers that missed messages because a snapshot was installed. `before` is
-    /// the state that the snapshot replaced. The connections are closed immediately, because a
-    /// reply to an in-flight UNSUBSCRIBE would imply that nothing was missed. Subscribers on the
-    /// Sentinel port are not affected.
+    /// the state that the snapshot replaced. The connections are closed immediately, because
+    /// replying to an in-flight UNSUBSCRIBE would wrongly imply that no message was missed.
+    /// Subscribers on the Sentinel port are not affected.
     pub(super) fn close_subscribers(&self, clients: &Clients, before: &StateMachine) {
         if is_injected(Canary::SubscribersKept) {
             return;

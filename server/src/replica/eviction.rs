@@ -26,8 +26,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 /// Proposes evictions and this node's memory limit, and logs warnings when memory is full.
 #[derive(Debug, Default)]
 pub(crate) struct Evictor {
-    /// The sequence number of the last eviction. No new search starts until it is applied, because
-    /// the search would choose the same keys again.
+    /// The sequence number of the last eviction. No new search starts until that eviction is
+    /// applied, because the search would choose the same keys again.
     last_eviction_sequence: u64,
     /// No search for victims starts before this time.
     retry_at: Duration,
@@ -173,8 +173,8 @@ impl Evictor {
         }
     }
 
-    /// If a removed node had less capacity than this node, proposes to drop that capacity so that
-    /// it no longer limits the cluster.
+    /// If a removed node had less capacity than this node, proposes deleting its recorded capacity
+    /// so that it no longer limits the cluster.
     fn drop_capacity_of_removed_node(
         &mut self,
         replica: &mut Replica,
@@ -207,9 +207,9 @@ impl Evictor {
         let memory = front.env.config().memory_bytes();
         tracing::warn!(
             "this node has {memory} bytes of memory, of which {capacity} are available for data. \
-             This limits the data set on all nodes (`maxmemory` is {maxmemory}, {used} bytes are \
-             used). Above the limit, keys are evicted or writes are rejected according to \
-             `maxmemory-policy`. Give this node more memory to raise the limit"
+             This limits the size of the data set on all nodes (`maxmemory` is {maxmemory}, \
+             {used} bytes are in use). Above the limit, keys are evicted or writes are rejected \
+             according to `maxmemory-policy`. Give this node more memory to raise the limit"
         );
     }
 
@@ -244,18 +244,21 @@ impl Evictor {
         if evicted > 0 && logged.is_none_or(|(at, count)| evicted != count && is_due(at)) {
             self.lock_eviction_logged = Some((now, evicted));
             tracing::warn!(
-                "eviction protection is lifted for some lock-like keys (strings set with NX and a TTL): they take {} of {limit} bytes, and \
-                 {evicted} were evicted, the largest and longest-lived first. That is harmless if they are cache entries. Name locks \
-                 that must never be evicted in `evict-protect-keys`",
+                "eviction protection is lifted for some lock-like keys (strings set with NX and a \
+                 TTL) because they use {} of {limit} bytes. {evicted} of them were evicted, \
+                 starting with the largest and longest-lived. This is harmless if they are cache \
+                 entries. If a lock must never be evicted, add it to `evict-protect-keys`",
                 replica.machine.lock_like_bytes()
             );
         }
         if is_full && self.protection_logged.is_none_or(is_due) {
             self.protection_logged = Some(now);
             tracing::warn!(
-                "memory is full: {} of {limit} bytes are used, and only protected keys are left to evict: lists, sorted sets and streams \
-                 without a TTL and locks (`evict-protect`), or keys that match `evict-protect-keys`. Writes that need more are refused \
-                 with OOM; nothing was lost. Delete keys, give them a TTL, change those settings, or {}",
+                "memory is full: {} of {limit} bytes are used, and only protected keys are left. \
+                 `evict-protect` covers locks, as well as lists, sorted sets and streams that \
+                 have no TTL. `evict-protect-keys` covers keys that match its patterns. Writes \
+                 that need more memory are refused with OOM; nothing was lost. Delete keys, give \
+                 them a TTL, change those settings, or {}",
                 replica.machine.used_bytes(),
                 Self::how_to_raise_limit(replica)
             );
@@ -303,8 +306,8 @@ impl Evictor {
         let raise = Self::how_to_raise_limit(replica);
         tracing::warn!(
             "memory is full: {used} of {limit} bytes are used, and {reason}. Writes that need \
-             more are refused with OOM; nothing was lost. Delete keys, {raise}, or choose another \
-             policy"
+             more memory are refused with OOM; nothing was lost. Delete keys, {raise}, or choose \
+             another policy"
         );
     }
 }

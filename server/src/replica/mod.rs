@@ -205,8 +205,8 @@ impl Replica {
         self.proposals.has_outstanding_replies() || !self.reads.is_empty()
     }
 
-    /// Applies a CONFIG SET. `before` holds the previous settings. If the request timeout was
-    /// shortened, it also applies to requests that are already waiting.
+    /// Applies a CONFIG SET. `before` holds the previous settings. A shorter request timeout also
+    /// applies to requests that are already waiting.
     pub(crate) fn apply_config(&mut self, env: &Env, before: &Config) {
         if env.config().session_timeout() != before.session_timeout() {
             self.raft.update_session_timeout();

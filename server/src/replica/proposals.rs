@@ -19,8 +19,8 @@ use steadfast_replication::types::PROPOSAL_BYTES_MAX;
 /// The capacity that the open buffer keeps when it is drained. The limit stops a huge request from
 /// leaving a huge buffer behind.
 const OPEN_CAPACITY_RETAINED: usize = 8 * PROPOSAL_BYTES_MAX;
-/// The number of parts of a large request that share an allocation. The allocation is large enough
-/// to be returned to the system when freed.
+/// How many parts of a large request share one allocation. The allocation is large enough to be
+/// returned to the OS when freed.
 const PARTS_PER_ALLOCATION: usize = 16;
 
 /// In-flight proposals, and requests that are waiting for a sequence number.
@@ -313,8 +313,7 @@ impl<O> Proposals<O> {
         }
     }
 
-    /// An injected bug: the sequence numbers of batches that have timed out are given to other
-    /// requests.
+    /// Injected bug: reuses the sequence numbers of timed-out batches for other requests.
     fn reuse_timed_out_numbers(&mut self) {
         while self.numbered.back().is_some_and(|batch| batch.settled == batch.owners.len()) {
             let last = self.numbered.pop_back().expect("the batch queue is not empty");

@@ -127,8 +127,8 @@ impl RaftHandle {
         self.queue().transfer = Some(to.unwrap_or(0));
     }
 
-    /// On the leader, starts a membership change. Returns a ticket that identifies the change in
-    /// INFO if it is rejected.
+    /// On the leader, starts a membership change. Returns a ticket that INFO uses to identify the
+    /// change if it is rejected.
     pub(crate) fn change_members(&mut self, change: MembershipChange) -> u64 {
         let ticket = self.status.next_ticket();
         self.queue().changes.push_back((ticket, change));
@@ -173,7 +173,8 @@ mod tests {
     use super::*;
     use crate::os::SystemClock;
 
-    /// No request is sent even after the channel has free capacity again.
+    /// After a request is lost, no further requests are sent, even if the channel has capacity
+    /// again.
     #[test]
     fn no_request_is_sent_after_one_is_lost() {
         let env = Env::new(Config::default(), SystemClock, Rc::new(()));

@@ -19,7 +19,7 @@ use crate::lifecycle::FatalError;
 pub(crate) struct Startup {
     /// The sequence number of the last request.
     sequence: u64,
-    /// The start record of the request that must commit before the node serves.
+    /// The start record in the request that must commit before the node serves clients.
     awaited_record: Option<Vec<u8>>,
     /// Whether a command has saved or loaded a file since the start record was last updated.
     is_refresh_due: bool,
@@ -89,8 +89,8 @@ impl Startup {
     }
 
     /// Applies the configured settings, because the import may need them (`databases`), and then
-    /// starts serving the importer. The start record is not updated yet. An imported file may
-    /// contain settings and users, and the flags must still override them after the import.
+    /// starts serving the importer. The start record is not updated yet, because the flags must be
+    /// applied again after the import to override any settings and users from the imported file.
     fn prepare_import(&mut self, replica: &mut Replica, front: &mut Frontend) {
         let previous = start_record_of(replica, replica.node_id());
         let (configured, kind) =
@@ -122,13 +122,17 @@ impl Startup {
             return front.lifecycle.finish_start();
         }
         for name in changes.keys() {
-            tracing::info!("setting {} as this node's flags and files state", describe_value(name));
+            tracing::info!(
+                "setting {} from this node's flags and config files",
+                describe_value(name)
+            );
         }
         if changes.contains_key(AclPart::DefaultPasswords.name())
             && front.env.config().users.is_default_open()
         {
             tracing::warn!(
-                "removing the password of the user `default` on all nodes, because this node's flags and files state none"
+                "removing the password of the user `default` on all nodes, because this node's \
+                 flags and config files do not specify one"
             );
         }
         let record = configured.record().encode(replica.incarnation());
@@ -142,7 +146,9 @@ impl Startup {
         let configured = match front.env.reread_config_files() {
             Ok(reloaded) => reloaded,
             Err(error) => {
-                return tracing::warn!("this node could not start with its present files: {error}");
+                return tracing::warn!(
+                    "this node would fail to restart with its current config files: {error}"
+                );
             }
         };
         let previous = start_record_of(replica, replica.node_id()).unwrap_or_default();

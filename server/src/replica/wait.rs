@@ -26,10 +26,10 @@ use crate::resp::Protocol;
 pub enum DeferredCommand {
     /// WAIT or WAITAOF: the connection's writes are persisted.
     Durability(DurabilityRequirement),
-    /// SAVE: the state at the time the command runs is written to the RDB file
+    /// SAVE, which writes a point-in-time copy of the state to the RDB file
     /// (`crate::replica::rdb_save`).
     Save,
-    /// SYNC: the state at the time the command runs is saved as a snapshot, which is then sent
+    /// SYNC, which takes a snapshot of the current state and then sends it
     /// (`crate::replica::snapshot::rdb_stream`).
     Dump,
 }

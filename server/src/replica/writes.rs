@@ -32,8 +32,8 @@ const INFLIGHT_MAX_SINGLE_NODE: usize = 2;
 const INFLIGHT_MAX_CLUSTER: usize = 8;
 /// The queue is full when the requests without a sequence number reach this size.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
-/// At most this much of the time between two checks counts as waiting. A longer gap means that the
-/// event loop was busy and could not observe progress.
+/// The maximum time between two checks that counts as waiting. A longer gap means that the event
+/// loop was busy and could not observe progress.
 const CHECK_GAP_MAX: Duration = Duration::from_millis(200);
 /// Placeholder for a request's `latest` stamp until the request gets its sequence number.
 const LATEST_UNSET: UnixMillis = UnixMillis(0);

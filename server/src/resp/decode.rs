@@ -190,8 +190,8 @@ impl Decoder {
         end + self.args.len() * ARG_OVERHEAD_BYTES <= self.limits.request_bytes_max
     }
 
-    /// The slow path for the next argument of a multibulk. `Err` holds the result to return if the
-    /// input is incomplete or invalid.
+    /// The slow path for the next argument of a multibulk. If the input is incomplete or invalid,
+    /// returns `Err` with the result that the caller should return.
     #[inline(never)]
     fn any_bulk(&mut self, input: &[u8], resume: Resume) -> Result<Range<usize>, Decoded> {
         let Some(prefix) = input.get(resume.at) else { return Err(self.suspend(resume, 0)) };

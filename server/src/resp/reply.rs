@@ -103,7 +103,7 @@ impl Frame {
 /// is incomplete.
 ///
 /// # Errors
-/// The bytes are not a reply.
+/// Fails if the input is not a valid reply.
 pub fn read_reply(input: &[u8]) -> io::Result<Option<(Reply<'static>, usize)>> {
     let mut parser = FrameParser { input, input_bytes: input.len(), bytes_left: FRAME_BYTES_MAX };
     match parser.frame(DEPTH_MAX) {
@@ -128,7 +128,7 @@ impl<S: Read> FrameReader<S> {
         self.0.get_mut()
     }
 
-    /// The buffered input, for bytes that are not a reply.
+    /// Returns the buffered input, for reading raw bytes that are not part of a reply.
     pub fn raw(&mut self) -> &mut BufReader<S> {
         &mut self.0
     }
@@ -141,7 +141,7 @@ impl<S: Read> FrameReader<S> {
     /// Reads the next reply, and skips its attributes.
     ///
     /// # Errors
-    /// The stream has ended or failed, or the reply is malformed or too large.
+    /// Fails if the stream has ended, an I/O error occurs, or the reply is malformed or too large.
     pub fn read(&mut self) -> io::Result<Frame> {
         FrameParser { input: &mut self.0, input_bytes: usize::MAX, bytes_left: FRAME_BYTES_MAX }
             .frame(DEPTH_MAX)
@@ -160,8 +160,8 @@ struct FrameParser<R> {
 
 impl<R: BufRead> FrameParser<R> {
     fn charge(&mut self, bytes: usize) -> io::Result<()> {
-        let text = "the reply does not fit into memory. Request less data at a time, for example with \
-             SCAN";
+        let text =
+            "the reply does not fit in memory. Request less data at a time, for example with SCAN";
         self.bytes_left =
             self.bytes_left.checked_sub(bytes).ok_or_else(|| io::Error::other(text))?;
         Ok(())

@@ -28,7 +28,7 @@ impl Discard {
     /// were skipped.
     ///
     /// # Errors
-    /// The request is malformed, so its end cannot be found.
+    /// Fails if the request is malformed, because its end cannot be found.
     pub(crate) fn skip(&mut self, input: &[u8]) -> Result<usize, ReplyError> {
         let mut at = 0;
         loop {
@@ -69,7 +69,8 @@ pub(crate) fn command_name(input: &[u8]) -> &[u8] {
     args.nth(position).unwrap_or_default()
 }
 
-/// The number in a `*` or `$` line and the length of the line, or `None` if the line is incomplete.
+/// Parses a `*` or `$` line. Returns the number and the length of the line, or `None` if the line
+/// is incomplete.
 fn number(line: &[u8]) -> Result<Option<(usize, usize)>, ReplyError> {
     match number_line(line, 1) {
         Some((number, length)) => {

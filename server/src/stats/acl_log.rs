@@ -263,8 +263,8 @@ mod tests {
         assert!(log.entries.is_empty() && log.counts().commands == 6);
     }
 
-    /// Each address gets at most one warning per minute, which includes its number of attempts. The
-    /// number of tracked addresses is bounded.
+    /// Each address gets at most one warning per minute, and the warning includes the number of
+    /// attempts. The number of tracked addresses is bounded.
     #[test]
     fn wrong_passwords_are_logged_once_a_minute() {
         let mut log = AclLog::default();

@@ -21,7 +21,7 @@ const CACHE_SLOTS: usize = 256;
 /// codes.
 const ERRORS_MAX: usize = 128;
 const CODE_BYTES_MAX: usize = 32;
-/// The code under which errors are counted once there are `ERRORS_MAX` distinct codes.
+/// The overflow code for errors with new codes once `ERRORS_MAX` distinct codes are tracked.
 const OTHER_ERRORS: &str = "ERRORSTATS_OVERFLOW";
 
 /// The statistics of one command.

@@ -137,8 +137,7 @@ pub(crate) struct Activity {
     monitors: Vec<Rc<Client>>,
     /// When the running command began, on the monotonic clock.
     began: Duration,
-    /// Set if `began` is stale because commands that are timed elsewhere have run since it was
-    /// updated.
+    /// Set if `began` is stale. This happens after running commands that are timed elsewhere.
     is_began_stale: bool,
     /// The running command, unless it is timed elsewhere.
     running: Option<RunningCommand>,

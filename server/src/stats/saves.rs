@@ -13,7 +13,7 @@ pub(crate) struct SaveStats {
     pub(crate) last_duration: Option<Duration>,
     /// When the snapshot in progress began, on the monotonic clock.
     pub(crate) began: Option<Duration>,
-    /// When the last snapshot became durable, as published by replication.
+    /// When the last snapshot became durable, as reported by the replication layer.
     last_save_ms: u64,
     /// The peak copy-on-write bytes of the newest snapshot and of the one before it.
     peak_frozen_bytes: [u64; 2],

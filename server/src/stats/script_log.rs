@@ -42,7 +42,8 @@ impl ScriptLog {
         self.lines = self.lines.saturating_add(1);
         if self.lines == LINES_PER_WINDOW_MAX + 1 {
             tracing::warn!(
-                "scripts have logged {LINES_PER_WINDOW_MAX} lines within a second; dropping their lines for the rest of it"
+                "scripts have logged {LINES_PER_WINDOW_MAX} lines within a second; dropping \
+                 further lines for the rest of that second"
             );
         }
         self.lines <= LINES_PER_WINDOW_MAX

@@ -40,7 +40,7 @@ impl Tracking {
     ) {
         self.record_keys(cx, client, accessed.keys.iter().map(|access| &*access.key));
         if accessed.all_changed {
-            // The script has read more keys than were recorded, so the client must not cache its
+            // The script read more keys than could be recorded, so the client must not cache its
             // reply.
             cx.send(cx.build_invalidation(client, None));
         }

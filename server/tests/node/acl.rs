@@ -530,8 +530,8 @@ test_on_node_and_redis!(
     connections_close_when_access_is_revoked,
 );
 
-/// Rules that exceed the combined size limit of all users are rejected before the node copies them,
-/// and the error does not echo them.
+/// Rules that would exceed the total size limit for all users are rejected before the node copies
+/// them. The error does not echo the rules.
 #[test]
 fn oversized_rules_are_rejected_early() {
     let dir = TempDir::new();

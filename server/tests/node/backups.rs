@@ -1,5 +1,5 @@
-//! Backups made with `tar` while writes continue, as is common for container volumes. They are
-//! unpacked into both empty directories and directories that already hold data.
+//! Backups made with `tar` while writes continue, as is common for container volumes. The tests
+//! unpack them into empty directories and into directories that already hold data.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

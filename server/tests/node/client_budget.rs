@@ -1,5 +1,5 @@
-//! All clients of a node share a memory budget. A request that exceeds it waits, fails with OOM, or
-//! causes a connection to be closed.
+//! All clients of a node share a memory budget. If a request would exceed the budget, the request
+//! waits or fails with OOM, or a connection is closed.
 
 use std::thread;
 

@@ -202,8 +202,8 @@ fn three_nodes_follow_clocks_that_were_set_back_during_a_restart() {
     cluster.nodes.iter().for_each(wait_until_time_is_correct);
 }
 
-/// Only the node with the wrong clock has the last write, so it must become the leader. After the
-/// full restart, no node has a running log time to compare against.
+/// Only the node with the wrong clock has the last write, so it must become the leader. After all
+/// nodes restart, none of them still has the earlier log time to compare against.
 #[test]
 fn one_wrong_clock_does_not_expire_locks_after_full_restart() {
     let clocks = Clocks::new(&[0; 3]);

@@ -83,8 +83,8 @@ fn kill_leader_under_load(rounds: u32) {
     cluster.assert_equal();
 }
 
-/// Like `increment_until_stopped`, but stops at the first broken connection. Returns 1, the number
-/// of unknown outcomes.
+/// Like `increment_until_stopped`, but stops at the first broken connection. Returns the number of
+/// unknown outcomes, which is always 1.
 fn count_until_broken(node: &Node, key: &str, acknowledged: &AtomicU64) -> u64 {
     let mut client = node.client();
     loop {

@@ -77,8 +77,8 @@ fn write_permission_is_enough_to_replace_or_delete() {
     });
 }
 
-/// Compares each command with the first reference server that implements it. Its ACL categories and
-/// key flags must also match Redis 8.8.
+/// Compares each command with the first reference server that implements it. The command's ACL
+/// categories and key flags must also match Redis 8.8.
 #[test]
 #[ignore = "needs a real Redis"]
 fn command_metadata_matches_redis() {

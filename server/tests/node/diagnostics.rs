@@ -116,8 +116,7 @@ fn monitor_is_rejected_in_transaction_and_replies_once(server: Server) {
     });
 }
 
-/// A monitor cannot access keys, has the flag `O` in CLIENT LIST, and leaves monitor mode with
-/// RESET.
+/// A monitor cannot access keys, and has the flag `O` in CLIENT LIST. RESET ends monitor mode.
 fn reset_leaves_monitor_mode(server: Server) {
     server.run("", |connect| {
         let (mut monitor, mut client) = (connect(), connect());

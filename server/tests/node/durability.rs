@@ -108,8 +108,8 @@ fn graceful_shutdown_exits_with_zero() {
 }
 
 /// A node whose last segment was deleted refuses to start, both after a clean stop and after a
-/// kill. The startup error and `steadfast check` report the missing entries and the command that
-/// recovers the rest.
+/// kill. The startup error and `steadfast check` report the missing entries, and show the command
+/// for recovering the remaining data.
 #[test]
 fn lost_last_segment_is_detected() {
     for signal in ["TERM", "KILL"] {

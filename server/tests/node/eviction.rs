@@ -139,8 +139,8 @@ fn leader_evicts_for_all_nodes() {
     }
 }
 
-/// The log contains a short command that would need twice the node's memory. Every node rejects it,
-/// including during replay.
+/// The log contains a short command that would need twice as much memory as the node has. Every
+/// node rejects the command, even during replay.
 #[test]
 fn an_oversized_command_does_not_prevent_a_restart() {
     let flags =

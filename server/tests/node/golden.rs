@@ -2,8 +2,8 @@
 //! the directories of a single node and of a three-node cluster.
 //!
 //! Until a release is published, regenerate its directories with `UPDATE_GOLDENFILES=1` when a
-//! format changes. Never regenerate them afterwards: a changed format gets a new version number,
-//! and the old format must remain readable.
+//! format changes. Never regenerate them after the release: a changed format gets a new version
+//! number, and the old format must remain readable.
 
 use std::fs;
 use std::path::{Path, PathBuf};

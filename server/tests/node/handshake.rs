@@ -10,8 +10,8 @@ use steadfast_server::commands::FAMILIES;
 use crate::harness::{Client, Node, TempDir};
 use crate::reference::{Server, test_on_node_and_redis};
 
-/// A command and its expected reply. A trailing `…` matches any remainder. Arguments are separated
-/// by spaces, but not by tabs.
+/// A command and its expected reply. A trailing `…` matches any suffix. Commands are split into
+/// arguments at spaces, but not at tabs.
 pub(crate) type Line = (&'static str, &'static str);
 
 fn text(bytes: &[u8]) -> String {

@@ -112,8 +112,8 @@ fn status_reports_nodes_and_invalid_transfers_fail() {
     });
 }
 
-/// The tool runs outside the nodes' network, where their announced addresses are unreachable. Any
-/// published port is enough to identify the leader, and the leader's port is enough to transfer
+/// The tool runs outside the nodes' network, so it cannot reach their announced addresses. It can
+/// identify the leader through any published port, and needs only the leader's port to transfer
 /// leadership.
 #[test]
 fn one_reachable_port_is_enough() {

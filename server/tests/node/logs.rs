@@ -34,7 +34,7 @@ fn log_file_can_be_rotated() {
     assert_eq!(fs::read_to_string(&moved).expect("path exists"), first);
 }
 
-/// Every line is a JSON object. Passwords are never logged at any level, whether they come from
+/// Every line is a JSON object. No password is logged at any level, whether it comes from
 /// `requirepass`, a failed `AUTH` or an ignored Redis setting.
 #[test]
 fn json_log_contains_no_secrets() {

@@ -46,7 +46,7 @@ fn node_needs_no_directory_and_restarts_empty() {
     assert!(node.client().call_error(&["SAVE"]).starts_with("ERR cannot write"));
 }
 
-/// Only SAVE creates a missing directory, and only the owner can access it.
+/// A missing directory is not created until SAVE runs, and is then accessible only to its owner.
 #[test]
 fn only_a_save_creates_the_directory() {
     let parent = TempDir::new();

@@ -136,9 +136,9 @@ fn incomplete_directory_is_not_mistaken_for_redis_volume() {
     assert_eq!(query(&mut node.client(), "GET kept"), "1");
 }
 
-/// A backup that is unpacked over an interrupted import is kept. Restoring a backup that was taken
-/// during an interrupted import restarts the import. A stray import marker does not cause any data
-/// to be deleted.
+/// A backup that is unpacked over an interrupted import is kept. If the backup itself was taken
+/// during an interrupted import, the import starts over. A stray import marker does not cause any
+/// data to be deleted.
 #[test]
 fn interrupted_import_does_not_delete_restored_backup() {
     let dir = TempDir::new();
@@ -301,7 +301,7 @@ fn hash_fields_expire_after_aof_replay() {
     assert_eq!(query(&mut client, "HPEXPIRETIME set FIELDS 2 n m"), "[-2 4102444800000]");
 }
 
-/// If Redis has run in the directory since the node last did, the operator must choose which data
+/// If Redis has run in the directory since the node last ran, the operator must choose which data
 /// to keep. A known file whose modification time has changed does not prevent startup.
 #[test]
 fn later_redis_run_is_detected() {

@@ -80,8 +80,8 @@ fn acl_load_keeps_a_password_that_was_set_elsewhere() {
     assert_logins(&cluster.nodes, &["new", "bob b"], &[""]);
 }
 
-/// The password on the command line lets an operator back in, even if a `user` line gives `default`
-/// another one.
+/// The password on the command line lets an operator back in, even if a `user` line sets a
+/// different password for `default`.
 #[test]
 fn reapply_config_forces_the_password_of_the_flag() {
     let dir = TempDir::new();
@@ -96,7 +96,8 @@ fn reapply_config_forces_the_password_of_the_flag() {
 fn a_binary_password_in_the_environment_is_refused() {
     let dir = TempDir::new();
     let mut server = Command::new(env!("CARGO_BIN_EXE_steadfast"));
-    // The directory cannot be created, so the server also exits if it ignores the password.
+    // Make the directory impossible to create, so that the server exits even if it ignores the
+    // password.
     fs::write(dir.path().join("file"), "").expect("the directory is writable");
     server.args(["server", "--dir"]).arg(dir.path().join("file/data"));
     let output = server
@@ -135,8 +136,8 @@ fn a_lagging_node_does_not_serve_a_revoked_password() {
     let mut late = Client::connect(cluster.nodes[2].port).expect("the node is listening");
     run(&mut late, "AUTH old");
     late.send(&["SET", "forbidden", "1"]).expect("the request is sent");
-    // A read is checked against the login under which it was sent, regardless of later commands in
-    // the pipeline.
+    // A read is checked against the user that was logged in when it was sent, regardless of later
+    // commands in the pipeline.
     let readers = [
         "GET key\r\n",
         "GET key\r\nRESET\r\n",
@@ -151,7 +152,8 @@ fn a_lagging_node_does_not_serve_a_revoked_password() {
         assert_eq!(format_reply(&reader.receive().expect("AUTH needs no majority")), "OK");
         (pipeline, reader)
     });
-    // Likewise, MONITOR and tracking are checked against the login under which they started.
+    // Likewise, MONITOR and tracking are checked against the user that was logged in when they
+    // started.
     let observers = ["MONITOR", "CLIENT TRACKING ON BCAST"].map(|command| {
         let mut observer = Client::connect(cluster.nodes[2].port).expect("the node is listening");
         run(&mut observer, "AUTH old");

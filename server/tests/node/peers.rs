@@ -94,8 +94,8 @@ fn an_impostor_at_a_stopped_members_address_is_refused() {
     wait_for_status(cluster.nodes[0].port, 0, |status| status["health"] == "healthy");
 }
 
-/// The instructions that `cluster add` prints for copying the secret work. The secret is not
-/// logged, and only the owner can read its file.
+/// Follows the instructions for copying the secret that `cluster add` prints. The secret is not
+/// logged, and its file is readable only by the owner.
 #[test]
 fn a_new_node_is_added_with_the_generated_secret() {
     let dir = TempDir::new();
@@ -204,7 +204,7 @@ fn wrong_initial_member_list_can_be_corrected() {
     nodes.iter().for_each(|node| drop(node.client()));
 }
 
-/// A node that lost its disk is not reported as a healthy follower by any node.
+/// No node reports a member that lost its disk as a healthy follower.
 #[test]
 fn status_reports_a_node_that_lost_its_disk() {
     let mut cluster = Cluster::start(&[]);

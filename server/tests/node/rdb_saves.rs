@@ -77,8 +77,8 @@ fn save_then_copy_is_a_backup() {
     assert_replies(&mut node.client(), &[("GET balance", "later")]);
 }
 
-/// The change counter counts changed keys, and starts at zero even after a restart. Once INFO
-/// reports that BGSAVE has finished, the file is complete.
+/// The change counter counts changed keys, and resets to zero on restart. Once INFO reports that
+/// BGSAVE has finished, the file is complete.
 #[test]
 fn info_follows_changes_and_saves() {
     let dir = TempDir::new();

@@ -114,8 +114,8 @@ fn a_crash_during_the_rename_does_not_stop_the_next_start() {
     }
 }
 
-/// `tar` reads `dump.rdb` and the list of known files at different times. A node starts from a copy
-/// with any such combination, but not from one with a foreign `dump.rdb`.
+/// `tar` reads `dump.rdb` and the list of known files at different times. A node starts from any
+/// copy that this can produce, but not from a copy with a foreign `dump.rdb`.
 #[test]
 fn copy_starts_regardless_of_when_its_dump_was_read() {
     let dir = TempDir::new();
@@ -197,8 +197,8 @@ pub(crate) fn next_token(client: &mut Client) -> u64 {
     query(client, "FENCE lock me").parse().expect("a token is a number")
 }
 
-/// New tokens exceed those in a saved file or a backup, even if those are far ahead of the clock.
-/// Checked on a single node and on a cluster.
+/// New fencing tokens are higher than the token in a saved file or a backup, even if that token is
+/// far ahead of the clock. Checked on a single node and on a cluster.
 #[test]
 fn a_restore_never_lowers_the_fencing_token() {
     const AHEAD: u64 = 1 << 52;

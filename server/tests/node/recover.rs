@@ -218,8 +218,8 @@ fn a_damaged_node_is_salvaged_up_to_the_last_good_entry() {
     assert_eq!(Recovery::run(&[&dir], &[ACCEPT]).query_recovered("DBSIZE"), "8");
 }
 
-/// A zeroed tail and a missing last segment look like a shorter log. Only the recorded end of the
-/// log reveals them.
+/// A zeroed tail or a missing last segment just looks like a shorter log. The loss can be detected
+/// only from the recorded end of the log.
 #[test]
 fn a_lost_tail_is_reported() {
     for is_removed in [false, true] {

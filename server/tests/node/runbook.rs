@@ -141,8 +141,8 @@ fn cluster_disasters(operator: &mut Operator) {
         (query(&mut operator.nodes[2].client(), "LRANGE list 0 -1") == "[a b c]").then_some(())
     });
 
-    // The grown cluster can be recovered too. Its voters come from the membership changes in its
-    // log.
+    // The expanded cluster can be recovered too. Its voters are derived from the membership changes
+    // in its log.
     operator.nodes.clear();
     let recover = |dirs: &str| {
         let mut command = steadfast(&["recover", "--output", "again"]);

@@ -70,8 +70,8 @@ fn read_only_scripts_do_not_enter_the_log() {
     cluster.assert_equal();
 }
 
-/// A script runs in order with the writes on its connection, even if its function is replaced with
-/// a writing one while the call is queued.
+/// A script runs in order with the writes on its connection, even if its function is replaced by
+/// one that writes while the call is queued.
 #[test]
 fn pipelines_keep_scripts_in_order() {
     let dir = TempDir::new();

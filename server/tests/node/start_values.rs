@@ -62,8 +62,8 @@ fn an_unchanged_flag_wins_only_on_a_single_node() {
     });
 }
 
-/// An ACL file protects an open server. Editing it revokes every user and password that it no
-/// longer lists, including those added by ACL SAVE.
+/// Adding an ACL file protects a server that had no password. Editing the file revokes every user
+/// and password that it no longer lists, including those added by ACL SAVE.
 #[test]
 fn acl_file_takes_effect_after_restart() {
     on_one_and_three(|nodes| {

@@ -1,5 +1,5 @@
-//! `WAIT` and `WAITAOF`, which count the nodes that have a write on disk, and `SAVE` and
-//! `BGREWRITEAOF`, which save a node's own state.
+//! Tests of `WAIT`, `WAITAOF`, `SAVE` and `BGREWRITEAOF`. The first two count the nodes that have a
+//! write on disk. The other two save a node's own state.
 
 use crate::harness::{Node, TempDir, next_reply, query, wait_for};
 use crate::three_nodes::Cluster;

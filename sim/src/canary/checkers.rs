@@ -74,8 +74,8 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("stability"),
     checker("disk-usage"),
     checker("memory"),
-    // These two check sets of runs rather than a single run, but they are validated with injected
-    // bugs in the same way.
+    // These two checkers examine sets of runs rather than a single run, but are validated with
+    // injected bugs in the same way.
     checker(DETERMINISM),
     checker(COVERAGE),
 ];

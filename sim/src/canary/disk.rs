@@ -61,7 +61,7 @@ pub(super) const CORRUPTION_TREATED_AS_END: CanarySpec = CanarySpec::new(
 pub(super) const LOG_END_IGNORED: CanarySpec = CanarySpec::new(
     "log-end-ignored",
     InjectedBug::Product(Canary::LogEndIgnored),
-    "a log that lacks its last segment is treated as complete",
+    "a log that is missing its last segment is treated as complete",
     &["persistence", "durability", "one-log"],
 )
 .found_in("lost-tail", 20);

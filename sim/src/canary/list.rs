@@ -124,7 +124,7 @@ pub const ALL: &[CanarySpec] = &[
     CanarySpec::new(
         "unknown-as-not-applied",
         InjectedBug::UnknownAsNotApplied,
-        "a checker treats unknown outcomes as not applied",
+        "a checker treats requests with an unknown outcome as not applied",
         &["checker-disagreement"],
     )
     .within(50),
@@ -204,7 +204,7 @@ pub const ALL: &[CanarySpec] = &[
     CanarySpec::new(
         "heartbeats-await-disk",
         InjectedBug::Product(Canary::HeartbeatsAwaitDisk),
-        "heartbeat responses wait for pending disk writes",
+        "heartbeat responses are delayed by pending disk writes",
         &["stability"],
     )
     .found_in("slow-disks", 10),
@@ -308,7 +308,7 @@ pub const ALL: &[CanarySpec] = &[
     CanarySpec::new(
         "any-snapshot-sent",
         InjectedBug::Product(Canary::AnySnapshotSent),
-        "a new member is sent a snapshot even if the snapshot predates its membership",
+        "a new member is sent a snapshot that was taken before it joined",
         &["progress", "no-panic", "no-unexpected-exit"],
     )
     .found_in("membership-churn", 100),
@@ -659,7 +659,7 @@ pub const ALL: &[CanarySpec] = &[
     CanarySpec::new(
         "watch-not-awaited",
         InjectedBug::Product(Canary::WatchNotAwaited),
-        "commands after WATCH do not wait for its precondition",
+        "commands after WATCH run before its precondition is established",
         &["durability", "replies"],
     )
     .found_in("watched-expiry", 10),

@@ -14,14 +14,14 @@ pub(super) const STARTUP_SETTINGS_NOT_REPLICATED: CanarySpec = CanarySpec::new(
 pub(super) const SNAPSHOT_LACKS_START_RECORDS: CanarySpec = CanarySpec::new(
     "snapshot-lacks-start-records",
     InjectedBug::Product(Canary::SnapshotLacksStartRecords),
-    "snapshots lack the values that each node was last started with",
+    "snapshots omit the values that each node was last started with",
     &["equal-state"],
 )
 .found_in("changing-settings", 50);
 pub(super) const SNAPSHOT_LACKS_HIGH_DATABASES: CanarySpec = CanarySpec::new(
     "snapshot-lacks-high-databases",
     InjectedBug::Product(Canary::SnapshotLacksHighDatabases),
-    "snapshots lack the keys of databases above 15",
+    "snapshots omit the keys of databases above 15",
     &["equal-state"],
 )
 .found_in("changing-settings", 50);

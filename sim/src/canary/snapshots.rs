@@ -16,7 +16,7 @@ pub(super) const LACKS_DEADLINES: CanarySpec = CanarySpec::new(
 pub(super) const LACKS_GATEWAYS: CanarySpec = CanarySpec::new(
     "snapshot-lacks-gateways",
     InjectedBug::Product(Canary::SnapshotLacksGateways),
-    "snapshots lack the state of the gateways",
+    "snapshots omit the state of the gateways",
     &["equal-state"],
 )
 .within(50);
@@ -40,7 +40,7 @@ pub(super) const LACKS_SCRIPTS: CanarySpec = CanarySpec::new(
 pub(super) const LACKS_DELETIONS: CanarySpec = CanarySpec::new(
     "snapshot-lacks-deletions",
     InjectedBug::Product(Canary::SnapshotLacksDeletions),
-    "snapshots lack the deletions that WATCH must detect",
+    "snapshots omit the deletions that WATCH must detect",
     &["equal-state"],
 )
 .within(50);
@@ -48,7 +48,7 @@ pub(super) const LACKS_DELETIONS: CanarySpec = CanarySpec::new(
 pub(super) const UNFROZEN: CanarySpec = CanarySpec::new(
     "snapshot-unfrozen",
     InjectedBug::Product(Canary::SnapshotUnfrozen),
-    "a snapshot includes changes made while it is written",
+    "a snapshot includes changes made while it is being written",
     &["no-unexpected-exit"],
 )
 .within(50);
@@ -56,7 +56,7 @@ pub(super) const UNFROZEN: CanarySpec = CanarySpec::new(
 pub(super) const LOSES_FLUSHED: CanarySpec = CanarySpec::new(
     "snapshot-loses-flushed",
     InjectedBug::Product(Canary::SnapshotLosesFlushed),
-    "a snapshot omits a database that is flushed while it is written",
+    "a snapshot omits a database that is flushed while the snapshot is being written",
     &["no-unexpected-exit"],
 )
 .found_in("flush-during-snapshot", 20);

@@ -1,5 +1,5 @@
-//! Checks that, soon after all faults are healed, requests are no longer rejected, timing out or
-//! slow. Such a failure is a bug even if retries eventually succeed.
+//! Checks that, soon after all faults are healed, requests succeed promptly instead of being
+//! rejected or timing out. Such a failure is a bug even if retries eventually succeed.
 //!
 //! There is one exception with unbounded clocks. If the leader was suspended together with its
 //! clocks, log time lags behind the followers' estimate. If a key has expired according to that

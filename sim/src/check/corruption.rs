@@ -40,8 +40,8 @@ pub struct Corruption {
 #[derive(Debug, Default)]
 pub struct Corruptions {
     all: Vec<Corruption>,
-    /// For each index, the fake gateways in the state of the first node that applied it. Indexes
-    /// without fake gateways are omitted.
+    /// Maps each index to the fake gateways that were present on the first node to apply that
+    /// index. Indexes without fake gateways are omitted.
     first_seen: BTreeMap<u64, Vec<u64>>,
 }
 

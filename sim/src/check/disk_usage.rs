@@ -9,9 +9,10 @@ use crate::plan::PlanHeader;
 
 /// The completed snapshots, plus one that is being written.
 const SNAPSHOTS_MAX: usize = 3;
-/// The maximum log size, in multiples of the snapshot threshold. A leader keeps four for connected
-/// followers. One accumulates before the next snapshot, one accumulates while that snapshot is
-/// written, and one is kept for the previous snapshot.
+/// The maximum log size, in multiples of the snapshot threshold. A leader keeps four times the
+/// threshold for connected followers. The other three multiples cover the entries written before
+/// the next snapshot starts, those written while it is being saved, and those kept for the previous
+/// snapshot.
 const SPANS_MAX: u64 = 7;
 /// The allowance for partly used segments: the active one, the spare one and the oldest one.
 const SEGMENTS_MAX: u64 = 3;

@@ -13,8 +13,8 @@ use crate::history::{Operation, Outcome};
 
 /// A fragment of the errors that a diverged node returns.
 const DIVERGED: &str = "data has diverged";
-/// The time within which a process must persist the fact that it has diverged. If it is killed
-/// sooner, it is allowed to serve requests again after the restart.
+/// How long a process may take to persist the fact that it has diverged. If it is killed within
+/// this time, it is allowed to serve requests again after the restart.
 const STORED_WITHIN: Duration = Duration::from_millis(150);
 
 /// Checks the operations of each node that was made to diverge.

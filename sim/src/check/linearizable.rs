@@ -366,7 +366,7 @@ enum SearchResult {
     Undecided,
 }
 
-/// The steps of an object in invocation order, split into answered ones and those with an unknown
+/// The steps of an object in invocation order, split into answered steps and steps with an unknown
 /// outcome.
 struct Steps<'a> {
     all: &'a [Step],
@@ -392,8 +392,8 @@ impl<'a> Steps<'a> {
             .filter_map(|at| Some((*at, self.all.get(*at)?)))
     }
 
-    /// Returns the pending step that returned first. No step that was invoked after its return may
-    /// be ordered before it.
+    /// Returns the pending step that returned first. Any step that was invoked after that return
+    /// must be ordered after it.
     fn earliest_return(&self, linearized: &Linearized) -> Option<(usize, &'a Step)> {
         let mut earliest: Option<(usize, &Step)> = None;
         for (at, step) in self.pending(linearized) {

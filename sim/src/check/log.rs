@@ -65,8 +65,8 @@ pub fn check_with_model(
     if is_valid_with_last { Vec::new() } else { violations }
 }
 
-/// A predicate on operations. If it is true for a run of identical operations, the last ones in the
-/// run are assumed to be the logged ones.
+/// Selects the operations for which the last of several identical requests, rather than the first,
+/// is assumed to be the logged one.
 type PrefersLast = fn(&Operation) -> bool;
 
 /// Checks each connection's operations against the requests that were executed from the log.
@@ -418,7 +418,8 @@ impl ReadChecker<'_> {
 
     /// Returns the range of log time in which a read may have run, given that the state it saw
     /// lasted until entry `until`. For a stale read, the range ends at the last applied stamp. For
-    /// other reads, it is derived from the clocks, and is `None` if they are unbounded.
+    /// other reads, the range is derived from the clocks, and is `None` if clock error is
+    /// unbounded.
     fn window(&self, operation: &Operation, until: u64) -> Option<TimeWindow> {
         if operation.request.is_stale() {
             return Some(TimeWindow { from_ms: 0, to_ms: self.model.stamp_at(until) });

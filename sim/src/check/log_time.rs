@@ -128,8 +128,8 @@ fn has_restart(log: &BTreeMap<u64, LogRecord>) -> bool {
 struct AheadBound {
     /// The current term, and the lowest upper bound that its stamps imply.
     term: Option<(u64, i64)>,
-    /// How much further ahead a new leader may be, or `None` if restarts may have erased the
-    /// earlier log time.
+    /// How much further ahead a new leader may be, or `None` if the earlier log time may have been
+    /// lost in a restart.
     new_leader: Option<i64>,
 }
 
@@ -152,8 +152,7 @@ impl AheadBound {
     }
 }
 
-/// Finds the first stamp at which log time has advanced further relative to real time than any
-/// monotonic clock could have.
+/// Finds the first stamp where log time jumped ahead by more than clock drift can explain.
 fn find_jump(
     log: &BTreeMap<u64, LogRecord>,
     sent: &BTreeMap<u64, Duration>,
@@ -269,8 +268,8 @@ mod tests {
         assert!(jumps_with(2200, &[(100, 1), (-2000, 1), (400, 1)], &[1, 1, 1]), "in one term");
     }
 
-    /// Stamps that go backwards, run ahead or lag far behind are violations. Entries that are
-    /// applied late, and clocks that the plan allows to be wrong, do not cause violations.
+    /// Stamps that go backwards, run ahead or lag far behind are violations. An entry that is
+    /// applied late is not a violation, and neither is a wrong clock if the plan allows it.
     #[test]
     fn stamps_are_checked_against_real_time() {
         assert!(!is_violation(&[(100, 95, 110), (200, 195, 210)], true));

@@ -10,9 +10,10 @@ use crate::plan::{Fault, GREEDY_CLIENTS, Plan, PlannedFault, Trigger, WorkloadKi
 /// in-flight requests, and messages queued for unreachable peers (up to 64 MiB per peer, mostly
 /// shared with the log).
 const NODE_BYTES: u64 = 48 << 20;
-/// The limit for the workload of oversized requests, which come in two sizes. The smaller size is
-/// accepted by a single node, and by a cluster whose smallest node has not yet registered. The
-/// larger size is never accepted, and allocating it would exceed this limit.
+/// The limit for the workload of oversized requests, which come in two sizes. A request of the
+/// smaller size is accepted by a single node, or by a cluster whose smallest node has not
+/// registered yet. A request of the larger size is never accepted, and allocating its memory would
+/// exceed this limit.
 const OVERSIZED_NODE_BYTES: u64 = 72 << 20;
 /// The extra allowance for values of several hundred kilobytes.
 const BIG_VALUES_BYTES: u64 = 24 << 20;

@@ -68,8 +68,8 @@ fn check_connection(record: &SubscriptionRecord, expected: &[Value]) -> Option<V
 mod tests {
     use super::*;
 
-    /// Missing, duplicated, reordered and unexpected messages are violations, except for the tail
-    /// of a broken connection.
+    /// Missing, duplicated, reordered and unexpected messages are violations. Only a broken
+    /// connection may miss its last messages.
     #[test]
     fn received_messages_must_match_the_log() {
         let all = |text: &str| -> Vec<Value> {

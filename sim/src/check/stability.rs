@@ -18,7 +18,7 @@ const TERMS_HEALED_MAX: u64 = 10;
 const BOOTSTRAP_TIME: Duration = Duration::from_secs(2);
 /// If the request timeout is at least this long, no request may time out in a run without faults.
 const LONG_TIMEOUT_MS: u64 = 5000;
-/// A disk that is slow for less than this total time never causes a leadership transfer.
+/// A disk that is slow for less than this long in total never causes a leadership transfer.
 const TRANSFER_LAG_MS_MIN: u64 = 3000;
 /// Once a leader's slow disk is the only remaining fault, the leader must transfer its leadership
 /// within this time.
@@ -40,8 +40,8 @@ pub struct Leadership {
     pub node: u64,
 }
 
-/// If snapshots are at least this many log bytes apart, the leader retains enough entries for a
-/// follower with a slow disk to catch up from the log.
+/// If at least this many bytes are logged between snapshots, the leader retains enough entries for
+/// a follower with a slow disk to catch up from the log.
 const LARGE_LOG_BYTES: u64 = 64 << 10;
 
 /// Checks a run's leader changes, client errors and snapshot installs. `leaders` is in
@@ -203,7 +203,7 @@ mod tests {
         }
     }
 
-    /// A slow disk may cause an election only if it may belong to the leader, it stays slow, and
+    /// A slow disk justifies an election only if it could be the leader's disk, it stays slow, and
     /// another node has a fast disk.
     #[test]
     fn only_a_persistently_slow_leader_disk_justifies_an_election() {

@@ -1,9 +1,9 @@
 //! Checks the cluster's wall time against the nodes' clocks.
 //!
 //! As long as only a minority of the clocks has ever been wrong, log time must not be ahead of real
-//! time, even after all nodes were down. Steps must also not move wall time away from real time.
-//! When a majority of the clocks agree and no other fault is active, wall time must converge to
-//! those clocks.
+//! time, even after a full outage. Steps must also not move wall time away from real time. When a
+//! majority of the clocks agree and no other fault is active, wall time must converge to those
+//! clocks.
 //!
 //! `log_time` and the model check that a step does not affect TTLs.
 

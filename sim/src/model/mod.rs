@@ -34,7 +34,7 @@ pub use channels::is_disconnect;
 pub struct TimeWindow {
     /// The lower bound. A key that expired before this time must be absent.
     pub from_ms: u64,
-    /// The upper bound. No clock had passed this time when the read returned.
+    /// The upper bound. When the read returned, no clock was past this time.
     pub to_ms: u64,
 }
 

@@ -13,7 +13,7 @@ pub const RELEASE: &str = "
         return 1
     ";
 
-/// Extends or replaces the lock's TTL if the token is the caller's.
+/// Extends or replaces the lock's TTL if the caller's token matches.
 pub const EXTEND: &str = "
         local token = redis.call('get', KEYS[1])
         if not token or token ~= ARGV[1] then
@@ -35,7 +35,7 @@ pub const EXTEND: &str = "
         return 1
     ";
 
-/// Resets the lock's TTL if the token is the caller's.
+/// Resets the lock's TTL if the caller's token matches.
 pub const REACQUIRE: &str = "
         local token = redis.call('get', KEYS[1])
         if not token or token ~= ARGV[1] then

@@ -7,7 +7,7 @@ use super::command::{error, number};
 use super::{Item, Model};
 use crate::history::value::{Argv, Value};
 
-/// How many pending entries XAUTOCLAIM scans per entry that it may claim.
+/// XAUTOCLAIM scans at most this many pending entries for each entry that it is allowed to claim.
 const CLAIM_SCAN_FACTOR: usize = 10;
 
 /// A stream id: milliseconds and a sequence number.

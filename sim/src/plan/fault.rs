@@ -1,6 +1,6 @@
 //! Describes a fault: what breaks, when, and for how long. Times are in simulated milliseconds. A
-//! fault can be triggered by an event instead of a fixed time, so that it still hits the right
-//! moment when other faults are removed from the plan.
+//! fault can be triggered by an event instead of at a fixed time, so that it still fires at the
+//! right moment when other faults are removed from the plan.
 
 use std::fmt;
 

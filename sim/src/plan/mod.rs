@@ -26,8 +26,8 @@ pub use injected_bug::InjectedBug;
 pub use mix::{EXPIRY_COMMANDS, REGISTER_COMMANDS, WorkloadKind, WorkloadMix};
 pub use validate::PlanError;
 
-/// The number of clients at the start of a connection storm that request large replies and never
-/// read them.
+/// The number of clients in a connection storm that request large replies and never read them. They
+/// are the first clients of the storm.
 pub const GREEDY_CLIENTS: u64 = 2;
 
 /// The plan format version. It also covers how the simulator interprets a plan.
@@ -97,7 +97,7 @@ pub struct PlanHeader {
     pub abandoned: Vec<u64>,
     /// Nodes whose disks may be corrupted or replaced. Together with the abandoned nodes, they must
     /// be a minority. A corrupted node must recover, unless some node is abandoned or has had its
-    /// disk replaced. In that case the corrupted node only has to avoid violating safety.
+    /// disk replaced. In that case, only safety is required of the corrupted node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub corruptible: Vec<u64>,
 }

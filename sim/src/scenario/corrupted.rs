@@ -41,9 +41,9 @@ pub(super) fn lost_tail(seed: u64) -> Plan {
     })
 }
 
-/// The volume is rolled back to a state from before the node's last restart. The files look intact,
-/// but both peers observed that restart, so they can detect the rollback. A rollback to a state
-/// from after the last restart would not be detected this way.
+/// The volume is rolled back to a point before the node's last restart. The files look intact, but
+/// both peers observed that restart, so they can detect the rollback. A rollback to a later point
+/// would not be detected this way.
 pub(super) fn volume_rollback(seed: u64) -> Plan {
     data_loss_plan(seed, "back-in-time", |builder, node, at, _| {
         let restore = Fault::RestoreBackup { node, mode: RestoreMode::RolledBack };
@@ -67,10 +67,10 @@ pub(super) fn wiped_disk(seed: u64) -> Plan {
     })
 }
 
-/// A follower's volume is rolled back to a state from after its last restart, so the follower
-/// starts without detecting the rollback. Both peers are up and have the lost entries. The leader
-/// has a record that the follower acknowledged those entries, so the follower must stop when the
-/// leader contacts it.
+/// A follower's volume is rolled back to a point after its last restart, so the follower starts
+/// without detecting the rollback. Both peers are up and have the lost entries. The leader has
+/// recorded that the follower acknowledged those entries, so the follower must stop when the leader
+/// contacts it.
 pub(super) fn rollback_detected(seed: u64) -> Plan {
     let (mut builder, victim) = builder_with_victim(seed, "found-out");
     let node = Target::Node(victim);

@@ -1,6 +1,6 @@
 //! Swarm faults in a cluster whose memory is always full, so that every write causes an eviction.
-//! The lock takes up more than the share of memory allowed for lock-like keys. It still must not be
-//! evicted, because it is listed in `evict-protect-keys`.
+//! The lock takes up more than the share of memory allowed for lock-like keys. Even so, it must not
+//! be evicted, because it is listed in `evict-protect-keys`.
 
 use super::swarm;
 use crate::plan::{Plan, WorkloadKind};

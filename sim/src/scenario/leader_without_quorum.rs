@@ -1,6 +1,6 @@
 //! A permanent partition leaves the leader connected to only one follower. The leader cannot
 //! commit, and the remaining nodes cannot elect a new leader without that follower's vote. The
-//! leader must step down, because the follower would otherwise stay with it forever.
+//! leader must step down, because the follower would otherwise never vote for another node.
 
 use super::builder::{PlanBuilder, cut};
 use crate::plan::{CutDirection, CutFrom, Fault, Plan, Target, Trigger};

@@ -9,8 +9,8 @@ use crate::plan::{
 };
 
 const NODES: u64 = 6;
-/// The time by which a node that bootstraps a single-node cluster has become the leader. Before
-/// bootstrapping, the node waits in case an existing cluster contacts it.
+/// The time by which a node bootstrapping a single-node cluster is expected to be the leader. This
+/// includes the initial wait in case an existing cluster contacts the node.
 const BOOTSTRAPPED_MS: u64 = 3_000;
 
 /// Random membership changes and faults at random times.
@@ -80,8 +80,8 @@ fn add_random_fault(builder: &mut PlanBuilder, at: u64, members: &[u64]) {
     builder.add(Trigger::At(at), duration_ms, fault);
 }
 
-/// A node is unreachable until both of its peers have been replaced, so it knows none of the other
-/// members when it returns.
+/// A node is unreachable until both of its peers have been replaced, so all other members are new
+/// to it when it returns.
 pub(super) fn all_peers_replaced(seed: u64) -> Plan {
     let mut builder = PlanBuilder::new(seed, "all-peers-replaced", 5);
     builder.header.spares = 2;

@@ -151,7 +151,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "paused-leader-read",
-        description: "the leader is paused while another is elected, and resumes with reads waiting",
+        description: "the leader is paused while a new one is elected, and resumes with reads pending",
         plan: paused_leader_read::plan,
     },
     Scenario {
@@ -183,7 +183,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "figure-8",
-        description: "leaders of later terms overwrite entries stored on a majority (figure 8 of the Raft \
+        description: "leaders of later terms overwrite entries stored on a majority (Figure 8 of the Raft \
              paper)",
         plan: figure_8::plan,
     },
@@ -251,8 +251,8 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "minority-corruption",
-        description: "a minority's logs and snapshots are repeatedly corrupted and repaired while the \
-             other nodes also fail",
+        description: "logs and snapshots on a minority of nodes are repeatedly corrupted and repaired \
+             while the other nodes also fail",
         plan: corrupted::minority_corruption,
     },
     Scenario {
@@ -340,14 +340,14 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "clock-step",
-        description: "a majority's clocks are stepped by minutes or hours; wall time must follow, and TTLs \
-             must not change",
+        description: "the clocks of a majority of nodes are stepped by minutes or hours; wall time must \
+             follow, and TTLs must not change",
         plan: clock_jump::majority_steps,
     },
     Scenario {
         name: "wrong-clock",
         description: "one of three clocks is off by hours while leaders change and all nodes lose power; \
-             the cluster must ignore it",
+             the cluster must ignore that clock",
         plan: clock_jump::wrong_clock,
     },
     Scenario {

@@ -109,7 +109,8 @@ impl DetectionMatrix {
         lines
     }
 
-    /// Returns the checkers that were never the sole detector and have no known reason for it.
+    /// Returns the checkers that were never the sole detector of a bug, except those with a
+    /// documented reason.
     fn unproven_checkers(&self) -> Vec<&'static str> {
         let is_unproven = |checker: &&CheckerSpec| {
             checker.never_alone_because.is_none() && !self.alone.contains_key(checker.check)

@@ -58,9 +58,9 @@ impl MarkCoverage {
         self.swarm
     }
 
-    /// Returns whether there were enough runs that about two of them should have reached a mark of
-    /// this rarity. Marks that need a targeted scenario do not specify which one, so they are
-    /// expected only after all targeted scenarios have run.
+    /// Returns whether there were enough runs to expect about two hits of a mark with this rarity.
+    /// Marks that need a targeted scenario do not specify which one, so they are expected only
+    /// after all targeted scenarios have run.
     fn is_expected(&self, rarity: Rarity) -> bool {
         let mut designed = scenario::ALL.iter().filter(|scenario| scenario.is_designed());
         match rarity {

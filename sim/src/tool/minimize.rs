@@ -25,7 +25,7 @@ pub struct Minimized {
 pub enum SearchLimit {
     /// After about this much real time.
     Time(Duration),
-    /// After about this many runs. The result then does not depend on the speed of the machine.
+    /// Stop after about this many runs. This makes the result independent of the machine's speed.
     Runs(u64),
 }
 

@@ -42,8 +42,8 @@ pub enum ExitStatus {
     BugNotFound = 3,
     /// The command is invalid or could not be carried out.
     Error = 4,
-    /// The reader closed standard output. A shell reports the same status for a process that
-    /// SIGPIPE has killed.
+    /// The reader closed standard output. A shell reports the same status for a process killed by
+    /// SIGPIPE.
     PipeClosed = 141,
 }
 

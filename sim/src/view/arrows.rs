@@ -16,9 +16,10 @@ use crate::trace::Actor;
 
 /// A message that is in flight for at least this long is drawn as delayed.
 const DELAY_THRESHOLD: Duration = Duration::from_millis(40);
-/// Unimportant messages on one link that are closer than this many pixels are drawn as one arrow.
+/// Unimportant messages on the same link are merged into one arrow if they are less than this many
+/// pixels apart.
 const MIN_ARROW_GAP: f64 = 5.0;
-/// Heartbeats that are closer than this many pixels are drawn as one tick.
+/// Heartbeats are merged into one tick if they are less than this many pixels apart.
 const MIN_TICK_GAP: f64 = 3.0;
 
 pub(super) fn draw(scene: &Scene<'_>, canvas: &mut Canvas) {

@@ -17,7 +17,7 @@ const BAR_WIDTH: f64 = 7.0;
 const MAX_COLUMNS: usize = 3;
 /// The extra length of the bar of an operation with an unknown outcome.
 const OPEN_TAIL_HEIGHT: f64 = 18.0;
-/// Bars that are closer than this many pixels are merged.
+/// Bars are merged if they are less than this many pixels apart.
 const MERGE_GAP: f64 = 2.0;
 
 pub(super) fn draw(scene: &Scene<'_>, canvas: &mut Canvas) {

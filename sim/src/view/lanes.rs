@@ -19,10 +19,10 @@ const WALL_WIDTH: f64 = 7.0;
 /// The distance from the middle of a lane to the first fault bracket.
 const BRACKET_OFFSET: f64 = 36.0;
 const BRACKET_PITCH: f64 = 9.0;
-/// The minimum height that a role period needs to be labelled with the role's letter.
+/// The minimum height at which a role period is labelled with the role's letter.
 const MIN_LETTER_HEIGHT: f64 = 11.0;
-/// Marks of one kind that are closer than this many pixels are merged. The first limit applies near
-/// the violation or a fault, the second elsewhere.
+/// Marks of the same kind are merged if they are less than this many pixels apart. The first limit
+/// applies near the violation or a fault, and the second applies elsewhere.
 const MIN_MARK_GAP_NEAR: f64 = 4.0;
 const MIN_MARK_GAP_FAR: f64 = 8.0;
 /// The height of a label beside a bracket.

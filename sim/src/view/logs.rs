@@ -79,8 +79,8 @@ pub(super) fn draw(scene: &Scene<'_>, canvas: &mut Canvas) {
     }
 }
 
-/// Returns the first index to draw. For a failed run, this is just below the lowest applied index
-/// of any node at the start of the detail window.
+/// Returns the first index to draw. For a failed run, takes the nodes' applied indexes at the start
+/// of the detail window and begins just below the lowest one.
 fn first_index(scene: &Scene<'_>, steps: &BTreeMap<u64, AppliedHistory>) -> u64 {
     let Some(subject) = &scene.subject else { return 0 };
     let index_at_window_start = |history: &AppliedHistory| {

@@ -14,7 +14,7 @@ use crate::trace::{Actor, EventKind, TracedMessage};
 
 /// The maximum length of a note.
 const MAX_NOTE_CHARS: usize = 60;
-/// Faults shorter than this get no note for their end.
+/// The end of a fault gets no note if the fault is shorter than this.
 const SHORT_FAULT: Duration = Duration::from_secs(1);
 
 /// One line of text beside the lanes.

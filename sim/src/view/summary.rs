@@ -20,7 +20,7 @@ const CHECK_DESCRIPTIONS: &[(&str, &str)] = &[
     ("equal-state", "nodes that applied the same entries have different states"),
     ("persistence", "a node lost an entry or a vote that it had acknowledged as durable"),
     ("one-leader", "two nodes were the leader in the same term"),
-    ("exactly-once", "a request appears in the log more often than it was sent"),
+    ("exactly-once", "a request appears in the log more times than it was sent"),
     ("replies", "a reply differs from the result of replaying the log"),
     ("real-time", "the log's order contradicts real time"),
     ("not-applied", "a request that was reported as not applied is in the log"),
@@ -30,7 +30,7 @@ const CHECK_DESCRIPTIONS: &[(&str, &str)] = &[
     ("linearizable", "no order of the operations explains the replies that the clients received"),
     ("log-time", "log time deviates from real time"),
     ("wall-time", "the cluster's wall time does not follow the clocks of a majority"),
-    ("incarnations", "a node restarted without a higher incarnation"),
+    ("incarnations", "a node restarted without increasing its incarnation"),
     ("protocol", "a server's reply violates the protocol"),
     ("final-state", "a node's final state does not match the log"),
     ("progress", "the cluster did not finish its work after all faults had healed"),
@@ -93,7 +93,7 @@ pub(super) fn header(scene: &Scene<'_>, command: &str) -> String {
             });
             if !rest.is_empty() {
                 let others: String = others.take(20).collect();
-                let more = format!("{} more violations, probably less direct symptoms", rest.len());
+                let more = format!("{} more violations, probably secondary symptoms", rest.len());
                 html.extend(["<details><summary>", &more, "</summary>\n<ul>", &others]);
                 html += "</ul></details>\n";
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::trace::{Actor, Event, EventKind, TracedMessage};
 
-/// A message that was sent within this time of the end of the run may still be in flight.
+/// A message sent this close to the end of the run may still be in flight.
 const IN_FLIGHT_WINDOW: Duration = Duration::from_millis(20);
 
 /// The outcome of sending a message.

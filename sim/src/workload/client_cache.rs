@@ -1,6 +1,6 @@
-//! Client-side caching. Clients cache the values that they read and drop them on an invalidation
-//! (CLIENT TRACKING), while other clients write and keys expire. If a repeated read returns a
-//! different value, an invalidation must have preceded it (`Client::read_with_cache`).
+//! Client-side caching. Clients cache the values that they read and drop them when they receive an
+//! invalidation (CLIENT TRACKING), while other clients write and keys expire. If a repeated read
+//! returns a different value, an invalidation must have preceded it (`Client::read_with_cache`).
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Handles the world's requests on the client host: connection storms and membership changes during
-//! the run, and a final probe that checks whether each node serves requests.
+//! Runs on the client host and handles requests from the world. These are connection storms,
+//! membership changes, and a final probe that checks whether each node serves requests.
 
 use std::cell::RefCell;
 use std::rc::Rc;

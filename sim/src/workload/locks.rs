@@ -53,8 +53,8 @@ impl LockMonitor {
         }
     }
 
-    /// Records that `name` is about to release the lock that it was granted at `acknowledged`.
-    /// Returns the client that has acquired the lock since then, if any.
+    /// Records that `name` is about to release the lock that it acquired at time `acknowledged`. If
+    /// another client has acquired the lock since then, returns that client.
     fn record_release(&mut self, name: &str, acknowledged: Duration) -> Option<String> {
         if self.holder.as_ref().is_some_and(|(holder, _)| *holder == name) {
             self.holder = None;

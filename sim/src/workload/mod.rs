@@ -38,9 +38,9 @@ use crate::client::Client;
 use crate::history::{DiscoveryReply, Outcome, Request};
 use crate::plan::{InjectedBug, WorkloadKind, WorkloadMix};
 
-/// The maximum pause before a step while the client is below its minimum number of requests.
+/// The maximum pause between steps until the client has reached its minimum number of requests.
 const PAUSE_MS: u64 = 8;
-/// The maximum pause before a step once the client has reached its minimum number of requests.
+/// The maximum pause between steps once the client has reached its minimum number of requests.
 const LATE_PAUSE_MS: u64 = 40;
 /// The keys that each client reads at the end of the run, in addition to its private counter.
 const FINAL_READ_KEYS: [&[u8]; 15] = [

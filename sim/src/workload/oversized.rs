@@ -1,4 +1,4 @@
-//! Transactions that make small changes and then may request more memory than a node has. The
+//! Transactions that make small changes and then sometimes request more memory than a node has. The
 //! reference state machine determines their replies (`model/reference.rs`). The memory checker
 //! catches a node that allocates the memory before it rejects the request.
 
@@ -33,8 +33,8 @@ impl WorkloadClient {
     }
 
     fn oversized_request(&mut self) -> Request {
-        // Only a few requests are oversized, because each one is slow when an injected bug lets it
-        // allocate.
+        // Only a few requests are oversized, because each one is slow if an injected bug lets the
+        // allocation go ahead.
         let length = match self.rng.below(80) {
             0 => BETWEEN_LIMITS_BYTES,
             1 => BEYOND_LIMITS_BYTES,

@@ -18,7 +18,7 @@ use crate::history::value::{Value, argv, encode_command};
 use crate::plan::GREEDY_CLIENTS;
 use crate::ports::net::ClientStream;
 
-/// A client that still has no reply this long after the storm counts as not served.
+/// A client counts as unserved if it still has no reply this long after the storm.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of commands sent by a client that never reads. Their replies overflow a small output
 /// buffer.

@@ -51,8 +51,8 @@ pub(super) struct ActiveFault {
 }
 
 /// Returns whether the effect resets streams repeatedly. Such an effect must not become permanent.
-/// The leader could still send heartbeats but not large values, so it would remain the leader while
-/// writes of large values would never complete.
+/// Heartbeats would still get through, so the leader would not change, but writes of large values
+/// would never complete.
 fn resets_streams(effect: &FaultEffect) -> bool {
     matches!(effect, FaultEffect::Streams(_, _, Impairment::Reset(_)))
 }

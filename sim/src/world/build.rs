@@ -213,9 +213,9 @@ fn node_config(id: u64, plan: &Plan) -> Config {
 }
 
 /// Returns the cluster secret. For odd seeds the secret is empty, and the nodes generate one
-/// themselves. There are two exceptions. Joining nodes need a configured secret. Early seeds with
-/// wiped disks also need one, because the injected bugs that these seeds look for appear only after
-/// authentication.
+/// themselves. There are two exceptions. Joining nodes need a configured secret. Low-numbered seeds
+/// with wiped disks also need one, because they are used to detect injected bugs that appear only
+/// after authentication.
 fn configured_secret(header: &PlanHeader) -> ClusterSecret {
     let may_generate = header.spares == 0
         && (header.corruptible.is_empty() || header.seed >= LOW_MEMORY_FIRST_SEED);
@@ -393,8 +393,8 @@ fn snapshot_step_bytes(header: &PlanHeader) -> usize {
     if big { 32 << 10 } else { 256 << (header.seed % 5) }
 }
 
-/// Starting at this seed, every other swarm seed runs with little memory, and no-op writes bypass
-/// the log. Lower seeds are used to search for injected bugs.
+/// From this seed on, every second swarm seed runs with little memory, and no-op writes bypass the
+/// log. Lower seeds are used to search for injected bugs.
 const LOW_MEMORY_FIRST_SEED: u64 = 1000;
 
 /// The fixed snapshot threshold is divided by this value to get the minimum adaptive threshold,

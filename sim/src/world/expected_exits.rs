@@ -26,8 +26,8 @@ const REPLACED_DISK_MESSAGES: [&str; 3] =
     ["this data directory is a copy", "its disk went back in time", LOST_WRITES_MESSAGE];
 /// The exit message of a node that is no longer a member.
 pub(super) const REMOVED_MESSAGE: &str = "was removed from its cluster";
-/// The exit message for a full disk. A replaced disk may fill up before the node has reserved space
-/// for startup.
+/// The exit message for a full disk. A replaced disk may fill up before the node has reserved the
+/// space that it needs to start.
 const DISK_FULL_MESSAGE: &str = "the disk of the data directory is full";
 const LOST_WRITES_MESSAGE: &str = "Its disk has lost synced writes";
 
@@ -52,7 +52,8 @@ impl DiskDamage {
     }
 }
 
-/// The time of the last disk error, while it is recent enough to explain an exit.
+/// The time of the last disk error, kept only as long as the error is recent enough to explain an
+/// exit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct RecentDiskError(Option<Duration>);
 

@@ -335,7 +335,7 @@ impl World<'_> {
     }
 
     /// Checks that each node with a damaged disk either replied to the probe or exited with an
-    /// error after the probe.
+    /// error afterwards.
     fn check_unresponsive_nodes(&mut self, silent: &[u64]) {
         let probed_at = self.probed_at;
         for node in self.nodes.iter().filter(|node| silent.contains(&node.id)) {

@@ -27,7 +27,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The exit message of a process that exited without an error.
 pub(super) const CLEAN_EXIT: &str = "clean exit";
 
-/// Sends one shutdown request. `None` before the first start and after it has been used.
+/// The sender for a single shutdown request. `None` before the process first starts, and after the
+/// request has been sent.
 pub(super) type ShutdownSignal = Rc<RefCell<Option<oneshot::Sender<()>>>>;
 
 /// A graceful shutdown in progress.
@@ -183,7 +184,8 @@ impl World<'_> {
         }
     }
 
-    /// Returns whether the node's disk has no space reserved for starting on a full disk.
+    /// Returns whether the node has not yet reserved the space that lets it start if the disk fills
+    /// up.
     fn lacks_reserve(&self, index: usize) -> bool {
         let is_reserve = |(name, bytes): &(String, u64)| name == "reserve" && *bytes > 0;
         self.nodes.get(index).is_none_or(|node| !node.image.lock().files().iter().any(is_reserve))

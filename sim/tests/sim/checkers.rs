@@ -460,7 +460,7 @@ fn unlogged_no_op_is_checked_as_a_read() {
     assert_eq!(with(&[b"DEL", b"k"], Value::Int(1), 4), Some("durability"));
 }
 
-/// A read between the two no-ops determines which one was logged.
+/// A read between two identical no-ops reveals which of them was logged.
 #[test]
 fn either_of_two_identical_no_ops_may_be_logged() {
     let (mut log, first, second) = two_sets();

@@ -19,7 +19,7 @@ fn sources(directory: &Path, found: &mut String) {
     }
 }
 
-/// A mark that the code never uses could never be reached.
+/// Every mark must be used in the code, or it could never be reached.
 #[test]
 fn every_mark_is_used() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");

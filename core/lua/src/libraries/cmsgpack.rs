@@ -59,7 +59,7 @@ fn write(out: &mut MeteredBuffer<'_>, value: Value<'_>, depth: usize) {
 }
 
 /// Writes a type byte and a length. A length up to `small_max` is packed into the type byte
-/// `small`. Otherwise, it is written as 2 bytes after the type byte `large`, or as 4 bytes after
+/// `small`. A larger length is written as 2 bytes after the type byte `large`, or as 4 bytes after
 /// `large + 1`.
 fn write_length(
     out: &mut MeteredBuffer<'_>,

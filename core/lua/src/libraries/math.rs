@@ -50,8 +50,8 @@ fn binary(arguments: Arguments<'_>, function: fn(f64, f64) -> f64) -> Result<Res
     return_one(Value::Number(function(arguments.number(1)?, arguments.number(2)?)))
 }
 
-/// Implements `fmod`. Its running time, and therefore its cost, grows with the difference between
-/// the exponents.
+/// Implements `fmod`. Its running time grows with the difference between the exponents of its
+/// operands, and so does its cost.
 fn remainder(arguments: Arguments<'_>) -> Result<Results<'_>> {
     let difference = binary_exponent(arguments.number(1)?) - binary_exponent(arguments.number(2)?);
     arguments.lua.meter().charge(difference.max(0) as u64 / 8);

@@ -1,5 +1,5 @@
-//! The memory of one Lua state. The heap tracks its blocks, so that it can free them without
-//! reading the state.
+//! The memory of one Lua state. The heap tracks its own blocks, so it can free them without
+//! accessing the Lua state.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::cell::Cell;

@@ -126,7 +126,7 @@ fn budget_errors_cannot_be_caught() {
     }
 }
 
-/// Deep recursion and hostile calls cause errors instead of crashing the process.
+/// Deep recursion and malicious calls cause errors instead of crashing the process.
 #[test]
 fn hostile_scripts_are_contained() {
     for body in [
@@ -164,7 +164,7 @@ fn fresh_and_used_engines_give_same_outcome() {
     }
 }
 
-/// The earlier scripts change library settings, KEYS, ARGV and the protocol version.
+/// The scripts that run first modify library settings, KEYS, ARGV and the protocol version.
 #[test]
 fn earlier_scripts_do_not_affect_result_or_cost() {
     let changes = [

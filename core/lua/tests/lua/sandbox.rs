@@ -219,8 +219,8 @@ fn nesting_depth_is_limited() {
     assert_eq!(run(parsers), Ok(Reply::Nil));
 }
 
-/// Lua's stack is limited to 8000 slots. A call with many arguments or results must behave normally
-/// up to some count, and fail with a stack error for every larger count.
+/// Lua's stack is limited to 8000 slots. A call must behave normally up to some number of arguments
+/// or results, and must always fail with a stack error beyond that number.
 #[test]
 fn calls_near_stack_limit_fail_cleanly() {
     let spread = |function: &str| {
@@ -304,8 +304,8 @@ fn collection_follows_the_lua_manual() {
     }
 }
 
-/// Stock Lua hashes only a sample of the bytes of a long string, so strings that differ only in the
-/// other bytes collide.
+/// Stock Lua hashes only a sample of a long string's bytes, so strings collide if they differ only
+/// in the skipped bytes.
 #[test]
 fn similar_long_strings_cost_linear_time() {
     let body = "local pad, t = ('x'):rep(500), {} for i = 1, 10000 do t[i] = 'id' .. 100000 + i .. pad end return #t";

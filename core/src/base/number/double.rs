@@ -25,8 +25,8 @@ pub fn parse_double(text: &[u8]) -> Option<f64> {
     (!is_number || (value.is_finite() && !underflowed)).then_some(value)
 }
 
-/// Parses the bound of a score range like Redis, which accepts anything that `strtod` consumes
-/// completely. Parsing stops at a NUL and skips leading whitespace. An empty string is zero,
+/// Parses a score range bound the way Redis does, accepting any input that `strtod` consumes
+/// completely. Leading whitespace is skipped, and parsing stops at a NUL. An empty string is zero,
 /// overflow gives infinity and underflow gives zero.
 pub fn parse_double_loosely(text: &[u8]) -> Option<f64> {
     let text = text.split(|byte| *byte == 0).next().expect("split yields at least one part");
@@ -78,8 +78,8 @@ fn parse_hex(text: &str) -> Option<(f64, bool)> {
     Some((value, value == 0.0 && mantissa != 0))
 }
 
-/// Returns the integer that [`print_double`] would print for `value`, if it prints one. Most scores
-/// are integers.
+/// Returns `value` as an integer if [`print_double`] would print it as one. Most scores are
+/// integers.
 pub fn printed_as_int(value: f64) -> Option<i64> {
     let whole = value as i64;
     ((-INTEGER_MAX..=INTEGER_MAX).contains(&value) && value.to_bits() == (whole as f64).to_bits())

@@ -64,12 +64,12 @@ impl Extended {
         value.is_finite().then_some(Self(value))
     }
 
-    /// The rounded sum, or `None` if it is not finite.
+    /// Returns the rounded sum, or `None` if it is not finite.
     pub fn plus(self, other: Self) -> Option<Self> {
         Self::finite((self.0 + other.0).value)
     }
 
-    /// The rounded difference, or `None` if it is not finite.
+    /// Returns the rounded difference, or `None` if it is not finite.
     pub fn minus(self, other: Self) -> Option<Self> {
         Self::finite((self.0 - other.0).value)
     }
@@ -85,7 +85,8 @@ impl Extended {
         // The number is `significand / 2^shift`.
         let (significand, shift) = (self.0.to_bits() as u64, 63 - i64::from(self.0.ilogb()));
         if shift <= 0 {
-            // An integer. With this width and precision, the library prints every digit.
+            // The value is an integer. With this width and precision, the library prints every
+            // digit.
             return format!("{:1$.1$}", self.0, POWER_MAX + 1).into_bytes();
         }
         // The library rounds to significant digits, not to decimals, and rounds ties up.

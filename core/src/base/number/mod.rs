@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 pub use double::{parse_double, parse_double_loosely, print_double, printed_as_int};
 pub use extended::Extended;
 
-/// The suffixes of a memory value, each with its number of bytes.
+/// The unit suffixes of a memory size, and their multipliers in bytes.
 const MEMORY_UNITS: [(&str, u64); 8] = [
     ("", 1),
     ("b", 1),

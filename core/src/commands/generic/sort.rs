@@ -149,7 +149,8 @@ impl<'q> SortQuery<'q> {
         Ok(query)
     }
 
-    /// Returns the sorted elements, or the results of the GET patterns for each of them.
+    /// Returns the sorted elements. If there are GET patterns, returns their results for each
+    /// element instead.
     fn run<'a>(&self, view: &View<'a>) -> Result<Vec<Option<Cow<'a, [u8]>>>> {
         let elements = self.elements(view)?;
         if self.get.is_empty() {

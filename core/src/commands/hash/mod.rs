@@ -232,8 +232,8 @@ fn hget<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
     Ok(field_value(view, args)?.map_or(Reply::Nil, Reply::bulk))
 }
 
-/// Looks up a hash that will be read in full. Charges the work of skipping expired fields, and
-/// reserves `replies` reply elements per field.
+/// Looks up a hash that will be read in full. Charges for the work of skipping expired fields, and
+/// reserves memory for `replies` reply elements per field.
 fn hash_for_full_read<'a>(
     view: &View<'a>,
     mut args: Args<'_>,

@@ -243,8 +243,8 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
     ],
 };
 
-/// An edit in the middle of a list counts as this many ordinary edits, because it copies a sealed
-/// leaf, which is larger by this factor.
+/// The cost of an edit in the middle of a list, as a multiple of an ordinary edit. Such an edit
+/// copies a sealed leaf, which is this many times larger than an ordinary leaf.
 const SEALED_LEAF_EDITS: usize = 4;
 
 fn lindex<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {

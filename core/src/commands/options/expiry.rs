@@ -71,7 +71,7 @@ impl<'a> ExpiryArg<'a> {
         Ok(())
     }
 
-    /// Returns the expiry to give the key: `keyword` for KEEPTTL or PERSIST, and `default` if no
+    /// Returns the key's new expiry. This is `keyword` for KEEPTTL or PERSIST, and `default` if no
     /// option was given.
     pub(in crate::commands) fn expiry(
         self,

@@ -13,12 +13,13 @@ use crate::txn::View;
 /// Replies up to this size are allowed regardless of repetition.
 const REPEATED_BYTES_MAX: u64 = 16 << 20;
 
-/// How many times a name may occur before the size limit applies. Two are allowed because a
-/// consumer may name a stream twice, to read both its pending entries and new entries.
+/// How many times a name may occur before the size limit applies. Two occurrences are allowed
+/// because a consumer may name a stream twice, to read both pending and new entries.
 const OCCURRENCES_MAX: usize = 2;
 
 /// Fails if a name occurs more than `OCCURRENCES_MAX` times and the reply size, estimated by
-/// `bytes`, exceeds the limit. Without repetition, the size of the data set bounds the reply.
+/// `bytes`, exceeds the limit. Without duplicates, the reply is bounded by the size of the data
+/// set.
 pub(in crate::commands) fn check_repetition<T: Ord>(
     names: impl Iterator<Item = T>,
     bytes: impl FnOnce() -> u64,

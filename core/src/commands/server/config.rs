@@ -14,11 +14,11 @@ use crate::spec::{CommandSpec, local_commands};
 use crate::state::settings::unknown_setting_error;
 use crate::txn::{Handler, Txn};
 
-/// The CONFIG SET parameter with which a gateway announces its client address.
-/// `machine/internal_commands.rs` applies it.
+/// The CONFIG SET parameter that a gateway uses to announce its client address. It is applied in
+/// `machine/internal_commands.rs`.
 pub(crate) const ADDRESS_PARAMETER: &[u8] = b"announced";
 
-/// The CONFIG SET parameter with which a gateway announces its node's data capacity, in bytes.
+/// The CONFIG SET parameter that a gateway uses to announce its node's data capacity, in bytes.
 pub(crate) const CAPACITY_PARAMETER: &[u8] = b"room-bytes";
 
 static SET: CommandSpec<Handler> = local_commands::CONFIG_SET.with_handler(Handler::Write(set));

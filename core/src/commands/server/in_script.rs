@@ -1,6 +1,6 @@
 //! The versions of `INFO`, `LASTSAVE`, `WAIT` and `WAITAOF` that scripts call. When a client sends
-//! these commands, its own node handles them. A script runs on every replica, so it may only see
-//! values that are identical on all replicas.
+//! one of these commands directly, the node it is connected to handles it. A script runs on every
+//! replica, so it may only see values that are identical on all replicas.
 
 use alloc::format;
 use alloc::string::String;
@@ -14,7 +14,7 @@ use crate::spec::args::Args;
 use crate::spec::local_commands::{INFO, LASTSAVE, WAIT, WAITAOF};
 use crate::txn::{DatabaseStats, ReadHandler, View};
 
-/// The Redis release whose behaviour clients may expect. A script can write this value to a key, so
+/// The Redis version that Steadfast reports to clients. A script can write this value to a key, so
 /// changing it requires a new semantics level.
 pub const REDIS_VERSION: &str = "7.4.1";
 

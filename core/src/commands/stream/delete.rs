@@ -1,5 +1,5 @@
-//! XACKDEL and XDELEX (Redis 8.2), which delete entries and control what happens to consumer
-//! groups' references to them. Test scripts: tests/scripts/stream.
+//! XACKDEL and XDELEX (Redis 8.2). These commands delete entries, with options for entries that
+//! consumer groups still reference. Test scripts: tests/scripts/stream.
 
 use alloc::vec::Vec;
 

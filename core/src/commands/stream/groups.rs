@@ -401,8 +401,8 @@ fn xclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 impl Claim<'_> {
-    /// Parses the options after the IDs. Returns LASTID. The group's last delivered ID is advanced
-    /// to LASTID if it is lower.
+    /// Parses the options after the IDs and returns the LASTID value. If the group's last delivered
+    /// ID is lower than that value, it is advanced to match.
     fn parse_options(&mut self, rest: &[&[u8]], now: Now) -> Result<StreamId> {
         let (mut remaining, mut last) = (rest.iter().copied(), StreamId::MIN);
         while let Some(arg) = remaining.next() {

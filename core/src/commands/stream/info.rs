@@ -253,7 +253,8 @@ fn full_group<'a>(
         ("lag", stream.lag(group).map_or(Reply::Nil, Reply::Int)),
         ("pel-count", Reply::Int(metadata.pending_count(group) as i64)),
     ]);
-    // Omit this field if it is 0, because Redis 7.4 has neither the field nor released entries.
+    // Omit this field if it is 0, for compatibility with Redis 7.4, which has no released entries
+    // and no such field.
     let released = Some(metadata.released_count(group)).filter(|count| *count > 0);
     info.extend(
         released.into_iter().flat_map(|count| fields([("nacked-count", int(count as u64))])),

@@ -179,7 +179,8 @@ fn min_idle(arg: &[u8]) -> Result<u64> {
     u64::try_from(number).map_err(|_| ReplyError::from_static(text))
 }
 
-/// Builds the reply from each stream's key and entries. The reply is a nil array if there are none.
+/// Builds the reply from each stream's key and entries. The reply is a nil array if `found` is
+/// empty.
 fn streams_reply<'a>(found: Vec<(Reply<'a>, Reply<'a>)>) -> Reply<'a> {
     if found.is_empty() { Reply::NilArray } else { Reply::Sections(found) }
 }
@@ -213,7 +214,7 @@ fn xread_nonblocking<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
     read_after(view, &request, &resolve_start_ids(view, &request)?)
 }
 
-/// Returns, for each stream, the ID after which to read.
+/// Returns the exclusive start ID for each stream.
 fn resolve_start_ids(view: &View<'_>, request: &StreamReadArgs<'_>) -> Result<Vec<StreamId>> {
     let after = request.pairs().map(|(key, arg)| {
         let stream = view.get::<Stream>(key)?;
@@ -395,8 +396,9 @@ impl GroupReader<'_> {
         GroupReadResult { entries: Some(redelivered.collect()), scanned, next_claimable_at: None }
     }
 
-    /// Claims pending entries that have reached the minimum idle time, whichever consumer owns
-    /// them, starting with the longest idle. Deleted entries are skipped and stay pending.
+    /// Claims pending entries that have reached the minimum idle time, regardless of which consumer
+    /// owns them. Entries that have been idle the longest are claimed first. Deleted entries are
+    /// skipped and stay pending.
     ///
     /// Returns the claimed entries and the number of entries examined. Each claimed entry includes
     /// its idle time and previous delivery count.
@@ -434,7 +436,7 @@ impl GroupReader<'_> {
     }
 
     /// Delivers entries that are new to the group. `count` is the number of entries already in the
-    /// reply, which reduces the COUNT limit.
+    /// reply. They count toward the COUNT limit.
     fn read_new(
         &self,
         stream: &mut Stream,

@@ -203,8 +203,8 @@ impl TrimOptions {
         let may_skip = count > 0 && by_length && ref_policy == RefPolicy::RequireAcked;
         let skipped = if may_skip { SKIPPED_ENTRIES_MAX.min(stream.len()) } else { 0 };
         if count > 0 && ref_policy != RefPolicy::Keep {
-            // Reserve memory for the list of IDs and for a full copy of the stream metadata, which
-            // removing the IDs one by one may cause.
+            // Reserve memory for the list of IDs. Removing them one by one may copy all of the
+            // stream metadata, so reserve memory for that copy too.
             view.budget().reserve(
                 (count + skipped) * size_of::<StreamId>() + stream.metadata.records().bytes(),
             )?;

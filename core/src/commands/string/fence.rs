@@ -25,7 +25,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             flags: flags!(FAST),
             categories: categories!(READ | STRING),
             handler: Handler::Read(fence),
-            summary: "Returns the fencing token of a lock if the lock holds the given value.",
+            summary: "Returns a lock's fencing token if the lock's value matches the given one.",
             syntax: "key value",
             since: "0.1.0",
             complexity: "O(1)",

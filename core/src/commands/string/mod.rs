@@ -540,7 +540,7 @@ struct SetOptions<'a> {
 
 impl<'a> SetOptions<'a> {
     #[inline(always)]
-    // runs on every SET, and the call overhead would be about as large as the body
+    // runs on every SET, and the call would cost about as much as the body
     #[allow(clippy::inline_always)]
     fn parse(mut args: Args<'a>, now: Now) -> Result<Self> {
         let (mut nx, mut xx, mut get, mut expiry_arg) =
@@ -649,7 +649,7 @@ pub(super) fn set_value(tx: &mut Txn<'_>, key: &[u8], value: &[u8], expiry: Expi
 /// Sets a string and emits its notifications. If the key is set with both NX (`is_new`) and an
 /// expiry, it is stored as a lock and gets a fencing token.
 #[inline(always)]
-// runs on every SET, and the call overhead would be about as large as the body
+// runs on every SET, and the call would cost about as much as the body
 #[allow(clippy::inline_always)]
 fn set_value_or_lock(tx: &mut Txn<'_>, (key, value): (&[u8], &[u8]), expiry: Expiry, is_new: bool) {
     match expiry {

@@ -12,9 +12,9 @@ use crate::types::{Zset, ZsetRef};
 /// The properties of a range command that are implied by its name.
 #[derive(Clone, Copy)]
 struct RangeSyntax {
-    /// The type of the bounds, or `None` if it is chosen by the BYSCORE and BYLEX options.
+    /// The type of the bounds, or `None` if the BYSCORE and BYLEX options determine it.
     by: Option<RangeBy>,
-    /// Whether the order is descending, or `None` if it is chosen by the REV option.
+    /// Whether the order is descending, or `None` if the REV option determines it.
     is_reverse: Option<bool>,
     /// Whether WITHSCORES is accepted.
     allows_scores: bool,

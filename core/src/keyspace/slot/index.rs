@@ -14,8 +14,8 @@ use hashbrown::HashTable;
 use crate::base::key_hash::equal_bytes;
 use crate::base::prefetch::prefetch;
 
-/// The maximum number of keys in a slot without a hash table. The table is dropped when the slot
-/// shrinks to half this size.
+/// The maximum number of keys that a slot can hold without needing a hash table. The table is
+/// dropped when the slot shrinks to half this size.
 const LINEAR_SCAN_MAX: usize = 128;
 /// Words per block: one for the tags, and eight addresses.
 const BLOCK_WORDS: usize = 9;
@@ -76,7 +76,8 @@ impl SlotIndex {
             .inspect(|word| prefetch(*word));
     }
 
-    /// Returns the position of the item with this hash whose address satisfies `is_match`.
+    /// Returns the position of the item that has this hash and an address that satisfies
+    /// `is_match`.
     pub(crate) fn find(&self, hash: u64, is_match: impl Fn(u64) -> bool) -> Option<usize> {
         if let Some(table) = &self.table {
             return table

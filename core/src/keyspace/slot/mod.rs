@@ -62,7 +62,7 @@ pub(crate) struct SlotGroup {
     indexes: [SlotIndex; GROUP_SLOTS],
     slots: [Slot; GROUP_SLOTS],
     pub(crate) arena: Arena,
-    /// While the group is being discarded, the number of leading slots that are not freed yet.
+    /// The number of leading slots that have yet to be freed while the group is being discarded.
     unfreed_slots: usize,
 }
 
@@ -288,7 +288,7 @@ impl<'a> SlotRef<'a> {
         self.index().find(hash, |candidate| candidate == address).is_some()
     }
 
-    /// The item at a position, or `None` if it is corrupt.
+    /// Returns the item at a position, or `None` if it is corrupt.
     #[inline(always)]
     #[allow(clippy::inline_always)] // see `EncodedItem::read`
     pub(crate) fn try_item(self, position: usize) -> Option<ItemRef<'a>> {
@@ -334,7 +334,7 @@ impl<'a> SlotRef<'a> {
         self.index().find(hash, |_| true)
     }
 
-    /// The position of a key with this hash and this deadline.
+    /// Returns the position of a key with the given hash and deadline.
     pub(crate) fn find_deadline(
         self,
         hash_key: [u64; 2],
@@ -560,8 +560,8 @@ impl<'a> SlotMut<'a> {
         }
     }
 
-    /// Stores an item's new encoding. It is written in place if its length still equals `size`, and
-    /// at a new address otherwise.
+    /// Stores an item's new encoding. The item is overwritten in place if its length is still
+    /// `size`, and moved to a new address otherwise.
     fn store_encoded(&mut self, position: usize, size: usize, bytes: Vec<u8>) {
         let (index, _, arena) = self.split();
         let address = index.address(position);

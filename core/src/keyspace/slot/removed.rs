@@ -1,8 +1,8 @@
 //! The keys that the running request has deleted, kept so that the deletions can be undone.
 //!
 //! A request must be able to delete every key even when the node's memory is full. Deleted keys are
-//! therefore packed in the arena's encoding, so keeping them takes about as much memory as deleting
-//! them frees. Values that are stored outside the arena are moved here, not copied.
+//! therefore stored in the arena's compact encoding, so this list grows by about as much memory as
+//! the deletions free. Values that are stored outside the arena are moved here, not copied.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -28,8 +28,8 @@ use crate::keyspace::Location;
 use crate::keyspace::locks::{self, LockLike};
 use crate::types::value::KEY_OVERHEAD_BYTES;
 
-/// Under an evicting policy, writes are still accepted while eviction catches up. The data may
-/// exceed the limit by `limit / SLACK_DIVISOR`, clamped to `SLACK_BYTES`.
+/// When the policy allows eviction, writes are still accepted while eviction catches up. The data
+/// may exceed the limit by `limit / SLACK_DIVISOR`, clamped to `SLACK_BYTES`.
 const SLACK_DIVISOR: u64 = 16;
 const SLACK_BYTES: RangeInclusive<u64> = 8 << 20..=64 << 20;
 
@@ -154,9 +154,9 @@ pub(crate) const EVICT: &[u8] = b"EVICT";
 /// The internal command that followers use to report the keys that their clients have read.
 pub(crate) const USED: &[u8] = b"USED";
 /// The internal command that the leader uses to report that a node has left the cluster. Its
-/// argument is the node id in decimal. That node's capacity then no longer limits the cluster. A
-/// node that is merely down still counts, because it must be able to hold the state when it
-/// returns.
+/// argument is the node id in decimal. The removed node's capacity no longer limits the cluster.
+/// The capacity of a node that is merely down still counts, because that node must be able to hold
+/// the state when it comes back.
 pub const REMOVED: &[u8] = b"REMOVED";
 /// The internal command that a node uses to request eviction when it lacks memory for a large
 /// request or reply. Its argument is the number of bytes in decimal.
@@ -197,18 +197,18 @@ impl Replicated {
         })
     }
 
-    /// Estimates how many bytes closer to [`Self::memory_limit`] evicting a key would bring the
-    /// data. Freed slot tables increase the capacity for keys, but do not count towards
-    /// `maxmemory`.
+    /// Estimates how much evicting a key would reduce usage relative to [`Self::memory_limit`], in
+    /// bytes. Freeing slot tables increases the capacity available for keys, but slot tables do not
+    /// count towards `maxmemory`.
     fn eviction_gain(&self, location: Location) -> u64 {
         let tables = self.keyspace.db(location.db).table_bytes_per_key();
         let tables_count = tables > 0 && self.memory_limit() == self.capacity_for_keys();
         self.keyspace.item(location).used_bytes() + if tables_count { tables } else { 0 }
     }
 
-    /// Returns whether commands that may need more memory are rejected. Under an evicting policy,
-    /// this happens only if nothing is left to evict, or if eviction has fallen so far behind that
-    /// a node would run out of memory.
+    /// Returns whether commands that may need more memory are being rejected. If the policy allows
+    /// eviction, this happens only when nothing is left to evict, or when eviction has fallen so
+    /// far behind that a node would run out of memory.
     pub(crate) fn is_full(&self) -> bool {
         let Some(limit) = self.memory_limit() else { return false };
         // A limit that is too small for a single key counts as exceeded even when there are no
@@ -231,8 +231,8 @@ impl Replicated {
         })
     }
 
-    /// Returns the OOM error. It starts with Redis's text, which clients match, and adds a hint if
-    /// the limit is not `maxmemory`.
+    /// Returns the OOM error. It starts with Redis's message, which clients match on, and adds a
+    /// hint if the limit in effect is not `maxmemory`.
     pub(crate) fn out_of_memory(&self) -> ReplyError {
         let redis_error = ReplyError::OUT_OF_MEMORY;
         if !self.is_limited_by_capacity() {
@@ -286,7 +286,8 @@ impl Replicated {
     }
 
     /// Returns the bytes allowed for each group of protected locks. Slot tables are not subtracted
-    /// from the capacity. They can use nearly all of it, and no lock would then be protected.
+    /// from the capacity here, because they can use nearly all of it, which would leave no lock
+    /// protected.
     pub(crate) fn lock_share(&self) -> u64 {
         let maxmemory = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
         let capacity =
@@ -307,7 +308,7 @@ impl Replicated {
     }
 
     /// Samples keys and returns one to evict for a large request: the least recently written key,
-    /// or the first to expire. If that key is lock-like, a clearly heavier lock-like key is
+    /// or the first to expire. If that key is lock-like, a significantly heavier lock-like key is
     /// preferred. Every replica must make the same choice, so the choice cannot depend on reads.
     pub(crate) fn sample_for_request(
         &self,

@@ -32,8 +32,8 @@ pub(crate) struct VictimSearch<'a> {
     chosen: BTreeSet<Location>,
     missing_bytes: u64,
     victims_max: usize,
-    /// The lowest weight for which a search found no unread lock-like key. Searches for this weight
-    /// or more are skipped.
+    /// The lowest weight for which a search failed to find an unread lock-like key. Searches for
+    /// this or a higher weight are skipped.
     absent_weight: usize,
 }
 
@@ -94,7 +94,7 @@ impl<'a> VictimSearch<'a> {
         }
     }
 
-    /// Chooses the key that the policy has picked, or a heavier lock-like key in its place.
+    /// Adds the key picked by the policy to the victims, or a heavier lock-like key in its place.
     fn choose(&mut self, picked: Location) {
         let location = self.heavier_than(picked).unwrap_or(picked);
         let item = self.state.keyspace.item(location);
@@ -139,10 +139,10 @@ impl<'a> VictimSearch<'a> {
             .map(|(_, location)| location)
     }
 
-    /// If `picked` is lock-like, looks for a clearly larger or longer-lived lock-like key to evict
-    /// instead. A held lock is never read, so the policy alone would evict it first. Keys that have
-    /// been used since their creation are not considered here. Otherwise, even the hottest large
-    /// entry could never stay in the cache.
+    /// If `picked` is lock-like, looks for a significantly larger or longer-lived lock-like key to
+    /// evict instead. A held lock is never read, so the policy alone would evict it first. Keys
+    /// that have been used since their creation are excluded from this search. Otherwise, large
+    /// entries could never stay in the cache, no matter how hot they were.
     fn heavier_than(&mut self, picked: Location) -> Option<Location> {
         let state = self.state;
         let weight_min = LockLike::of(&state.keyspace.item(picked))?.heavier_weight();

@@ -18,7 +18,7 @@ const NODES_PER_EDIT: usize = 3;
 /// The cost of freeing a key, which may also have a separately allocated value and an expiry index
 /// entry.
 const KEY_FREE_COST: usize = 3;
-/// The base amount that is freed immediately after a command, in keys.
+/// The base amount of data freed immediately after a command, as an equivalent number of keys.
 const INLINE_FREE_BUDGET: usize = 64 * NODE_FREE_COST;
 
 /// The deleted data that is not freed yet.
@@ -26,8 +26,9 @@ const INLINE_FREE_BUDGET: usize = 64 * NODE_FREE_COST;
 pub(crate) struct LazyFree {
     free_queue: FreeQueue,
     databases: Vec<Database>,
-    /// The amount that the running command has allocated, as an equivalent number of keys. The
-    /// command also frees this much, so that the queue does not grow under continuous writes.
+    /// The amount of data that the running command has allocated, as an equivalent number of keys.
+    /// The command also frees the same amount, so that the queue does not grow under continuous
+    /// writes.
     allocated: usize,
     /// An upper bound on the bytes that have not been freed yet.
     unfreed_bytes: u64,
@@ -81,7 +82,7 @@ impl LazyFree {
         self.record_allocation(0, (edits * NODES_PER_EDIT).min(before.nodes.max(after.nodes)));
     }
 
-    /// Frees a small fixed amount plus as much as the command allocated, so that only large
+    /// Frees as much data as the command allocated, plus a small fixed amount, so that only large
     /// deletions stay queued.
     pub(crate) fn free_inline(&mut self) {
         let keys = INLINE_FREE_BUDGET + core::mem::take(&mut self.allocated);
@@ -161,7 +162,7 @@ impl State {
         self.replicated.keyspace.set_snapshot_copy_budget(bytes);
     }
 
-    /// Queues the old values that the snapshot no longer needs for freeing. These are the values
+    /// Queues old values for freeing once the snapshot no longer needs them. These are the values
     /// before position `written` in database `db`.
     pub(crate) fn release_written(&mut self, db: usize, written: WriteProgress) {
         let lazy_free = &mut self.local.lazy_free;

@@ -15,8 +15,8 @@ use crate::state::State;
 /// The resolution of the LRU clock in milliseconds. The clock wraps around after about a year.
 const TICK_MS: u64 = 16;
 const MINUTE_MS: u64 = 60_000;
-/// The LFU counter of a new key, as in Redis. It ranks a new key below used keys but above
-/// long-idle ones.
+/// The initial LFU counter of a new key, as in Redis. It ranks a new key below actively used keys,
+/// but above keys that have been idle for a long time.
 const INITIAL_FREQUENCY: u32 = 5;
 
 /// The maximum number of reads that are queued for reporting to the leader.
@@ -37,7 +37,8 @@ pub(crate) enum LruMode {
     Frequency {
         /// `lfu-log-factor`: the higher it is, the more slowly the counter grows.
         log_factor: u64,
-        /// `lfu-decay-time`: the idle minutes per decrement, or 0 for no decay.
+        /// `lfu-decay-time`: the number of idle minutes after which the counter is decremented, or
+        /// 0 to disable decay.
         decay_minutes: u64,
     },
 }
@@ -60,7 +61,7 @@ pub(crate) struct Lru {
     rng: Cell<u64>,
     /// If set, reads do not count as uses (CLIENT NO-TOUCH).
     no_touch: Cell<bool>,
-    /// Set while a logged read is running whose reply goes only to its own client.
+    /// Set while a logged read is running, if its reply is visible only to the client that sent it.
     is_read_private: bool,
     /// Whether reads are reported to the leader, which chooses the keys to evict.
     reports_reads: bool,
@@ -83,7 +84,8 @@ impl Lru {
         self.no_touch.replace(is_on)
     }
 
-    /// Sets whether the running command is a logged read whose reply only its own client sees.
+    /// Sets whether the running command is a logged read whose reply is visible only to the client
+    /// that sent it.
     pub(crate) const fn set_read_private(&mut self, is_private: bool) {
         self.is_read_private = is_private;
     }
@@ -122,7 +124,7 @@ impl Lru {
         self.last_counted.replace(None);
     }
 
-    /// The word of a key that the running command has created at `location`.
+    /// Returns the word for a key that the running command has created at `location`.
     fn word_after_create(&self, location: Location) -> u32 {
         self.last_counted.set(Some(location));
         self.initial_word()
@@ -231,7 +233,8 @@ impl Lru {
         self.unreported.take()
     }
 
-    /// Merges two replicas' words for a key, keeping the one that shows more use.
+    /// Merges two replicas' words for a key, keeping the one that indicates more recent or more
+    /// frequent use.
     fn merge(&self, one: u32, other: u32) -> u32 {
         if self.eviction_score(one) <= self.eviction_score(other) { one } else { other }
     }

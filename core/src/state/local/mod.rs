@@ -35,8 +35,8 @@ pub(crate) struct LocalState {
     pub(super) lazy_free: LazyFree,
     /// Whether the report lists the arguments of a script's calls, for MONITOR.
     records_script_calls: bool,
-    /// The latest deadline that the running read saw and that has passed by the node's clock but
-    /// not yet in log time. 0 if there is none.
+    /// The latest overdue deadline that the running read has seen, or 0 if there is none. A
+    /// deadline is overdue if it has passed according to the node's clock, but not yet in log time.
     overdue: Cell<u64>,
 }
 
@@ -64,8 +64,8 @@ impl LocalState {
         self.lru.set_time(clock.0);
     }
 
-    /// Records that the running read saw a deadline that has passed by the node's clock but not yet
-    /// in log time.
+    /// Records that the running read saw a deadline that has passed according to the node's clock,
+    /// but not yet in log time.
     pub(crate) fn record_overdue(&self, deadline: u64) {
         self.overdue.set(self.overdue.get().max(deadline));
     }

@@ -30,8 +30,8 @@ impl KeyspaceStats {
         self.lookups.get()
     }
 
-    /// Resets the lookup counts to `before`. Used when the lookups since then were made by a write,
-    /// or will be repeated.
+    /// Resets the lookup counts to `before`. Used to discard lookups that were made by a write or
+    /// that will be repeated.
     pub(crate) fn reset_lookups(&self, before: LookupCounts) {
         self.lookups.set(before);
     }

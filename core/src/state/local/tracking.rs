@@ -21,7 +21,7 @@ const UNCHANGED: usize = usize::MAX;
 pub struct TrackedKey {
     /// The key.
     pub key: Arc<[u8]>,
-    /// Whether the key was changed after a read, so that the value read is stale.
+    /// Whether the key was changed after it was read, which makes the returned value stale.
     pub is_outdated: bool,
     /// Whether the key was read and not changed afterwards.
     pub is_read: bool,
@@ -55,8 +55,8 @@ pub(crate) struct AccessRecorder {
     bytes: usize,
     /// The mark of the first change that affected all keys.
     all_changed_at: usize,
-    /// The mark of the start of the current undo list. Changes by earlier commands of the same
-    /// transaction are at or before it.
+    /// The mark at the start of the current undo list. Changes made by earlier commands in the same
+    /// transaction are at or before this mark.
     base: usize,
     /// The highest mark assigned so far.
     newest: usize,
@@ -92,8 +92,8 @@ impl AccessRecorder {
         }
     }
 
-    /// Records a change of `key`, whose inverse is among the first `undo_len` entries of the undo
-    /// list.
+    /// Records a change to `key`. The change's inverse is among the first `undo_len` entries of the
+    /// undo list.
     fn change(&mut self, key: &[u8], undo_len: usize) {
         let mark = self.mark(undo_len);
         if let Some(access) = self.access(key) {

@@ -72,7 +72,8 @@ impl Tree {
                 Node::Inner(children) => children,
             };
             if Rc::strong_count(children) > 1 {
-                // called only when shared, because `make_mut` (unlike `get_mut`) is not inlined
+                // `make_mut` is not inlined (unlike `get_mut`), so call it only if the node is
+                // shared
                 Rc::make_mut(children);
             }
             let child =

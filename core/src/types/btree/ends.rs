@@ -2,8 +2,8 @@
 //!
 //! The interior of such a tree does not change, and each leaf has about 100 bytes of overhead. Full
 //! leaves are therefore merged into larger, *sealed* leaves. Several leaves are merged in one step.
-//! The allocations that this frees are the right size for the next leaves to reuse, which avoids
-//! heap fragmentation.
+//! The freed allocations are the right size for new leaves to reuse, which avoids heap
+//! fragmentation.
 
 use alloc::rc::Rc;
 use core::ops::Range;

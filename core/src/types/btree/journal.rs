@@ -34,7 +34,8 @@ pub(crate) struct Journal {
 #[derive(Debug, Default)]
 struct JournalState {
     /// The total number of attachments made by earlier commands. Attachments are numbered
-    /// consecutively, so a tree can compare its number with this one to detect a stale attachment.
+    /// consecutively, so a tree can detect a stale attachment by comparing its attachment number
+    /// with this count.
     committed: u64,
     /// The checkpoint of each attachment, once it exists.
     checkpoints: Vec<Option<Tree>>,

@@ -15,7 +15,7 @@ use super::{
     ends,
 };
 
-/// Which ends of the tree a node touches. When a full node at an end overflows, it stays full and a
+/// Which ends of the tree a node touches. When a node at an end overflows, it is left full and a
 /// new node is added next to it, because the next insertion is likely to be at the same end.
 #[derive(Clone, Copy)]
 pub(super) struct Edge {

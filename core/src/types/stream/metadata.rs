@@ -40,8 +40,9 @@ const OWNED: u8 = 6;
 const NAMES_BY_HASH: u8 = 7;
 const DELIVERED: u8 = 8;
 const FULL_NODE: u8 = 9;
-/// Shared name lists may use this many bytes in total, plus an eighth of the size of the entries.
-/// Once that limit is reached, an entry with new field names stores them inline.
+/// The total size of the shared name lists is limited to this many bytes plus 1/8 of the size of
+/// the stream's entries. Once the limit is reached, entries with new field names store the names
+/// inline.
 const NAMES_BASE_BYTES: usize = 4096;
 const ENTRY_BYTES_PER_NAME_BYTE: usize = 8;
 /// The initial capacity of a record buffer. Most records fit without reallocating.
@@ -385,8 +386,8 @@ impl StreamMetadata {
     }
 
     /// Interns a list of field names and returns its number. Returns `None` on a hash collision, or
-    /// if adding the list would exceed the size limit for a stream with `entry_bytes` bytes of
-    /// entries.
+    /// if adding the list would exceed the size limit. The limit depends on `entry_bytes`, the
+    /// total size of the stream's entries.
     pub(super) fn intern_names(
         &mut self,
         names: &Packed,

@@ -94,7 +94,8 @@ impl Stream {
         self.entries().seek(&id_key(id)).0
     }
 
-    /// Returns a function that decodes entries and caches the most recent shared field names.
+    /// Returns a closure that decodes entries. The closure caches the last shared name list that it
+    /// looked up.
     fn entry_decoder<'a>(&'a self) -> impl FnMut(&'a [u8]) -> Option<StreamEntry<'a>> {
         let mut cached: Option<(u64, &'a [u8])> = None;
         move |bytes| {

@@ -5,9 +5,8 @@
 use super::{ConsumerGroup, Stream, StreamId};
 
 impl Stream {
-    /// Returns whether a group's read counter can be trusted. This is the case if the group's last
-    /// delivered entry has not been trimmed, and neither that entry nor any later one was deleted
-    /// individually.
+    /// Returns whether a group's read counter can be trusted. It can if the group's last delivered
+    /// entry has not been trimmed, and no entry from that one onward was deleted individually.
     fn is_read_count_valid(&self, group: &ConsumerGroup) -> bool {
         let (first, deleted) = (self.first().map(|entry| entry.id), self.header().max_deleted_id);
         first.is_none_or(|first| {

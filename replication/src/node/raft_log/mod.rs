@@ -30,8 +30,9 @@ pub(crate) struct LogView {
     /// The index of the last entry that was deleted from disk.
     deleted_up_to: u64,
     hard_state: HardState,
-    /// `(index at which it took effect, membership)`, oldest first. The first element is the
-    /// membership of the newest snapshot, or the initial membership if there is no snapshot.
+    /// The membership history, oldest first, as `(index at which it took effect, membership)`. The
+    /// first element is the membership of the newest snapshot, or the initial membership if there
+    /// is no snapshot.
     memberships: VecDeque<(u64, Membership)>,
     snapshot: Option<SnapshotMeta>,
     /// Set when a peer needs a snapshot but cannot use the newest one.
@@ -105,7 +106,8 @@ impl LogView {
         self.needs_snapshot.take()
     }
 
-    /// Returns the index before the first entry that is still in memory or on disk.
+    /// Returns the index just before the oldest entry that is still available, in memory or on
+    /// disk.
     pub(crate) fn before_first(&self) -> u64 {
         self.on_disk.floor()
     }

@@ -11,12 +11,12 @@
 //! only partly unpacked and the node refuses to start.
 //!
 //! Once a copy is adopted, its files belong to the directory even though their creation times do
-//! not match. They are listed in an *adoption record*: a file named `adopted-<16 hex digits>` after
-//! its own creation time. Its format is `magic "SFADOP\0\1" · creation time of the copy's origin
-//! u64 · (creation time of a file u64)* · crc32 u32 (of all preceding bytes)`. Creation times
-//! identify files permanently, so the record stays valid even if it is copied. A record for the
-//! copy that is currently being opened is not trusted, because a crash may have interrupted the
-//! adoption.
+//! not match. They are listed in an *adoption record*: a file named `adopted-<16 hex digits>`,
+//! where the digits are its own creation time. Its format is `magic "SFADOP\0\1" · creation time of
+//! the copy's origin u64 · (creation time of a file u64)* · crc32 u32 (of all preceding bytes)`.
+//! Creation times identify files permanently, so the record stays valid even if it is copied. A
+//! record for the copy that is currently being opened is not trusted, because a crash may have
+//! interrupted the adoption.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ pub(in crate::storage) struct FileSet {
     pub(in crate::storage) replaced: Vec<String>,
 }
 
-/// Returns whether `name` is that of an old file that a restored copy has replaced.
+/// Returns whether `name` belongs to an old file that was replaced by a restored copy.
 pub(in crate::storage) fn is_replaced(name: &str) -> bool {
     name.starts_with(REPLACED_PREFIX)
 }

@@ -5,8 +5,8 @@
 //! Files are identified by their creation time. A *foreign* file is one that another process has
 //! created. If a foreign file replaces one of the log's files, the log treats its own file as
 //! deleted. If the log needs a name that a foreign file already has, the foreign file is left
-//! alone. The log's file then has the requested name in this view, but a temporary name on disk,
-//! and the next startup removes it.
+//! alone. The log's file then has the requested name in this view, but a temporary name on disk. It
+//! is removed at the next startup.
 //!
 //! Some file systems change a file's creation time when it is first opened for writing (container
 //! image layers), or when it is given a recently used name (Windows). The creation time is
@@ -31,11 +31,11 @@ use crate::storage::{backup, snapshot};
 pub(in crate::storage) struct IsolatedDisk<D> {
     disk: D,
     files: Mutex<TrackedFiles>,
-    /// Whether a foreign file was found under the name of a segment, a snapshot or `meta`.
+    /// Whether a foreign file was found that has the name of a segment, a snapshot or `meta`.
     has_name_conflict: AtomicBool,
 }
 
-/// Returns the error for a file that a foreign file has replaced.
+/// Returns the error for a file that was replaced by a foreign file.
 fn replaced_error() -> io::Error {
     let reason = "the file was replaced, probably by a backup that is being unpacked: wait for `tar` to \
          finish, then restart this node";

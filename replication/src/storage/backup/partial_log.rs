@@ -12,8 +12,8 @@
 //! Together, that range and the snapshot hold all required data. Every range yields a state that
 //! this node actually had at some point, never a mixture of two states.
 //!
-//! A gap consists of zeroes. If non-zero garbage appears in place of a group that later records
-//! prove to be durable, the copy is damaged and is rejected.
+//! A gap consists of zeroes. If later records prove that a group was durable, but non-zero garbage
+//! appears in its place, the copy is damaged and is rejected.
 
 use bytes::Bytes;
 
@@ -73,7 +73,7 @@ pub(in crate::storage) fn is_gap(bytes: &Bytes, offset: usize, segment_id: Segme
 /// Returns the message for the operator when a copy is opened.
 pub(in crate::storage) fn copy_notice(last: u64, replaced: &[String]) -> String {
     let replaced_note = format!(
-        "; {} older files that are not part of the copy get the prefix `replaced-` and are \
+        "; {} older files that are not part of the copy get the prefix `replaced-` and will be \
          removed at the next startup",
         replaced.len()
     );

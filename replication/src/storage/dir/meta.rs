@@ -77,8 +77,8 @@ pub enum RejoinState {
 pub enum FenceReason {
     /// A majority of voters reported that the node is no longer a member.
     Removed = 1,
-    /// The node served clients as a single node while the rest of its cluster kept running without
-    /// it.
+    /// The node served clients as a single-node cluster while the rest of its original cluster kept
+    /// running without it.
     LeftBehind = 3,
 }
 

@@ -34,7 +34,8 @@ impl ObsoleteFiles {
     }
 
     /// Dequeues and returns the files that can be removed. `read_for` is how long the current
-    /// backup, if any, has been running. Names that are in use again are dequeued but not returned.
+    /// backup, if any, has been running. Files whose names have been reused are dequeued but not
+    /// returned.
     pub(in crate::storage) fn take_removable(
         &mut self,
         read_for: Option<Duration>,

@@ -1,6 +1,6 @@
-//! Quarantines the damaged log of a member whose peers hold the data. Segments and snapshots are
-//! renamed, and the node starts a new log. The metadata is kept. It records that the node must not
-//! vote or count toward a quorum until it has caught up (`rejoin`).
+//! Quarantines a member's damaged log when its peers still hold the data. Segments and snapshots
+//! are renamed, and the node starts a new log. The metadata is kept. It records that the node must
+//! not vote or count toward a quorum until it has caught up (`rejoin`).
 //!
 //! The metadata is updated before and after the renames, so the next startup can finish an
 //! interrupted quarantine. Quarantined files are removed at the first startup after the node has

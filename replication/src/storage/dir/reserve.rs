@@ -34,7 +34,10 @@ pub(in crate::storage) async fn refill(disk: &impl Disk) -> Result<(), StoreErro
     if let Err(error) = file.sync().await {
         // This can happen if a quota is enforced only at sync time. Nothing depends on the
         // contents, so the file can be removed.
-        tracing::warn!("failed to reserve space for starting on a full disk: {error}");
+        tracing::warn!(
+            "failed to reserve space for starting on a full disk (the node may be unable to \
+             restart if the disk fills up): {error}"
+        );
         return release(disk);
     }
     disk.sync_directory().await.context(operation).map_err(StoreError::into_fatal)
@@ -80,8 +83,8 @@ mod tests {
         disk.files().values().map(|bytes| bytes.len() as u64).sum()
     }
 
-    /// A startup that is interrupted before it refills the reserve leaves most of it intact, even
-    /// if another process uses the released space. Once the reserve is empty, the disk's error is
+    /// If startup is interrupted before the reserve is refilled, most of the reserve remains, even
+    /// if another process takes the released space. Once the reserve is empty, the disk's error is
     /// returned.
     #[tokio::test]
     async fn reserve_is_released_one_chunk_at_a_time() {

@@ -41,7 +41,7 @@ pub(in crate::storage) fn is_copy(disk: &impl Disk, names: &[String]) -> Result<
     }
 }
 
-/// Checks that a directory without `meta` neither holds data nor has lost any. Does not modify the
+/// Checks that a directory without `meta` holds no data and has not lost any. Does not modify the
 /// directory.
 pub(in crate::storage) fn check(disk: &impl Disk, names: &[String]) -> Result<(), StoreError> {
     let origin = backup::read_origin(disk, None, names)?;

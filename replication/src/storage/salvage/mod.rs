@@ -115,7 +115,8 @@ impl<D: Disk> Salvage<D> {
             committed = committed.max(index);
             match snapshot::load(&disk, storage_id, index, false) {
                 Ok((header, _)) => {
-                    // A restored backup reuses the group numbers after the end of the copied log.
+                    // After a backup is restored, the node reuses the group numbers that follow the
+                    // end of the copied log.
                     let name = snapshot::name(index);
                     if info.is_copy || !file_set::is_adopted(&disk, &name, header.created_at)? {
                         durable_group = durable_group.max(header.group);
@@ -196,7 +197,7 @@ impl<D: Disk> Salvage<D> {
 
     /// Returns the index ranges for which the state can be rebuilt, newest first. Each range starts
     /// at a snapshot (or at 0 for the empty state) and ends at the last entry that can be applied
-    /// on top of it.
+    /// on top of that snapshot.
     pub fn ranges(&self) -> impl Iterator<Item = RangeInclusive<u64>> {
         let ranges = self.states().rev().map(|state| state.index..=self.end_from(state).index);
         ranges.filter(|range| *range.end() > 0)
@@ -316,9 +317,9 @@ fn flatten<I: IntoIterator, E>(items: Result<I, E>) -> impl Iterator<Item = Resu
     items.into_iter().flatten().map(Ok).chain(error.map(Err))
 }
 
-/// Returns the voters after a membership change. As in `Node::propose_change`, a change of several
-/// members enters a joint configuration, and an empty change leaves it. Returns an empty set if the
-/// change cannot be decoded.
+/// Returns the voters after a membership change. As in `Node::propose_change`, a change that
+/// affects several members enters joint consensus, and an empty change leaves joint consensus.
+/// Returns an empty set if the change cannot be decoded.
 fn after_change(before: VoterSet, entry: &LogEntry) -> VoterSet {
     let Some(change) = ConfChange::from_bytes(entry.payload.clone()) else {
         return VoterSet::default();

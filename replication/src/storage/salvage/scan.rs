@@ -130,7 +130,7 @@ impl LogScan {
     }
 
     /// Returns whether records may be missing at the end of the log. `durable_group` is a group
-    /// that another file proves to have been durable.
+    /// that was durable according to another file.
     pub(super) fn may_lack_tail(&self, durable_group: u64) -> bool {
         self.continuity == Continuity::Gap || self.durable_group.max(durable_group) > self.group
     }

@@ -106,8 +106,8 @@ impl LogEnd {
         let Some((position, _, created_at)) = newest else { return Ok(None) };
         let is_copy = created_at != creation_time(disk, NAME)?
             || backup::read_origin(disk, storage_id, names)? == Origin::Copy;
-        // Without creation times a copy cannot be detected, so any directory that was not shut down
-        // cleanly may be a copy.
+        // Without creation times, copies cannot be detected, so any directory whose node did not
+        // shut down cleanly may be a copy.
         let may_be_ahead = is_copy || created_at == 0 && !position.is_clean_stop;
         Ok(Some(Self { position, may_be_ahead }))
     }
@@ -126,8 +126,8 @@ impl LogEnd {
         }
     }
 
-    /// Returns whether the log is known to have held at least one record, which must therefore
-    /// still exist.
+    /// Returns whether the log is known to have held at least one record, in which case the log
+    /// must still exist.
     pub(in crate::storage) const fn proves_data(&self) -> bool {
         !self.may_be_ahead && self.position.group > 0
     }
@@ -144,10 +144,11 @@ impl LogEnd {
     }
 }
 
-/// Compares a log with its recorded end. `durable_group` is the last group that `meta` or a
-/// snapshot records as durable.
+/// Compares a log with its recorded end. `durable_group` is the last group that was durable
+/// according to `meta` or a snapshot.
 ///
-/// Returns a warning if the recorded end is missing, or if it is ahead of a log that may be a copy.
+/// Returns a warning if the recorded end is missing, or if the log may be a copy and the recorded
+/// end is ahead of it.
 pub(in crate::storage) fn check(
     disk: &impl Disk,
     end: Option<LogEnd>,

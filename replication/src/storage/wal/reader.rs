@@ -157,8 +157,8 @@ impl LogSpan {
     }
 }
 
-/// Reads a span. All files are opened up front, because foreign files may replace them later (see
-/// `isolation`).
+/// Reads a span. All files are opened up front, because they may later be replaced by foreign files
+/// (see `isolation`).
 pub(in crate::storage) struct SpanReader<F> {
     span: LogSpan,
     /// The remaining segments, in reverse reading order.

@@ -18,8 +18,8 @@
 //! id, which clients do not know, so a payload that looks like a record is never mistaken for one.
 //!
 //! A *seal* is an empty record whose only purpose is to prove that the earlier records were
-//! durable. It starts a new sector. A sector is the smallest unit that a disk loses, so the seal
-//! survives the loss of the preceding record's sector.
+//! durable. It starts a new sector. A disk loses data in whole sectors, so the seal survives even
+//! if the preceding record's sector is lost.
 //!
 //! Flag 1 is the hard state. Flag 2 is the *base*: an installed snapshot that replaces the entire
 //! log before this group. Flag 4 is the last index before this group. The first record of each
@@ -36,7 +36,7 @@ use crate::types::{HardState, LogEntry};
 pub(in crate::storage) const HEADER_BYTES: u64 = 64;
 pub(in crate::storage) const RECORD_HEADER_BYTES: usize = 40;
 pub(in crate::storage) const ALIGNMENT: usize = 8;
-/// The unit in which a disk writes and loses data.
+/// The smallest unit that a disk writes or loses.
 pub(in crate::storage) const SECTOR_BYTES: u64 = 512;
 const SEGMENT_MAGIC: &[u8; 8] = b"SFSEG\0\0\x02";
 /// The number of record header bytes that the checksum covers, and the maximum size of a prologue

@@ -36,8 +36,8 @@ use crate::types::{EntryRange, HardState, LogEntry, SnapshotMeta};
 
 /// A write buffer that has grown beyond this size is freed after use.
 const BUFFER_CAPACITY_MAX: usize = 1 << 20;
-/// For groups of at least this size, zero-filling a segment takes longer than the metadata updates
-/// that it avoids.
+/// For groups of at least this size, zero-filling a segment costs more time than it saves in
+/// metadata updates.
 const LARGE_GROUP_BYTES: u64 = 128 << 10;
 /// The minimum number of groups needed to estimate the typical group size.
 const GROUP_SAMPLES_MIN: u64 = 8;
@@ -192,7 +192,7 @@ impl<D: Disk> LogStore<D> {
     }
 
     /// Durably replaces the node's metadata. The first segment is created before the first `meta`
-    /// file, so `meta` without a log proves that the log was lost.
+    /// file, so if `meta` exists without a log, the log was lost.
     pub async fn save_meta(&mut self, meta: NodeMeta) -> Result<(), StoreError> {
         self.check_replaced_files()?;
         let new = self.segments.is_empty();
@@ -214,8 +214,8 @@ impl<D: Disk> LogStore<D> {
     }
 
     /// Creates the first segment. If there is no space for a regular segment, creates a small one,
-    /// so that the node can start and then wait for space like any node on a full disk. Otherwise a
-    /// member that has quarantined a damaged log could not start at all.
+    /// so that the node can start and then wait for space like any node on a full disk. Otherwise,
+    /// a member that has quarantined a damaged log would be unable to start at all.
     async fn begin_log(&mut self) -> Result<(), StoreError> {
         let mut result = self.roll(0).await;
         if matches!(result, Err(AppendError::NoSpace)) {
@@ -485,7 +485,7 @@ impl<D: Disk> LogStore<D> {
         })
     }
 
-    /// Returns whether the active segment is half full and no spare has been started.
+    /// Returns whether the active segment is half full and no spare segment is being prepared yet.
     pub(super) fn needs_spare(&self) -> bool {
         let is_half = |active: &ActiveSegment<_>| active.offset * 2 > active.bytes;
         matches!(self.spare, SpareSegment::None) && self.active.as_ref().is_some_and(is_half)
@@ -628,7 +628,8 @@ impl<D: Disk> LogStore<D> {
     pub(super) fn mark_snapshot_unreadable(&mut self, index: u64, error: &StoreError) {
         coverage::reached(Mark::SnapshotUnreadable);
         tracing::error!(
-            "the newest snapshot cannot be read: {error}. If this node has loaded its state, it writes a new snapshot"
+            "the newest snapshot cannot be read: {error}. If this node has loaded its state, it \
+             will write a new snapshot"
         );
         self.unreadable = Some(index);
     }
@@ -686,7 +687,7 @@ impl<D: Disk> LogStore<D> {
         if !self.has_logged_replacement {
             self.has_logged_replacement = true;
             tracing::error!(
-                "files in the data directory were replaced while this node is running, probably \
+                "files in the data directory were replaced while this node was running, probably \
                  by unpacking a backup. The new files will not be modified. Restart this node to \
                  load them; all writes until then will be lost"
             );
@@ -704,11 +705,11 @@ impl<D: Disk> LogStore<D> {
     /// Selects the files that the retained snapshots make obsolete: older snapshots, and segments
     /// with no entry above `compact_to`.
     ///
-    /// The second-newest snapshot is kept until the next call. So is the log, starting at the last
-    /// group written before that snapshot was saved. This lets recovery fall back to the older
-    /// snapshot if the newest is damaged, and ensures that the retained log still contains the hard
-    /// state. On a full disk only the newest snapshot is kept, because the log may be what is
-    /// filling the disk.
+    /// The second-newest snapshot is kept until the next call. The log is also kept, starting at
+    /// the last group that was written before that snapshot was saved. This lets recovery fall back
+    /// to the older snapshot if the newest is damaged, and ensures that the retained log still
+    /// contains the hard state. On a full disk only the newest snapshot is kept, because the log
+    /// may be what is filling the disk.
     ///
     /// Returns the index up to which entries are compacted, and the names of the files to remove,
     /// in removal order.

@@ -15,10 +15,11 @@ use super::syncer::SyncResult;
 use crate::storage::Fsync;
 
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
-/// The maximum age of an unsynced write. Beyond it, further writes wait for a sync.
+/// The maximum age of an unsynced write. Once a write is older than this, further writes wait for a
+/// sync.
 const UNSYNCED_AGE_MAX: Duration = Duration::from_secs(1);
-/// A sync starts when the unsynced bytes reach the segment's remaining space, clamped to this
-/// range.
+/// A sync starts when the number of unsynced bytes reaches a threshold. The threshold is the
+/// segment's remaining space, clamped to this range.
 const SYNC_THRESHOLD_BYTES: RangeInclusive<u64> = 128 << 10..=4 << 20;
 
 /// Tracks the writes that are not known to be durable.

@@ -30,8 +30,8 @@ pub struct Admission {
     random: SecureRng,
     /// The listed peers that have responded at their addresses.
     reached: RefCell<BTreeSet<u64>>,
-    /// For each peer, the hash of the generated secret that it most recently offered when this node
-    /// dialled it.
+    /// For each peer, the hash of the generated secret that the peer offered the last time this
+    /// node dialled it.
     offers: RefCell<BTreeMap<u64, Vec<u8>>>,
 }
 
@@ -73,8 +73,8 @@ impl<N: Net> Links<N> {
         ClusterSecret::generate(&self.shared.admission.random)
     }
 
-    /// Uses this secret for new streams, and immediately redials the peers that could not be
-    /// authenticated without it.
+    /// Uses this secret for new streams, and immediately redials the peers that failed
+    /// authentication for lack of a secret.
     pub(crate) fn set_secret(&self, secret: ClusterSecret) {
         *self.shared.admission.secret.borrow_mut() = secret;
         self.shared.redial.borrow().values().for_each(|redial| redial.notify_waiters());
@@ -192,8 +192,9 @@ impl<N: Net> LinkContext<N> {
                 }
                 if matches!(claim, PeerClaim::OtherSecret | PeerClaim::InCluster { .. }) {
                     let text = format!(
-                        "the two nodes do not have the same cluster secret. Either one of them has lost its disk or is an impostor, \
-                         or it needs the secret: {HOW_TO_PROVIDE}"
+                        "the two nodes do not have the same cluster secret. One of them has lost \
+                         its disk, is an impostor, or has not been given the secret. To provide \
+                         it, {HOW_TO_PROVIDE}"
                     );
                     self.log_rejection(peer, &text);
                 }

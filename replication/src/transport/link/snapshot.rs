@@ -117,8 +117,8 @@ impl SnapshotReceiver {
         {
             self.discard();
         }
-        // An older stream may have delivered more since the offset was reported. Those bytes are
-        // received twice.
+        // An older stream may have delivered more bytes since the offset was reported. Those bytes
+        // are then received twice.
         if self.partial.as_ref().map_or(0, |partial| partial.received_bytes) < received_bytes {
             self.discard();
             return Err(invalid("snapshot resumes beyond the received data"));
@@ -207,7 +207,7 @@ pub(super) struct OutgoingSnapshots {
 pub(super) struct RetryState {
     /// The delay before the next attempt.
     backoff: Duration,
-    /// The bytes that the peer had at the last attempt.
+    /// The number of bytes that the peer had received at the last attempt.
     received_bytes: u64,
     /// When a failure was last logged.
     logged_at: Instant,
@@ -249,7 +249,7 @@ impl<N: Net> Links<N> {
 }
 
 impl<N: Net> LinkContext<N> {
-    /// Records a peer's progress, and resets the backoff if it has advanced.
+    /// Records a peer's progress, and resets the backoff if the peer has received more data.
     fn record_progress(&self, to: u64, received_bytes: u64) {
         if let Some(retry) = self.snapshot_retries.borrow_mut().get_mut(&to) {
             if received_bytes > retry.received_bytes {

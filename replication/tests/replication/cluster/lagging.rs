@@ -20,8 +20,8 @@ fn starve(seed: u64, cluster: &mut TestCluster, proposals: u64) {
     settle(seed, cluster);
 }
 
-/// The leader retains log for a lagging but connected member, in memory or on disk, up to four
-/// times the snapshot threshold. A member that lags further receives a snapshot.
+/// For a member that is lagging but connected, the leader retains up to four times the snapshot
+/// threshold of log, in memory or on disk. A member that lags further receives a snapshot.
 #[test]
 fn leader_retains_log_for_connected_member() {
     for seed in 0..20_u64 {

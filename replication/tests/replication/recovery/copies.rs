@@ -1,9 +1,8 @@
 //! Tests of directory copies that are made while the log is being written. As with `tar` and `cp`,
 //! each file is read from start to end, but the files are read in any order and at different times.
 //!
-//! Whether it is unpacked into an empty directory or an existing one, the copy must recover to a
-//! state that the log was once in. That state must include everything acknowledged before the copy
-//! began.
+//! The copy must recover to a past state of the log, whether it is unpacked into an empty directory
+//! or an existing one. That state must include everything acknowledged before the copy began.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,8 +38,8 @@ const LISTINGS: [ListingMode; 5] = [
 
 type Archive = BTreeMap<String, Vec<u8>>;
 
-/// A file that is being read. `length` is its size when it was opened, and only that much is
-/// archived.
+/// A file that is being read. Only the first `length` bytes are archived, which was the file's size
+/// when it was opened.
 struct OpenFile {
     name: String,
     file: MemoryFile,
@@ -184,11 +183,12 @@ pub(crate) async fn start_restored(disk: MemoryDisk, context: &str) -> (Recovere
 #[derive(Default, Debug)]
 struct CopyStats {
     opened: usize,
-    /// Copies that would be rejected as damaged if they were opened as the original directory.
+    /// The number of copies that would be rejected as damaged if they were treated as the original
+    /// directory.
     with_gaps: usize,
     /// Copies during which more than one snapshot was saved.
     long: usize,
-    /// Existing files that the archive unpacked over them did not contain.
+    /// The number of existing files that were absent from the archive unpacked over them.
     replaced: usize,
 }
 

@@ -135,7 +135,8 @@ pub(crate) fn snapshot_meta(index: u64, term: u64) -> SnapshotMeta {
 pub(crate) enum LogOp {
     /// Appends `count` entries of `bytes` bytes each.
     Append { count: u64, bytes: usize },
-    /// Starts a new term with a vote, and with entries that replace `replaced` uncommitted ones.
+    /// Starts a new term, casts a vote, and overwrites `replaced` uncommitted entries with new
+    /// ones.
     NewTerm { replaced: u64 },
     /// Commits all entries and saves a snapshot `back` entries before the end.
     Snapshot { back: u64 },
@@ -421,8 +422,8 @@ impl LogHarness {
         self
     }
 
-    /// Returns the index of the model state that matches `recovered`. Panics unless it is a
-    /// complete state no older than `at_least`.
+    /// Returns the index of the model state that matches `recovered`. Panics if no complete state
+    /// at index `at_least` or later matches.
     #[track_caller]
     pub(crate) fn check(&self, recovered: &Recovered, at_least: usize) -> usize {
         let allowed =

@@ -2,8 +2,7 @@
 //! backup that is only partly unpacked.
 //!
 //! Whatever the order of the files and wherever unpacking is interrupted, startup must either
-//! recover a state that the log was once in, or fail. Unpacking the backup again must restore it
-//! completely.
+//! recover a past state of the log, or fail. Unpacking the backup again must restore it completely.
 
 use std::collections::BTreeMap;
 
@@ -107,8 +106,8 @@ async fn recover_backup(archive: &Archive) -> Recovered {
     recover_files(archive.clone()).await.expect("data should be intact")
 }
 
-/// Restores an earlier backup, so that a later backup contains file names that the log has yet to
-/// use.
+/// Restores an earlier backup, so that later backups contain file names that the restored log has
+/// not used yet.
 async fn restore_earlier(harness: LogHarness, archive: &Archive) -> LogHarness {
     let disk = harness.disk.after_power_cut(|| true);
     unpack(&disk, archive).await;
@@ -246,8 +245,8 @@ fn partly_unpacked_backup_never_mixes_states() {
     assert!(stats.refused > 100 && stats.old > 20 && stats.new > 20, "{stats:?}");
 }
 
-/// No matter which files of a backup are missing, a successful recovery returns a state that the
-/// log was once in.
+/// No matter which files of a backup are missing, a successful recovery returns a past state of the
+/// log.
 #[test]
 fn a_part_of_a_backup_is_an_earlier_state() {
     let mut opened = 0;
@@ -276,8 +275,8 @@ fn a_part_of_a_backup_is_an_earlier_state() {
     assert!(opened > 100, "only {opened}");
 }
 
-/// The list of restored files is needed only for the next restore. If it is corrupted, the node
-/// still starts, but another backup can only be restored into an empty directory.
+/// The list of restored files is needed only for the next restore. If the list is corrupted, the
+/// node still starts, but the next backup must be restored into an empty directory.
 #[test]
 fn node_starts_with_corrupted_list_of_restored_files() {
     run(async {
@@ -364,8 +363,8 @@ fn a_copy_of_an_interrupted_first_start_opens() {
     });
 }
 
-/// The first bytes of a backup's first segment are not mistaken for an interrupted first startup,
-/// because the rest may hold data.
+/// A backup that was unpacked only as far as the first bytes of its first segment is not mistaken
+/// for an interrupted first startup. The rest of that backup may hold data.
 #[test]
 fn a_partly_unpacked_first_segment_is_refused() {
     run(async {

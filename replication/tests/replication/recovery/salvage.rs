@@ -104,7 +104,7 @@ fn single_node_log(entries: impl Iterator<Item = LogEntry>) -> BTreeMap<String, 
     example_log_files(meta, SMALL_SEGMENTS, entries)
 }
 
-/// The state ends right before a damaged entry. The entries after it can still be listed.
+/// The salvaged state ends right before a damaged entry. Later entries can still be listed.
 #[test]
 fn the_state_ends_at_the_last_good_entry() {
     let mut files = single_node_log((1..=40).map(|index| entry(index, 1, 100)));

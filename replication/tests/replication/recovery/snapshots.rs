@@ -103,8 +103,8 @@ fn a_snapshot_stays_until_it_is_sent() {
     });
 }
 
-/// An unreadable latest snapshot is not sent. The next snapshot replaces it, and the intact one
-/// before it is kept.
+/// If the latest snapshot is unreadable, it is not sent. The next snapshot replaces it, and the
+/// previous intact snapshot is kept.
 #[test]
 fn an_unreadable_snapshot_is_replaced() {
     for (offset, header_is_intact) in [(20, false), (140, true)] {

@@ -176,8 +176,8 @@ fn large_groups_skip_zero_fill() {
     });
 }
 
-/// If either background worker exits, the log writer stops immediately instead of when it next
-/// needs that worker.
+/// If either background worker exits, the log writer stops immediately. It does not keep running
+/// until it next needs that worker.
 #[test]
 fn a_log_does_not_outlive_its_workers() {
     run(async {

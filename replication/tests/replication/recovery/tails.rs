@@ -116,8 +116,8 @@ fn deleted_segments_are_refused() {
     });
 }
 
-/// A last segment that is zeroed or truncated starting at any entry is rejected, both after a clean
-/// shutdown and after an idle node is killed.
+/// The log is rejected if its last segment is zeroed or truncated from any entry onward. This holds
+/// both after a clean shutdown and after an idle node is killed.
 #[test]
 fn a_zeroed_or_truncated_tail_is_refused() {
     run(async {
@@ -187,8 +187,8 @@ fn the_recorded_end_can_be_read() {
     });
 }
 
-/// A backup whose `end-of-log` was read after its segments opens with a warning, even if the file
-/// system has no creation times.
+/// If a backup captured `end-of-log` later than the segments, it opens with a warning, even if the
+/// file system does not record creation times.
 #[test]
 fn a_backup_with_a_newer_record_opens() {
     run(async {

@@ -61,7 +61,7 @@ impl Client {
                 }
             }
             if self.pending.is_empty() {
-                return Ok(()); // saves a read that would return no data
+                return Ok(()); // avoids a read that would return no data
             }
         }
     }

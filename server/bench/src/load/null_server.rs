@@ -17,7 +17,8 @@ use crate::resp::Connection;
 const LISTENER: u64 = u64::MAX;
 const LOG_BYTES: u64 = 16 << 20;
 
-/// The cheapest durable log: a preallocated circular file, so that a sync writes no metadata.
+/// The cheapest possible durable log. It is a preallocated circular file, so a sync writes no
+/// metadata.
 struct Log {
     file: File,
     offset: u64,

@@ -50,7 +50,8 @@ pub(crate) struct Account {
     input: Cell<usize>,
     /// Replies, and commands that are awaiting a reply.
     output: Cell<usize>,
-    /// The open transaction, watched keys and names, or a dump.
+    /// The memory charged for the open transaction, the watched keys and the client's names, or for
+    /// a dump in progress.
     session: Cell<usize>,
     /// Memory that was granted to the client while it was waiting. It stays reserved until the
     /// client's task is next polled.
@@ -171,8 +172,8 @@ impl Account {
         self.budget.allows(self.id, MemoryRequest::Output(extra), true)
     }
 
-    /// Returns true if there is space for `extra` more bytes, for an allocation that cannot wait.
-    /// To make space, this may disconnect clients that have more output than this one.
+    /// Returns true if there is space for an allocation of `extra` bytes that cannot wait. To make
+    /// space, this may disconnect clients that have more output than this one.
     pub(crate) fn claim(&self, extra: usize) -> bool {
         self.budget.try_reclaim(extra, self.output() + extra)
     }
@@ -200,7 +201,7 @@ impl Account {
         extra == 0 || bytes <= self.budget.usable() && self.budget.try_reclaim(extra, extra)
     }
 
-    /// Adds the client to the wait queue, unless its previous request was refused.
+    /// Adds the client to the wait queue, unless its previous memory request was refused.
     pub(crate) fn wait(&self, need: MemoryRequest) -> MemoryDecision {
         if self.decision.take() == Some(MemoryDecision::Refused) {
             return MemoryDecision::Refused;

@@ -21,7 +21,7 @@ use super::Client;
 
 /// Clients that use less than this are never disconnected to free memory.
 const EVICTABLE_BYTES_MIN: usize = 64 << 10;
-/// Maximum number of waiters that one pass may skip because they need more than is free.
+/// Maximum number of waiters that one pass may skip because they need more memory than is free.
 const SKIPPED_MAX: usize = 16;
 /// The headroom for allocations that cannot wait is the guaranteed share divided by this value.
 const HEADROOM_DIVISOR: usize = 16;
@@ -42,7 +42,7 @@ pub(crate) struct Budget {
     /// The limit for allocations that can wait.
     usable: Cell<usize>,
     used: Cell<usize>,
-    /// The parts of `used` that belong to no single client.
+    /// The parts of `used` that are not charged to a specific client.
     queue_bytes: Cell<usize>,
     tracking_bytes: Cell<usize>,
     /// The fixed cost of all connections.
@@ -85,8 +85,8 @@ impl Budget {
         self.evictable.set(bytes as usize);
     }
 
-    /// Returns the bytes of data to evict for the first waiter that needs more than the whole
-    /// budget, or `None` if there is no such waiter.
+    /// Finds the first waiter that needs more than the whole budget, and returns how many bytes of
+    /// data must be evicted for it. Returns `None` if there is no such waiter.
     pub(crate) fn bytes_to_evict(&self) -> Option<u64> {
         let waiters = self.waiters.borrow();
         let needs = waiters.iter().take(SKIPPED_MAX).filter_map(|id| self.waiter(*id));
@@ -97,7 +97,7 @@ impl Budget {
     }
 
     /// Returns the bytes that clients have borrowed from the data set's share. Excludes in-flight
-    /// proposals, which the state machine charges.
+    /// proposals, because the state machine accounts for them.
     pub(crate) fn borrowed(&self) -> u64 {
         (self.used.get() - self.queue_bytes.get()).saturating_sub(self.guaranteed) as u64
     }
@@ -114,8 +114,8 @@ impl Budget {
     }
 
     /// Returns how many bytes a read or node-local command may allocate temporarily. The command
-    /// must free them before the next command runs. Since no entry is applied in between, the
-    /// result includes part of the memory reserved for applying entries.
+    /// must free them before the next command runs. No entry is applied during that time, so the
+    /// command may also use part of the memory reserved for applying entries.
     #[inline]
     pub(crate) fn read_bytes(&self) -> u64 {
         (self.available() + self.guaranteed) as u64
@@ -164,7 +164,7 @@ impl Budget {
     }
 
     /// Records that the data set uses `bytes`. If it has grown into memory that clients borrowed,
-    /// disconnects the largest clients.
+    /// disconnects the clients that use the most memory.
     #[inline]
     pub(crate) fn grow_data(&self, bytes: u64) {
         if bytes as usize > self.data_peak.get() {
@@ -208,8 +208,9 @@ impl Budget {
     /// Adds `elapsed` to the waiting time. If no waiter has received memory within `timeout`,
     /// disconnects the clients that are holding the memory.
     ///
-    /// If that would not free enough, the waiters' requests are refused. The exception is when
-    /// `is_draining` is set, which means that in-flight proposals are about to release memory.
+    /// If disconnecting them would not free enough memory, the waiters' requests are refused,
+    /// unless `is_draining` is set. That flag means that in-flight proposals are about to release
+    /// memory.
     pub(crate) fn expire_waiters(
         &self,
         elapsed: Duration,
@@ -295,9 +296,10 @@ impl Budget {
         self.used.get() + extra <= self.limit()
     }
 
-    /// Returns true if a client with a message backlog and `size` bytes of output may allocate
-    /// `extra` more. All backlogs together may use half of the budget, so that slow receivers do
-    /// not stall other clients. Clients with a larger backlog are disconnected first.
+    /// Returns true if a client may allocate `extra` more bytes when it has a message backlog and
+    /// `size` bytes of output. All backlogs combined are limited to half of the budget, so that
+    /// slow receivers do not stall other clients. Clients with a larger backlog are disconnected
+    /// first.
     fn try_reclaim_for_backlog(&self, extra: usize, size: usize) -> bool {
         let total = || {
             self.clients

@@ -32,7 +32,7 @@ const OUTPUT_BYTES_PAUSE: usize = 1 << 20;
 /// The pause threshold while more than half of the client memory budget is used.
 const OUTPUT_BYTES_PAUSE_LOW_MEMORY: usize = 16 << 10;
 /// The pause threshold for unauthenticated clients. It is small because anyone can open connections
-/// up to the client limit. While the budget is exhausted, it applies to all clients.
+/// up to the client limit. While the budget is exhausted, this threshold applies to all clients.
 const OUTPUT_BYTES_PAUSE_UNAUTHENTICATED: usize = 1 << 10;
 /// The connection stops running commands when its waiting reads use this much memory.
 const READ_BYTES_PAUSE: usize = 1 << 20;
@@ -68,8 +68,8 @@ bitflags::bitflags! {
         const READS_PAUSED = 1 << 4;
         /// The client was unauthenticated when its last command started.
         const UNAUTHENTICATED = 1 << 5;
-        /// A command that changes subscriptions is in flight. The node does not know which commands
-        /// the client may run until the queue is empty.
+        /// A command that changes subscriptions is in flight. Until the queue is empty, the node
+        /// cannot tell which commands the client is allowed to run.
         const SUBSCRIBING = 1 << 6;
         /// A transaction has been applied, but its reply is not filled in yet. Push messages must
         /// be queued after that reply.
@@ -214,8 +214,8 @@ impl ReplyQueue {
         self.error.take()
     }
 
-    /// Adds the immediate reply of a command that changed no data. If the reply does not fit in
-    /// memory, adds an error instead.
+    /// Adds the immediate reply to a command that did not change any data. If the reply does not
+    /// fit in memory, adds an error instead.
     pub(crate) fn reply(&mut self, protocol: Protocol, reply: &Reply<'_>) {
         if let Reply::Error(error) = reply {
             self.record_error(error);
@@ -678,7 +678,7 @@ impl ReplyQueue {
 
     /// Wakes the connection after reads have run. Does nothing if the read with `first_ticket` is
     /// still at the head and is waiting for memory. In that case the budget wakes the connection
-    /// later, and waking it here would cause a busy loop.
+    /// later. Waking it here would cause a busy loop.
     pub(crate) fn wake_after_reads(&mut self, first_ticket: Option<u64>) {
         let is_unchanged = first_ticket == Some(self.first);
         if !(is_unchanged && self.oversized_reply.is_some() && self.account.is_waiting()) {
@@ -702,7 +702,7 @@ impl ReplyQueue {
     }
 
     /// Sets the reply protocol of the running EXEC, because a HELLO in the transaction may have
-    /// changed it. The EXEC stalls the connection, so it is the client's last request.
+    /// changed it. The EXEC is always the client's last request, because it stalls the connection.
     pub(crate) fn set_exec_protocol(&mut self, new: Protocol) {
         let last = self.slots.iter_mut().rfind(|slot| matches!(slot, ReplySlot::Pending { .. }));
         if let Some(ReplySlot::Pending { protocol, .. }) = last

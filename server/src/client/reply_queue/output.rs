@@ -50,8 +50,8 @@ impl ReplyQueue {
         self.wake();
     }
 
-    /// Appends an invalidation message. Only these messages count against the hard limit, because
-    /// the client may also receive replies of any size.
+    /// Appends an invalidation message. Only invalidation messages count against the hard limit,
+    /// because ordinary replies to the same client may be arbitrarily large.
     pub(crate) fn push_invalidation(
         &mut self,
         protocol: Protocol,
@@ -93,8 +93,9 @@ impl ReplyQueue {
         self.output.len() - self.sent
     }
 
-    /// Discards the sent part of the output once it is at least half of the buffer. Waiting for an
-    /// empty buffer would not work, because a client that reads continuously may never drain it.
+    /// Discards the sent part of the output once it takes up at least half of the buffer. Waiting
+    /// for the buffer to empty would not work, because even a client that reads continuously may
+    /// never drain it.
     pub(crate) fn discard_sent(&mut self) {
         if self.sent == self.output.len() {
             self.output.clear();
@@ -168,8 +169,8 @@ impl ReplyQueue {
         self.recharge();
     }
 
-    /// Appends the reply to a read, or an error if the node cannot provide the memory. Returns
-    /// false if the read must wait for memory.
+    /// Appends the reply to a read, or appends an error if the node cannot provide the memory.
+    /// Returns false if the read must wait for memory.
     pub(super) fn append_read(&mut self, protocol: Protocol, reply: &Reply<'_>) -> bool {
         let bytes = encoded_bytes_max(reply, protocol);
         if self.missing_capacity(bytes) == 0 || self.grow_for_read(reply, bytes) {

@@ -50,7 +50,7 @@ fn push_message(queue: &mut ReplyQueue, text: &'static str, limit: OutputLimit, 
     queue.push(Protocol::Resp2, &message, limit, Duration::from_secs(now));
 }
 
-/// A message precedes pending replies, but follows the reply of a transaction that was already
+/// A message is sent before pending replies, but after the reply to a transaction that was already
 /// applied.
 #[test]
 fn messages_are_ordered_by_publish_time() {
@@ -255,7 +255,8 @@ fn exec_merges_local_and_logged_replies() {
     assert_eq!(queue.output, b"*4\r\n+OK\r\n:1\r\n:9\r\n:2\r\n*-1\r\n");
 }
 
-/// The limit is 1 KiB, and is lifted once the client authenticates.
+/// The output limit for an unauthenticated client is 1 KiB, and is lifted once the client
+/// authenticates.
 #[test]
 fn unauthenticated_client_has_low_output_limit() {
     let mut queue = ReplyQueue::default();

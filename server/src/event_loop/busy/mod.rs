@@ -126,8 +126,8 @@ pub(crate) struct NodeParts<'a> {
     pub(crate) lifecycle: &'a Lifecycle,
     pub(crate) clients: &'a Clients,
     pub(crate) acl_log: &'a mut AclLog,
-    /// The digest of the ACL users at the time the event loop last checked for clients that had
-    /// lost their permissions.
+    /// The digest of the ACL users as of the event loop's last check for clients that had lost
+    /// their permissions.
     pub(crate) users_digest: u128,
     /// The client whose read-only script is running outside the log. `None` while log entries are
     /// being applied.

@@ -283,8 +283,8 @@ impl<'a, 'n> Responder<'a, 'n> {
             errors::exec_aborted_by(&error)
         } else {
             session.fail_multi();
-            // The rest of the pipeline may run after the script has ended. Its EXEC must not
-            // succeed if the WATCH was rejected.
+            // The rest of the pipeline may run after the script has ended. If a WATCH was rejected,
+            // a later EXEC in that pipeline must not succeed.
             session.watch_failed |=
                 argv.first().is_some_and(|name| name.eq_ignore_ascii_case(b"WATCH"));
             error

@@ -54,8 +54,8 @@ impl<N: Listeners> ConnectionSet<N> {
         Self { net, event_loop: Rc::downgrade(event_loop), traffic, listeners, spawned, accepted }
     }
 
-    /// Registers a listener to accept connections from during scripts. It stays registered until
-    /// its owner drops it.
+    /// Registers a listener, so that connections can be accepted from it while a script runs. It
+    /// stays registered until its owner drops it.
     pub(crate) fn add_listener(&self, listener: &Rc<DirectListener<N::Stream>>) {
         let mut listeners = self.listeners.borrow_mut();
         listeners.retain(|listener| listener.strong_count() > 0);
@@ -74,7 +74,7 @@ impl<N: Listeners> ConnectionSet<N> {
         let admitted = event_loop.borrow_mut().admit(endpoints);
         match admitted {
             Ok(client) => self.spawn(Connection::new(Rc::clone(event_loop), stream, client)),
-            // a reply would need a TLS handshake, which the node has no capacity for
+            // a reply would require a TLS handshake, and the node has no capacity for one
             Err(_) if speaks_tls => {}
             Err(error) => drop(spawn_local(async move { reject_connection(stream, &error).await })),
         }
@@ -249,8 +249,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 }
 
-/// Whether the client's next command can be answered now. If an earlier reply is pending, `BUSY`
-/// could not be sent until the script ends, and by then the command can run.
+/// Whether the client's next command can be answered now. If an earlier reply is pending, a `BUSY`
+/// reply would be stuck behind it until the script ends, and by then the command could run
+/// normally.
 fn accepts_commands(client: &Client, responder: &Responder<'_, '_>) -> bool {
     let must_authenticate = responder.must_authenticate(&client.session.borrow());
     let mut replies = client.replies.borrow_mut();

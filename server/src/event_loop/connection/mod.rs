@@ -42,7 +42,8 @@ use crate::stats::Traffic;
 /// Output up to this many bytes is held until the end of the iteration.
 const OUTPUT_BYTES_HELD: usize = 16 * 1024;
 /// The maximum number of times that output is held back so that the reply to an in-flight write can
-/// be sent with it. On a single node the write is durable by then, unless the disk is slow.
+/// be sent with it. On a single node, this is long enough for the write to become durable, unless
+/// the disk is slow.
 const HOLDS_MAX: u32 = 8;
 /// The number of arguments that a command can have without a heap allocation.
 const ARGUMENTS_INLINE: usize = 8;
@@ -400,8 +401,8 @@ impl<S> Drop for Connection<S> {
     }
 }
 
-/// Decodes the next command within the limits that apply to its client. The error for an oversized
-/// request depends on the limit that it exceeded.
+/// Decodes the next command, enforcing the client's size limits. The error for an oversized request
+/// depends on which limit it exceeded.
 #[inline]
 fn decode(
     event_loop: &EventLoop,
@@ -635,7 +636,7 @@ mod tests {
     }
 
     /// A no-op write is answered immediately, unless some connection has a pending write or the log
-    /// has an unapplied entry. Either could create the key that the DEL targets.
+    /// has an unapplied entry. Either one could create the key that the test's DEL targets.
     #[test]
     fn no_op_write_does_not_overtake_pending_writes() {
         for is_in_log in [false, true] {

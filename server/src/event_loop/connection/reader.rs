@@ -37,7 +37,7 @@ impl RequestReader {
         &self.input[self.start..self.filled]
     }
 
-    /// Whether the reader holds nothing that belongs to its connection.
+    /// Whether the reader has no buffered input or other state for its connection.
     pub(super) fn is_empty(&self) -> bool {
         self.start == self.filled && self.discard.is_none()
     }

@@ -21,8 +21,8 @@ use crate::config::{Config, address};
 use crate::errors::RunError;
 use crate::ports::{Acceptor, Listeners};
 
-/// The pause after a failed `accept` (for example, out of file descriptors), so that the loop does
-/// not spin.
+/// The pause after a failed `accept` (for example, when the process is out of file descriptors), so
+/// that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The error code on a system without IPv6.
 const EAFNOSUPPORT: i32 = 97;

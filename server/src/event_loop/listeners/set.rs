@@ -39,8 +39,8 @@ struct OpenListener {
 }
 
 impl OpenListener {
-    /// Closes the listener and frees its address immediately. Only aborting the task would keep the
-    /// address bound until the event loop runs again.
+    /// Closes the listener and frees its address immediately. Merely aborting the task would leave
+    /// the address bound until the event loop runs again.
     fn close(self) {
         drop(self.accept_loop.upgrade().and_then(|accept_loop| accept_loop.take()));
         self.task.abort();
@@ -126,8 +126,8 @@ impl<N: Listeners> ListenerSet<N> {
     }
 
     /// Opens the listeners that `after` adds, and then closes those that it removes. If an old
-    /// listener holds the port of a new one, it is closed first, because `*` and a specific address
-    /// cannot share a port.
+    /// listener uses the same port as a new one, the old listener is closed first, because `*` and
+    /// a specific address cannot share a port.
     fn switch(&mut self, before: &Config, after: &Config) -> Result<(), ListenError> {
         let configured = Endpoint::all(after);
         for endpoint in &configured {

@@ -111,7 +111,7 @@ fn describe_certificate_error(certificate_error: &CertificateError) -> String {
             "its certificate has expired"
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "its certificate is not valid yet: compare the clocks"
+            "its certificate is not valid yet: check the clocks on both machines"
         }
         other => return format!("its certificate was rejected: {other}"),
     };

@@ -70,7 +70,7 @@ fn classify_error(error: io::Error) -> io::Error {
         }
         Some(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext {
             ..
-        })) => untrusted("its certificate is not valid yet: compare the clocks"),
+        })) => untrusted("its certificate is not valid yet: check the clocks on both machines"),
         _ => untrusted(error),
     }
 }
@@ -148,7 +148,7 @@ impl AsyncRead for PeerStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let stream = ready!(self.ready(context))?;
-        // A dialer finds out only on its first read that its certificate was rejected.
+        // A dialer does not learn that its certificate was rejected until its first read.
         Pin::new(stream).poll_read(context, buffer).map_err(classify_error)
     }
 }

@@ -1,8 +1,8 @@
 //! Verifies client certificates. In addition to the certificates that `rustls` trusts, it accepts
-//! two kinds that OpenSSL, and therefore Redis, accepts:
+//! two more kinds, because OpenSSL (and therefore Redis) accepts them:
 //!
-//! * X.509 v1 certificates, which `openssl x509 -req` creates without extensions, as in Redis's
-//!   instructions.
+//! * X.509 v1 certificates. `openssl x509 -req` creates these when no extensions are given, as in
+//!   Redis's instructions.
 //! * Self-signed certificates that are configured as a CA.
 
 use std::sync::Arc;

@@ -77,8 +77,8 @@ pub(super) enum SaveError {
     #[error("the path exists and is not an RDB file. Remove it, or choose another dbfilename")]
     NameInUse,
     #[error(
-        "another file was placed there while this node was running, and is kept for the next \
-         startup"
+        "another file was placed at that path while this node was running, and has been kept for \
+         the next startup"
     )]
     UnknownFile,
     #[error(transparent)]
@@ -131,8 +131,8 @@ impl RdbDirectory {
 }
 
 impl DirectoryState {
-    /// If the save would replace a file that this node did not write, returns the suffix under
-    /// which to preserve that file.
+    /// If the save would replace a file that this node did not write, returns the suffix to use for
+    /// the preserved copy of that file.
     fn suffix_for_copy(&self, request: &SaveRequest) -> Result<Option<&'static str>, SaveError> {
         let path = self.known.dir().join(&request.name);
         let existing = match fs::metadata(&path) {
@@ -152,8 +152,8 @@ impl DirectoryState {
             }
             Some(FileStatus::Saved) if self.known.is_writable() => Ok(None),
             // After a restart, a node without persistence does not recognize the file it saved, and
-            // preserves it as `.replaced`. The current file gets a different suffix so that it is
-            // not overwritten then.
+            // preserves it as `.replaced`. Use a different suffix here, so that the later copy does
+            // not overwrite this one.
             Some(status) if status != FileStatus::Replaced && !self.known.is_writable() => {
                 Ok(Some(".durable"))
             }

@@ -28,7 +28,7 @@ use crate::lifecycle::FatalError;
 use crate::ports::StopCause;
 use crate::redis_format::RdbCompatibility;
 
-/// After a failed save, the `save` rules wait this long, as in Redis.
+/// How long the `save` rules wait before retrying a failed save, as in Redis.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum number of snapshot attempts for one save. A node aborts at most two snapshots in a row
 /// to free memory.
@@ -101,8 +101,8 @@ enum SaveCause {
 #[derive(Debug)]
 enum SaveStage {
     /// Waiting until this node has applied every write that was acknowledged before the save began.
-    /// Without a leader, the wait ends at `deadline`, so that a cluster that has lost its quorum
-    /// can still be saved.
+    /// Without a leader, the wait ends at `deadline`, so that the data can still be saved after the
+    /// cluster has lost its quorum.
     CatchingUp { target: SaveTarget, deadline: Duration },
     /// Waiting for the next snapshot to begin.
     AwaitingSnapshot { deadline: Duration },

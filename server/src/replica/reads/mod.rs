@@ -33,7 +33,7 @@ use crate::stats::Counter;
 /// Reads that are waiting for a read index or a tick.
 pub(super) struct PendingReads {
     rounds: ReadRounds<ReplyTo>,
-    /// The applied index at which a tick was last requested.
+    /// The applied index at the time of the last tick request.
     tick_requested_at: Option<u64>,
     seed: Cell<u64>,
 }
@@ -195,8 +195,8 @@ impl Replica {
         }
     }
 
-    /// Requests a tick if a key is due to expire. An earlier request may have been lost in a leader
-    /// change, so this always sends a new one.
+    /// Requests a tick if a key is due to expire. Always sends a new request, because an earlier
+    /// one may have been lost in a leader change.
     pub(crate) fn request_tick_if_due(&mut self, env: &Env) {
         if self.machine.next_deadline().is_some_and(|due| due <= self.log_time(env)) {
             self.reads.tick_requested_at = None;

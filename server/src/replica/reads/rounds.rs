@@ -5,9 +5,9 @@
 //! while a round is in flight wait for the next one, because a round is valid only for reads that
 //! were invoked before it began.
 //!
-//! A read stays in these queues, with a deadline, only while it is waiting for the cluster. After
-//! that, only its own connection can delay it, through unsent output or an earlier request that has
-//! its own deadline.
+//! A read stays in these queues only while it is waiting for the cluster, and can time out only
+//! during that wait. Afterwards it can still be delayed by its own connection, either by unsent
+//! output or by an earlier request that has its own deadline.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -43,7 +43,7 @@ impl SnapshotCopies {
     }
 
     /// Sends the next bytes to all receivers. A receiver whose channel is full is dropped, so the
-    /// caller must first wait until [`Self::full_receiver`] finds none.
+    /// caller must first wait until [`Self::full_receiver`] returns `None`.
     pub(super) fn send(&mut self, bytes: &Bytes) {
         self.file.take_if(|file| file.try_send(bytes.clone()).is_err());
         self.clients.retain(|client| client.try_send(bytes.clone()).is_ok());

@@ -14,7 +14,7 @@ use crate::replica::Replica;
 const SNAPSHOT_INSTRUCTIONS_PER_BYTE: u64 = 1;
 /// The fixed part of the replay cost at which a snapshot becomes due.
 const DUE_INSTRUCTIONS: u64 = 2 * INSTRUCTIONS_PER_SECOND;
-/// The threshold also includes this multiple of the snapshot's own cost, so that snapshotting a
+/// The threshold also includes the snapshot's own cost times this factor, so that snapshotting a
 /// large state remains a small fraction of the total work.
 const DUE_SNAPSHOT_MULTIPLE: u64 = 8;
 /// A snapshot is taken at shutdown if it saves at least this much work at the next startup.
@@ -77,7 +77,7 @@ impl ReplayWork {
 const fn is_due(replay_instructions: u64, state_bytes: u64, node_id: u64) -> bool {
     let limit =
         DUE_INSTRUCTIONS + DUE_SNAPSHOT_MULTIPLE * SNAPSHOT_INSTRUCTIONS_PER_BYTE * state_bytes;
-    // All members count the same work. Staggering the limits keeps them from writing their
+    // All members compute the same replay cost. Staggering the limits keeps them from writing their
     // snapshots at the same time.
     replay_instructions > limit / 8 * (8 + node_id.wrapping_sub(1) % 8)
 }
@@ -151,8 +151,8 @@ impl Replica {
 mod tests {
     use super::*;
 
-    /// Work counts until a snapshot that covers it is durable. A snapshot that fails covers
-    /// nothing.
+    /// Replay work is counted until a snapshot that covers it is durable. A failed snapshot does
+    /// not reduce the estimate.
     #[test]
     fn only_durable_snapshots_reduce_replay_work() {
         let mut work = ReplayWork::default();

@@ -34,7 +34,8 @@ pub(super) struct ActiveRestore {
 enum RestoreError {
     #[error(
         "cannot continue from the state at entry {index}: {source}. Nothing was changed or lost. \
-         Start this node with the release that the other nodes run, or that it ran before."
+         Start this node with the same release as the other nodes, or with the release that it \
+         ran before."
     )]
     NewerRelease { index: u64, source: Box<dyn std::error::Error + Send + Sync> },
     #[error(
@@ -111,8 +112,8 @@ impl Replica {
         discards_old_state && !self.free_step()
     }
 
-    /// Returns the applied index that reads see, or `None` while the old state is discarded and the
-    /// new one is incomplete.
+    /// Returns the applied index that reads see. Returns `None` if the old state has been discarded
+    /// and the new one is not complete yet.
     #[inline]
     pub(crate) fn readable_index(&self) -> Option<u64> {
         let has_state =

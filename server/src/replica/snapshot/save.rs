@@ -78,8 +78,8 @@ impl Replica {
         self.snapshots.is_requested || self.snapshots.is_encoding() || self.status().is_saving()
     }
 
-    /// Records that the snapshot waited for a slow receiver. A client that delays writes or a
-    /// shutdown for too long is dropped.
+    /// Records that the snapshot waited for a slow receiver. A client is dropped if it holds up
+    /// writes or a shutdown for too long.
     pub(crate) fn record_snapshot_delay(&mut self, front: &Frontend, delay: Duration) {
         if self.snapshot_pressure(front.env.config()) >= 1.0 || front.lifecycle.is_closing() {
             self.snapshots.copies.record_write_delay(delay);
@@ -138,7 +138,7 @@ impl Replica {
 
     /// Returns the size of the data retained for the snapshot, as a fraction of the spare memory.
     /// The snapshot speeds up as this approaches 1. At 1 or above, writes wait. Without this limit,
-    /// a node that is full could need twice its memory.
+    /// a snapshot could double the memory use of a node that is already full.
     pub(crate) fn snapshot_pressure(&self, config: &Config) -> f64 {
         if self.snapshots.is_encoding() && self.machine.abandoned_snapshots() >= ABANDONED_MAX {
             return 1.0;

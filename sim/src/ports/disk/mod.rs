@@ -258,7 +258,7 @@ impl DiskImage {
         self.drop_unused_inodes();
     }
 
-    /// Decides the result of a sync once its delay has passed. Returns whether the sync takes
+    /// Determines the result of a sync once its delay has elapsed. Returns whether the sync takes
     /// effect.
     fn sync_outcome(&mut self) -> io::Result<bool> {
         if std::mem::take(&mut self.faults.sync_fails_once) {

@@ -33,7 +33,7 @@ pub enum Delay {
     Fixed(Duration),
     /// Uniformly distributed between the two values.
     Uniform(Duration, Duration),
-    /// Exponentially distributed with this mean, and at most 44 times the mean.
+    /// Exponentially distributed with this mean, and capped at 44 times the mean.
     Exponential(Duration),
     /// This delay in 99% of cases, and 50 times this delay otherwise.
     Bimodal(Duration),

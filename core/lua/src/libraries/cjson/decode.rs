@@ -61,7 +61,7 @@ fn unexpected(expected: &str, token: &Token<'_>, offset: usize) -> Error {
     error(format!("Expected {expected} but found {found} at character {}", offset + 1))
 }
 
-/// A table that is being filled, with the key of its next value.
+/// A table that is being filled, along with the key for its next value.
 enum OpenTable<'a> {
     Array(Table<'a>, usize),
     Object(Table<'a>, Value<'a>),

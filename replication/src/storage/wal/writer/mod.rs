@@ -242,7 +242,7 @@ struct LogWriter<D: Disk> {
     bytes: usize,
     /// `(request number, index)` for each append that has not been reported yet. The append can be
     /// reported once the log is written up to that index. If the append's entries were overwritten
-    /// while buffered, the index is that of the last replacement entry.
+    /// while they were buffered, the index refers to the last entry that replaced them.
     unreported: VecDeque<(u64, u64)>,
     no_space: bool,
     /// The last group that is sealed or does not need a seal. A change to the commit index requires

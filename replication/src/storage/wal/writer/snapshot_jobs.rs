@@ -91,8 +91,8 @@ impl<D: Disk> LogWriter<D> {
         Ok(())
     }
 
-    /// Handles a failed save. The log continues if the disk is full, or if the file is missing
-    /// because it was replaced or abandoned. Other errors are fatal.
+    /// Handles a failed save. The log writer keeps running if the disk is full, or if the file is
+    /// missing because it was replaced or abandoned. Other errors are fatal.
     pub(super) async fn on_save_failed(
         &mut self,
         number: u64,
