@@ -99,7 +99,7 @@ pub(crate) const LEARNER_CANNOT_LEAD: ReplyError = ReplyError::from_static(
 /// RAFT ADD on a node that has no peer address.
 pub(crate) const NO_PEER_ADDRESS: ReplyError = ReplyError::from_static(
     "ERR this node was started without --cluster, so other nodes cannot reach it: restart it with \
-     its peer address in --cluster 1=host:port, then add them. Nothing was changed",
+     its peer address in --cluster 1=host:port, then add the other nodes. Nothing was changed",
 );
 /// RAFT ADD with an invalid id or address.
 pub(crate) const INVALID_MEMBER: ReplyError = ReplyError::from_static(

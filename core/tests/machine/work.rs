@@ -292,8 +292,8 @@ fn payload_with_shared_name(entries: u16) -> Vec<u8> {
     payload
 }
 
-/// A short RESTORE payload can cause a long field name to be processed only a limited number of
-/// times.
+/// RESTORE limits how many times a short payload can make the server process a long field
+/// name.
 #[test]
 fn restore_limits_shared_field_names() {
     let mut world = World::new();

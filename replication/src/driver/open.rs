@@ -40,8 +40,8 @@ pub enum OpenError {
     /// The data directory belongs to another cluster.
     #[error(
         "this data directory belongs to the cluster of nodes {stored:?}, but the configuration \
-         lists {configured:?}. Nothing was changed. Use that cluster's --cluster, or choose \
-         another --dir. To grow a single node into a cluster, start it with a --cluster that \
+         lists {configured:?}. Nothing was changed. Set --cluster to the original list of \
+         nodes, or use a different --dir. To grow a single node into a cluster, start it with a --cluster that \
          lists only itself, and add the others with `steadfast cluster add`."
     )]
     OtherCluster {

@@ -123,7 +123,7 @@ impl LogClock {
     }
 
     /// Records a sample, even after a pause. Vote responses bypass the pause check because they
-    /// reply to this node's own request. Without their samples, a new leader could rely only on its
+    /// reply to this node's own request. Without their samples, a new leader would have only its
     /// own wall clock.
     pub(crate) fn record_sample(&mut self, now: Duration, sample: TimeSample) {
         if now < self.ignore_until {

@@ -252,7 +252,7 @@ fn appendfsync_cannot_become_stronger() {
     assert_eq!(query(&mut client, "CONFIG GET appendfsync"), "[appendfsync everysec]");
 }
 
-/// DEBUG and protected settings work once they are enabled. The replies are those of Redis.
+/// DEBUG and protected settings work once they are enabled. The replies match Redis's.
 #[test]
 fn protected_commands_can_be_enabled() {
     let dir = TempDir::new();

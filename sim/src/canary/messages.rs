@@ -15,7 +15,7 @@ pub(super) const SKIPPED: CanarySpec = CanarySpec::new(
 pub(super) const TWICE: CanarySpec = CanarySpec::new(
     "message-twice",
     InjectedBug::Product(Canary::MessageTwice),
-    "messages of some entries are delivered twice",
+    "messages from some log entries are delivered twice",
     &["messages", "protocol"],
 )
 .found_in("pubsub", 20);

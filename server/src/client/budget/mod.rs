@@ -23,7 +23,7 @@ use super::Client;
 const EVICTABLE_BYTES_MIN: usize = 64 << 10;
 /// Maximum number of waiters that one pass may skip because they need more memory than is free.
 const SKIPPED_MAX: usize = 16;
-/// The headroom for allocations that cannot wait is the guaranteed share divided by this value.
+/// Divide the guaranteed share by this value to get the headroom for urgent allocations.
 const HEADROOM_DIVISOR: usize = 16;
 /// The guaranteed share of a node whose memory is not limited.
 const UNLIMITED_BYTES: usize = usize::MAX / 4;

@@ -72,8 +72,8 @@ fn describe_error(error: &io::Error) -> Option<String> {
              --tls"
         }
         Some(Error::NoCertificatesPresented) => {
-            "it sent no certificate, but --tls-auth-clients requires one (`no` and `optional` do \
-             not)"
+            "it sent no certificate, but --tls-auth-clients requires one. To accept such clients, \
+             set it to `optional` or `no`"
         }
         Some(Error::InvalidCertificate(certificate_error)) => {
             return Some(describe_certificate_error(certificate_error));
