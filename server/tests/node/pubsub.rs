@@ -305,7 +305,7 @@ fn sentinel_port_announces_new_leader() {
     assert_eq!(query(&mut subscriber, "SUBSCRIBE +switch-master"), "[subscribe +switch-master 1]");
     assert_eq!(query(&mut subscriber, "PSUBSCRIBE +switch*"), "[psubscribe +switch* 2]");
     assert_eq!(query(&mut subscriber, "PING"), "[pong ]");
-    assert!(query(&mut subscriber, "SSUBSCRIBE x").starts_with("-ERR at this port"));
+    assert!(query(&mut subscriber, "SSUBSCRIBE x").starts_with("-ERR this port only serves"));
     assert!(query(&mut subscriber, "GET x").starts_with("-ERR Can't execute 'get'"));
     let mut client = cluster.nodes[follower].client();
     assert_eq!(
