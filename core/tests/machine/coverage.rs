@@ -44,6 +44,7 @@ const UNREACHABLE_ERRORS: &[(&str, &str)] = &[
     ("ERR invalid expire time, must", FIELDS_EXPIRE),
     ("ERR this command can", NEWER_COMMAND),
     ("ERR Increment is not", NEWER_COMMAND),
+    ("ERR must be exactly 16", NEWER_COMMAND),
     ("ERR LBOUND ", NEWER_COMMAND),
     ("ERR UBOUND ", NEWER_COMMAND),
     ("ERR max_burst and quantity can", NEWER_COMMAND),

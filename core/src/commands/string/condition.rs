@@ -90,12 +90,18 @@ impl<'a> Condition<'a> {
     /// Evaluates the condition for `key`. A missing key never equals the operand.
     ///
     /// # Errors
-    /// The key does not hold a string.
+    /// The key does not hold a string, or the key exists and the digest has the wrong length.
     pub(super) fn holds(&self, view: &View<'_>, key: &[u8]) -> Result<bool> {
         let Some(value) = view.string(key)? else { return Ok(!self.equal) };
         view.work().add_bytes(value.len());
         let is_equal = if self.by_digest {
-            digest_of(&value).as_bytes().eq_ignore_ascii_case(self.operand)
+            let digest = digest_of(&value);
+            if self.operand.len() != digest.len() {
+                return Err(ReplyError::from_static(
+                    "ERR must be exactly 16 hexadecimal characters",
+                ));
+            }
+            digest.as_bytes().eq_ignore_ascii_case(self.operand)
         } else {
             *value == *self.operand
         };
