@@ -45,7 +45,8 @@ const NEWER_OPTIONS: &[(&str, &[&str])] = &[
 /// field expiry commands added in 7.4, because Redis keeps counting an expired field until that
 /// field is accessed. The `HELP` texts are our own.
 pub fn is_redis_comparable(spec: &CommandSpec<Handler>) -> bool {
-    !["7.4", "8.", "9.", "0."].iter().any(|newer| spec.since.starts_with(newer)) && !spec.name.ends_with("|HELP")
+    !["7.4", "8.", "9.", "0."].iter().any(|newer| spec.since.starts_with(newer))
+        && !spec.name.ends_with("|HELP")
 }
 
 /// Returns whether a command's option is generated for comparisons with Redis 7.4. Pass `""` as the

@@ -1,5 +1,5 @@
 //! MONITOR, SLOWLOG, LATENCY, MEMORY and CLIENT LIST. The expected replies are those of Redis 7.4.
-//! The DOCTOR reports are worded differently, so their text is not compared.
+//! The DOCTOR reports are worded differently, so they are checked only on Steadfast.
 
 use steadfast_core::base::reply::Reply;
 
@@ -229,12 +229,7 @@ fn latency(server: Server) {
         assert_replies(
             &mut client,
             &[
-                (
-                    "LATENCY DOCTOR",
-                    "…",
-                ),
                 ("CONFIG SET latency-monitor-threshold 100000", "+OK"),
-                ("LATENCY DOCTOR", "…"),
                 ("LATENCY LATEST", "[]"),
                 ("LATENCY HISTORY command", "[]"),
                 ("LATENCY GRAPH command", "-ERR No samples available for event 'command'"),
@@ -278,7 +273,6 @@ fn slow_commands_are_events(server: Server) {
             &[
                 ("LATENCY HISTORY command", "[[:1…"),
                 ("LATENCY GRAPH command", "command - high …"),
-                ("LATENCY DOCTOR", "…"),
                 ("LATENCY RESET command", ":1"),
             ],
         );
@@ -292,7 +286,6 @@ fn memory(server: Server) {
         assert_replies(
             &mut client,
             &[
-                ("MEMORY DOCTOR", "…"),
                 ("MEMORY PURGE", "+OK"),
                 (
                     "MEMORY HELP",
@@ -378,3 +371,21 @@ test_on_node_and_redis!(
     slow_commands_are_events,
     memory,
 );
+
+#[test]
+fn doctor_reports_describe_the_node() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    assert_replies(
+        &mut node.client(),
+        &[
+            ("MEMORY DOCTOR", "This node uses too little memory…"),
+            ("LATENCY DOCTOR", "Latency monitoring is disabled…"),
+            ("CONFIG SET latency-monitor-threshold 100000", "+OK"),
+            ("LATENCY DOCTOR", "This node has recorded no latency spikes…"),
+            ("CONFIG SET latency-monitor-threshold 1", "+OK"),
+            ("EVAL for\ti=1,3000000\tdo\tend 0", "nil"),
+            ("LATENCY DOCTOR", "This node has recorded latency spikes…"),
+        ],
+    );
+}
