@@ -255,6 +255,13 @@ mod tests {
     }
 
     #[test]
+    fn uri_conflicts_with_a_port_after_the_subcommand() {
+        let line = "steadfast cluster -u redis://db status -p 7";
+        let mut parsed = CommandLine::parse_from(line.split(' '));
+        assert!(parsed.command.node_mut().is_some_and(|node| node.resolve_uri().is_err()));
+    }
+
+    #[test]
     fn server_help_has_sections_and_defaults() {
         let help = server_options().render_help().to_string();
         let (_, network) = help.split_once("\nNetwork:\n").expect("the section exists");

@@ -133,9 +133,10 @@ pub(crate) fn run(target: &InspectTarget) -> ExitCode {
         };
         if let Err(error) = writeln!(io::stdout(), "{text}") {
             // A closed pipe is the normal end of `steadfast inspect ... | head`.
-            if error.kind() != io::ErrorKind::BrokenPipe {
-                eprintln!("steadfast: cannot write the output: {error}");
+            if error.kind() == io::ErrorKind::BrokenPipe {
+                std::process::exit(0);
             }
+            eprintln!("steadfast: cannot write the output: {error}");
             std::process::exit(1);
         }
     };

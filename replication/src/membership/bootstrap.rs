@@ -426,7 +426,8 @@ impl Bootstrapper {
     fn not_added_message(&self) -> String {
         let text = format!(
             "this node is new and is waiting to be added to a cluster: run steadfast cluster add \
-             {}=host:port against a member of the cluster, with this node's host and peer port",
+             {}=host:port against a member of the cluster, with this node's host and peer port. \
+             If it replaces a node, use `cluster replace` instead",
             self.node_id
         );
         if self.has_secret {

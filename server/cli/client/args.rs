@@ -3,7 +3,7 @@
 use clap::{ArgAction, Args};
 
 use super::tls::TlsArgs;
-use super::uri::{ServerUri, UriError};
+use super::uri::{DEFAULT_HOST, DEFAULT_PORT, ServerUri, UriError};
 
 /// The address of a running node, and the credentials to use.
 #[derive(Debug, Clone, Args)]
@@ -14,10 +14,10 @@ pub(crate) struct NodeArgs {
     uri: Option<String>,
     /// The host of any node in the cluster. The other members are discovered through this node and
     /// contacted at their announced client addresses.
-    #[arg(short, long, global = true, default_value = "127.0.0.1")]
+    #[arg(short, long, global = true, default_value = DEFAULT_HOST)]
     pub(crate) host: String,
     /// The node's client port.
-    #[arg(short, long, global = true, default_value_t = 6379)]
+    #[arg(short, long, global = true, default_value_t = DEFAULT_PORT)]
     pub(crate) port: u16,
     /// The password. Defaults to the environment variable REDISCLI_AUTH or REDIS_PASSWORD.
     #[arg(short = 'a', long = "pass", global = true)]
@@ -37,9 +37,13 @@ impl NodeArgs {
     /// Copies the parts of `--uri` into the other fields. `--user` and `--pass` take precedence.
     ///
     /// # Errors
-    /// Fails if the URI is invalid.
+    /// Fails if the URI is invalid, or if a host or port is also given.
     pub(crate) fn resolve_uri(&mut self) -> Result<(), UriError> {
         let Some(text) = self.uri.take() else { return Ok(()) };
+        // clap misses the conflict if the options are on different sides of a subcommand.
+        if self.host != DEFAULT_HOST || self.port != DEFAULT_PORT {
+            return Err(UriError::Conflict);
+        }
         let uri = ServerUri::parse(&text)?;
         (self.host, self.port) = (uri.host, uri.port);
         self.user = self.user.take().or(uri.user);

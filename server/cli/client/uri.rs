@@ -1,5 +1,8 @@
 //! Parses `redis://[[user:]password@]host[:port][/db]`, and `rediss://` for TLS.
 
+pub(super) const DEFAULT_HOST: &str = "127.0.0.1";
+pub(super) const DEFAULT_PORT: u16 = 6379;
+
 /// An invalid URI. The messages never repeat the URI, which may contain a password.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UriError {
@@ -15,6 +18,10 @@ pub(crate) enum UriError {
     Database,
     #[error("the user name and the password in the URI must be UTF-8")]
     Credentials,
+    #[error("write `@` as `%40` in the user name and the password")]
+    UnescapedAt,
+    #[error("a URI cannot be combined with --host or --port")]
+    Conflict,
 }
 
 /// The server that a URI names, with the defaults filled in.
@@ -33,6 +40,10 @@ impl ServerUri {
     /// # Errors
     /// Fails if the URI is malformed, or selects a database other than 0.
     pub(crate) fn parse(text: &str) -> Result<Self, UriError> {
+        // Otherwise a part of the password would become the host, and appear in error messages.
+        if text.matches('@').count() > 1 {
+            return Err(UriError::UnescapedAt);
+        }
         let uri = parse(text.as_bytes())?;
         if uri.db.is_some_and(|db| db != b"0") {
             return Err(UriError::Database);
@@ -43,8 +54,8 @@ impl ServerUri {
             is_tls: uri.is_tls,
             user: uri.user.map(utf8).transpose()?,
             password: uri.password.map(utf8).transpose()?,
-            host: uri.host.unwrap_or_else(|| "127.0.0.1".to_owned()),
-            port: uri.port.map_or(Some(6379), port).ok_or(UriError::Port)?,
+            host: uri.host.unwrap_or_else(|| DEFAULT_HOST.to_owned()),
+            port: uri.port.map_or(Some(DEFAULT_PORT), port).ok_or(UriError::Port)?,
         })
     }
 }
@@ -161,6 +172,7 @@ mod tests {
         assert_eq!(ServerUri::parse("redis://host/0").map(|uri| uri.port), Ok(6379));
         assert_eq!(ServerUri::parse("redis://host/1"), Err(UriError::Database));
         assert_eq!(ServerUri::parse("redis://%ff@host"), Err(UriError::Credentials));
+        assert_eq!(ServerUri::parse("redis://:p@ss@host"), Err(UriError::UnescapedAt));
         for port in ["", "0", "63x", "70000"] {
             assert_eq!(ServerUri::parse(&format!("redis://host:{port}")), Err(UriError::Port));
         }

@@ -25,7 +25,7 @@ pub(super) enum ClusterError {
     #[error("node {id} stopped responding: {source}. See `steadfast cluster status`.")]
     LeaderLost { id: u64, source: io::Error },
     /// No leader has accepted the request.
-    #[error("{0} Nothing was changed.")]
+    #[error("{}. Nothing was changed.", .0.to_string().trim_end_matches('.'))]
     NotStarted(#[source] Box<Self>),
     /// The leader rejected the request with this message.
     #[error("{0}")]

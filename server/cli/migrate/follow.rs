@@ -29,8 +29,9 @@ fn source(args: &ImportArgs, from: &str) -> Result<Source, MigrateError> {
     let uri = if from.contains("://") {
         ServerUri::parse(from).map_err(MigrateError::SourceUri)?
     } else {
-        let (host, port) =
-            parse_address(from).ok_or_else(|| MigrateError::SourceAddress(from.to_owned()))?;
+        let (host, port) = parse_address(from)
+            .filter(|_| !from.contains('@'))
+            .ok_or(MigrateError::SourceAddress)?;
         ServerUri { is_tls: false, user: None, password: None, host, port }
     };
     let from_env = || std::env::var("IMPORT_FROM_PASSWORD").ok();

@@ -17,8 +17,8 @@ use crate::replay::ReplayError;
 pub(super) enum MigrateError {
     #[error("cannot start: {0}. Nothing was changed")]
     Runtime(#[source] io::Error),
-    #[error("--from {0} is not of the form host:port")]
-    SourceAddress(String),
+    #[error("--from must be `host:port` or a `redis://` URI. Nothing was changed")]
+    SourceAddress,
     #[error("--from: {0}. Nothing was changed")]
     SourceUri(#[source] crate::client::uri::UriError),
     #[error(

@@ -244,6 +244,7 @@ fn shutdown(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOut
         return Err(ReplyError::SYNTAX).into();
     }
     node.rdb_saves.set_shutdown_option((has("SAVE") || has("NOSAVE")).then(|| has("SAVE")));
+    tracing::info!("shutdown requested by a client: finishing requests in progress");
     node.front.lifecycle.request_shutdown();
     node.front.env.request_flush();
     LocalOutcome::Close(None) // clients treat the closed connection as success

@@ -33,7 +33,8 @@ pub enum ConfigError {
     Value { location: String, value: String, source: ValueError },
     #[error(
         "cannot use the cluster secret in {origin}: {source}. Nothing was changed. It must be one line of text, or two during a \
-         rotation; {ADVICE}."
+         rotation. For a new cluster, {ADVICE}. To join a cluster, run `steadfast cluster \
+         secret DIR` on a member."
     )]
     ClusterSecret { origin: String, source: Box<dyn Error + Send + Sync> },
     #[error("Aborting Redis startup because of ACL errors: {0}")]

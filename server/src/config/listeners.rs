@@ -156,7 +156,6 @@ macro_rules! file {
     };
 }
 
-/// The listener and TLS settings.
 pub(super) const SOCKETS: &[Directive] = &[
     directive(
         "unixsocket",

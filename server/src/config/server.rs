@@ -40,7 +40,6 @@ pub(super) const fn directive(
     Directive { name, aliases: &[], syntax, description, effect }
 }
 
-/// The client, cluster, storage and replicated settings.
 pub(super) const NETWORK: &[Directive] = &[
     directive(
         "port",

@@ -55,6 +55,21 @@ pub(super) fn take_longest_sync() -> Duration {
 
 const LOCK_FILE: &str = "lock";
 const SNAPSHOT_PREFIX: &str = "snapshot";
+/// A stopping node closes its connections before it releases the lock. These retries let a script
+/// restart or inspect the node right after SHUTDOWN.
+const LOCK_RETRIES: u32 = 100;
+const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// Calls `try_lock` until the lock is free, at most [`LOCK_RETRIES`] more times.
+fn retry_lock(mut try_lock: impl FnMut() -> Result<(), TryLockError>) -> Result<(), TryLockError> {
+    for _ in 0..LOCK_RETRIES {
+        match try_lock() {
+            Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_RETRY_PAUSE),
+            result => return result,
+        }
+    }
+    try_lock()
+}
 
 impl FileDisk {
     /// Opens and locks a data directory, creating it if necessary.
@@ -100,7 +115,7 @@ impl FileDisk {
         is_writable: bool,
         to_error: impl Fn(io::Error) -> DirectoryError,
     ) -> Result<Self, DirectoryError> {
-        match lock.as_ref().map_or(Ok(()), File::try_lock) {
+        match lock.as_ref().map_or(Ok(()), |file| retry_lock(|| file.try_lock())) {
             Ok(()) => Self::new(path, lock, is_writable).map_err(to_error),
             Err(TryLockError::WouldBlock) => {
                 Err(DirectoryError::Locked(path.display().to_string()))
@@ -314,6 +329,12 @@ impl ports::File for DiskFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lock_is_retried_until_it_is_released() {
+        let mut results = (0..3).map(|_| Err(TryLockError::WouldBlock));
+        assert!(retry_lock(|| results.next().unwrap_or(Ok(()))).is_ok());
+    }
 
     #[test]
     fn random_ids_are_distinct() {
