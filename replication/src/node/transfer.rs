@@ -80,10 +80,14 @@ impl Node {
 
     /// Returns whether the responsive followers could commit entries without this node's disk.
     fn do_followers_form_majority(&self) -> bool {
+        let peers = self.changes.last_response.keys().copied();
+        self.is_quorum(&peers.filter(|id| self.has_responded_recently(*id)).collect::<Vec<_>>())
+    }
+
+    /// Returns whether the peer has responded to this leader within an election timeout.
+    fn has_responded_recently(&self, peer: u64) -> bool {
         let timeout = self.config.election_ticks as u64;
-        let responsive =
-            self.changes.last_response.iter().filter(|(_, at)| **at + timeout >= self.ticks);
-        self.is_quorum(&responsive.map(|(id, _)| *id).collect::<Vec<_>>())
+        self.changes.last_response.get(&peer).is_some_and(|at| at + timeout >= self.ticks)
     }
 
     /// Starts a transfer to the given peer, or to the active voter with the longest log. Returns
@@ -107,10 +111,14 @@ impl Node {
             let is_fit = !self.is_peer_rejoining(id) && !self.repair.has_diverged(id);
             id != own_id && tracker.conf().voters().contains(id) && is_fit
         };
-        let peers =
-            tracker.iter().filter(|(id, progress)| can_lead(**id) && progress.recent_active);
-        let best = peers
-            .max_by_key(|(id, progress)| (preference(**id), progress.matched, u64::MAX - **id));
+        // Raft clears `recent_active` once per election timeout, so a healthy peer lacks the flag
+        // until its next response.
+        let peers = tracker.iter().filter(|(id, progress)| {
+            can_lead(**id) && (progress.recent_active || self.has_responded_recently(**id))
+        });
+        let best = peers.max_by_key(|(id, progress)| {
+            (preference(**id), progress.recent_active, progress.matched, u64::MAX - **id)
+        });
         best.map(|(id, _)| *id)
     }
 }

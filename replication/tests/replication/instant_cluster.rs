@@ -313,3 +313,19 @@ fn reachability_is_tracked_per_incarnation() {
     assert_eq!(cluster.node(second).role(), Role::Leader);
     assert_eq!(cluster.reachability_changes.split_off(1), []);
 }
+
+/// The raft crate clears its own activity flags once per election timeout. A transfer that is
+/// requested right after that must still find its target.
+#[test]
+fn transfer_succeeds_at_every_tick_of_an_election_timeout() {
+    for delay in 0..node_config(1).election_ticks {
+        let (mut cluster, leader) = InstantCluster::new();
+        cluster.tick(delay);
+        // One more tick, whose heartbeats have not been answered yet.
+        let node = cluster.nodes.get_mut(&leader).expect("node should exist");
+        node.step(cluster.now, 1000, Input::Tick);
+        let [target, _] = InstantCluster::others(leader);
+        cluster.input(leader, Input::TransferLeadership { to: Some(target) });
+        assert_eq!(cluster.node(target).role(), Role::Leader, "after {delay} ticks");
+    }
+}
