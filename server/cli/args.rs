@@ -51,7 +51,7 @@ impl CommandLine {
         let mut parsed = Self::parse_from(argv);
         // Not a clap value parser, whose error message would repeat the password in the URI.
         if let Some(Err(error)) = parsed.command.node_mut().map(NodeArgs::resolve_uri) {
-            clap::Error::raw(ErrorKind::InvalidValue, format!("--uri: {error}\n")).exit();
+            clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n")).exit();
         }
         parsed
     }

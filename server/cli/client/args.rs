@@ -39,6 +39,9 @@ impl NodeArgs {
     /// # Errors
     /// Fails if the URI is invalid, or if a host or port is also given.
     pub(crate) fn resolve_uri(&mut self) -> Result<(), UriError> {
+        if self.host.contains(['/', '@']) {
+            return Err(UriError::InHost);
+        }
         let Some(text) = self.uri.take() else { return Ok(()) };
         // clap misses the conflict if the options are on different sides of a subcommand.
         if self.host != DEFAULT_HOST || self.port != DEFAULT_PORT {

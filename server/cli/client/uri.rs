@@ -18,10 +18,14 @@ pub(crate) enum UriError {
     Database,
     #[error("the user name and the password in the URI must be UTF-8")]
     Credentials,
-    #[error("write `@` as `%40` in the user name and the password")]
+    #[error("write `@` as `%40` in the user name and the password of the URI")]
     UnescapedAt,
     #[error("a URI cannot be combined with --host or --port")]
     Conflict,
+    #[error("query parameters are not supported in the URI")]
+    Query,
+    #[error("pass a URI with --uri, not with --host")]
+    InHost,
 }
 
 /// The server that a URI names, with the defaults filled in.
@@ -43,6 +47,9 @@ impl ServerUri {
         // Otherwise a part of the password would become the host, and appear in error messages.
         if text.matches('@').count() > 1 {
             return Err(UriError::UnescapedAt);
+        }
+        if text.rsplit('@').next().is_some_and(|address| address.contains('?')) {
+            return Err(UriError::Query);
         }
         let uri = parse(text.as_bytes())?;
         if uri.db.is_some_and(|db| db != b"0") {
@@ -103,8 +110,9 @@ pub(crate) fn parse(uri: &[u8]) -> Result<Uri<'_>, UriError> {
     parsed.db = db.filter(|db| !db.is_empty());
     let (host, port) = match authority {
         [b'[', ipv6 @ ..] => match split_at_byte(ipv6, b']') {
-            (host, Some(port)) => (host, port.strip_prefix(b":")),
-            (host, None) => (host, None),
+            (host, None | Some([])) => (host, None),
+            (host, Some([b':', port @ ..])) => (host, Some(port)),
+            (_, Some(_)) => return Err(UriError::Port),
         },
         _ => split_at_byte(authority, b':'),
     };
@@ -162,7 +170,7 @@ mod tests {
         assert_eq!(parsed.password, Some(b"secret".into()));
         assert_eq!((parsed.host.as_deref(), parsed.port, parsed.db), (Some("host"), None, None));
         assert_eq!(parse(b"redis://").expect("the URI is valid"), Uri::default());
-        for invalid in ["http://x", "redis://%4@x", "redis://%zz@x"] {
+        for invalid in ["http://x", "redis://[::1]7", "redis://%4@x", "redis://%zz@x"] {
             assert!(parse(invalid.as_bytes()).is_err(), "{invalid}");
         }
     }

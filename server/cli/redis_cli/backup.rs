@@ -110,7 +110,7 @@ pub(crate) fn backup(args: &BackupArgs) -> ExitCode {
     let mut session = Session::new(options);
     let done = session.connect().and_then(|()| fetch(&mut session, &args.file, |_| ()));
     let checked = done.and_then(|(bytes, _)| {
-        if args.file.as_os_str() == STANDARD_OUTPUT {
+        if args.file.as_os_str() == STANDARD_OUTPUT || is_special(&args.file) {
             return Ok(());
         }
         let shown = args.file.display();
@@ -170,19 +170,30 @@ fn save(
     if file.as_os_str() == STANDARD_OUTPUT {
         return write(&mut io::stdout().lock());
     }
-    let mut temp_path = file.as_os_str().to_owned();
+    let write_error = |error: io::Error| cannot_write(file, &error);
+    if is_special(file) {
+        return write(&mut File::options().write(true).open(file).map_err(write_error)?);
+    }
+    // Replace the target of a symbolic link, not the link.
+    let target = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
+    let mut temp_path = target.clone().into_os_string();
     temp_path.push(".part");
     let part = PathBuf::from(temp_path);
-    let write_error = |error: io::Error| cannot_write(file, &error);
     let mut out = create_private_file(&part).map_err(write_error)?;
     let written = write(&mut out).and_then(|bytes| {
-        let renamed = out.sync_all().and_then(|()| rename_durably(&part, file));
+        let renamed = out.sync_all().and_then(|()| rename_durably(&part, &target));
         renamed.map_err(write_error).map(|()| bytes)
     });
     if written.is_err() {
         let _ = fs::remove_file(&part); // best-effort cleanup
     }
     written
+}
+
+/// Returns whether `file` exists and is not a regular file. A device or a pipe must be written in
+/// place, and cannot be read back.
+fn is_special(file: &Path) -> bool {
+    fs::metadata(file).is_ok_and(|metadata| !metadata.is_file())
 }
 
 fn cannot_write(file: &Path, error: &io::Error) -> CliError {
@@ -293,5 +304,20 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn save_keeps_symbolic_links_and_special_files() {
+        let dir = tempfile::tempdir().expect("the temporary directory is writable");
+        let [target, link, socket] = ["target", "link", "socket"].map(|it| dir.path().join(it));
+        fs::write(&target, "old").expect("the directory is writable");
+        std::os::unix::fs::symlink(&target, &link).expect("the directory is writable");
+        let _listener = std::os::unix::net::UnixListener::bind(&socket).expect("the path is free");
+        let write = |out: &mut dyn Write| {
+            out.write_all(b"new").map(|()| 3).map_err(|error| cannot_write(&link, &error))
+        };
+        assert!(save(&link, write).is_ok() && link.is_symlink());
+        assert_eq!(fs::read(&target).expect("the file exists"), b"new");
+        assert!(save(&socket, write).is_err() && is_special(&socket));
     }
 }

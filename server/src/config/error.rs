@@ -24,6 +24,8 @@ pub enum ConfigError {
     UnknownSetting { location: String, name: String },
     #[error("{location}: unknown setting `{name}`. Did you mean `{suggestion}`?")]
     MisspelledSetting { location: String, name: String, suggestion: &'static str },
+    #[error("{location}: separate `{name}` from its value with a space")]
+    MissingSpace { location: String, name: String },
     #[error(
         "{0}: this server cannot run as a Sentinel. No Sentinel is needed, because every node \
          answers Sentinel clients (docs/discovery.md)"

@@ -102,7 +102,8 @@ fn unknown(location: &str, name: &str) -> ConfigError {
     }
     let name = leading_name(name).to_owned(); // the rest of `requirepass=x` is a secret
     let location = location.to_owned();
-    match super::directive::most_similar(&name).filter(|suggestion| *suggestion != name) {
+    match super::directive::most_similar(&name) {
+        Some(suggestion) if suggestion == name => ConfigError::MissingSpace { location, name },
         Some(suggestion) => ConfigError::MisspelledSetting { location, name, suggestion },
         None => ConfigError::UnknownSetting { location, name },
     }

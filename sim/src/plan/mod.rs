@@ -209,8 +209,8 @@ impl Plan {
 
     /// Returns the names of the enabled workloads, separated by commas.
     fn workload_names(&self) -> String {
-        let kinds = self.header.mix.kinds.iter().map(|kind| format!("{kind:?}").to_lowercase());
-        kinds.collect::<Vec<_>>().join(", ")
+        let names = serde_json::to_string(&self.header.mix.kinds).expect("names are valid JSON");
+        names.replace(['[', ']', '"'], "").replace(',', ", ")
     }
 }
 
