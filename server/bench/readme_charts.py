@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Measures and draws the two charts of the README, and writes them to docs/images.
 
-failover.svg shows the write rate of two clients of a three-node cluster while the leader is killed. performance.svg compares the
-throughput of one node with a redis-server or valkey-server (the peer), in the same way as compare.py."""
+failover.svg shows the write rate of two clients of a three-node cluster while the leader is killed, for the round with the median
+pause. performance.svg compares the throughput of one node with a redis-server or valkey-server (the peer), in the same way as compare.py."""
 
 import contextlib
+import itertools
 import statistics
 import subprocess
 import time
@@ -48,18 +49,26 @@ def measure_failover(options):
     return sorted(write.completed - killed for writer in writers for write in writer.acknowledged)
 
 
-def draw_failover(times):
+def longest_pause(times):
+    return max(later - earlier for earlier, later in itertools.pairwise(times))
+
+
+def draw_failover(rounds):
+    """Draws the round with the median pause."""
+    rounds = sorted(rounds, key=longest_pause)
+    times = rounds[len(rounds) // 2]
+    shortest, median, longest = map(longest_pause, (rounds[0], times, rounds[-1]))
     figure, axes = plt.subplots(figsize=(8, 2.8))
     buckets = round((SECONDS_BEFORE_KILL + SECONDS_AFTER_KILL) / BUCKET_SECONDS)
     weights = [1 / BUCKET_SECONDS] * len(times)
-    axes.hist(times, buckets, (-SECONDS_BEFORE_KILL, SECONDS_AFTER_KILL), weights=weights, histtype="stepfilled", color=BLUE)
-    pause = max(later - earlier for earlier, later in zip(times, times[1:]))
+    axes.hist(times, buckets, range=(-SECONDS_BEFORE_KILL, SECONDS_AFTER_KILL), weights=weights, histtype="stepfilled", color=BLUE)
     axes.axvline(0, color=RED)
     axes.margins(x=0, y=0.2)
     axes.annotate("kill -9 of the leader", (0, 0.92), xycoords=("data", "axes fraction"), xytext=(5, 0), textcoords="offset points",
                   color=RED)
-    axes.set_title(f"Failover: a pause of {pause:.1f} s, no errors, none of {len(times):,} writes lost or repeated", loc="left")
-    axes.set(xlabel="Seconds", ylabel="Writes per second")
+    axes.set_title(f"Failover: a pause of {median:.1f} s, no errors, none of {len(times):,} writes lost or repeated", loc="left")
+    axes.set(xlabel=f"Seconds (the median of {len(rounds)} failovers, with pauses from {shortest:.1f} to {longest:.1f} s)")
+    axes.set(ylabel="Writes per second")
     save(figure, "failover.svg")
 
 
@@ -83,7 +92,7 @@ def draw_throughput(ratios, peer_name):
     axes.axvline(1, color=GREY, linestyle="--")
     axes.invert_yaxis()
     figure.suptitle(f"Throughput of one node relative to {peer_name} (higher is better)")
-    axes.set_xlabel("Median ratio with its 95 % confidence interval")
+    axes.set_xlabel("Median ratio with its 95% confidence interval")
     save(figure, "performance.svg")
 
 
@@ -101,13 +110,13 @@ def save(figure, name):
 
 def main():
     parser = common.argument_parser(__doc__, "steadfast", "load", "peer")
-    common.add_count(parser, "--rounds", 7, "rounds per workload")
+    common.add_count(parser, "--rounds", 9, "failovers, and rounds per workload")
     common.add_count(parser, "--requests", 60_000, "requests per round; four times as many with pipelines, a tenth with one client")
     common.add_count(parser, "--keys", 100_000, "number of keys")
     common.add_count(parser, "--bytes", 64, "length of a value")
     options = parser.parse_args()
     plt.rcParams.update({"axes.spines.top": False, "axes.spines.right": False, "svg.hashsalt": "steadfast"})
-    draw_failover(measure_failover(options))
+    draw_failover([measure_failover(options) for _ in range(options.rounds)])
     ratios = {label: measure_throughput(options, *workload) for label, *workload in WORKLOADS}
     for label, rounds in ratios.items():
         print("{}: {:.2f} ({:.2f} to {:.2f})".format(label, statistics.median(rounds), *compare.confidence_interval(rounds)))
