@@ -197,7 +197,7 @@ def test_image_is_small():
 
 def test_launchpad_starts_nothing_when_redis_is_disabled():
     set_enable_redis("false")
-    assert "nothing" in shell("./launchpad.sh run-local")
+    assert "enables no service" in shell("./launchpad.sh run-local")
     assert not shell("docker ps --all --quiet")
 
 
