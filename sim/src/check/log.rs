@@ -106,7 +106,7 @@ fn check_operations(
         violations.extend(log_time::check(log, &last_send_times(operations, &positions), clocks));
     }
     if violations.is_empty() {
-        let reads = ReadChecker { operations, model, bounded_clocks: clocks.are_bounded() };
+        let reads = ReadChecker { operations, model, lag_ms: clocks.lag_ms() };
         violations.extend(reads.check(&positions, &connections));
     }
     violations
@@ -293,10 +293,10 @@ fn describe_mismatch(sent: &[&Operation], logged: &[ExecutedRequest]) -> Violati
 // Reads that bypass the log.
 
 /// Returns the range of log time in which an operation ran.
-fn window_of(operation: &Operation) -> TimeWindow {
+fn window_of(operation: &Operation, lag_ms: u64) -> TimeWindow {
     let returned = operation.returned.unwrap_or(Duration::MAX / 2);
     TimeWindow {
-        from_ms: log_time::real_ms(operation.invoked).saturating_sub(log_time::LAG_MS),
+        from_ms: log_time::real_ms(operation.invoked).saturating_sub(lag_ms),
         to_ms: log_time::real_ms(returned) + log_time::deviation_ms(returned),
     }
 }
@@ -327,7 +327,8 @@ impl AcknowledgedIndexes {
 struct ReadChecker<'a> {
     operations: &'a [Operation],
     model: &'a Model,
-    bounded_clocks: bool,
+    /// How far log time may lag behind real time, or `None` if the clocks are unbounded.
+    lag_ms: Option<u64>,
 }
 
 impl ReadChecker<'_> {
@@ -424,7 +425,7 @@ impl ReadChecker<'_> {
         if operation.request.is_stale() {
             return Some(TimeWindow { from_ms: 0, to_ms: self.model.stamp_at(until) });
         }
-        self.bounded_clocks.then(|| window_of(operation))
+        self.lag_ms.map(|lag_ms| window_of(operation, lag_ms))
     }
 
     /// Returns the earliest index in `floor..=ceiling` whose state produces this reply, or `None`

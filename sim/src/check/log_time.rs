@@ -51,7 +51,10 @@ pub fn real_ms(at: Duration) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClockModel {
     /// All clocks stay close to real time.
-    Bounded,
+    Bounded {
+        /// How far log time may lag behind real time, in milliseconds.
+        lag_ms: u64,
+    },
     /// Clocks may show any time.
     Unbounded {
         /// How far a new leader's log time may be ahead of the previous leader's, in milliseconds.
@@ -63,7 +66,7 @@ impl ClockModel {
     /// Returns the clock model of a plan.
     pub fn of(plan: &Plan) -> Self {
         if plan.header.class.has_bounded_clocks() {
-            return Self::Bounded;
+            return Self::Bounded { lag_ms: LAG_MS + unmeasured_delay_ms(plan) };
         }
         let is_suspend = |planned: &&PlannedFault| matches!(planned.fault, Fault::Suspend { .. });
         let suspended_ms: u64 =
@@ -89,10 +92,29 @@ impl ClockModel {
         at.as_millis() as u64 * FAST_PERCENT / 100 + LAG_MS + terms * each_term
     }
 
-    /// Returns whether log time can be compared with real time.
-    pub fn are_bounded(self) -> bool {
-        self == Self::Bounded
+    /// Returns how far log time may lag behind real time, in milliseconds, or `None` if the two
+    /// cannot be compared.
+    pub const fn lag_ms(self) -> Option<u64> {
+        if let Self::Bounded { lag_ms } = self { Some(lag_ms) } else { None }
     }
+}
+
+/// Returns the additional lag that is possible if a majority restarts on a slow network.
+///
+/// A restarted node cannot measure the delay of its first time samples. If no voter of a new leader
+/// has measured it, the leader continues from the delayed sample, which can only postpone expiry.
+fn unmeasured_delay_ms(plan: &Plan) -> u64 {
+    let faults = || plan.faults.iter().map(|planned| &planned.fault);
+    let restarts =
+        faults().filter(|fault| matches!(fault, Fault::Kill { .. } | Fault::PowerCut { .. }));
+    let delays: Vec<u64> = faults()
+        .filter_map(
+            |fault| if let Fault::SlowNetwork { ms, .. } = fault { Some(*ms) } else { None },
+        )
+        .collect();
+    let is_majority = |count: usize| count as u64 > plan.nodes() / 2;
+    let is_possible = is_majority(restarts.count()) && is_majority(delays.len());
+    delays.into_iter().max().filter(|_| is_possible).unwrap_or(0)
 }
 
 /// Checks all stamps in the log. `sent` maps each entry to the time when the last of its requests
@@ -102,7 +124,7 @@ pub fn check(
     sent: &BTreeMap<u64, Duration>,
     clocks: ClockModel,
 ) -> Vec<Violation> {
-    let mut found = check_stamps(log, sent, clocks.are_bounded().then_some(LAG_MS));
+    let mut found = check_stamps(log, sent, clocks.lag_ms());
     if found.is_empty() {
         found.extend(find_jump(log, sent, clocks));
     }
@@ -159,7 +181,7 @@ fn find_jump(
     clocks: ClockModel,
 ) -> Option<Violation> {
     let new_leader = match clocks {
-        ClockModel::Bounded => 0,
+        ClockModel::Bounded { .. } => 0,
         ClockModel::Unbounded { new_leader_ms } => new_leader_ms as i64,
     };
     let new_leader = Some(new_leader).filter(|_| !has_restart(log));

@@ -84,8 +84,9 @@ impl ClockHistory {
             let gain_max = clocks.gain_max_ms(at, terms.len() as u64) as i64;
             let ahead = stamp.time.0 as i64 - real_ms(at) as i64;
             let (error, error_before) = (ahead + stamp.wall_offset.0, ahead + before.wall_offset.0);
-            let settled =
-                sample.agreement.filter(|(since, _)| at >= led_since.max(*since) + SETTLED_AFTER);
+            let settled = sample.agreement.filter(|(since, _)| {
+                at >= led_since.max(*since) + SETTLED_AFTER && !is_committed_late(log, *index)
+            });
             let text = if sample.is_minority_wrong && ahead > gain_max {
                 format!("a minority of clocks has put log time {ahead} ms ahead")
             } else if sample.is_minority_wrong && error.abs() > error_before.abs() + gain_max {
@@ -101,6 +102,16 @@ impl ClockHistory {
             Some(Violation::new("wall-time", format!("entry {index}: {text}")))
         })
     }
+}
+
+/// Returns whether an entry was applied together with the first entry of a later term. Such an
+/// entry was committed by the next leader, so its stamp can be as old as the outage before it.
+fn is_committed_late(log: &BTreeMap<u64, LogRecord>, index: u64) -> bool {
+    let record = &log[&index];
+    let mut together = log
+        .range(index..)
+        .take_while(|(_, later)| later.applied_at <= record.applied_at + SAMPLE_EVERY);
+    together.any(|(_, later)| later.term > record.term)
 }
 
 #[cfg(test)]
@@ -126,6 +137,16 @@ mod tests {
             log.insert(second, LogRecord { term: 1, payload, digest: 0, revision: 0, applied_at });
         }
         history.check(&log, ClockModel::Unbounded { new_leader_ms: 400 }).is_some()
+    }
+
+    #[test]
+    fn only_entries_that_the_next_leader_commits_are_late() {
+        let record = |term, second| {
+            let applied_at = Duration::from_secs(second);
+            LogRecord { term, payload: Vec::new(), digest: 0, revision: 0, applied_at }
+        };
+        let log = BTreeMap::from([(1, record(1, 2)), (2, record(1, 9)), (3, record(2, 9))]);
+        assert_eq!([1, 2, 3].map(|index| is_committed_late(&log, index)), [false, true, false]);
     }
 
     #[test]

@@ -9,7 +9,9 @@ use crate::ports::net::StreamScope;
 pub(super) fn plan(seed: u64) -> Plan {
     let mut builder = PlanBuilder::new(seed, "slow-follower", 3);
     builder.set_workloads(&[WorkloadKind::Counters, WorkloadKind::Registers]);
-    builder.header.snapshot_log_bytes = 64 << 10;
+    // A leader keeps at most four times this much log for a lagging follower. The follower's disk
+    // can stall for the whole run, so the run's log must fit into that limit.
+    builder.header.snapshot_log_bytes = 160 << 10;
     builder.header.request_timeout_ms = 5000;
     builder.header.heal_ms = 14_000;
     let duration_ms = builder.header.heal_ms - FORMED_MS;

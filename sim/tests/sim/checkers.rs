@@ -536,7 +536,11 @@ fn expiry_is_checked_against_real_time() {
             ..operation(request, Outcome::Reply(reply), 2, 2)
         };
         let operations = [operation(set, ok(), 1, 2), read];
-        let clocks = if bounded_clocks { ClockModel::Bounded } else { UNBOUNDED };
+        let clocks = if bounded_clocks {
+            ClockModel::Bounded { lag_ms: steadfast_sim::check::log_time::LAG_MS }
+        } else {
+            UNBOUNDED
+        };
         let found = log::check(&operations, &log.records, clocks);
         found.first().map(|violation| violation.check)
     };
