@@ -1,7 +1,7 @@
 //! Reads and writes ACL users: the `user` lines of redis.conf, and the ACL file. Error messages
 //! match Redis's and never include a password.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use super::Config;
 use super::error::{AclFileError, ConfigError, ValidationError, ValueError};
 use super::secret::Secret;
 use super::start_values::DefaultDefinition;
-use crate::private_files::create_replacement;
+use crate::private_files::{create_replacement, rename_durably};
 
 /// A `user` line: the name and its rules.
 pub type UserLine = (String, Vec<String>);
@@ -249,9 +249,7 @@ pub(crate) fn write(path: &Path, lines: &[Vec<u8>]) -> io::Result<()> {
             file.write_all(b"\n")?;
         }
         file.sync_all()?;
-        fs::rename(&new, path)?;
-        let dir = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        File::open(dir.unwrap_or_else(|| Path::new(".")))?.sync_all()
+        rename_durably(&new, path)
     };
     write().inspect_err(|_| drop(fs::remove_file(&new)))
 }

@@ -32,7 +32,7 @@ use crate::config::{Config, ImportMode};
 use crate::event_loop::SharedEventLoop;
 use crate::event_loop::connection::serve_client;
 use crate::os::logging::format_date;
-use crate::private_files::private_file;
+use crate::private_files::{private_file, rename_durably};
 use crate::redis_format::{FileStatus, KnownFiles, RedisFileNames, RedisFiles, is_reserved_name};
 use crate::replica::rdb_save::RdbDirectory;
 
@@ -324,8 +324,7 @@ fn create_marker(data_dir: &Path, disk: &impl Disk) -> io::Result<File> {
     let creation_id = disk.creation_id(MARKER_TEMP_FILE)?.unwrap_or(0);
     file.write_all(ImportMarker { creation_id, copy_id }.text().as_bytes())?;
     file.sync_all()?;
-    fs::rename(data_dir.join(MARKER_TEMP_FILE), data_dir.join(MARKER_FILE))?;
-    File::open(data_dir)?.sync_all()?;
+    rename_durably(&data_dir.join(MARKER_TEMP_FILE), &data_dir.join(MARKER_FILE))?;
     Ok(file)
 }
 
