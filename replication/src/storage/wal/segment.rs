@@ -417,10 +417,14 @@ impl<D: Disk> LogStore<D> {
         self.end_file.as_mut().map_or(Ok(()), |file| file.write(end))
     }
 
-    /// Durably records the end of the synced log.
+    /// Durably records the end of the synced log. A clean stop is recorded in both slots, so that
+    /// damage to one slot cannot hide the loss of the log's tail.
     pub(super) async fn save_end(&mut self, is_clean_stop: bool) -> Result<(), StoreError> {
         let end = self.end(is_clean_stop);
         let Some(file) = self.end_file.as_mut() else { return Ok(()) };
+        if is_clean_stop {
+            file.save(end).await?;
+        }
         file.save(end).await
     }
 

@@ -242,6 +242,21 @@ fn a_lost_record_is_reported_and_replaced() {
     });
 }
 
+/// After a clean shutdown, either slot of `end-of-log` is enough to detect a lost tail.
+#[test]
+fn one_damaged_slot_does_not_hide_a_lost_tail() {
+    run(async {
+        for slot in [0, 512] {
+            let disk = stopped_log(Fsync::Always, ShutdownKind::Clean).await;
+            let mut file = disk.open(LOG_END_FILE).expect("file should exist");
+            file.write_at(&[0; 512], slot).expect("write should succeed");
+            let (name, offset) = find(&disk, LAST).expect("the last entry should exist");
+            zero_from(&disk, &name, offset);
+            startup_error(&disk).await;
+        }
+    });
+}
+
 /// A power cut at any point during a clean shutdown is not reported as a lost tail. The end of the
 /// log is recorded even on a full disk.
 #[test]
