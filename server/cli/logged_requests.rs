@@ -70,7 +70,8 @@ pub(crate) fn summary(request: &Request<'_>) -> String {
         RequestBody::Unblock { client, .. } => format!("unblock client {client}"),
     };
     let user = request.principal.map_or(&b"default"[..], |principal| principal.user);
-    format!("{description} (user {})", user.escape_ascii())
+    let once = request.once.map(|id| format!(", ONCE {} {}", id.session.escape_ascii(), id.number));
+    format!("{description} (user {}{})", user.escape_ascii(), once.unwrap_or_default())
 }
 
 fn call_summary(call: &Call<'_>) -> String {

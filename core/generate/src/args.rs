@@ -273,6 +273,7 @@ impl ArgGenerator<'_, '_> {
             "count" | "limit" | "len" | "num-matches" | "min-match-len" | "numkeys"
             | "numfields" | "exactly" => self.count(),
             "pattern" => self.rng.choose_bytes(&PATTERNS),
+            "classes" => self.rng.choose_bytes(&["A", "An", "x", "g$", "lt"]),
             "type" => self.rng.choose_bytes(&["string", "list", "set", "zset", "hash", "other"]),
             "db" | "destination-db" | "index1" | "index2" => {
                 self.rng.numbered("", DATABASES.into())

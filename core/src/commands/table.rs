@@ -15,6 +15,7 @@ pub const FAMILIES: &[CommandFamily<Handler>] = &[
     string::condition::FAMILY,
     connection::FAMILY,
     generic::dump::FAMILY,
+    string::fair_lock::FAMILY,
     string::fence::FAMILY,
     scripting::functions::FAMILY,
     generic::FAMILY,
@@ -27,6 +28,7 @@ pub const FAMILIES: &[CommandFamily<Handler>] = &[
     list::FAMILY,
     list::blocking::FAMILY,
     list::multi_move::FAMILY,
+    list::queue::FAMILY,
     server::memory::FAMILY,
     generic::object::FAMILY,
     pubsub::FAMILY,
@@ -35,6 +37,7 @@ pub const FAMILIES: &[CommandFamily<Handler>] = &[
     generic::sort::FAMILY,
     stream::FAMILY,
     stream::delete::FAMILY,
+    stream::feed::FAMILY,
     stream::groups::FAMILY,
     stream::info::FAMILY,
     stream::nack::FAMILY,
@@ -142,7 +145,9 @@ mod tests {
         for spec in TABLE.specs() {
             let name = spec.name;
             // These commands go through the log even though Redis does not classify them as writes.
-            let is_exempt = spec.categories.intersects(Categories::SCRIPTING | Categories::PUB_SUB);
+            // An administrative command is not in `@write`, because `+@write` would allow it.
+            let exempt = Categories::SCRIPTING | Categories::PUB_SUB | Categories::ADMIN;
+            let is_exempt = spec.acl_categories().intersects(exempt);
             assert!(is_exempt || spec.writes_data() == spec.handler.is_write(), "{name}");
             let writes_key =
                 (0..2).any(|nth| spec.keys.flags(nth).access().contains(KeyAccess::WRITE));

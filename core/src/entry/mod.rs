@@ -23,6 +23,8 @@
 //! request  = length u32 (of what follows) · 4 u8 · user length u32 · user
 //!            · renamed length u32 · renamed · request of another kind
 //! request  = like kind 4, with 6 u8 and a password's SHA-256 (32 bytes) after `renamed`
+//! request  = length u32 (of what follows) · 5 u8 · number u64 · session length u32 · session
+//!            · request of kind 1 or 2    (`ONCE`; may be wrapped in kind 4 or 6)
 //! watch    = db u16 · present u8 · revision u64 · key length u32 · key
 //! call     = db u16 · argument count u32 (at least 1) · (length u32 · bytes)*
 //! ```
@@ -32,11 +34,13 @@
 
 pub mod aliases;
 pub mod name;
+mod once;
 mod requests;
 mod versions;
 
 use alloc::vec::Vec;
 
+pub use once::{CANCEL_ONCE, OnceId, push_once};
 pub use requests::{push_transaction, push_transaction_from, push_with_password, raise_latest};
 pub use versions::{DIGEST_VERSION, ENTRY_VERSION, FIRST_LEVEL, SEMANTICS_LEVEL};
 
@@ -304,6 +308,8 @@ pub struct Request<'a> {
     pub principal: Option<Principal<'a>>,
     /// A password hash. If set, the request runs only if the password is still valid for the user.
     pub password: Option<&'a [u8; 32]>,
+    /// Set if the request belongs to a `ONCE` session.
+    pub once: Option<OnceId<'a>>,
     /// The client's id at its gateway.
     pub client: u64,
     /// The last log time at which the request may be executed.
@@ -593,21 +599,31 @@ impl<'a> EntryReader<'a> {
         Ok(Transaction { watches, watch_count, calls, call_count })
     }
 
+    /// Continues with the wrapped request that makes up the remaining bytes, and returns its kind.
+    #[inline]
+    fn enter(&mut self) -> Result<u8, EntryError> {
+        let inner = EntryReader { rest: self.bytes()? };
+        self.end()?;
+        *self = inner;
+        self.u8()
+    }
+
     /// Inlined so that the compiler can skip building the request when the caller only validates
     /// it.
     #[inline(always)]
     #[allow(clippy::inline_always)] // measurably faster
     fn request(&mut self, is_checked: bool) -> Result<Request<'a>, EntryError> {
         let mut body = EntryReader { rest: self.bytes()? };
-        let (mut kind, mut principal, mut password) = (body.u8()?, None, None);
+        let (mut kind, mut principal, mut password, mut once) = (body.u8()?, None, None, None);
         if kind == 4 || kind == 6 {
             principal =
                 Some(Principal { user: body.bytes()?, renamed: RenamedCommands(body.bytes()?) });
             password = body.password(kind)?;
-            let inner = EntryReader { rest: body.bytes()? };
-            body.end()?;
-            body = inner;
-            kind = body.u8()?;
+            kind = body.enter()?;
+        }
+        if kind == once::ONCE_KIND {
+            once = Some(body.once_id()?);
+            kind = body.enter()?;
         }
         let (client, latest) = (body.u64()?, UnixMillis(body.u64()?));
         let request_body = match kind {
@@ -626,7 +642,7 @@ impl<'a> EntryReader<'a> {
             other => return Err(EntryError::UnknownRequest(other)),
         };
         body.end()?;
-        Ok(Request { principal, password, client, latest, body: request_body })
+        Ok(Request { principal, password, once, client, latest, body: request_body })
     }
 
     /// Reads the settings and users of a bootstrap operation.

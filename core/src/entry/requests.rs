@@ -3,6 +3,7 @@
 
 use alloc::vec::Vec;
 
+use super::once::ONCE_KIND;
 use super::{EntryError, EntryReader, Principal, WatchedKey, framed, put_call, put_length};
 use crate::base::stamp::UnixMillis;
 
@@ -90,10 +91,14 @@ impl<'a> EntryReader<'a> {
 #[inline]
 pub fn raise_latest(request: &mut [u8], latest: UnixMillis) -> Option<()> {
     let mut body = EntryReader { rest: request.get(4..)? };
-    if let kind @ (4 | 6) = body.u8().ok()? {
+    let mut kind = body.u8().ok()?;
+    if kind == 4 || kind == 6 {
         let (_user, _renamed, _password) =
             (body.try_bytes()?, body.try_bytes()?, body.password(kind).ok()?);
-        body.rest = body.rest.get(5..)?; // the length and the kind of the inner request
+        kind = body.enter().ok()?;
+    }
+    if kind == ONCE_KIND {
+        body.once_id().and_then(|_| body.enter()).ok()?;
     }
     let at = request.len() - body.rest.len() + size_of::<u64>(); // after the client
     let stamp = request.get_mut(at..)?.first_chunk_mut()?;

@@ -4,7 +4,7 @@
 pub const ENTRY_VERSION: u8 = 2;
 
 /// The version of the state digest algorithm. Digests of different versions cannot be compared.
-pub const DIGEST_VERSION: u32 = 6;
+pub const DIGEST_VERSION: u32 = 7;
 
 /// The first semantics level.
 pub const FIRST_LEVEL: u32 = 1;

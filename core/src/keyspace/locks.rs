@@ -35,11 +35,12 @@ pub(crate) struct LockLike {
 }
 
 impl LockLike {
-    /// The properties of `item`, if it is lock-like.
+    /// The properties of `item`, if it is lock-like. A BSETNX lock is always protected, so it does
+    /// not use the share of the lock-like keys.
     #[inline(always)]
     #[allow(clippy::inline_always)] // runs on every write, and usually returns at the first line
     pub(crate) fn of(item: &ItemRef<'_>) -> Option<Self> {
-        let ttl = item.record.lock_ttl?;
+        let ttl = item.record.lock_ttl.filter(|ttl| *ttl != TtlClass::FAIR_LOCK)?;
         let size = item.key.len() + item.record.value.flat_bytes().len();
         Some(Self { ttl, size, used_bytes: item.used_bytes() })
     }

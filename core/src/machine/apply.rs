@@ -56,6 +56,7 @@ impl StateMachine {
                         let placeholder = Request {
                             principal: None,
                             password: None,
+                            once: None,
                             client: entry::INTERNAL_CLIENT,
                             latest: self.state.stamp.time,
                             body,
@@ -100,8 +101,7 @@ impl StateMachine {
         let shortfall = self.state.multipart_shortfall(needed);
         if shortfall > 0 {
             self.evict_for_request(shortfall, shortfall, None, sink);
-            self.serve_waiters(rng, sandbox, sink); // evicting a key unblocks some waiters
-            self.deliver(sink);
+            self.serve_and_deliver(rng, sandbox, sink); // evicting a key unblocks some waiters
         }
         self.release_local_memory_for(needed, sink);
         self.state.multipart_shortfall(needed) == 0
@@ -148,8 +148,7 @@ impl StateMachine {
                 let handled = self.request(request, context, &mut argv, sandbox, sink);
                 let handled = Some(handled).filter(|_| is_local);
                 self.report_outcome((proposal.sequence, position), request, handled, sink);
-                self.serve_waiters(rng, sandbox, sink);
-                self.deliver(sink);
+                self.serve_and_deliver(rng, sandbox, sink);
             }
         }
         sink.set_current_request(None);

@@ -25,6 +25,7 @@ use crate::commands::{lookup, resolve};
 use crate::entry::aliases::RenamedCommands;
 use crate::entry::{Principal, UnblockMode};
 use crate::spec::AwaitedKeys;
+use crate::state::tables::sessions::RequestResult;
 use crate::state::waiters::{RequestSource, Waiter};
 use crate::txn::{Blocking, Handler, Sandbox, View, Wait};
 use crate::types::value::TypeName;
@@ -61,9 +62,9 @@ impl StateMachine {
         coverage::reached(Mark::Blocked);
     }
 
-    /// Serves the waiters whose keys the last request made ready.
+    /// Serves the waiters whose keys the last change made ready, and delivers the queued messages.
     #[inline]
-    pub(super) fn serve_waiters(
+    pub(super) fn serve_and_deliver(
         &mut self,
         rng: &mut Rng,
         sandbox: &mut dyn Sandbox,
@@ -72,6 +73,7 @@ impl StateMachine {
         if let Some(first) = self.state.next_ready() {
             self.serve_ready_keys(first, rng, sandbox, sink);
         }
+        self.deliver(sink);
     }
 
     #[inline(never)]
@@ -103,12 +105,15 @@ impl StateMachine {
 
     /// Returns the next waiter on `key` with an id of at least `from`, together with the key's
     /// type. If the key is missing, or has a type that no command blocks on, this considers only
-    /// waiters that wake on deletion.
+    /// waiters that a deletion wakes, and waiters for a lock.
     fn next_to_serve(&self, db: usize, key: &[u8], from: u64) -> Option<(u64, Option<TypeName>)> {
         let kind = self.type_at(db, key);
         let next = match kind {
             Some(kind) if kind.is_queue() => self.next_reachable_waiter(db, key, from),
-            _ => self.state.waiters.next_woken_by_delete(db, key, from),
+            _ => {
+                let failing = self.state.waiters.next_woken_by_delete(db, key, from);
+                failing.into_iter().chain(self.state.next_lock_waiter(db, key, from)).min()
+            }
         };
         next.map(|waiter_id| (waiter_id, kind))
     }
@@ -117,9 +122,7 @@ impl StateMachine {
     fn next_reachable_waiter(&self, db: usize, key: &[u8], from: u64) -> Option<u64> {
         let waiters = &self.state.waiters;
         let is_reachable = |waiter_id: &u64| {
-            let node = waiters.get(*waiter_id).map(|waiter| waiter.source.node);
-            let gateway = node.and_then(|node| self.state.gateways.get(node));
-            let is_unreachable = gateway.is_some_and(|gateway| gateway.unreachable_since.is_some());
+            let is_unreachable = !self.state.is_waiter_reachable(*waiter_id);
             if is_unreachable {
                 coverage::reached(Mark::WaiterSkipped);
             }
@@ -146,8 +149,7 @@ impl StateMachine {
             for (db, key) in self.state.waiters.keys_of_node(node) {
                 self.state.signal(db, &key);
             }
-            self.serve_waiters(rng, sandbox, sink);
-            self.deliver(sink);
+            self.serve_and_deliver(rng, sandbox, sink);
         }
     }
 
@@ -157,14 +159,19 @@ impl StateMachine {
     }
 
     /// Returns whether a waiter should be retried for a key of type `kind`. This is the case if it
-    /// is waiting for that type, or if it wakes whenever one of its keys changes or is deleted.
+    /// is waiting for that type or for a missing key, or if it wakes whenever one of its keys changes
+    /// or is deleted.
     fn awaits_type(&self, waiter_id: u64, kind: Option<TypeName>) -> bool {
         let spec = self.state.waiters.get(waiter_id).and_then(|waiter| lookup(waiter.name()));
         let Some(Handler::Block { kind: awaited_type, awaits, .. }) = spec.map(|spec| spec.handler)
         else {
             return false;
         };
-        Some(awaited_type) == kind || awaits == AwaitedKeys::AllWhileExisting
+        match awaits {
+            AwaitedKeys::AllWhileExisting => true,
+            AwaitedKeys::Absent => kind.is_none_or(|kind| kind == awaited_type),
+            AwaitedKeys::All | AwaitedKeys::First => kind == Some(awaited_type),
+        }
     }
 
     /// Retries the command of a waiter. Returns whether the command has finished.
@@ -182,14 +189,16 @@ impl StateMachine {
         let user = waiter.user.clone();
         let principal =
             user.as_deref().map(|user| Principal { user, renamed: RenamedCommands::default() });
-        let invocation = Invocation { principal, spec, db, seed: rng.next(), source };
+        let invocation =
+            Invocation { principal, spec, db, seed: rng.next(), source, is_top_level: true };
         let caller = AclCaller {
             principal,
             node: source.node,
             client: source.client,
             context: AclContext::Toplevel,
         };
-        let needs_acl_check = self.state.needs_acl_check(principal);
+        let (needs_acl_check, revision) =
+            (self.state.needs_acl_check(principal), self.state.revision);
         let outcome = match self.state.authorize(caller, spec, &argv) {
             // the user may have lost the permission while blocked
             Err(error) if needs_acl_check => Err(error),
@@ -219,6 +228,8 @@ impl StateMachine {
         {
             self.state.waiters_mut().remove(waiter_id);
         }
+        self.state
+            .record_waiter_result(waiter_id, |state| state.result_of(source, revision, &reply));
         if is_injected(Canary::WakeUpLost) {
             while self.state.next_ready().is_some() {}
         }
@@ -270,21 +281,51 @@ impl StateMachine {
         }
         for waiter_id in waiter_ids {
             coverage::reached(Mark::WaiterDropped);
-            if let Some(waiter) = self.state.waiters_mut().remove(waiter_id) {
-                send_outcome((waiter.source, waiter.name()), Outcome::SessionExpired, sink);
-            }
+            self.finish_waiter(waiter_id, Some(Outcome::SessionExpired), sink);
         }
     }
 
     pub(super) fn end_waiter(&mut self, waiter_id: u64, mode: UnblockMode, sink: &mut dyn Sink) {
-        let Some(waiter) = self.state.waiters_mut().remove(waiter_id) else { return };
         let reply = match mode {
-            UnblockMode::Disconnected => return,
-            UnblockMode::Error => Reply::Error(UNBLOCKED),
+            UnblockMode::Disconnected => None,
+            UnblockMode::Error => Some(Reply::Error(UNBLOCKED)),
             // even for commands that reply nil when they cannot block
-            UnblockMode::Timeout => Reply::NilArray,
+            UnblockMode::Timeout => Some(Reply::NilArray),
         };
-        send_outcome((waiter.source, waiter.name()), Outcome::Reply(reply), sink);
+        self.finish_waiter(waiter_id, reply.map(Outcome::Reply), sink);
+    }
+
+    /// Removes a waiter that was not served. Its client gets `outcome`, if there is one.
+    pub(super) fn finish_waiter(
+        &mut self,
+        waiter_id: u64,
+        outcome: Option<Outcome<'_>>,
+        sink: &mut dyn Sink,
+    ) {
+        let Some(waiter) = self.state.waiters_mut().remove(waiter_id) else { return };
+        self.state.record_waiter_result(waiter_id, |_| match &outcome {
+            Some(Outcome::Reply(reply)) => RequestResult::Replied(reply.clone()),
+            _ => RequestResult::Interrupted,
+        });
+        if let Some(outcome) = outcome {
+            send_outcome((waiter.source, waiter.name()), outcome, sink);
+        }
+    }
+
+    /// Gives a waiter to the request from `source`. The previous client gets `error`.
+    pub(super) fn move_waiter(
+        &mut self,
+        waiter_id: u64,
+        source: RequestSource,
+        error: ReplyError,
+        sink: &mut dyn Sink,
+    ) {
+        let Some(waiter) = self.state.waiters.get(waiter_id) else { return };
+        send_outcome((waiter.source, waiter.name()), Outcome::Reply(Reply::Error(error)), sink);
+        // The waiter may have been skipped while its previous gateway was unreachable.
+        let (db, keys) = (waiter.db, waiter.keys().to_vec());
+        keys.iter().for_each(|key| self.state.signal(db, key));
+        self.state.waiters_mut().set_source(waiter_id, source);
     }
 
     /// Returns the sequence number and batch position of each blocked request of a gateway

@@ -191,7 +191,7 @@ impl StateMachine {
         body: Option<&RequestBody<'_>>,
         sink: &mut dyn Sink,
     ) -> u64 {
-        let (before, evictable) = (self.state.keyspace.charged_bytes(), self.evictable_bytes());
+        let (evictable, mut freed) = (self.evictable_bytes(), 0);
         let mut keys_left = self.evicted_keys_max();
         if shortfall > evictable {
             return 0;
@@ -200,10 +200,7 @@ impl StateMachine {
         let spared = calls.flat_map(|call| call.arguments()).take(LEADING_ARGUMENTS).collect();
         let (mut rng, mut misses) = (Rng::seeded(self.state.stamp.seed ^ self.state.revision), 0);
         let mut protection_max = Protection::Evictable;
-        while before - self.state.keyspace.charged_bytes() < target.min(evictable)
-            && misses < MISSES_MAX
-            && keys_left > 0
-        {
+        while freed < target.min(evictable) && misses < MISSES_MAX && keys_left > 0 {
             let Some(location) = self.state.sample_for_request(&mut rng, &spared, protection_max)
             else {
                 misses += 1;
@@ -214,14 +211,16 @@ impl StateMachine {
             };
             (misses, keys_left) = (0, keys_left - 1);
             let key = self.state.keyspace.item(location).key.to_vec();
+            let before = self.state.keyspace.charged_bytes();
             self.evict_key(location, &key);
+            // Measured before the commit, which may append the event to a feed.
+            freed += before - self.state.keyspace.charged_bytes();
             self.state.commit();
             self.report_touched(None, sink);
             self.gather_deliveries(sink);
             self.deliver(sink);
         }
-
-        before - self.state.keyspace.charged_bytes()
+        freed
     }
 
     /// Sets whether subsequent reads leave LRU and LFU data unchanged (CLIENT NO-TOUCH).

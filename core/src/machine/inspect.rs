@@ -13,6 +13,7 @@ use crate::state::gateways::GatewayState;
 use crate::state::local::stats::LookupCounts;
 use crate::state::pubsub::{Subscriber, SubscriptionCounts, SubscriptionKind};
 use crate::state::settings::Settings;
+use crate::state::tables::TableId;
 use crate::txn::DatabaseStats;
 use crate::types::value::KEY_OVERHEAD_BYTES;
 
@@ -39,6 +40,10 @@ pub struct MemoryStats {
     pub wake_on_delete_keys: u64,
     /// Blocked requests that have a timeout.
     pub timed_requests: u64,
+    /// `ONCE` sessions that have not expired.
+    pub once_sessions: u64,
+    /// Jobs that were popped from a queue and not acknowledged yet, across all nodes.
+    pub pending_jobs: u64,
 }
 
 impl StateMachine {
@@ -151,16 +156,17 @@ impl StateMachine {
         self.state.subscriptions.count(kind)
     }
 
-    /// Returns the earliest deadline of any key, hash field or blocked request. The leader proposes
-    /// a tick at that time.
+    /// Returns the earliest deadline of any key, hash field, blocked request, pending job or `ONCE`
+    /// session. The leader proposes a tick at that time.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
         let key_deadlines =
             self.state.keyspace.databases().iter().filter_map(|db| db.deadlines().first());
-        let waiter = self.state.waiters.next_due();
+        let others =
+            self.state.waiters.next_due().into_iter().chain(self.state.tables.next_deadline());
         let fields =
             self.state.keyspace.databases().iter().filter_map(|db| db.deadlines().first_field());
         let fields = fields.map(|(deadline, _)| deadline);
-        key_deadlines.map(|deadline| deadline.at).chain(fields).chain(waiter).min().map(UnixMillis)
+        key_deadlines.map(|deadline| deadline.at).chain(fields).chain(others).min().map(UnixMillis)
     }
 
     /// Returns an order-independent digest of the whole state. Replicas at the same applied index
@@ -214,6 +220,8 @@ impl StateMachine {
             blocking_keys: blocking_keys as u64,
             wake_on_delete_keys: self.state.waiters.wake_on_delete_key_count() as u64,
             timed_requests: timed_requests as u64,
+            once_sessions: self.state.tables.get(TableId::Sessions).len() as u64,
+            pending_jobs: self.state.tables.get(TableId::PendingJobs).len() as u64,
         }
     }
 

@@ -111,7 +111,8 @@ impl StateMachine {
         {
             return Ok(Some(Reply::Error(error)));
         }
-        let invocation = Invocation { principal: None, spec, db: 0, seed: 0, source };
+        let invocation =
+            Invocation { principal: None, spec, db: 0, seed: 0, source, is_top_level: false };
         let is_local = || sink.is_local_gateway(source.node, source.incarnation);
         if is_injected(Canary::SettingNotReplicated) && !is_local() {
             return Ok(Some(Reply::Ok));

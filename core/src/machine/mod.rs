@@ -14,9 +14,11 @@ mod blocking;
 mod eviction;
 pub mod inspect;
 mod internal_commands;
+mod jobs;
 mod maintenance;
 mod min_replicas;
 mod no_op;
+mod once;
 mod recovery;
 mod reports;
 mod request;
@@ -205,6 +207,12 @@ pub struct Statistics {
     pub fenced_proposals: u64,
     /// Commands that panicked and were rolled back.
     pub contained_panics: u64,
+    /// Repeated `ONCE` requests that did not run again.
+    pub once_retries: u64,
+    /// Pending jobs that went back to their queue.
+    pub returned_jobs: u64,
+    /// Pending jobs that went to a dead-letter list.
+    pub dead_jobs: u64,
 }
 
 /// A resolved command and the context in which it runs.
@@ -215,6 +223,8 @@ struct Invocation<'a> {
     db: usize,
     seed: u64,
     source: RequestSource,
+    /// False for a command of a transaction.
+    is_top_level: bool,
 }
 
 /// The context that a command inherits from its request.
@@ -225,12 +235,20 @@ struct RequestContext<'a> {
     seed: u64,
     /// Whether the client is connected to this node.
     is_local: bool,
+    /// Whether the reply becomes part of the state, so that every replica must build the same one.
+    is_recorded: bool,
     source: RequestSource,
 }
 
 impl<'a> RequestContext<'a> {
     const fn new(request: &Request<'a>, seed: u64, is_local: bool, source: RequestSource) -> Self {
-        Self { principal: request.principal, context: AclContext::Toplevel, seed, is_local, source }
+        let (principal, is_recorded) = (request.principal, request.once.is_some());
+        Self { principal, context: AclContext::Toplevel, seed, is_local, is_recorded, source }
+    }
+
+    /// Returns whether this replica has to build the reply.
+    const fn needs_reply(&self) -> bool {
+        self.is_local || self.is_recorded
     }
 
     const fn acl_caller(&self) -> AclCaller<'a> {
@@ -343,9 +361,11 @@ impl StateMachine {
         self.expire_keys(stamp, sink);
         self.time_out_waiters(sink);
         self.wake_waiters();
+        if self.state.tables.used_bytes() > 0 {
+            self.expire_rows(sink);
+        }
         let mut rng = Rng::seeded(stamp.seed);
-        self.serve_waiters(&mut rng, sandbox, sink); // an expired key unblocks some waiters
-        self.deliver(sink);
+        self.serve_and_deliver(&mut rng, sandbox, sink); // an expired key unblocks some waiters
         for op in ops.flatten() {
             match op {
                 Op::Bootstrap { cluster_id, hash_key, settings, users } => {
@@ -354,8 +374,12 @@ impl StateMachine {
                 }
                 Op::Register { node, incarnation, announced } => {
                     self.register(node, incarnation, announced, sink);
+                    self.serve_and_deliver(&mut rng, sandbox, sink);
                 }
-                Op::Retire { node, incarnation } => self.retire(node, incarnation, sink),
+                Op::Retire { node, incarnation } => {
+                    self.retire(node, incarnation, sink);
+                    self.serve_and_deliver(&mut rng, sandbox, sink);
+                }
                 Op::Unreachable { node, incarnation, is_unreachable } => {
                     self.set_gateway_unreachable(
                         (node, incarnation),
@@ -388,9 +412,11 @@ impl StateMachine {
         self.statistics.expired_keys += expired as u64;
         self.statistics.expired_fields +=
             self.state.expire_due_fields(now, expired_max - expired) as u64;
+        if self.state.mark() > 0 {
+            self.state.commit(); // notifications and feed entries
+        }
         self.report_touched(None, sink);
         if self.state.has_published() || self.state.has_missed() {
-            self.state.commit();
             self.gather_deliveries(sink);
             self.deliver(sink);
         }
@@ -444,12 +470,13 @@ impl StateMachine {
                 // these clients belonged to an earlier incarnation
                 self.state.unsubscribe_node(node);
             }
+            self.return_jobs_of(node, None, sink);
         }
     }
 
     /// Expires the session of a gateway that has been unreachable for too long, dropping its
-    /// waiters and subscriptions. If the gateway is still running, its sequence numbers stay valid
-    /// and its pending proposals still apply.
+    /// waiters and subscriptions, and returning its clients' jobs. If the gateway is still running,
+    /// its sequence numbers stay valid and its pending proposals still apply.
     fn retire(&mut self, node: u64, incarnation: u64, sink: &mut dyn Sink) {
         if !self.state.gateways_mut().expire_session(node, incarnation) {
             return;
@@ -459,6 +486,7 @@ impl StateMachine {
         if sink.is_local_gateway(node, incarnation) {
             subscribers.into_iter().for_each(|subscriber| sink.messages_lost(subscriber));
         }
+        self.return_jobs_of(node, None, sink);
     }
 
     // ---- reads ----

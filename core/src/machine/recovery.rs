@@ -31,7 +31,8 @@ impl StateMachine {
 
     /// Turns this state into the initial state of a new cluster. Keys, scripts, functions, users
     /// and settings are kept. The old members are removed, along with their blocked clients,
-    /// subscriptions, partially received requests and memory limits.
+    /// subscriptions, partially received requests and memory limits. Pending jobs go back to their
+    /// queues.
     ///
     /// `newest_stamp` is the latest known stamp of the old cluster, even if its entry was not
     /// applied here. Log time and fencing tokens continue from this stamp. The stamp's wall offset
@@ -46,6 +47,7 @@ impl StateMachine {
         for node in self.state.gateways_mut().clear() {
             self.cancel_waiters(node, sink);
             self.state.unsubscribe_node(node);
+            self.return_jobs_of(node, None, sink);
         }
         self.state.move_to_cluster(cluster_id, newest_stamp);
     }

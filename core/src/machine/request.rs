@@ -8,7 +8,7 @@ use super::blocking::empty_reply;
 use super::script_reads::{ScriptRead, is_logged_read};
 use super::transaction_budget::TransactionBudget;
 use super::{Invocation, Outcome, RequestStatus, Sink, StateMachine};
-use crate::acl::AclContext;
+use crate::acl::{AclContext, DEFAULT};
 use crate::base::budget::REPLY_BYTES;
 use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
@@ -16,7 +16,7 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::commands::{CALLABLE, resolve};
-use crate::entry::{self, Call, Request, RequestBody, Transaction};
+use crate::entry::{self, Call, Request, RequestBody, Transaction, UnblockMode};
 use crate::state::pubsub::Subscriber;
 use crate::state::waiters::Waiter;
 use crate::txn::{Blocking, Handler, Sandbox, Txn};
@@ -40,15 +40,41 @@ impl StateMachine {
             return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error)));
         }
         self.statistics.requests += 1;
+        if let Some(id) = request.once
+            && let Some(status) = self.check_once(request, id, context.source, sink)
+        {
+            return status;
+        }
+        let revision = self.state.revision;
+        let reply = self.run_request(request, context, argv, sandbox, sink);
+        if let Some(id) = request.once {
+            let result =
+                reply.as_ref().map(|it| self.state.result_of(context.source, revision, it));
+            self.record_once(request, id, result);
+        }
+        reply.map_or(RequestStatus::Blocked, |reply| RequestStatus::Outcome(Outcome::Reply(reply)))
+    }
+
+    /// Runs a request unless the memory limit or a lack of replicas forbids it. Returns no reply if
+    /// the request blocks.
+    #[inline]
+    fn run_request<'e>(
+        &mut self,
+        request: &Request<'e>,
+        context: RequestContext<'_>,
+        argv: &mut Vec<&'e [u8]>,
+        sandbox: &mut dyn Sandbox,
+        sink: &mut dyn Sink,
+    ) -> Option<Reply<'static>> {
         if let Some(rejection) = self.check_replicas(request) {
-            return RequestStatus::Outcome(Outcome::Reply(Reply::Error(rejection)));
+            return Some(Reply::Error(rejection));
         }
         let is_client = request.client != entry::INTERNAL_CLIENT;
         let rejection = is_client.then(|| self.check_memory_limit(&request.body)).flatten();
         if let Some(error) = rejection {
             self.statistics.rejected_oom += 1;
             self.statistics.rejected_protected += u64::from(self.is_full_of_protected_keys());
-            return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error)));
+            return Some(Reply::Error(error));
         }
         // Imports never evict. An import arrives in chunks, so a key evicted between two chunks
         // would be recreated with only part of its data.
@@ -67,22 +93,21 @@ impl StateMachine {
                 outcome.map(Some)
             }
             RequestBody::Unblock { client, mode } => {
+                if mode == UnblockMode::Disconnected {
+                    self.return_jobs_of(context.source.node, Some(client), sink);
+                }
                 Ok(Some(self.unblock_client(context.acl_caller(), context.source, client, mode)))
             }
         };
         if !self.deferred.is_empty() {
             self.run_deferred(context.source, sink);
         }
-        match outcome {
-            Ok(None) => RequestStatus::Blocked,
-            Ok(Some(reply)) => RequestStatus::Outcome(Outcome::Reply(reply)),
-            Err(error) => {
-                if context.is_local {
-                    sink.rolled_back(&error);
-                }
-                RequestStatus::Outcome(Outcome::Reply(Reply::Error(error)))
+        outcome.unwrap_or_else(|error| {
+            if context.is_local {
+                sink.rolled_back(&error);
             }
-        }
+            Some(Reply::Error(error))
+        })
     }
 
     /// Runs a command outside a transaction. Returns no reply if the command blocks.
@@ -140,7 +165,7 @@ impl StateMachine {
             let command_context =
                 RequestContext { seed: rng.next(), context: AclContext::Multi, ..context };
             if let Some(rejection) = work.admit(&self.state, &call)? {
-                replies.extend(command_context.is_local.then_some(Reply::Error(rejection)));
+                replies.extend(context.needs_reply().then_some(Reply::Error(rejection)));
                 continue;
             }
 
@@ -150,7 +175,7 @@ impl StateMachine {
                     Blocking::Wait(_) => empty_reply(argv),
                 };
             work.charge(&self.state, argv, &reply);
-            if command_context.is_local {
+            if context.needs_reply() {
                 replies.push(reply);
             }
         }
@@ -231,7 +256,8 @@ impl StateMachine {
                 return Ok(Blocking::Done(reply.unwrap_or(Reply::Error(error))));
             }
         };
-        let is_read = is_logged_read(&self.state, spec, argv);
+        // A recorded read runs like a read in a script: on all replicas, with the same result.
+        let is_read = is_logged_read(&self.state, spec, argv) && !context.is_recorded;
         if !context.is_local && is_read && !self.notifies_misses() {
             // the client is on another node, and a read changes nothing
             return Ok(Blocking::Done(Reply::Nil));
@@ -247,6 +273,7 @@ impl StateMachine {
             db,
             seed: context.seed,
             source: context.source,
+            is_top_level: context.context == AclContext::Toplevel,
         };
         let mut outcome = if is_read {
             self.execute_read(invocation, argv, *read_bytes, sandbox, sink)
@@ -291,7 +318,7 @@ impl StateMachine {
         sink: &dyn Sink,
     ) -> Result<Blocking> {
         if let Handler::Script { .. } = invocation.spec.handler {
-            let Invocation { principal, spec, db, seed, source } = invocation;
+            let Invocation { principal, spec, db, seed, source, .. } = invocation;
             let caller = Subscriber { node: source.node, client: source.client };
             let read = ScriptRead {
                 spec,
@@ -328,7 +355,7 @@ impl StateMachine {
         sandbox: &mut dyn Sandbox,
         sink: &dyn Sink,
     ) -> Result<Result<Blocking>, AbortReason> {
-        let Invocation { principal, spec, db, seed, source } = invocation;
+        let Invocation { principal, spec, db, seed, source, is_top_level } = invocation;
         let caller = Subscriber { node: source.node, client: source.client };
         let (mut outcome, now) = (None, self.state.stamp.now());
         let skew = is_injected(Canary::ReplicaDependentSeed).then_some(self.statistics.requests);
@@ -344,13 +371,16 @@ impl StateMachine {
                 engine,
                 (monitor, argv),
             );
-            outcome = Some(txn.run_blocking(spec, argv));
+            outcome = Some(txn.run_blocking(spec, argv, is_top_level));
         });
         if !completed {
             self.state.assert_can_roll_back();
             return Err(AbortReason::Panicked);
         }
         self.state.end_command();
+        if self.state.has_feed_entries() {
+            self.state.attribute_feed_entries(principal.map_or(DEFAULT, |it| it.user));
+        }
         self.gather_deliveries(sink);
         Ok(outcome.expect("the sandbox runs the closure exactly once"))
     }

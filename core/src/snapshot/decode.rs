@@ -7,6 +7,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::jobs::{QueueJobs, UnwrittenJobs};
 use super::value::ValueDecoder;
 use super::{MAGIC, SnapshotError, VERSION};
 use crate::acl::Users;
@@ -22,9 +23,11 @@ use crate::script::functions::Library;
 use crate::script::sha1_hex;
 use crate::state::gateways::{DropReason, Gateway, GatewayState};
 use crate::state::pubsub::{Subscriber, SubscriptionKind};
+use crate::state::tables::{Row, TableId};
 use crate::state::waiters::{RequestSource, Waiter};
 use crate::state::{Replicated, State};
 use crate::txn::Handler;
+use crate::types::ListEnd;
 use crate::types::collection::Layout;
 use crate::types::value::{Item, Record, TtlClass, TypeName, Value, tag};
 
@@ -85,6 +88,8 @@ pub struct SnapshotDecoder {
     partial: Option<PartialItem>,
     /// The decoded keys in dump mode. They are returned to the caller instead of being stored.
     dumped: Option<Vec<DumpedKey>>,
+    /// In dump mode, the pending jobs. They are collected when the first key arrives.
+    jobs: Option<UnwrittenJobs>,
 }
 
 /// A key from a snapshot, with its value in DUMP format.
@@ -133,14 +138,14 @@ enum DecodeStage {
 impl Default for SnapshotDecoder {
     fn default() -> Self {
         let (state, buffer) = (Replicated::default(), Vec::new());
-        Self { state, buffer, stage: DecodeStage::Header, partial: None, dumped: None }
+        Self { state, buffer, stage: DecodeStage::Header, partial: None, dumped: None, jobs: None }
     }
 }
 
 impl SnapshotDecoder {
     /// Creates a decoder that returns keys through `dumped` instead of storing them, so only a
     /// small part of a large state is ever in memory. Keys that have expired by the snapshot's time
-    /// are omitted.
+    /// are omitted, and pending jobs are put back into their queues.
     pub fn for_dump() -> Self {
         Self { dumped: Some(Vec::new()), ..Self::default() }
     }
@@ -227,7 +232,8 @@ impl SnapshotDecoder {
             return Err(OUT_OF_ORDER);
         }
         self.stage = DecodeStage::Sections;
-        let mut items = ItemSink { state: &mut self.state, dumped: self.dumped.as_mut() };
+        let mut items =
+            ItemSink { state: &mut self.state, dumped: self.dumped.as_mut(), jobs: &mut self.jobs };
         match kind {
             5 => self.partial = slot_section(&mut items, &mut body)?,
             7 => self.partial = continuation_section(&mut items, self.partial.take(), body.0)?,
@@ -239,6 +245,7 @@ impl SnapshotDecoder {
                 if is_kept && digest != items.state.digest() && !is_incomplete() {
                     return Err(SnapshotError::Damaged("the state does not match its digest"));
                 }
+                items.dump_remaining_jobs();
                 self.stage = DecodeStage::End;
             }
             kind => small_section(items.state, kind, &mut body)?,
@@ -280,6 +287,7 @@ fn small_section(
                 return Err(OUT_OF_ORDER);
             }
         }
+        20 => row_section(state, body)?,
         _ => return Err(SnapshotError::Damaged("unknown section kind")),
     }
     Ok(())
@@ -399,6 +407,17 @@ fn waiter_section(
     }
 }
 
+fn row_section(state: &mut Replicated, body: &mut SectionReader<'_>) -> Result<(), SnapshotError> {
+    let table = TableId::ALL.get(body.number(1)? as usize).copied();
+    let table = table.ok_or(SnapshotError::Damaged("unknown system table"))?;
+    let (deadline, length) = (body.u64()?, body.number(4)? as usize);
+    let key = body.read_bytes(length)?.into();
+    match state.tables.put(table, key, Some(Row { deadline, value: Arc::new(body.0.to_vec()) })) {
+        None => Ok(()),
+        Some(_) => Err(SnapshotError::Damaged("duplicate row")),
+    }
+}
+
 fn strings(body: &mut SectionReader<'_>) -> Result<Vec<Box<[u8]>>, SnapshotError> {
     let count = body.number(4)?;
     let mut strings = Vec::new();
@@ -444,9 +463,35 @@ fn subscription_section(
 struct ItemSink<'a> {
     state: &'a mut Replicated,
     dumped: Option<&'a mut Vec<DumpedKey>>,
+    jobs: &'a mut Option<UnwrittenJobs>,
 }
 
 impl ItemSink<'_> {
+    /// In dump mode, takes the pending jobs to add to a key that has not expired.
+    fn take_jobs(
+        &mut self,
+        db: usize,
+        key: &[u8],
+        expires_at: u64,
+        type_name: TypeName,
+    ) -> Option<QueueJobs> {
+        if self.dumped.is_none() || expires_at <= self.state.stamp.time.0 {
+            return None;
+        }
+        let jobs = self.jobs.get_or_insert_with(|| UnwrittenJobs::of(self.state));
+        jobs.take(db, key, type_name == TypeName::List)
+    }
+
+    /// In dump mode, dumps the queues that consist of pending jobs only.
+    fn dump_remaining_jobs(&mut self) {
+        if self.dumped.is_some() {
+            let jobs = self.jobs.take().unwrap_or_else(|| UnwrittenJobs::of(self.state));
+            for (db, key, list) in jobs.into_lists() {
+                self.put(db, 0, key, Record::new(Value::List(list), NEVER, 0));
+            }
+        }
+    }
+
     /// Stores or dumps a key. Returns false if the key is a duplicate or in the wrong slot.
     fn put(&mut self, db: usize, slot: u16, key: Vec<u8>, record: Record) -> bool {
         let Some(dumped) = &mut self.dumped else {
@@ -486,6 +531,8 @@ struct PartialItem {
     length: usize,
     /// Whether a part of the value has been dumped.
     has_dumped_part: bool,
+    /// In dump mode, the pending jobs to add to a list.
+    jobs: QueueJobs,
 }
 
 impl PartialItem {
@@ -498,11 +545,20 @@ impl PartialItem {
             return false;
         }
         let mut parts = Vec::new();
-        if let Some(header) = rdb::parts::header(self.tag, self.length) {
+        if let Some(header) = rdb::parts::header(self.tag, self.length + self.jobs.len()) {
             let is_first = !self.has_dumped_part;
             let (mut payload, part) =
                 if is_first { (header, DumpedPart::First) } else { (Vec::new(), DumpedPart::Next) };
+            let put_jobs = |payload: &mut Vec<u8>, end| {
+                rdb::parts::put_elements(payload, &Value::List(self.jobs.at(end)));
+            };
+            if is_first {
+                put_jobs(&mut payload, ListEnd::Left);
+            }
             self.value.drain(self.tag, &mut payload);
+            if is_complete {
+                put_jobs(&mut payload, ListEnd::Right);
+            }
             parts.push((payload, part));
         } else if let Some(deferred) = self.value.defer(now) {
             let blocks = deferred.iter_mut().flat_map(|value| value.take_blocks(is_complete));
@@ -536,6 +592,9 @@ impl PartialItem {
             return Ok(None);
         }
         self.record.value = self.value.finish()?;
+        if let Value::List(list) = &mut self.record.value {
+            self.jobs.return_to(list);
+        }
         let restored = items.put(self.db, self.slot, self.key, self.record);
         if restored { Ok(None) } else { Err(MISPLACED) }
     }
@@ -576,8 +635,18 @@ fn slot_section(
         let placeholder = Value::string(b"");
         let record =
             Record { value: placeholder, expires_at, modified_revision, fencing_token, lock_ttl };
-        let item =
-            PartialItem { db, slot, key, record, value, tag: kind, length, has_dumped_part: false };
+        let jobs = items.take_jobs(db, &key, expires_at, type_name).unwrap_or_default();
+        let item = PartialItem {
+            db,
+            slot,
+            key,
+            record,
+            value,
+            tag: kind,
+            length,
+            has_dumped_part: false,
+            jobs,
+        };
         let partial = item.try_finish(items)?;
         if partial.is_some() {
             return Ok(partial);

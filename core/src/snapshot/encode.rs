@@ -16,6 +16,7 @@ use crate::keyspace::Database;
 use crate::keyspace::cow::{FrozenDatabase, WriteProgress};
 use crate::state::pubsub::SubscriptionChunk;
 use crate::state::scrub::Corruption;
+use crate::state::tables::{Row, TableId};
 use crate::state::{Replicated, State};
 use crate::types::digest::deletion_term;
 use crate::types::value::{Content, Item, ItemRef, TtlClass};
@@ -35,6 +36,7 @@ pub(crate) struct SnapshotEncoder {
     /// Scripts and libraries, as `(section kind, body)`.
     scripts: vec::IntoIter<(u8, Arc<[u8]>)>,
     subscriptions: vec::IntoIter<SubscriptionChunk>,
+    rows: vec::IntoIter<(TableId, Arc<[u8]>, Row)>,
     cursor: Cursor,
     digest: u128,
     /// The databases that have not been fully written yet, along with their digests at the start of
@@ -102,6 +104,7 @@ impl SnapshotEncoder {
             preamble: encode_preamble(state),
             scripts: scripts.into_iter(),
             subscriptions: state.subscriptions.chunks(SUBSCRIBERS_MAX).into_iter(),
+            rows: state.tables.rows().collect::<Vec<_>>().into_iter(),
             cursor: Cursor::default(),
             digest: state.digest(),
             pending: databases.map(|(db, database)| (db, database.digest())).collect(),
@@ -149,6 +152,11 @@ impl SnapshotEncoder {
             && let Some(part) = self.subscriptions.next()
         {
             section(&mut out, 8, |body| put_subscription(body, &part));
+        }
+        while out.len() < budget
+            && let Some((table, key, row)) = self.rows.next()
+        {
+            section(&mut out, 20, |body| put_row(body, table, &key, &row));
         }
         let mut visited_slots = 0;
         let mut current = view(self.cursor.db);
@@ -318,6 +326,14 @@ fn encode_preamble(state: &Replicated) -> Vec<u8> {
         });
     }
     out
+}
+
+fn put_row(body: &mut Vec<u8>, table: TableId, key: &[u8], row: &Row) {
+    body.push(table as u8);
+    put(body, &[row.deadline]);
+    body.extend_from_slice(&(key.len() as u32).to_le_bytes());
+    body.extend_from_slice(key);
+    body.extend_from_slice(&row.value);
 }
 
 fn put_subscription(body: &mut Vec<u8>, chunk: &SubscriptionChunk) {

@@ -1,4 +1,4 @@
-//! The snapshot format, version 10.
+//! The snapshot format, version 11.
 //!
 //! Keys are written slot by slot in the state's own order. Every section has a checksum, and the
 //! state digest comes last. `encode` writes a snapshot in steps while the state keeps changing, and
@@ -34,6 +34,7 @@
 //!  15 library       see `script::functions::Library`
 //!  16 waiter        retry at u64 · body of kind 10
 //!  19 start record  node u64 · bytes (see `start_config`); follows its gateway
+//!  20 row           table u8 · deadline u64 · key length u32 · key · value (see `state::tables`)
 //! item     = expires at u64 · changed u64 · fencing token u64 · type u8
 //!            · [TTL class u8] · key length u32 · length u32
 //!            · [first element number, or count of deadlines i64] · key · value
@@ -45,21 +46,22 @@
 //! entries, each prefixed with its length as a varint, and a list value also stores the number of
 //! its first element. Any other value has `length` bytes. A value that does not fit in its section
 //! may be split at any byte, and continues in the sections of kind 7 that directly follow. A slot
-//! may have several sections, in order. All sections of kind 4 precede the first of kind 5. A
-//! channel may have several sections of kind 8.
+//! may have several sections, in order. All sections of kinds 4 and 20 precede the first of kind 5.
+//! A channel may have several sections of kind 8.
 //!
 //! All integers are little-endian. Decoding validates all input, never panics, and never allocates
 //! more than the input's size.
 
 mod decode;
 mod encode;
+mod jobs;
 mod value;
 
 pub use decode::{DumpedKey, DumpedPart, SnapshotDecoder};
 pub(crate) use encode::{SnapshotEncoder, encode};
 
 const MAGIC: &[u8; 7] = b"SFSTATE";
-const VERSION: u8 = 10;
+const VERSION: u8 = 11;
 /// The target size of an output chunk, and of each part of a split value. A chunk may exceed this
 /// size in order to finish a key.
 const CHUNK_BYTES: usize = 256 * 1024;

@@ -89,6 +89,8 @@ pub enum AwaitedKeys {
     AllWhileExisting,
     /// The command waits only on the first key, from which it moves elements to the second key.
     First,
+    /// The command waits until its key no longer exists.
+    Absent,
 }
 
 impl Keys {

@@ -30,6 +30,7 @@ impl State {
                 if expired == 0 || !is_injected(Canary::ExpiryEventsDropped) {
                     self.notify(db, EventClass::Expired, "expired", &key);
                 }
+                self.commit_if_feed_buffer_fills();
                 expired += 1;
             }
         }
@@ -72,6 +73,7 @@ impl State {
                 let key = key.to_vec();
                 // count at least one, so that the loop terminates
                 expired += self.expire_fields(db, &key, now, max - expired).max(1);
+                self.commit_if_feed_buffer_fills();
             }
         }
         if expired > 0 {

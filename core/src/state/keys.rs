@@ -245,8 +245,14 @@ impl State {
         })
     }
 
-    /// Empties a database.
+    /// Empties a database, and drops its pending jobs.
     pub(crate) fn flush(&mut self, db: usize) {
+        self.flush_keys(db);
+        self.drop_jobs(Some(db));
+        self.feed_marker(Some(db), "flush");
+    }
+
+    fn flush_keys(&mut self, db: usize) {
         self.track_all_changed();
         let keys = self.keyspace.db(db).key_count();
         if keys == 0 {
@@ -263,12 +269,14 @@ impl State {
         self.signal_all(db, &self.waiters.wake_on_delete_keys(db));
     }
 
-    /// Empties all databases.
+    /// Empties all databases, and drops all pending jobs.
     pub(crate) fn flush_all(&mut self) {
         self.local.stats.count_flush();
         self.track_all_changed();
         let in_use: Vec<usize> = self.keyspace.databases().in_use().collect();
-        in_use.into_iter().for_each(|db| self.flush(db));
+        in_use.into_iter().for_each(|db| self.flush_keys(db));
+        self.drop_jobs(None);
+        self.feed_marker(None, "flush");
     }
 
     /// Swaps two databases.
@@ -282,6 +290,7 @@ impl State {
         });
         for db in [one, other] {
             self.signal_all(db, &self.waiters.keys_of_db(db));
+            self.feed_marker(Some(db), "swapdb");
         }
     }
 

@@ -33,14 +33,15 @@ const fn headroom(capacity: u64) -> u64 {
 
 impl Replicated {
     /// Returns the estimated bytes of everything except keys: scripts, functions, settings, users,
-    /// subscriptions and blocked requests.
+    /// subscriptions, blocked requests and system tables.
     #[inline]
     pub(crate) fn metadata_bytes(&self) -> u64 {
         let code = self.scripts.size().1 + self.libraries.size().2 + self.settings.used_bytes();
         (code
             + self.users.used_bytes()
             + self.subscriptions.used_bytes()
-            + self.waiters.used_bytes()) as u64
+            + self.waiters.used_bytes()
+            + self.tables.used_bytes()) as u64
     }
 
     /// Estimated bytes of the whole state.
@@ -66,6 +67,12 @@ impl Replicated {
             // smaller node has joined.
             total_max: total.max(stored + headroom / 4),
         }
+    }
+
+    /// Returns the maximum total size of the feed entries that one request may produce.
+    pub(super) fn feed_buffer_bytes_max(&self) -> usize {
+        let share = self.gateways.min_capacity().map(|capacity| headroom(capacity) / 4);
+        share.unwrap_or(u64::MAX).min(NOTIFICATION_BYTES_MAX) as usize
     }
 
     /// Returns the number of bytes by which multi-part requests would exceed the limit if they grew

@@ -35,6 +35,7 @@ mod rollback;
 mod scripts;
 pub mod scrub;
 pub mod settings;
+pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
 mod undo;
@@ -54,6 +55,7 @@ use local::LocalState;
 use pubsub::PendingMessages;
 use ready::ReadyKeys;
 use rename::RenamedKeys;
+use tables::feeds::FeedBuffer;
 use undo::{Undo, UndoList};
 
 use crate::acl::{Denial, UserChange};
@@ -103,6 +105,7 @@ struct RequestState {
 
     ready: ReadyKeys,
     messages: PendingMessages,
+    feeds: FeedBuffer,
     denials: Vec<Denial>,
     changed_users: Vec<UserChange>,
 }
@@ -203,6 +206,9 @@ impl State {
 
     /// Ends a request: its changes become final, and the values that they replaced are freed.
     pub(crate) fn commit(&mut self) {
+        if self.has_feed_entries() {
+            self.append_feed_entries();
+        }
         let Self { replicated, pending, local } = self;
         assert!(
             replicated.revision >= pending.committed_revision,

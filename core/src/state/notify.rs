@@ -94,21 +94,35 @@ impl EventClasses {
             .collect()
     }
 
+    /// Like [`Self::show`], but never omits `n`.
+    pub(crate) fn show_all(self) -> String {
+        (self - Self::NEW).show() + if self.contains(Self::NEW) { "n" } else { "" }
+    }
+
     /// Returns whether any notifications are published. This requires the `K` or `E` flag.
     pub(crate) const fn is_on(self) -> bool {
         self.intersects(Self::KEYSPACE.union(Self::KEYEVENT))
     }
 
+    /// Returns whether notifications of this class are published.
     pub(crate) const fn has(self, class: EventClass) -> bool {
-        self.bits() >> class as u64 & 1 == 1 && self.is_on()
+        self.includes(class) && self.is_on()
+    }
+
+    /// Returns whether the letter of this class is set.
+    pub(crate) const fn includes(self, class: EventClass) -> bool {
+        self.bits() >> class as u64 & 1 == 1
     }
 }
 
 impl State {
-    /// Publishes a keyspace event if its class is enabled.
+    /// Publishes a keyspace event if its class is enabled, and records it in the matching feeds.
     pub(crate) fn notify(&mut self, db: usize, class: EventClass, event: &str, key: &[u8]) {
         if self.settings().events().has(class) {
             self.publish_event(db, event.as_bytes(), key);
+        }
+        if self.has_feeds() {
+            self.feed_event(db, class, event, key);
         }
     }
 
@@ -117,7 +131,7 @@ impl State {
     /// key does not exist, or if the command deletes it first (`is_recreated`).
     #[inline]
     pub(crate) fn notify_new(&mut self, db: usize, key: &[u8], now: u64, is_recreated: bool) {
-        if self.settings().events().is_on() {
+        if self.settings().events().is_on() || self.has_feeds() {
             self.publish_new(db, key, now, is_recreated);
         }
     }

@@ -270,6 +270,9 @@ impl State {
                 .undo
                 .push(Undo::Message(MessageUndo::Published(message_bytes(bytes, named + matched))));
         }
+        if self.has_feeds() {
+            self.feed_message(channel, payload);
+        }
         let receivers = named + if is_injected(Canary::PatternsUncounted) { 0 } else { matched };
         self.charge_publish(channel, receivers);
         Some(receivers)

@@ -50,7 +50,7 @@ impl State {
 
     /// Queues a deleted key if any blocked request needs to be woken by the deletion.
     pub(super) fn signal_deleted(&mut self, db: usize, key: &[u8]) {
-        if self.waiters.next_woken_by_delete(db, key, 0).is_some() {
+        if self.waiters.is_woken_by_delete(db, key) {
             self.signal(db, key);
         }
     }

@@ -6,6 +6,7 @@ use super::gateways::Gateways;
 use super::local::lru::Lru;
 use super::pubsub::Subscriptions;
 use super::settings::Settings;
+use super::tables::SystemTables;
 use super::waiters::Waiters;
 use crate::acl::Users;
 use crate::base::key_hash::slot_of;
@@ -44,6 +45,7 @@ pub struct Replicated {
     pub(crate) gateways: Gateways,
     pub(crate) waiters: Waiters,
     pub(crate) subscriptions: Subscriptions,
+    pub(crate) tables: SystemTables,
 
     pub(crate) settings: Settings,
     pub(crate) users: Users,
@@ -65,6 +67,7 @@ impl Default for Replicated {
             gateways: Gateways::default(),
             waiters: Waiters::default(),
             subscriptions: Subscriptions::default(),
+            tables: SystemTables::default(),
             settings: Settings::default(),
             users: Users::default(),
             scripts: ScriptCache::default(),
@@ -97,6 +100,35 @@ impl Replicated {
     /// Returns the source code of all function libraries, sorted by name.
     pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
         self.libraries.iter().map(|library| library.text())
+    }
+
+    /// Returns the commands that define the queue rules and feeds, each with the database to run it
+    /// in.
+    pub fn definitions(&self) -> impl Iterator<Item = (usize, Vec<Vec<u8>>)> {
+        let rules = self.queue_rules().map(|rule| (rule.db, rule.command()));
+        rules.chain(self.feeds().map(|feed| (feed.db, feed.command())))
+    }
+
+    /// Returns whether the gateway of a waiter is reachable, so that its client would get a reply.
+    pub(crate) fn is_waiter_reachable(&self, waiter: u64) -> bool {
+        let gateway = self.waiters.get(waiter).and_then(|it| self.gateways.get(it.source.node));
+        gateway.is_none_or(|gateway| gateway.unreachable_since.is_none())
+    }
+
+    /// Returns the waiter that gets the lock at `key` next, among those numbered `from` or higher.
+    /// While the lock is held, only a waiter with the holder's value can get it: that waiter is
+    /// another attempt of the same client.
+    pub(crate) fn next_lock_waiter(&self, db: usize, key: &[u8], from: u64) -> Option<u64> {
+        let mut waiters = self.waiters.awaiting_absence(db, key, from).peekable();
+        waiters.peek()?;
+        let held = self.keyspace.live(db, key, self.stamp.time.0);
+        let has_value = |waiter: u64, holder: Option<&[u8]>| {
+            self.waiters.get(waiter).is_some_and(|waiter| waiter.lock_value() == holder)
+        };
+        waiters.find(|waiter| {
+            held.is_none_or(|(_, item)| has_value(*waiter, item.record.value.as_string()))
+                && self.is_waiter_reachable(*waiter)
+        })
     }
 
     /// The LRU clock of a replica that starts from this state.
@@ -170,6 +202,7 @@ impl Replicated {
         loaded.for_each(|sha| put(xxh3_128(sha)));
         evaled.for_each(|sha| put(!xxh3_128(sha)));
         put(self.subscriptions.digest());
+        put(self.tables.digest());
         self.settings.values().iter().for_each(|value| put(u128::from(*value)));
         put(xxh3_128(self.settings.protected_keys().text().as_bytes()));
         Some(self.users.digest()).filter(|term| *term != 0).into_iter().for_each(&mut put);

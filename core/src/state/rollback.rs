@@ -146,6 +146,8 @@ impl State {
             Undo::Configured(old, exhausted_at) => drop(self.replace_settings(*old, exhausted_at)),
             Undo::Subscription(change) => replicated.subscriptions.undo(change),
             Undo::Message(queued) => pending.messages.undo(queued),
+            Undo::Row(change) => replicated.tables.undo(change),
+            Undo::FeedEntry => pending.feeds.undo(),
             Undo::User(change) => {
                 replicated.users.undo(change);
                 pending.changed_users.pop();

@@ -63,7 +63,7 @@ struct Setting {
 }
 
 /// Snapshots identify a setting by its index in this table, so new settings must be appended.
-const TABLE: [Setting; 13] = [
+const TABLE: [Setting; 14] = [
     Setting {
         name: "notify-keyspace-events",
         default: 0,
@@ -131,6 +131,12 @@ const TABLE: [Setting; 13] = [
         default: SPARSE_BYTES_MAX as u64,
         parse: memory,
         show: |value| value.to_string(),
+    },
+    Setting {
+        name: "once-window",
+        default: 300,
+        parse: |text| number(text, 1, i64::from(i32::MAX)),
+        show: |seconds| seconds.to_string(),
     },
 ];
 
@@ -247,6 +253,11 @@ impl Settings {
         self.values[const { position("hll-sparse-max-bytes") }] as usize
     }
 
+    /// How long a `ONCE` session is kept after its last use, in milliseconds of log time.
+    pub(crate) const fn once_window_ms(&self) -> u64 {
+        self.values[const { position("once-window") }].saturating_mul(1000)
+    }
+
     /// Returns all names and values, formatted as in CONFIG GET.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, String)> {
         let rows = TABLE.iter().zip(self.values);
@@ -325,9 +336,11 @@ impl Settings {
 
 impl State {
     /// Changes the replicated settings. `databases` is raised if necessary to cover every database
-    /// that contains keys.
+    /// that contains keys, a feed or a pending job.
     pub(crate) fn configure(&mut self, mut settings: Settings) {
-        settings.raise_databases(self.keyspace.databases().in_use().last().map_or(0, |db| db + 1));
+        let others = self.feeds().map(|feed| feed.db).chain(self.pending_jobs().map(|job| job.db));
+        let highest = others.chain(self.keyspace.databases().in_use().last()).max();
+        settings.raise_databases(highest.map_or(0, |db| db + 1));
         self.mutate(|state| {
             // The new settings may allow the eviction of keys that were protected.
             let (old, exhausted_at) = state.replace_settings(settings, u64::MAX);

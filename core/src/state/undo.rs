@@ -6,6 +6,7 @@ use alloc::vec::{Drain, Vec};
 
 use super::pubsub;
 use super::settings::Settings;
+use super::tables::RowUndo;
 use crate::acl;
 use crate::keyspace::slot::{Removal, Removals};
 use crate::keyspace::{Database, Location, is_charged};
@@ -98,6 +99,9 @@ pub(super) enum Undo {
     Subscription(pubsub::SubscriptionChange),
     Message(pubsub::MessageUndo),
     User(acl::UserUndo),
+    Row(RowUndo),
+    /// An entry was buffered for a feed.
+    FeedEntry,
 }
 
 impl Undo {
@@ -113,9 +117,10 @@ impl Undo {
                     && matches!(old.value.content(), Content::Entries { .. });
                 if shares { (bytes.min(COPIED_BYTES), bytes) } else { (bytes, 0) }
             }
-            // A deletion retains exactly the memory that the state releases, and notifications have
-            // their own limit.
+            // A deletion retains exactly the memory that the state releases, and notifications and
+            // feed entries have their own limits.
             Self::Removed(_)
+            | Self::FeedEntry
             | Self::Message(
                 pubsub::MessageUndo::Notification(_) | pubsub::MessageUndo::Missed(_),
             ) => {
@@ -138,6 +143,7 @@ impl Undo {
             Self::Subscription(change) => (change.bytes() as u64, 0),
             Self::Message(pubsub::MessageUndo::Published(bytes)) => (*bytes as u64, 0),
             Self::User(change) => (change.bytes() as u64, 0),
+            Self::Row(change) => (change.bytes() as u64, 0),
             _ => (0, 0),
         };
         (UNDO_BYTES + kept, shared)

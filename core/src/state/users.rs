@@ -22,6 +22,9 @@ impl State {
     /// Adds, replaces or deletes the user `name`. No key is modified, so the revision does not
     /// change.
     pub(crate) fn put_user(&mut self, name: &[u8], user: Option<Arc<User>>) {
+        if user.is_none() {
+            self.delete_sessions(name);
+        }
         self.mutate(|Self { replicated, pending, .. }| {
             let (before, after) = (replicated.users.get(name).cloned(), user.clone());
             pending.undo.push(Undo::User(replicated.users.put(name, user)));

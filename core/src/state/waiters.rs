@@ -48,13 +48,29 @@ pub(crate) struct Waiter {
     pub(crate) user: Option<Box<[u8]>>,
 }
 
+/// `(database, key, number)` for each key of some waiters.
+type WaitersByKey = BTreeSet<(usize, Box<[u8]>, u64)>;
+
+/// Returns the waiters on a key in arrival order, starting at number `from`.
+fn waiters_on<'a>(
+    index: &'a WaitersByKey,
+    db: usize,
+    key: &[u8],
+    from: u64,
+) -> impl Iterator<Item = u64> + use<'a> {
+    let range = || index.range((db, Box::from(key), from)..=(db, Box::from(key), u64::MAX));
+    (!index.is_empty()).then(range).into_iter().flatten().map(|(.., number)| *number)
+}
+
 /// All blocked requests, numbered in arrival order.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     all: BTreeMap<u64, Waiter>,
     by_key: BTreeMap<(usize, Box<[u8]>), BTreeSet<u64>>,
-    /// The waiters that must be woken when their key is deleted, by database and key.
-    wake_on_delete: BTreeSet<(usize, Box<[u8]>, u64)>,
+    /// The waiters that fail when their key is deleted.
+    wake_on_delete: WaitersByKey,
+    /// The waiters that wait for the deletion of their key.
+    awaiting_absence: WaitersByKey,
     deadlines: BTreeSet<(u64, u64)>,
     /// `(retry time, number)` for each waiter that has a retry time.
     retries: BTreeSet<(u64, u64)>,
@@ -98,6 +114,11 @@ impl Waiter {
     /// Returns the command name as the client sent it.
     pub(crate) fn name(&self) -> &[u8] {
         self.argv.first().map_or(&[], |name| name)
+    }
+
+    /// Returns the value that a request for a lock will store, which follows the key.
+    pub(super) fn lock_value(&self) -> Option<&[u8]> {
+        self.argv.get(2).map(|value| &**value)
     }
 
     /// Returns the keys that the request is blocked on, without duplicates.
@@ -207,11 +228,11 @@ impl Waiters {
     fn put(&mut self, number: u64, waiter: Waiter) {
         self.bytes += waiter.used_bytes();
         self.digest = self.digest.wrapping_add(waiter.digest_term(number));
-        let wakes_on_delete = waiter.awaits == AwaitedKeys::AllWhileExisting;
+
         for key in &waiter.keys {
             self.by_key.entry((waiter.db, key.clone())).or_default().insert(number);
-            if wakes_on_delete {
-                self.wake_on_delete.insert((waiter.db, key.clone(), number));
+            if let Some(index) = self.deletion_index(waiter.awaits) {
+                index.insert((waiter.db, key.clone(), number));
             }
         }
         if waiter.deadline != NEVER {
@@ -222,6 +243,22 @@ impl Waiters {
         }
         self.by_client.insert((waiter.source.node, waiter.source.client, number));
         self.all.insert(number, waiter);
+    }
+
+    /// Returns the index for waiters of this kind, if a deletion wakes them.
+    const fn deletion_index(&mut self, awaits: AwaitedKeys) -> Option<&mut WaitersByKey> {
+        match awaits {
+            AwaitedKeys::AllWhileExisting => Some(&mut self.wake_on_delete),
+            AwaitedKeys::Absent => Some(&mut self.awaiting_absence),
+            AwaitedKeys::All | AwaitedKeys::First => None,
+        }
+    }
+
+    /// Gives a waiter to another client. The waiter keeps its place and its deadline.
+    pub(crate) fn set_source(&mut self, number: u64, source: RequestSource) {
+        if let Some(waiter) = self.remove(number) {
+            self.put(number, Waiter { source, ..waiter });
+        }
     }
 
     pub(crate) fn remove(&mut self, number: u64) -> Option<Waiter> {
@@ -236,8 +273,8 @@ impl Waiters {
                     self.by_key.remove(&db_key);
                 }
             }
-            if !self.wake_on_delete.is_empty() {
-                self.wake_on_delete.remove(&(waiter.db, key.clone(), number));
+            if let Some(index) = self.deletion_index(waiter.awaits) {
+                index.remove(&(waiter.db, key.clone(), number));
             }
         }
         self.deadlines.remove(&(waiter.deadline, number));
@@ -268,22 +305,35 @@ impl Waiters {
         all.into_iter().flat_map(move |all| all.range(from..).copied())
     }
 
-    /// Returns the first waiter numbered `from` or higher that must be woken when `key` is deleted.
+    /// Returns the first waiter numbered `from` or higher that fails when `key` is deleted.
     pub(crate) fn next_woken_by_delete(&self, db: usize, key: &[u8], from: u64) -> Option<u64> {
-        if self.wake_on_delete.is_empty() {
-            return None;
-        }
-        let next = self.wake_on_delete.range((db, Box::from(key), from)..).next();
-        next.filter(|(entry_db, name, _)| *entry_db == db && **name == *key)
-            .map(|(.., number)| *number)
+        waiters_on(&self.wake_on_delete, db, key, from).next()
+    }
+
+    /// Returns the waiters numbered `from` or higher that wait for the deletion of `key`, in arrival
+    /// order.
+    pub(crate) fn awaiting_absence(
+        &self,
+        db: usize,
+        key: &[u8],
+        from: u64,
+    ) -> impl Iterator<Item = u64> + use<'_> {
+        waiters_on(&self.awaiting_absence, db, key, from)
+    }
+
+    /// Returns whether deleting `key` wakes any waiter.
+    #[inline]
+    pub(crate) fn is_woken_by_delete(&self, db: usize, key: &[u8]) -> bool {
+        let indexes = [&self.wake_on_delete, &self.awaiting_absence];
+        !self.all.is_empty()
+            && indexes.into_iter().any(|index| waiters_on(index, db, key, 0).next().is_some())
     }
 
     /// Returns the keys in a database that would wake a waiter if they were deleted.
     pub(crate) fn wake_on_delete_keys(&self, db: usize) -> Vec<Box<[u8]>> {
-        let entries = self
-            .wake_on_delete
-            .range((db, Box::default(), 0)..)
-            .take_while(|(entry_db, ..)| *entry_db == db);
+        let entries = [&self.wake_on_delete, &self.awaiting_absence]
+            .into_iter()
+            .flat_map(|index| index.range((db, Box::default(), 0)..(db + 1, Box::default(), 0)));
         entries.map(|(_, key, _)| key.clone()).collect()
     }
 

@@ -12,6 +12,7 @@ mod hyperloglog;
 mod monitor;
 mod prefetch;
 mod pubsub;
+mod queues;
 mod run;
 mod script_calls;
 mod script_reads;
@@ -414,6 +415,8 @@ pub struct Txn<'a> {
     /// The node's estimate of log time. Set only for a read-only script that runs on this node
     /// alone.
     local_clock: Option<UnixMillis>,
+    /// Set while a blocking command runs outside a transaction or a script.
+    is_top_level: bool,
 }
 
 impl<'a> Txn<'a> {
@@ -455,6 +458,7 @@ impl<'a> Txn<'a> {
             script,
             arguments: ArgumentCharges::default(),
             local_clock: None,
+            is_top_level: false,
         }
     }
 

@@ -19,16 +19,18 @@ const REPLY_TOO_LONG: ReplyError = ReplyError::from_static(
 );
 
 impl Txn<'_> {
-    /// Runs one command, allowing it to block.
+    /// Runs one command, allowing it to block. `is_top_level` is false in a transaction.
     #[inline]
     pub(crate) fn run_blocking(
         &mut self,
         spec: &CommandSpec<Handler>,
         argv: &[&[u8]],
+        is_top_level: bool,
     ) -> Result<Blocking> {
         self.track_reads(spec, argv);
         match spec.handler {
             Handler::Block { run, .. } => {
+                self.is_top_level = is_top_level;
                 if self.settings().events().is_on() {
                     self.check_notification_work(spec, argv)?;
                 }

@@ -47,6 +47,30 @@ impl Txn<'_> {
         }
     }
 
+    /// Stores a string as a lock that is never evicted. `until` must be later than now.
+    ///
+    /// # Errors
+    /// The budget is exceeded.
+    pub(crate) fn set_fair_lock(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        until: UnixMillis,
+    ) -> Result<()> {
+        self.state.budget().reserve(KEY_BYTES + key.len() + value.len())?;
+        self.notify_new(key);
+        self.state.set_string(self.db, key, value, (until.0, Some(TtlClass::FAIR_LOCK)));
+        Ok(())
+    }
+
+    /// Returns whether another client gets the lock at `key` before the calling client.
+    pub(crate) fn has_earlier_lock_waiter(&self, key: &[u8]) -> bool {
+        let first = self.state.next_lock_waiter(self.db, key, 0);
+        first.and_then(|first| self.state.waiters.get(first)).is_some_and(|waiter| {
+            (waiter.source.node, waiter.source.client) != (self.caller.node, self.caller.client)
+        })
+    }
+
     /// Appends to the string at `key`, creating it if needed, and returns the new length. Fails
     /// with WRONGTYPE if the key holds another type.
     pub fn append(&mut self, key: &[u8], tail: &[u8]) -> Result<usize> {

@@ -21,7 +21,7 @@ mod intset;
 pub(crate) mod lcs;
 mod list;
 pub(crate) mod listpack_size;
-mod packed;
+pub(crate) mod packed;
 mod set;
 mod set_ops;
 mod sorted;

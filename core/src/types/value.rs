@@ -572,6 +572,9 @@ pub(crate) const fn log_class(number: u64) -> u8 {
 pub(crate) struct TtlClass(NonZeroU8);
 
 impl TtlClass {
+    /// Marks a lock that BSETNX has granted. No TTL has this class.
+    pub(crate) const FAIR_LOCK: Self = Self(NonZeroU8::MAX);
+
     /// Returns the class of a TTL in milliseconds, or `None` for 0.
     pub(crate) fn of(ttl_ms: u64) -> Option<Self> {
         Self::from_byte(log_class(ttl_ms))

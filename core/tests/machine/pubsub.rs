@@ -2,9 +2,7 @@
 //! replies of the commands are tested in `scripts/pubsub`.
 
 use steadfast_core::base::reply::Reply;
-use steadfast_core::entry::{
-    BatchPart, DIGEST_VERSION, encode_proposal, encode_register, encode_retire,
-};
+use steadfast_core::entry::{BatchPart, encode_proposal, encode_register, encode_retire};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::state::pubsub::{Subscriber, SubscriptionCounts, SubscriptionKind};
 
@@ -187,7 +185,6 @@ fn snapshots_hold_subscriptions() {
         assert_eq!(world.machine.subscribed_name_count(SubscriptionKind::Shard), 2);
     }
     assert_eq!(world.snapshot(), restored.snapshot());
-    assert_eq!(DIGEST_VERSION, 6, "subscriptions are part of the digest");
 }
 
 #[test]

@@ -13,10 +13,15 @@ use crate::script::{expand_repeats, root, split};
 /// Commands that always return an error.
 const ALWAYS_FAIL: [&str; 2] = ["FUNCTION|KILL", "SCRIPT|KILL"];
 
-/// Returns the path of a command's golden script.
+/// Returns the path of a command's golden script. The subcommands of a container may share one.
 pub fn golden_script(spec: &CommandSpec<Handler>) -> PathBuf {
     let group = TABLE.group_of(spec.name).expect("the command is in the table");
-    root().join(format!("{group:?}/{}.golden", spec.name.replace('|', "_")).to_lowercase())
+    let path = |name: &str| root().join(format!("{group:?}/{name}.golden").to_lowercase());
+    let own = path(&spec.name.replace('|', "_"));
+    spec.name
+        .split_once('|')
+        .filter(|_| !own.exists())
+        .map_or(own.clone(), |(container, _)| path(container))
 }
 
 /// Each command must succeed at least once in the golden script that is named after it.

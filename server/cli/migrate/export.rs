@@ -91,12 +91,8 @@ fn load_state(dir: &Path) -> Result<(StateMachine, String), ExportError> {
 }
 
 fn write(machine: &StateMachine, path: &Path) -> std::io::Result<(u64, RdbCompatibility)> {
-    for compatibility in [RdbCompatibility::Redis70, RdbCompatibility::Redis74] {
-        let mut out = BufWriter::new(create_private_file(path)?);
-        if let Some(keys) = write_state(machine, compatibility, &mut out)? {
-            out.into_inner()?.sync_all()?;
-            return Ok((keys, compatibility));
-        }
-    }
-    Err(std::io::Error::other("a value cannot be encoded for any supported Redis version"))
+    let mut out = BufWriter::new(create_private_file(path)?);
+    let written = write_state(machine, &mut out)?;
+    out.into_inner()?.sync_all()?;
+    Ok(written)
 }

@@ -26,41 +26,44 @@ enum BlockPhase {
 
 /// The blocking state of a client.
 #[derive(Debug, Default)]
-pub(crate) struct BlockState(Cell<BlockPhase>);
+pub(crate) struct BlockState {
+    phase: Cell<BlockPhase>,
+    has_proposed: Cell<bool>,
+}
 
 impl BlockState {
     /// Returns true if the client is blocked, as reported by CLIENT LIST.
     pub(crate) fn is_blocked(&self) -> bool {
-        matches!(self.0.get(), BlockPhase::OnKeys { .. } | BlockPhase::OnDurability)
+        matches!(self.phase.get(), BlockPhase::OnKeys { .. } | BlockPhase::OnDurability)
     }
 
     /// Returns true if the client may have to wait indefinitely for its reply.
     #[inline]
     pub(crate) fn may_block(&self) -> bool {
-        !matches!(self.0.get(), BlockPhase::Running | BlockPhase::Paused)
+        !matches!(self.phase.get(), BlockPhase::Running | BlockPhase::Paused)
     }
 
     /// Returns true if CLIENT PAUSE delayed the last attempt to run the next command.
     #[inline]
     pub(crate) fn is_paused(&self) -> bool {
-        matches!(self.0.get(), BlockPhase::Paused)
+        matches!(self.phase.get(), BlockPhase::Paused)
     }
 
     pub(crate) fn pause(&self) {
-        self.0.set(BlockPhase::Paused);
+        self.phase.set(BlockPhase::Paused);
     }
 
     #[inline]
     pub(crate) fn resume(&self) {
         if self.is_paused() {
-            self.0.set(BlockPhase::Running);
+            self.phase.set(BlockPhase::Running);
         }
     }
 
     /// Returns the ticket of the command that is, or may become, blocked on keys.
     #[inline]
     pub(crate) fn blocking_ticket(&self) -> Option<u64> {
-        match self.0.get() {
+        match self.phase.get() {
             BlockPhase::Proposed { ticket } | BlockPhase::OnKeys { ticket, .. } => Some(ticket),
             _ => None,
         }
@@ -68,41 +71,48 @@ impl BlockState {
 
     /// Returns the request that the state machine has blocked on keys.
     pub(crate) fn blocked_request(&self) -> Option<RequestId> {
-        if let BlockPhase::OnKeys { request, .. } = self.0.get() { Some(request) } else { None }
+        if let BlockPhase::OnKeys { request, .. } = self.phase.get() { Some(request) } else { None }
     }
 
     /// Records that a command that may block was proposed.
     pub(crate) fn propose(&self, ticket: u64) {
-        self.0.set(BlockPhase::Proposed { ticket });
+        self.phase.set(BlockPhase::Proposed { ticket });
+        self.has_proposed.set(true);
+    }
+
+    /// Returns true if the client has ever proposed a blocking command. It may then be blocked, or
+    /// hold a pending job.
+    pub(crate) fn has_proposed(&self) -> bool {
+        self.has_proposed.get()
     }
 
     pub(crate) fn block_on_keys(&self, ticket: u64, request: RequestId) {
-        self.0.set(BlockPhase::OnKeys { ticket, request });
+        self.phase.set(BlockPhase::OnKeys { ticket, request });
     }
 
     /// Records that the proposed command is no longer blocked on keys, or finished without
     /// blocking.
     pub(crate) fn unblock_from_keys(&self) {
         if self.blocking_ticket().is_some() {
-            self.0.set(BlockPhase::Running);
+            self.phase.set(BlockPhase::Running);
         }
     }
 
     /// Returns true if the reply to WAIT, WAITAOF, SAVE or SYNC is outstanding.
     pub(crate) fn is_deferred(&self) -> bool {
-        matches!(self.0.get(), BlockPhase::Deferred | BlockPhase::OnDurability)
+        matches!(self.phase.get(), BlockPhase::Deferred | BlockPhase::OnDurability)
     }
 
     pub(crate) fn defer(&self) {
-        self.0.set(BlockPhase::Deferred);
+        self.phase.set(BlockPhase::Deferred);
     }
 
     pub(crate) fn block_on_durability(&self) {
-        self.0.set(BlockPhase::OnDurability);
+        self.phase.set(BlockPhase::OnDurability);
     }
 
     /// Records that the deferred command has finished.
     pub(crate) fn end_deferred(&self) {
-        self.0.set(BlockPhase::Running);
+        self.phase.set(BlockPhase::Running);
     }
 }

@@ -2,11 +2,19 @@
 
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands;
-use steadfast_core::spec::{Arity, CommandSpec, Keys, categories, flags, is_container_of};
+use steadfast_core::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags, is_container_of,
+};
 
 use super::LocalHandler::{self, Plain};
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
+
+/// The help of containers whose other subcommands are all in the core's table.
+pub(super) const FEED: CommandFamily<LocalHandler> =
+    CommandFamily { group: CommandGroup::Stream, commands: &[help("FEED|HELP", "0.1.0")] };
+pub(super) const QUEUE: CommandFamily<LocalHandler> =
+    CommandFamily { group: CommandGroup::List, commands: &[help("QUEUE|HELP", "0.1.0")] };
 
 /// Returns the table entry for `CONTAINER|HELP`.
 pub(super) const fn help(name: &'static str, since: &'static str) -> CommandSpec<LocalHandler> {

@@ -17,6 +17,7 @@ mod help;
 mod key_specs;
 mod memory;
 mod monitor;
+mod once;
 mod raft;
 mod replication;
 mod sentinel;
@@ -41,6 +42,7 @@ pub(crate) use connection::{
     AuthContext, allows_unauthenticated, authenticate, planned_select, run_hello, selected_database,
 };
 pub use context::Context;
+pub(crate) use once::{ONCE, parse_cancel, unwrap_once};
 
 use crate::client::session::Session;
 use crate::config::Config;
@@ -60,6 +62,8 @@ pub enum LocalHandler {
     Discard,
     /// WATCH
     Watch,
+    /// ONCE without a command, which the state machine executes.
+    Once,
     /// CLIENT UNBLOCK, which the state machine executes.
     Unblock,
     /// The function rewrites the command into an internal form, which is then proposed to the log
@@ -96,6 +100,9 @@ pub const FAMILIES: &[CommandFamily<LocalHandler>] = &[
     tracking::FAMILY,
     wait::FAMILY,
     TRANSACTIONS,
+    once::FAMILY,
+    help::FEED,
+    help::QUEUE,
     command::FAMILY,
     memory::FAMILY,
     monitor::FAMILY,

@@ -613,6 +613,13 @@ pub(super) const REPLICATED: &[Directive] = &[
         effect: Effect::Replicated,
     },
     directive(
+        "once-window",
+        ValueSyntax::Number(1, i32::MAX as i64),
+        "number of seconds for which a `ONCE` session is kept after its last use. Clients must stop \
+         retrying a request well before that",
+        Effect::Replicated,
+    ),
+    directive(
         "stream-node-max-entries",
         ValueSyntax::Number(0, i64::MAX),
         "maximum number of entries in one stream node. 0 means no limit. Approximate trimming \

@@ -74,7 +74,10 @@ impl EventLoop {
             Ok(ResolvedCommand::Local(spec)) => {
                 matches!(
                     spec.handler,
-                    LocalHandler::Exec | LocalHandler::Logged(_) | LocalHandler::Unblock
+                    LocalHandler::Exec
+                        | LocalHandler::Logged(_)
+                        | LocalHandler::Once
+                        | LocalHandler::Unblock
                 )
             }
             Err(_) => false,

@@ -9,9 +9,9 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::entry;
+use steadfast_core::entry::{self, OnceId};
 use steadfast_core::machine::ReadOutcome;
-use steadfast_core::spec::{CommandSpec, Flags};
+use steadfast_core::spec::{CommandSpec, Flags, KeyAccess};
 use steadfast_core::txn::Handler;
 
 use super::EventLoop;
@@ -20,7 +20,7 @@ use super::reads::waiting_read;
 use crate::client::login::UserName;
 use crate::client::session::Consistency;
 use crate::client::{Client, ReadPurpose, ReplySlot};
-use crate::commands::{LocalHandler, ResolvedCommand, find, known_name};
+use crate::commands::{LocalHandler, ONCE, ResolvedCommand, find, known_name, unwrap_once};
 use crate::errors;
 use crate::replica::sandbox::contain_read;
 use crate::resp::Protocol;
@@ -28,7 +28,7 @@ use crate::stats::{Counter, RunningCommand};
 
 /// A copy of the session's state, taken when a command arrives.
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
-pub(super) struct CallState {
+pub(super) struct CallState<'a> {
     pub(super) protocol: Protocol,
     pub(super) db: usize,
     pub(super) consistency: Consistency,
@@ -47,6 +47,8 @@ pub(super) struct CallState {
     pub(super) at_sentinel: bool,
     /// Whether the node has started serving this client.
     pub(super) served: bool,
+    /// The id that the client has sent with the command, using ONCE.
+    pub(super) once: Option<&'a OnceId<'a>>,
 }
 
 impl EventLoop {
@@ -59,8 +61,13 @@ impl EventLoop {
 
     /// Runs or queues one command from a client, and records it in the statistics.
     #[inline]
-    pub(super) fn run_command(&mut self, client: &Rc<Client>, argv: &[&[u8]]) {
-        self.dispatch(client, argv);
+    pub(super) fn run_command(
+        &mut self,
+        client: &Rc<Client>,
+        argv: &[&[u8]],
+        once: Option<&OnceId<'_>>,
+    ) {
+        self.dispatch(client, argv, once);
         let has_failed = client.replies.borrow().has_error();
         if has_failed {
             self.record_error(client, argv);
@@ -76,7 +83,7 @@ impl EventLoop {
     }
 
     #[inline]
-    fn dispatch(&mut self, client: &Rc<Client>, argv: &[&[u8]]) {
+    fn dispatch(&mut self, client: &Rc<Client>, argv: &[&[u8]], once: Option<&OnceId<'_>>) {
         if argv.is_empty() {
             return; // an empty multibulk is not a command and gets no reply
         }
@@ -99,6 +106,7 @@ impl EventLoop {
                 is_tracked: session.tracks_reads(),
                 at_sentinel: session.endpoints.is_sentinel_port,
                 served,
+                once,
             }
         };
         let found = find(argv);
@@ -139,7 +147,7 @@ impl EventLoop {
     fn admit_and_authorize(
         &mut self,
         client: &Client,
-        call: &CallState,
+        call: &CallState<'_>,
         found: ResolvedCommand,
         argv: &[&[u8]],
     ) -> Result<(), ReplyError> {
@@ -151,6 +159,10 @@ impl EventLoop {
         }
         if self.needs_acl_check(&call.user) {
             self.authorize(client, found, argv, AclContext::Toplevel)?;
+            if self.is_recorded(call, found, argv) {
+                let once = ResolvedCommand::Local(ONCE);
+                self.authorize(client, once, &[ONCE.name.as_bytes()], AclContext::Toplevel)?;
+            }
         }
         if matches!(found, ResolvedCommand::Local(_)) || call.at_sentinel {
             self.admit_local(found, argv)?;
@@ -162,16 +174,47 @@ impl EventLoop {
         Ok(())
     }
 
+    /// Returns whether the command was sent with ONCE, and its reply must be recorded. Repeating a
+    /// read or a node-local command is harmless.
+    #[inline]
+    fn is_recorded(&self, call: &CallState<'_>, found: ResolvedCommand, argv: &[&[u8]]) -> bool {
+        call.once.is_some()
+            && match found {
+                ResolvedCommand::Core(spec) => {
+                    spec.handler.is_write()
+                        && spec.handler.reader(argv).is_none()
+                        && !spec.flags.is_subscription()
+                        && (may_become_write(spec)
+                            || !self.machine().is_read_only_script(spec, argv))
+                }
+                ResolvedCommand::Local(spec) => {
+                    matches!(spec.handler, LocalHandler::Exec | LocalHandler::Logged(_))
+                }
+            }
+    }
+
+    /// Returns whether a command runs a script that needs no log entry.
+    #[inline]
+    fn is_script_read(
+        &self,
+        call: &CallState<'_>,
+        spec: &'static CommandSpec<Handler>,
+        argv: &[&[u8]],
+    ) -> bool {
+        self.machine().is_read_only_script(spec, argv)
+            && !self.is_recorded(call, ResolvedCommand::Core(spec), argv)
+    }
+
     /// Sends the error for a command that was not admitted.
     #[cold]
     fn reject_command(
         &mut self,
         client: &Rc<Client>,
-        call: &CallState,
+        call: &CallState<'_>,
         argv: &[&[u8]],
         error: ReplyError,
     ) {
-        if argv.first().is_some_and(is_exec) {
+        if is_exec(argv) {
             // EXEC ends its transaction even if it is rejected
             client.session.borrow_mut().discard();
             client.charge_session();
@@ -190,7 +233,7 @@ impl EventLoop {
     /// the memory and queue limits.
     pub(super) fn admit_command(
         &mut self,
-        call: &CallState,
+        call: &CallState<'_>,
         found: ResolvedCommand,
         argv: &[&[u8]],
     ) -> Result<(), ReplyError> {
@@ -216,21 +259,21 @@ impl EventLoop {
         }
         match found {
             ResolvedCommand::Core(spec) if spec.handler.is_write() => {
-                // The state machine would reject it too.
-                let may_grow =
-                    spec.flags.contains(Flags::DENY_OOM) && !self.front.lifecycle.is_importing();
-                if may_grow && self.machine().is_full() {
+                // The state machine repeats these two checks. It exempts imports, and a retry must
+                // get its recorded reply.
+                let is_checked = !self.front.lifecycle.is_importing() && call.once.is_none();
+                if is_checked && spec.flags.contains(Flags::DENY_OOM) && self.machine().is_full() {
                     return Err(self.evictor.reject_out_of_memory(&self.replica, &mut self.front));
                 }
-                if self.machine().lacks_replicas()
-                    && !self.front.lifecycle.is_importing()
-                    && spec.writes_data()
-                {
+                if self.machine().lacks_replicas() && is_checked && spec.writes_data() {
                     return Err(ReplyError::NO_REPLICAS);
                 }
                 self.replica.admit_write(&self.front.env, spec.flags).or_else(|error| {
-                    let is_read = !call.in_multi && self.machine().is_read_only_script(spec, argv);
-                    if is_read { Ok(()) } else { Err(error) }
+                    if !call.in_multi && self.is_script_read(call, spec, argv) {
+                        Ok(())
+                    } else {
+                        Err(error)
+                    }
                 })
             }
             _ => Ok(()),
@@ -268,8 +311,8 @@ impl EventLoop {
     fn route(
         &mut self,
         client: &Rc<Client>,
-        call: &CallState,
-        spec: &CommandSpec<Handler>,
+        call: &CallState<'_>,
+        spec: &'static CommandSpec<Handler>,
         argv: &[&[u8]],
     ) {
         match spec.handler.reader(argv) {
@@ -290,11 +333,14 @@ impl EventLoop {
                 }
             }
             Some(read) if !self.logs_reads(call) => self.read(client, call, read, argv),
-            None if self.machine().is_read_only_script(spec, argv) && !self.logs_reads(call) => {
+            None if self.is_script_read(call, spec, argv) && !self.logs_reads(call) => {
                 self.enqueue_read(client, waiting_read(client, call, argv, ReadPurpose::Script));
             }
             _ => {
+                let once =
+                    call.once.filter(|_| self.is_recorded(call, ResolvedCommand::Core(spec), argv));
                 if let Handler::WriteUnlessNoOp { no_op, .. } = spec.handler
+                    && once.is_none()
                     && self.answer_no_op(client, call, no_op, argv)
                 {
                     return;
@@ -315,7 +361,9 @@ impl EventLoop {
                 let (id, db) = (client.id, call.db as u16);
                 let ticket =
                     self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-                        entry::push_command(batch, id, latest, db, argv);
+                        entry::push_once(batch, once, |batch| {
+                            entry::push_command(batch, id, latest, db, argv);
+                        });
                     });
                 if spec.flags.is_subscription() {
                     client.begin_subscribing();
@@ -333,10 +381,17 @@ impl EventLoop {
     }
 }
 
+/// Whether a call that is read-only now may write by the time it runs. That is true of FCALL, because
+/// its function can be replaced.
+fn may_become_write(spec: &CommandSpec<Handler>) -> bool {
+    spec.flags.contains(Flags::RUNS_LIBRARY)
+        && spec.keys.flags(0).access().contains(KeyAccess::WRITE)
+}
+
 /// Handles SUBSCRIBE and related commands on the Sentinel port.
 fn subscribe_at_sentinel(
     client: &Rc<Client>,
-    call: &CallState,
+    call: &CallState<'_>,
     found: ResolvedCommand,
     argv: &[&[u8]],
 ) {
@@ -363,11 +418,13 @@ fn touches_keys(found: ResolvedCommand) -> bool {
         if !spec.keys.is_none() || spec.handler.is_write() && !spec.flags.is_subscription())
 }
 
-pub(super) fn is_exec(name: &&[u8]) -> bool {
-    name.eq_ignore_ascii_case(b"EXEC")
+/// Whether a command is EXEC, with or without ONCE.
+pub(super) fn is_exec(argv: &[&[u8]]) -> bool {
+    let argv = unwrap_once(argv).map_or(argv, |(_, inner)| inner);
+    argv.first().is_some_and(|name| name.eq_ignore_ascii_case(b"EXEC"))
 }
 
-pub(super) fn send_reply(client: &Client, call: &CallState, reply: &Reply<'_>) {
+pub(super) fn send_reply(client: &Client, call: &CallState<'_>, reply: &Reply<'_>) {
     client.replies.borrow_mut().reply(call.protocol, reply);
 }
 

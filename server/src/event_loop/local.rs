@@ -17,7 +17,7 @@ use super::reads::waiting_read;
 use crate::client::{Client, ExecPlan, PlannedCall, ReadPurpose, ReplySlot};
 use crate::commands::{
     LocalHandler, LocalOutcome, ResolvedCommand, RewriteFn, check_enabled, config_change, find,
-    killed_user,
+    killed_user, parse_cancel,
 };
 use crate::config::Config;
 use crate::errors;
@@ -50,7 +50,7 @@ impl EventLoop {
     pub(super) fn run_local(
         &mut self,
         client: &Rc<Client>,
-        call: &CallState,
+        call: &CallState<'_>,
         spec: &'static CommandSpec<LocalHandler>,
         argv: &[&[u8]],
     ) {
@@ -111,12 +111,15 @@ impl EventLoop {
                     let slot = ReplySlot::Pending { protocol: call.protocol, exec: None };
                     let id = client.id;
                     self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-                        entry::push_command(batch, id, latest, 0, &args);
+                        entry::push_once(batch, call.once, |batch| {
+                            entry::push_command(batch, id, latest, 0, &args);
+                        });
                     });
                     client.replies.borrow_mut().stall(); // later commands must see this change
                 }
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
+            LocalHandler::Once => self.cancel_once(client, call, argv),
             LocalHandler::Unblock => {
                 let slot = ReplySlot::Pending { protocol: call.protocol, exec: None };
                 self.unblock(client, slot, argv);
@@ -256,6 +259,24 @@ impl EventLoop {
             entry::push_transaction(batch, id, latest, &[], &[(0, replicated)]);
         });
         client.replies.borrow_mut().stall(); // later commands must see this change
+    }
+
+    /// Implements ONCE without a command. Only the log can order it against a delayed attempt of the
+    /// same request.
+    fn cancel_once(&mut self, client: &Rc<Client>, call: &CallState<'_>, argv: &[&[u8]]) {
+        let admitted = parse_cancel(argv, call.once.is_some()).and_then(|once| {
+            self.replica.admit_write(&self.front.env, Flags::empty()).map(|()| once)
+        });
+        let once = match admitted {
+            Ok(once) => once,
+            Err(error) => return send_reply(client, call, &Reply::Error(error)),
+        };
+        let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec: None });
+        self.replica.propose(&mut self.front, client, slot, |batch, latest| {
+            entry::push_once(batch, Some(&once), |batch| {
+                entry::push_command(batch, id, latest, 0, &[entry::CANCEL_ONCE]);
+            });
+        });
     }
 
     /// Implements CLIENT UNBLOCK. If the target is blocked on keys, the command goes through the

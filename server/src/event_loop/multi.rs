@@ -28,7 +28,7 @@ use crate::resp::{Protocol, encoded_bytes_max};
 use crate::stats::{EXEC, RunningCommand};
 
 impl EventLoop {
-    fn admit_queued(&mut self, call: &CallState, argv: &[&[u8]]) -> Result<(), ReplyError> {
+    fn admit_queued(&mut self, call: &CallState<'_>, argv: &[&[u8]]) -> Result<(), ReplyError> {
         self.admit_command(call, find(argv)?, argv).map_err(|error| {
             let aborts = error.text().starts_with(b"OOM ") || error == ReplyError::NO_REPLICAS;
             if aborts { errors::exec_aborted_by(&error) } else { error }
@@ -38,7 +38,7 @@ impl EventLoop {
 
     /// Handles WATCH. The command is rejected if the keys would make the EXEC request too large, or
     /// if the node has no memory for them.
-    pub(super) fn watch(&mut self, client: &Rc<Client>, call: &CallState, argv: &[&[u8]]) {
+    pub(super) fn watch(&mut self, client: &Rc<Client>, call: &CallState<'_>, argv: &[&[u8]]) {
         let key_bytes: usize = argv.iter().map(|key| key.len()).sum();
         let mut session = client.session.borrow_mut();
         let error = if session.watched_bytes() + key_bytes > self.config().max_request {
@@ -61,7 +61,7 @@ impl EventLoop {
 
     /// Handles EXEC by proposing one request with the watched revisions as preconditions.
     /// Node-local commands run after the request has been applied.
-    pub(super) fn exec(&mut self, client: &Rc<Client>, call: &CallState) {
+    pub(super) fn exec(&mut self, client: &Rc<Client>, call: &CallState<'_>) {
         let (multi, watched, watch_failed) = {
             let mut session = client.session.borrow_mut();
             let Some(multi) = session.multi.take() else {
@@ -117,7 +117,9 @@ impl EventLoop {
         let exec = has_local.then(|| Box::new(plan));
         let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec });
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-            entry::push_transaction_from::<&[u8]>(batch, id, latest, &watched, calls);
+            entry::push_once(batch, call.once, |batch| {
+                entry::push_transaction_from::<&[u8]>(batch, id, latest, &watched, calls);
+            });
         });
         if has_local {
             // later commands must see the effects of the node-local commands
@@ -175,7 +177,7 @@ impl EventLoop {
     fn exec_non_atomically(
         &mut self,
         client: &Rc<Client>,
-        call: &CallState,
+        call: &CallState<'_>,
         calls: &[(u16, Vec<&[u8]>)],
     ) {
         client.replies.borrow_mut().reply_array_header(calls.len());
@@ -241,7 +243,7 @@ impl EventLoop {
 /// Queues a command inside MULTI.
 pub(super) fn queue(
     client: &Rc<Client>,
-    call: &CallState,
+    call: &CallState<'_>,
     found: ResolvedCommand,
     argv: &[&[u8]],
     bytes_max: usize,
@@ -271,6 +273,7 @@ pub(super) fn runs_immediately_in_multi(found: ResolvedCommand) -> bool {
             !matches!(
                 spec.handler,
                 LocalHandler::Plain(_)
+                    | LocalHandler::Once
                     | LocalHandler::Unblock
                     | LocalHandler::Logged(_)
                     | LocalHandler::Await(_)

@@ -28,7 +28,7 @@ impl EventLoop {
     pub(super) fn answer_no_op(
         &mut self,
         client: &Client,
-        call: &CallState,
+        call: &CallState<'_>,
         no_op: NoOpHandler,
         argv: &[&[u8]],
     ) -> bool {
@@ -59,7 +59,7 @@ impl EventLoop {
 
     /// Whether reads go through the log, so that they can publish `keymiss` events. Reads bypass
     /// the log while it is not accepting writes.
-    pub(super) fn logs_reads(&self, call: &CallState) -> bool {
+    pub(super) fn logs_reads(&self, call: &CallState<'_>) -> bool {
         self.machine().notifies_misses()
             && call.consistency == Consistency::Linearizable
             && !self.replica.rejects_writes(&self.front.env)
@@ -71,7 +71,7 @@ impl EventLoop {
     pub(super) fn read(
         &mut self,
         client: &Rc<Client>,
-        call: &CallState,
+        call: &CallState<'_>,
         handler: ReadHandler,
         argv: &[&[u8]],
     ) {
@@ -249,7 +249,7 @@ fn overtakes(consistency: Consistency) -> bool {
 
 pub(super) fn waiting_read(
     client: &Client,
-    call: &CallState,
+    call: &CallState<'_>,
     argv: &[&[u8]],
     purpose: ReadPurpose,
 ) -> WaitingRead {

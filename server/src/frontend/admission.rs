@@ -128,7 +128,7 @@ impl Frontend {
         client.replies.borrow_mut().abandon();
         client.session.borrow_mut().multi = None;
         client.account.close();
-        if client.is_replicated_subscriber() || client.block_state.blocking_ticket().is_some() {
+        if client.is_replicated_subscriber() || client.block_state.has_proposed() {
             // Leave the cleanup to the next flush. This code also runs while a simulated host is
             // being torn down, when the clock cannot be read.
             self.clients.mark_disconnected(client);

@@ -285,24 +285,16 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             ImportStep::Item(RdbItem::FencingToken(token)) => {
                 self.target.send(&[b"FENCEFLOOR", &token], &mut self.stats).await
             }
-            ImportStep::Item(RdbItem::Setting(text)) => {
-                let Some(metadata) = &mut self.metadata else {
-                    self.stats.ignored_metadata += 1;
-                    return Ok(());
-                };
-                let Some(space) = text.iter().position(|byte| *byte == b' ') else {
-                    self.stats
-                        .record_omitted("settings without a value".to_owned(), &display_key(&text));
-                    return Ok(());
-                };
-                let (name, value) = (&text[..space], &text[space + 1..]);
-                if name == b"databases" {
-                    return self.raise_databases(value).await;
+            ImportStep::Item(RdbItem::Setting(text)) => self.add_setting(&text).await,
+            ImportStep::Item(RdbItem::Definition(line)) => {
+                match self.metadata.as_mut().map(|metadata| metadata.add_definition(&line)) {
+                    Some(true) => {}
+                    Some(false) => self
+                        .stats
+                        .record_omitted("unknown definitions".to_owned(), &display_key(&line)),
+                    None => self.stats.ignored_metadata += 1,
                 }
-                match metadata.add_setting(name, value) {
-                    Some(args) => self.target.send(&args, &mut self.stats).await,
-                    None => Ok(()),
-                }
+                Ok(())
             }
             ImportStep::Item(RdbItem::User(line)) => {
                 match &mut self.metadata {
@@ -321,6 +313,26 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
                 Ok(())
             }
             ImportStep::Notice(_) => Ok(()),
+        }
+    }
+
+    /// Handles a replicated setting from a backup: its name, a space and its value.
+    async fn add_setting(&mut self, text: &[u8]) -> Result<(), ImportError> {
+        let Some(metadata) = &mut self.metadata else {
+            self.stats.ignored_metadata += 1;
+            return Ok(());
+        };
+        let Some(space) = text.iter().position(|byte| *byte == b' ') else {
+            self.stats.record_omitted("settings without a value".to_owned(), &display_key(text));
+            return Ok(());
+        };
+        let (name, value) = (&text[..space], &text[space + 1..]);
+        if name == b"databases" {
+            return self.raise_databases(value).await;
+        }
+        match metadata.add_setting(name, value) {
+            Some(args) => self.target.send(&args, &mut self.stats).await,
+            None => Ok(()),
         }
     }
 

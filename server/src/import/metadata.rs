@@ -1,8 +1,9 @@
-//! The replicated settings and users in a backup. They are applied after all keys have been
-//! restored. If they were applied earlier, a memory limit could evict or reject keys, and the
-//! restoring user could lose write permission.
+//! The replicated settings, users, queue rules and feeds in a backup. They are applied after all keys
+//! have been restored. If they were applied earlier, a memory limit could evict or reject keys, a
+//! feed would record the restore, and the restoring user could lose write permission.
 
 use steadfast_core::acl::DEFAULT;
+use steadfast_core::base::quoting::split_args;
 
 /// A command name and its arguments.
 type Argv = Vec<Vec<u8>>;
@@ -19,6 +20,8 @@ pub struct BackupMetadata {
     keeps_passwords: bool,
     settings: Vec<(Vec<u8>, Vec<u8>)>,
     users: Vec<Argv>,
+    /// The commands that define queue rules and feeds, each preceded by a SELECT.
+    definitions: Vec<Argv>,
 }
 
 impl BackupMetadata {
@@ -48,7 +51,19 @@ impl BackupMetadata {
         self.users.push(line.split(|byte| *byte == b' ').skip(1).map(<[u8]>::to_vec).collect());
     }
 
-    /// Returns the commands that apply the settings and users. The memory limit comes after the
+    /// Stores the definition of a queue rule or a feed. Returns false if the line holds any other
+    /// command, which a backup must not be able to run.
+    pub(super) fn add_definition(&mut self, line: &[u8]) -> bool {
+        let args = split_args(line).unwrap_or_default();
+        let [db, command @ ..] = &args[..] else { return false };
+        let is_known = matches!(command, [name, sub, ..] if (name == b"QUEUE" || name == b"FEED") && sub == b"SET");
+        if is_known {
+            self.definitions.extend([vec![b"SELECT".to_vec(), db.clone()], command.to_vec()]);
+        }
+        is_known
+    }
+
+    /// Returns the commands that apply the metadata. The memory limit comes after the
     /// eviction settings, and the restoring user comes last.
     pub(super) fn into_commands(mut self) -> Vec<Argv> {
         self.settings.sort_by_key(|(name, _)| name == MAXMEMORY);
@@ -64,7 +79,8 @@ impl BackupMetadata {
             let head = [b"ACL".to_vec(), b"SETUSER".to_vec(), name];
             head.into_iter().chain(resets.iter().map(|rule| Vec::from(*rule))).chain(args).collect()
         };
-        self.settings.into_iter().map(set).chain(self.users.into_iter().map(define)).collect()
+        let commands = self.definitions.into_iter().chain(self.settings.into_iter().map(set));
+        commands.chain(self.users.into_iter().map(define)).collect()
     }
 }
 

@@ -73,6 +73,8 @@ pub(super) fn clients(
     out.put("total_watched_keys", all.watched_keys);
     out.put("total_blocking_keys", stats.blocking_keys);
     out.put("total_blocking_keys_on_nokey", stats.wake_on_delete_keys);
+    out.put("once_sessions", stats.once_sessions);
+    out.put("queue_pending_jobs", stats.pending_jobs);
 }
 
 pub(super) fn replication(

@@ -1,5 +1,6 @@
 //! The INFO sections `stats` (totals since startup or CONFIG RESETSTAT) and `keyspace`.
 
+use steadfast_core::machine::Statistics;
 use steadfast_core::state::pubsub::SubscriptionKind;
 
 use super::eviction::EvictionInfo;
@@ -38,6 +39,7 @@ pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut S
     out.put("refused_by_evict_protection", eviction.refused_protected);
     out.put("evicted_clients", counters.get(Counter::EvictedClients));
     zeros(out, &["total_eviction_exceeded_time", "current_eviction_exceeded_time"]);
+
     out.put("keyspace_hits", lookups.hits);
     out.put("keyspace_misses", lookups.misses);
     let names = |kind| node.machine().subscribed_name_count(kind);
@@ -72,10 +74,18 @@ pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut S
     out.put("acl_access_denied_cmd", denials.commands);
     out.put("acl_access_denied_key", denials.keys);
     out.put("acl_access_denied_channel", denials.channels);
+    state_machine_counters(&machine, out);
+    out.put("scrub_rounds", counters.get(Counter::ScrubRounds));
+}
+
+/// Adds the counters of the state machine that Redis does not have.
+fn state_machine_counters(machine: &Statistics, out: &mut SectionFields) {
     out.put("total_requests_applied", machine.requests);
     out.put("requests_too_late", machine.too_late);
     out.put("contained_panics", machine.contained_panics);
-    out.put("scrub_rounds", counters.get(Counter::ScrubRounds));
+    out.put("once_retries", machine.once_retries);
+    out.put("queue_returned_jobs", machine.returned_jobs);
+    out.put("queue_dead_jobs", machine.dead_jobs);
 }
 
 pub(super) fn keyspace(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {

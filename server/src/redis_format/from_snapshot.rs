@@ -5,6 +5,7 @@
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
 
+use steadfast_core::machine::StateMachine;
 use steadfast_core::rdb::DeferredValue;
 use steadfast_core::snapshot::{DumpedKey, DumpedPart, SnapshotDecoder};
 use tempfile::SpooledTempFile;
@@ -134,4 +135,31 @@ impl SnapshotConverter {
             RdbWriter::for_state(snapshot.state(), *kind, *compatibility, out)
         })
     }
+}
+
+/// Writes a whole state as a backup. Returns the number of keys, and the oldest Redis release that
+/// can load the file.
+///
+/// # Errors
+/// Writing to `out` fails, or the state does not match its digest.
+pub fn write_state(
+    machine: &StateMachine,
+    mut out: impl Write,
+) -> io::Result<(u64, RdbCompatibility)> {
+    let compatibility = RdbCompatibility::of(machine);
+    let mut converter = SnapshotConverter::new(RdbFileKind::Backup, compatibility, None);
+    let mut written = Ok(());
+    machine.snapshot(&mut |chunk| {
+        if written.is_ok() {
+            written = converter.feed(&chunk, &mut out);
+        }
+    });
+    written?;
+    let mut end = Vec::new();
+    if !converter.finish(&mut end) {
+        return Err(io::Error::other("the state in memory does not match its digest"));
+    }
+    out.write_all(&end)?;
+    out.flush()?;
+    Ok((converter.file.map_or(0, |file| file.keys), compatibility))
 }

@@ -27,5 +27,6 @@ pub(crate) use rdb::is_from_save;
 pub use rdb::{KeyUsage, RdbEntry, RdbItem, RdbReader};
 pub use value::RdbValueKind;
 
-pub use write::{RdbCompatibility, RdbWriter, write_state};
+pub use from_snapshot::write_state;
+pub use write::{RdbCompatibility, RdbWriter};
 pub(crate) use write::{RdbFileKind, acl_line};

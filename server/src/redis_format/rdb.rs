@@ -87,6 +87,9 @@ pub enum RdbItem {
     Setting(Vec<u8>),
     /// An ACL user from a backup, in the format of ACL LIST.
     User(Vec<u8>),
+    /// A queue rule or a feed from a backup: a database number and the quoted arguments of the
+    /// command that defines it, separated by spaces.
+    Definition(Vec<u8>),
 }
 
 /// Returns the auxiliary fields at the start of an RDB file, by name.
@@ -165,6 +168,9 @@ impl<'a, R: Read> RdbReader<'a, R> {
                 opcode::AUX => match &*self.text()? {
                     b"steadfast-setting" => return self.text().map(RdbItem::Setting).map(Some),
                     b"steadfast-user" => return self.text().map(RdbItem::User).map(Some),
+                    b"steadfast-definition" => {
+                        return self.text().map(RdbItem::Definition).map(Some);
+                    }
                     name if name == FENCING_TOKEN.as_bytes() => {
                         return self.text().map(RdbItem::FencingToken).map(Some);
                     }

@@ -1,10 +1,9 @@
 //! Writes RDB files that Redis can load. Values use their DUMP encoding, so there is only one
 //! serializer for them.
 
-use std::io::{self, Write};
+use steadfast_core::base::quoting::quoted;
 
-use steadfast_core::base::reply::Reply;
-use steadfast_core::machine::{ReadOutcome, StateMachine};
+use steadfast_core::machine::StateMachine;
 use steadfast_core::rdb::{FOOTER_BYTES, crc64};
 use steadfast_core::snapshot::{DumpedKey, DumpedPart};
 use steadfast_core::state::Replicated;
@@ -16,7 +15,6 @@ const VERSION: u16 = 10;
 const VERSION_FIELD_TTL: u16 = 12;
 /// The RDB type of a hash with field TTLs.
 const HASH_WITH_FIELD_TTL: u8 = 24;
-const SCAN_COUNT: &[u8] = b"1000";
 
 /// The definition of a user, as it appears in an ACL file, in ACL LIST and in a backup.
 pub(crate) fn acl_line(name: &[u8], rules: &[Vec<u8>]) -> Vec<u8> {
@@ -48,8 +46,8 @@ pub(crate) enum RdbFileKind {
     /// The file `dbfilename`. As in Redis, it has no users or settings, so loading it never
     /// restores a revoked password.
     Save,
-    /// A backup or an export, with the ACL users and replicated settings. Redis ignores them, and
-    /// `steadfast restore` reads them.
+    /// A backup or an export, with the ACL users, replicated settings, queue rules and feeds. Redis
+    /// ignores them, and `steadfast restore` reads them.
     Backup,
 }
 
@@ -91,15 +89,20 @@ impl RdbWriter {
         file.aux_field(FENCING_TOKEN, state.revision().to_string().as_bytes(), out);
         match kind {
             RdbFileKind::Save => file.aux_field(SAVE_MARKER, b"yes", out),
-            RdbFileKind::Backup => file.settings_and_users(state, out),
+            RdbFileKind::Backup => file.metadata(state, out),
         }
         state.libraries().for_each(|library| file.library(library, out));
         file
     }
 
-    fn settings_and_users(&mut self, state: &Replicated, out: &mut Vec<u8>) {
+    fn metadata(&mut self, state: &Replicated, out: &mut Vec<u8>) {
         for (name, value) in state.settings().all() {
             self.aux_field("steadfast-setting", format!("{name} {value}").as_bytes(), out);
+        }
+        for (db, command) in state.definitions() {
+            let mut line = vec![db.to_string().into_bytes()];
+            line.extend(command.iter().map(|arg| quoted(arg)));
+            self.aux_field("steadfast-definition", &line.join(&b' '), out);
         }
         // As in Redis, a password that was set only with `requirepass` is not copied to another
         // server along with the data.
@@ -184,62 +187,5 @@ impl RdbWriter {
     pub fn end(&mut self, out: &mut Vec<u8>) {
         self.put(&[opcode::END], out);
         out.extend_from_slice(&self.checksum.to_le_bytes());
-    }
-}
-
-/// Writes the whole state and returns the number of keys. Returns `None` if a value turns out to
-/// need `RdbCompatibility::Redis74`, in which case the caller must write the file again.
-///
-/// # Errors
-/// Writing to `out` fails.
-pub fn write_state(
-    machine: &StateMachine,
-    compatibility: RdbCompatibility,
-    mut out: impl Write,
-) -> io::Result<Option<u64>> {
-    let mut bytes = Vec::new();
-    let mut file =
-        RdbWriter::for_state(machine.state(), RdbFileKind::Backup, compatibility, &mut bytes);
-    for db in machine.databases_in_use() {
-        let mut cursor = b"0".to_vec();
-        loop {
-            let reply = read(machine, db, &[b"SCAN", &cursor, b"COUNT", SCAN_COUNT]);
-            let Reply::Array(parts) = reply else { break };
-            let [Reply::Bulk(next), Reply::Array(keys)] = &parts[..] else { break };
-            for key in keys {
-                let Reply::Bulk(key) = key else { continue };
-                let Reply::Bulk(payload) = read(machine, db, &[b"DUMP", key]) else { continue };
-                let expires_at = match read(machine, db, &[b"PEXPIRETIME", key]) {
-                    Reply::Int(at) => u64::try_from(at).ok(),
-                    _ => None,
-                };
-                let (key, payload) = (key.to_vec(), payload.into_owned());
-                if !file.key(
-                    &DumpedKey { db, key, expires_at, payload, part: DumpedPart::Whole },
-                    &mut bytes,
-                ) {
-                    return Ok(None);
-                }
-                out.write_all(&bytes)?;
-                bytes.clear();
-            }
-            if &**next == b"0" {
-                break;
-            }
-            cursor = next.to_vec();
-        }
-    }
-    file.end(&mut bytes);
-    out.write_all(&bytes)?;
-    out.flush()?;
-    Ok(Some(file.keys))
-}
-
-/// Runs a read command at the log time of the last entry. Keys that had expired by then are not
-/// visible.
-fn read<'m>(machine: &'m StateMachine, db: usize, argv: &[&[u8]]) -> Reply<'m> {
-    match machine.read(db, argv, machine.last_stamp().time, 0) {
-        ReadOutcome::Reply(reply) => reply,
-        ReadOutcome::AwaitStamp(_) => Reply::Nil,
     }
 }

@@ -3,7 +3,7 @@
 //! A blocked command and its deadline are part of the replicated state, so a write to its key
 //! unblocks it on every node. This module maps each blocked command to the client that gets the
 //! reply. When a connection closes, the module proposes requests that cancel its blocked command
-//! and subscriptions, and retries them until they are applied.
+//! and subscriptions and return its pending job, and retries them until they are applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -16,6 +16,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, UnblockMode};
 use steadfast_core::machine::StateMachine;
+use steadfast_core::state::pubsub::Subscriber;
 
 use super::Replica;
 use crate::client::block_state::RequestId;
@@ -105,15 +106,24 @@ impl Replica {
         client.replies.borrow_mut().stall(); // later commands must run after the reset
     }
 
-    /// Cancels a client's blocked command and subscriptions, because its connection has closed or
-    /// the node is shutting down.
+    /// Cancels a client's blocked command and subscriptions and returns its pending job, because its
+    /// connection has closed or the node is shutting down.
     pub(crate) fn clean_up_client(&mut self, env: &Env, client: &Rc<Client>) {
-        if client.block_state.blocking_ticket().is_some() {
+        if client.block_state.blocking_ticket().is_some() || self.may_hold_job(client) {
             self.propose_cleanup(env, ReplyTo::new(client, UNBLOCK_TICKET));
         }
         if client.is_replicated_subscriber() {
             self.propose_cleanup(env, ReplyTo::new(client, UNSUBSCRIBE_TICKET));
         }
+    }
+
+    /// Returns true if the client holds a pending job, or if the state cannot tell at the moment.
+    fn may_hold_job(&self, client: &Client) -> bool {
+        let subscriber = Subscriber { node: self.node_id(), client: client.id };
+        client.block_state.has_proposed()
+            && (self.is_restoring()
+                || self.check_health().is_err()
+                || self.machine.holds_job(subscriber))
     }
 
     /// Queues the cleanup request identified by the ticket of `to`. If the client is still
@@ -200,12 +210,22 @@ impl Replica {
         let requests = std::mem::take(&mut self.blocked.requests).into_iter();
         let (kept, lost) = requests.partition(|(request, _)| still_blocked.contains(request));
         self.blocked.requests = kept;
-        for to in lost.into_values() {
-            coverage::reached(Mark::ReplyLost);
-            to.client.block_state.unblock_from_keys();
-            to.send(clients, &Reply::Error(errors::reply_lost()));
+        lost.into_values().for_each(|to| report_lost_reply(&self.machine, clients, &to));
+    }
+}
+
+/// Tells a client that its request was applied as part of a snapshot, which has no replies.
+pub(super) fn report_lost_reply(machine: &StateMachine, clients: &Clients, to: &ReplyTo) {
+    coverage::reached(Mark::ReplyLost);
+    let client = &to.client;
+    if client.block_state.blocking_ticket() == Some(to.ticket) {
+        client.block_state.unblock_from_keys();
+        // The client has not seen the job that it holds, and its next pop would acknowledge it.
+        if machine.holds_job(clients.subscriber(client.id)) {
+            client.replies.borrow_mut().close_after_replies();
         }
     }
+    to.send(clients, &Reply::Error(errors::reply_lost()));
 }
 
 fn push_unsubscribe(batch: &mut Vec<u8>, client: u64, latest: UnixMillis) {

@@ -34,6 +34,7 @@ nodes; see [Consistency](consistency.md).
 
 /// Notes on commands and options that are not from Redis 7.4.
 const NOTES: &[(&str, &str)] = &[
+    ("BSETNX", "Steadfast extension; see [Fair locks](guides/fair-locks.md)."),
     ("CL.THROTTLE", "From the redis-cell module."),
     (
         "CLIENT|CONSISTENCY",
@@ -41,9 +42,12 @@ const NOTES: &[(&str, &str)] = &[
          other nodes. `RESET` restores `LINEARIZABLE`.",
     ),
     ("DELIFEQ", "From Valkey 9.0."),
+    ("FEED|SET", "Steadfast extension; see [Feeds](guides/feeds.md)."),
     ("FENCE", "Steadfast extension; see [Locks](guides/locks.md)."),
     ("FENCED", "Steadfast extension; see [Locks](guides/locks.md)."),
     ("FENCEFLOOR", "Steadfast extension; see [Locks](guides/locks.md)."),
+    ("ONCE", "Steadfast extension; see [Safe retries](guides/retries.md)."),
+    ("QUEUE|SET", "Steadfast extension; see [Reliable queues](guides/reliable-queues.md)."),
     ("RAFT|ADD", MEMBERSHIP_NOTE),
     ("RAFT|PROMOTE", MEMBERSHIP_NOTE),
     ("RAFT|REMOVE", MEMBERSHIP_NOTE),

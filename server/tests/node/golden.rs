@@ -51,6 +51,14 @@ const BEFORE_SNAPSHOT: &[&str] = &[
     "SELECT 3",
     "RPUSH elsewhere a b",
     "SET elsewhere:ends x EXAT 4102444802",
+    "SELECT 7",
+    "CONFIG SET once-window 2000000000",
+    "ONCE session 1 BSETNX lock holder 4000000000000 0",
+    "ONCE session 2 RPUSH tasks a b",
+    "QUEUE SET tasks",
+    "BLPOP tasks 0",
+    "FEED SET feed CHANNELS alerts",
+    "PUBLISH alerts before",
     "SELECT 0",
 ];
 const AFTER_SNAPSHOT: &[&str] = &[
@@ -115,6 +123,12 @@ const EXPECTED: &[(&str, &str)] = &[
     ("SELECT 5", "OK"),
     ("LRANGE elsewhere 0 -1", "[a b]"),
     ("EXPIRETIME elsewhere:ends", "4102444802"),
+    ("SELECT 7", "OK"),
+    ("GET lock", "holder"),
+    ("ONCE session 2 RPUSH tasks a b", "2"),
+    ("LRANGE tasks 0 -1", "[a b]"),
+    ("PUBLISH alerts after", "0"),
+    ("FEED LIST", "[[key feed db 7 maxlen 10000 events Nil pattern alerts seq 2]]"),
 ];
 
 fn copy(from: &Path, to: &Path) {

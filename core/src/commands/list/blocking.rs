@@ -135,8 +135,10 @@ fn brpoplpush(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
 fn pop_first(tx: &mut Txn<'_>, mut args: Args<'_>, end: ListEnd) -> Result<Blocking> {
     let Some((timeout, keys)) = args.rest().split_last() else { return Err(ReplyError::SYNTAX) };
     let until = deadline(tx, timeout)?;
+    tx.acknowledge_job_before_pop(keys);
     for key in keys {
         if let Some(element) = pop_one(tx, key, end)? {
+            tx.hold_job(key, end, &element)?;
             let found = [Reply::bulk_owned(*key), Reply::bulk_owned(element)];
             return Ok(Blocking::Done(Reply::Array(found.into())));
         }

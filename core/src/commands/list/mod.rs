@@ -6,6 +6,7 @@
 
 pub(super) mod blocking;
 pub(super) mod multi_move;
+pub(super) mod queue;
 
 use alloc::vec::Vec;
 use core::ops::Range;

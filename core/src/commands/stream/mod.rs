@@ -4,6 +4,7 @@
 //! have the consumer group commands, and `info` has XINFO.
 
 pub(super) mod delete;
+pub(super) mod feed;
 pub(super) mod groups;
 pub(super) mod info;
 pub(super) mod nack;

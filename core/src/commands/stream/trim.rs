@@ -62,8 +62,7 @@ impl RequestedId {
     /// Returns the ID for the new entry, or `None` if it would not be greater than `last`.
     pub(super) fn resolve(self, last: StreamId, wall_ms: u64) -> Option<StreamId> {
         match self {
-            Self::Auto if wall_ms > last.ms => Some(StreamId { ms: wall_ms, seq: 0 }),
-            Self::Auto => last.successor(),
+            Self::Auto => last.next_at(wall_ms),
             Self::AutoSequence(ms) if ms == last.ms => {
                 last.successor().filter(|next| next.ms == ms)
             }

@@ -1,6 +1,7 @@
 //! String commands. Tests: tests/scripts/string.
 
 pub(super) mod condition;
+pub(super) mod fair_lock;
 pub(super) mod fence;
 pub(super) mod increx;
 pub(super) mod throttle;

@@ -3,7 +3,8 @@
 //! The leader chooses victims from its local usage data (`state/local/lru.rs`) and writes them to
 //! the log. Every replica then removes the same keys, skipping any that were modified or became
 //! protected in the meantime. Queues without a TTL, a limited share of lock-like keys
-//! (`keyspace/locks.rs`) and keys that match `evict-protect-keys` are protected.
+//! (`keyspace/locks.rs`) and keys that match `evict-protect-keys` are protected. So are BSETNX locks
+//! and the streams of feeds.
 
 mod patterns;
 mod victims;
@@ -26,7 +27,7 @@ use crate::base::rng::Rng;
 use crate::base::stamp::NEVER;
 use crate::keyspace::Location;
 use crate::keyspace::locks::{self, LockLike};
-use crate::types::value::KEY_OVERHEAD_BYTES;
+use crate::types::value::{KEY_OVERHEAD_BYTES, TtlClass};
 
 /// When the policy allows eviction, writes are still accepted while eviction catches up. The data
 /// may exceed the limit by `limit / SLACK_DIVISOR`, clamped to `SLACK_BYTES`.
@@ -263,6 +264,11 @@ impl Replicated {
         };
         let matches_pattern = || settings.protected_keys().matches(item.key);
         if !is_candidate || matches_pattern() && !is_injected(Canary::ProtectedKeysEvicted) {
+            return Protection::Protected;
+        }
+        if item.record.lock_ttl == Some(TtlClass::FAIR_LOCK)
+            || self.feed(location.db, item.key).is_some()
+        {
             return Protection::Protected;
         }
         if !settings.protects_locks_and_queues() {

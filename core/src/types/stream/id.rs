@@ -32,6 +32,12 @@ impl StreamId {
         }
     }
 
+    /// Returns the ID for an entry that is added after this one at Unix time `wall_ms`, if there is
+    /// one.
+    pub(crate) fn next_at(self, wall_ms: u64) -> Option<Self> {
+        if wall_ms > self.ms { Some(Self { ms: wall_ms, seq: 0 }) } else { self.successor() }
+    }
+
     /// Returns the next lower ID, if there is one.
     pub(crate) fn predecessor(self) -> Option<Self> {
         match self.seq.checked_sub(1) {

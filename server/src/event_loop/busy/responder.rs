@@ -278,7 +278,7 @@ impl<'a, 'n> Responder<'a, 'n> {
     /// Aborts the transaction that a rejected command belongs to, and returns the error for the
     /// client.
     fn reject(&mut self, session: &mut Session, argv: &[&[u8]], error: ReplyError) -> ReplyError {
-        let error = if argv.first().is_some_and(is_exec) {
+        let error = if is_exec(argv) {
             session.discard();
             errors::exec_aborted_by(&error)
         } else {

@@ -35,7 +35,9 @@ use super::prefetch::{DeferredRead, PrefetchBatch, reads_key};
 use super::{EventLoop, SharedEventLoop};
 use crate::client::session::REPLY_BLOCK_BYTES;
 use crate::client::{Client, READ_BYTES};
+use crate::commands::unwrap_once;
 use crate::errors;
+use crate::event_loop::dispatch::is_exec;
 use crate::resp::{Decoded, Decoder, RequestLimits, TOO_LARGE, likely_keys};
 use crate::stats::Traffic;
 
@@ -453,7 +455,19 @@ fn run_unless_held(
 ) -> bool {
     let real = argv.first().and_then(|name| event_loop.real_name(client, name));
     let renamed = real.as_ref().map(|real| [&[&**real], &argv[1..]].concat());
-    let argv = renamed.as_deref().unwrap_or(argv);
+    let mut argv = renamed.as_deref().unwrap_or(argv);
+    let (id, inner_real, inner_renamed);
+    let mut once = None;
+    if let Some((once_id, inner)) = unwrap_once(argv) {
+        inner_real = event_loop.real_name(client, inner[0]);
+        inner_renamed = inner_real.as_ref().map(|real| [&[&**real], &inner[1..]].concat());
+        let inner = inner_renamed.as_deref().unwrap_or(inner);
+        // A queued command cannot have an id of its own. ONCE then stays in place, and is rejected.
+        if client.session.borrow().multi.is_none() || is_exec(inner) {
+            id = once_id;
+            (argv, once) = (inner, Some(&id));
+        }
+    }
     let is_paused = event_loop.is_command_paused(client, argv);
     if is_paused {
         client.block_state.pause();
@@ -470,7 +484,7 @@ fn run_unless_held(
     if let Some(bytes) = input_bytes {
         client.account.release_input(bytes);
     }
-    event_loop.run_command(client, argv);
+    event_loop.run_command(client, argv, once);
     true
 }
 

@@ -30,6 +30,8 @@ const FIELDS: &[MetricMapping] = &[
     ("total_watched_keys", "redis_total_watched_keys", Gauge, 1.0),
     ("total_blocking_keys", "redis_total_blocking_keys", Gauge, 1.0),
     ("total_blocking_keys_on_nokey", "redis_total_blocking_keys_on_nokey", Gauge, 1.0),
+    ("once_sessions", "steadfast_once_sessions", Gauge, 1.0),
+    ("queue_pending_jobs", "steadfast_queue_pending_jobs", Gauge, 1.0),
     ("client_recent_max_input_buffer", "redis_client_recent_max_input_buffer_bytes", Gauge, 1.0),
     ("client_recent_max_output_buffer", "redis_client_recent_max_output_buffer_bytes", Gauge, 1.0),
     // ---- Memory ----
@@ -122,6 +124,9 @@ const FIELDS: &[MetricMapping] = &[
     ("evicted_scripts", "redis_evicted_scripts_total", Counter, 1.0),
     ("total_eviction_exceeded_time", "redis_eviction_exceeded_time_ms_total", Counter, 1.0),
     ("current_eviction_exceeded_time", "redis_current_eviction_exceeded_time_ms", Gauge, 1.0),
+    ("once_retries", "steadfast_once_retries_total", Counter, 1.0),
+    ("queue_returned_jobs", "steadfast_queue_returned_jobs_total", Counter, 1.0),
+    ("queue_dead_jobs", "steadfast_queue_dead_jobs_total", Counter, 1.0),
     ("keyspace_hits", "redis_keyspace_hits_total", Counter, 1.0),
     ("keyspace_misses", "redis_keyspace_misses_total", Counter, 1.0),
     ("pubsub_channels", "redis_pubsub_channels", Gauge, 1.0),

@@ -7,7 +7,6 @@
 use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::base::reply::Reply;
 use steadfast_core::entry::EntryError;
 use steadfast_core::machine::StateMachine;
 use steadfast_core::snapshot::{SnapshotDecoder, SnapshotError};
@@ -15,9 +14,9 @@ use steadfast_replication::api::DriverRequest;
 
 use crate::config::Config;
 use crate::env::Env;
-use crate::errors;
 use crate::frontend::Frontend;
 use crate::replica::Replica;
+use crate::replica::blocked::report_lost_reply;
 
 /// A restore in progress.
 #[derive(Debug)]
@@ -193,9 +192,8 @@ impl Replica {
         self.restore_blocked(clients);
         let index = self.machine.applied_index();
         self.proposals.mark_applied(self.applied_sequence(), |to| {
-            coverage::reached(Mark::ReplyLost);
             to.client.record_write(index);
-            to.send(clients, &Reply::Error(errors::reply_lost()));
+            report_lost_reply(&self.machine, clients, &to);
         });
     }
 }

@@ -1,0 +1,139 @@
+//! Runs each request of a `ONCE` session at most once, no matter how often and through which nodes
+//! the client sends it. This is the scheme of section 6.3 of Ongaro's thesis, "Consensus: Bridging
+//! Theory and Practice", with one outstanding request per session.
+//!
+//! Errors and no-ops are recorded like any other reply. Otherwise a delayed first attempt could take
+//! effect after the client has been told that its retry had none.
+
+use alloc::vec::Vec;
+
+use super::{Outcome, RequestStatus, Sink, StateMachine};
+use crate::acl::DEFAULT;
+use crate::base::error::ReplyError;
+use crate::base::reply::Reply;
+use crate::entry::{OnceId, Request};
+use crate::state::pubsub::Subscriber;
+use crate::state::tables::sessions::{LastRequest, RequestResult, session_key};
+use crate::state::waiters::RequestSource;
+
+const TOO_MANY_SESSIONS: ReplyError = ReplyError::from_static(
+    "TRYAGAIN there is no memory for another ONCE session; the command was not applied. Reuse \
+     sessions, or retry when older sessions have expired",
+);
+const NUMBER_TOO_LOW: ReplyError = ReplyError::from_static(
+    "ERR the ONCE session has already used a higher number; this attempt was not applied. Send \
+     one request at a time in each session, with rising numbers",
+);
+const NUMBER_REUSED: ReplyError = ReplyError::from_static(
+    "ERR the ONCE session has already used this number for another command; this command was not \
+     applied. Use a higher number",
+);
+const CANCELLED: ReplyError = ReplyError::from_static(
+    "CANCELLED the ONCE request was not applied within the last once-window, and will not be \
+     applied. To run the command, use a higher number",
+);
+const REPLY_DISCARDED: ReplyError = ReplyError::from_static(
+    "NOREPLY the ONCE request has already run, but its reply was too large to keep. Do not repeat \
+     it with a higher number",
+);
+const TAKEN_OVER: ReplyError = ReplyError::from_static(
+    "UNKNOWN another attempt of this ONCE request has taken its place. Repeat the request with the \
+     same number to get the reply",
+);
+
+fn session_of(request: &Request<'_>, id: OnceId<'_>) -> Vec<u8> {
+    session_key(request.principal.map_or(DEFAULT, |principal| principal.user), id.session)
+}
+
+const fn replied(reply: Reply<'static>) -> RequestStatus {
+    RequestStatus::Outcome(Outcome::Reply(reply))
+}
+
+impl StateMachine {
+    /// Checks a request against its session. Returns `None` if the request must run, in which case
+    /// [`Self::record_once`] must follow.
+    #[inline(never)]
+    pub(super) fn check_once(
+        &mut self,
+        request: &Request<'_>,
+        id: OnceId<'_>,
+        source: RequestSource,
+        sink: &mut dyn Sink,
+    ) -> Option<RequestStatus> {
+        let (session, is_cancel) = (session_of(request, id), request.body.is_cancel());
+        let fail = |error| Some(replied(Reply::Error(error)));
+        let reply = match self.state.last_request(&session) {
+            None if !self.state.can_add_session(&session) => return fail(TOO_MANY_SESSIONS),
+            None => None,
+            Some(last) if id.number < last.number => return fail(NUMBER_TOO_LOW),
+            Some(LastRequest { number, fingerprint, result }) => {
+                let is_retry = id.number == number;
+                match result {
+                    RequestResult::Cancelled if is_retry => Some(Reply::Error(CANCELLED)),
+                    _ if is_retry && !is_cancel && fingerprint != request.body.fingerprint() => {
+                        return fail(NUMBER_REUSED);
+                    }
+                    RequestResult::Replied(reply) if is_retry => Some(reply.into_owned()),
+                    RequestResult::ReplyDiscarded if is_retry => {
+                        Some(Reply::Error(REPLY_DISCARDED))
+                    }
+                    RequestResult::JobPopped(job) if is_retry => {
+                        let reply = self.state.pending_job(&job).map(|job| job.reply());
+                        let owner = Subscriber { node: source.node, client: source.client };
+                        if let Some(job) = self.state.move_job(&job, owner) {
+                            self.state.commit();
+                            let result = RequestResult::JobPopped(job);
+                            self.state.record_request(
+                                &session,
+                                &LastRequest { number, fingerprint, result },
+                            );
+                        }
+                        reply
+                    }
+                    RequestResult::Blocked(waiter) if is_retry && !is_cancel => {
+                        self.statistics.once_retries += 1;
+                        self.move_waiter(waiter, source, TAKEN_OVER, sink);
+                        return Some(RequestStatus::Blocked);
+                    }
+                    RequestResult::Blocked(waiter) => {
+                        // The client has given up on the blocked request, so it must not pop an
+                        // element or take a lock later.
+                        self.finish_waiter(
+                            waiter,
+                            Some(Outcome::Reply(Reply::Error(CANCELLED))),
+                            sink,
+                        );
+                        None
+                    }
+                    _ => None,
+                }
+            }
+        };
+        if let Some(reply) = reply {
+            self.statistics.once_retries += 1;
+            self.state.renew_session(&session);
+            return Some(replied(reply));
+        }
+        is_cancel.then(|| {
+            let result = RequestResult::Cancelled;
+            let cancelled = LastRequest { number: id.number, fingerprint: 0, result };
+            self.state.record_request(&session, &cancelled);
+            replied(Reply::Error(CANCELLED))
+        })
+    }
+
+    /// Records the result of a request that has just run. `result` is `None` if it has blocked.
+    #[inline(never)]
+    pub(super) fn record_once(
+        &mut self,
+        request: &Request<'_>,
+        id: OnceId<'_>,
+        result: Option<RequestResult<'_>>,
+    ) {
+        let result =
+            result.unwrap_or_else(|| RequestResult::Blocked(self.state.waiters.next_number() - 1));
+        let last =
+            LastRequest { number: id.number, fingerprint: request.body.fingerprint(), result };
+        self.state.record_request(&session_of(request, id), &last);
+    }
+}

@@ -1,0 +1,398 @@
+//! Feeds: streams to which the state appends published messages or keyspace events.
+//!
+//! The entries of a request are buffered, and appended when the request commits. A rollback
+//! therefore discards them with the changes that they describe, and appending cannot make the
+//! request fail. To bound its memory, a feed trims its oldest entries.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::TableId;
+use super::codec::{FieldReader, FieldWriter, key_in_db, split_db};
+use crate::base::number::{int_bytes, parse_int};
+use crate::base::stamp::NEVER;
+use crate::state::notify::{EventClass, EventClasses};
+use crate::state::undo::Undo;
+use crate::state::{Replicated, State};
+use crate::types::{Stream, StreamId};
+
+use crate::types::value::CollectionVariant;
+
+/// All feeds together may use `1 / SHARE_DIVISOR` of the memory limit.
+const SHARE_DIVISOR: u64 = 4;
+/// A feed may always use this many bytes.
+const FEED_BYTES_MIN: u64 = 256 << 10;
+/// The estimated overhead of a buffered entry, in bytes.
+const ENTRY_BYTES: usize = 256;
+
+/// What a feed records, and how far it has come.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Feed<'a> {
+    /// The database of the stream.
+    pub(crate) db: usize,
+    /// The key of the stream.
+    pub(crate) key: &'a [u8],
+    /// The maximum number of entries in the stream.
+    pub(crate) length_max: u64,
+    /// The classes of the keyspace events to record. If it is `None`, the feed records messages.
+    pub(crate) classes: Option<EventClasses>,
+    /// A glob pattern for the keys or channels to record.
+    pub(crate) pattern: &'a [u8],
+    /// The `seq` field of the last entry.
+    pub(crate) sequence: u64,
+    /// The id of the last entry. Ids keep rising even if the stream is deleted.
+    pub(crate) last_id: StreamId,
+}
+
+impl<'a> Feed<'a> {
+    fn decode(row_key: &'a [u8], value: &'a [u8]) -> Option<Self> {
+        let ((db, key), mut fields) = (split_db(row_key)?, FieldReader::new(value));
+        Some(Self {
+            db,
+            key,
+            length_max: fields.number()?,
+            classes: Some(EventClasses::from_bits_retain(fields.number()?))
+                .filter(|classes| !classes.is_empty()),
+            pattern: fields.bytes()?,
+            sequence: fields.number()?,
+            last_id: StreamId { ms: fields.number()?, seq: fields.number()? },
+        })
+    }
+
+    /// Returns the command that defines the feed in its database.
+    pub(crate) fn command(&self) -> Vec<Vec<u8>> {
+        let length_max = int_bytes(self.length_max as i64);
+        let classes = self.classes.map(EventClasses::show_all);
+        let mut args = vec![&b"FEED"[..], b"SET", self.key, b"MAXLEN", &length_max];
+        match &classes {
+            Some(classes) => args.extend([b"EVENTS", classes.as_bytes(), b"MATCH", self.pattern]),
+            None => args.extend([b"CHANNELS", self.pattern]),
+        }
+        args.into_iter().map(<[u8]>::to_vec).collect()
+    }
+}
+
+/// What an entry describes.
+#[derive(Clone, Debug)]
+enum Content {
+    Message {
+        channel: Box<[u8]>,
+        message: Box<[u8]>,
+    },
+    Event {
+        db: usize,
+        key: Box<[u8]>,
+        event: Box<str>,
+    },
+    /// A change that has no single key. `db` is `None` if it concerns all databases.
+    Marker {
+        db: Option<usize>,
+        event: &'static str,
+    },
+}
+
+/// Stands for the entries of a request that did not fit into the buffer, or for one entry that is
+/// larger than its feed may be.
+const OVERFLOW: Content = Content::Marker { db: None, event: "overflow" };
+
+#[derive(Debug)]
+struct BufferedEntry {
+    /// The row key of the feed.
+    feed: Arc<[u8]>,
+    /// The ACL user whose command caused the entry, or `None` until that command has ended.
+    user: Option<Arc<[u8]>>,
+    content: Content,
+    /// The bytes that the entry is charged, or 0 for an [`OVERFLOW`].
+    bytes: usize,
+}
+
+/// The entries that the running request will append when it commits.
+#[derive(Debug, Default)]
+pub(in crate::state) struct FeedBuffer {
+    entries: Vec<BufferedEntry>,
+    bytes: usize,
+    /// The feeds that record nothing more from this request.
+    overflowed: BTreeSet<Arc<[u8]>>,
+    /// The number of leading entries whose command has ended.
+    attributed: usize,
+}
+
+impl FeedBuffer {
+    #[inline]
+    pub(in crate::state) const fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Discards the newest entry.
+    pub(in crate::state) fn undo(&mut self) {
+        let entry = self.entries.pop().expect("each inverse belongs to a buffered entry");
+        self.bytes -= entry.bytes;
+        self.overflowed.remove(&entry.feed);
+        self.attributed = self.attributed.min(self.entries.len());
+    }
+}
+
+impl Replicated {
+    /// Returns whether any feed is defined.
+    #[inline]
+    pub(crate) fn has_feeds(&self) -> bool {
+        !self.tables.get(TableId::Feeds).is_empty()
+    }
+
+    /// Returns all feeds, sorted by database and key.
+    pub(crate) fn feeds(&self) -> impl Iterator<Item = Feed<'_>> {
+        let rows = self.tables.get(TableId::Feeds).rows.iter();
+        rows.filter_map(|(key, row)| Feed::decode(key, &row.value))
+    }
+
+    /// Returns the feed that appends to the stream at `key`.
+    pub(crate) fn feed(&self, db: usize, key: &[u8]) -> Option<Feed<'_>> {
+        self.feeds().find(|feed| feed.db == db && feed.key == key)
+    }
+
+    fn stream_at(&self, db: usize, key: &[u8]) -> Option<&Stream> {
+        let (_, item) = self.keyspace.live(db, key, self.stamp.time.0)?;
+        item.record.value.as_collection().and_then(Stream::of)
+    }
+
+    /// Returns how many bytes the entries of a feed may use. While memory is full, a feed does not
+    /// grow beyond its `current` size.
+    fn feed_bytes_max(&self, current: u64) -> u64 {
+        let Some(limit) = self.memory_limit() else { return u64::MAX };
+        let share = limit / SHARE_DIVISOR / self.tables.get(TableId::Feeds).len() as u64;
+        if self.is_full() { share.min(current) } else { share }.max(FEED_BYTES_MIN)
+    }
+}
+
+impl State {
+    /// Defines a feed and creates its stream, so that consumer groups can be added at once. The key
+    /// must be missing or hold a stream. `seq` continues from the previous definition or from the
+    /// stream's last entry, which may come from a backup.
+    pub(crate) fn define_feed(&mut self, mut feed: Feed<'_>) {
+        if let Some(old) = self.feed(feed.db, feed.key) {
+            (feed.sequence, feed.last_id) = (old.sequence, old.last_id);
+        }
+        if let Some(stream) = self.stream_at(feed.db, feed.key) {
+            let first_field = stream.last().and_then(|entry| entry.fields().next());
+            let last = first_field.filter(|(name, _)| **name == *b"seq");
+            let last = last.and_then(|(_, value)| u64::try_from(parse_int(&value)?).ok());
+            feed.sequence = feed.sequence.max(last.unwrap_or(0));
+        } else {
+            self.add_to(feed.db, feed.key, |_: &mut Stream| ());
+        }
+        self.put_feed(&feed);
+    }
+
+    fn put_feed(&mut self, feed: &Feed<'_>) {
+        let mut fields = FieldWriter::default();
+        fields.number(feed.length_max).number(feed.classes.map_or(0, |classes| classes.bits()));
+        fields.bytes(feed.pattern).number(feed.sequence);
+        fields.number(feed.last_id.ms).number(feed.last_id.seq);
+        self.put_row(TableId::Feeds, &key_in_db(feed.db, feed.key), NEVER, fields.finish());
+    }
+
+    /// Deletes the definition of a feed, but not its stream. Returns false if it does not exist.
+    pub(crate) fn delete_feed(&mut self, db: usize, key: &[u8]) -> bool {
+        self.delete_row(TableId::Feeds, &key_in_db(db, key)).is_some()
+    }
+
+    /// Records a published message in the feeds that match its channel.
+    #[cold]
+    pub(in crate::state) fn feed_message(&mut self, channel: &[u8], message: &[u8]) {
+        self.buffer_entries(
+            |state, feed| feed.classes.is_none() && state.work().matches(feed.pattern, channel),
+            channel.len() + message.len(),
+            || Content::Message { channel: channel.into(), message: message.into() },
+        );
+    }
+
+    /// Records a keyspace event in the feeds that match it. The stream of a feed causes no entries,
+    /// so that reading a feed cannot add to it.
+    #[cold]
+    pub(in crate::state) fn feed_event(
+        &mut self,
+        db: usize,
+        class: EventClass,
+        event: &str,
+        key: &[u8],
+    ) {
+        if self.feed(db, key).is_some() {
+            return;
+        }
+        let first = self.pending.feeds.entries.len();
+        self.buffer_entries(
+            |state, feed| {
+                feed.classes.is_some_and(|classes| classes.includes(class))
+                    && state.work().matches(feed.pattern, key)
+            },
+            key.len(),
+            || Content::Event { db, key: key.into(), event: event.into() },
+        );
+        if class == EventClass::Expired {
+            // A command may find an expired key, but it does not cause the expiry.
+            let entries = &mut self.pending.feeds.entries[first..];
+            entries.iter_mut().for_each(|entry| entry.user = Some(Arc::default()));
+        }
+    }
+
+    /// Records that the whole contents of one database, or of all, were replaced. Feeds of messages
+    /// record this only if it affects their own stream.
+    pub(in crate::state) fn feed_marker(&mut self, db: Option<usize>, event: &'static str) {
+        self.buffer_entries(
+            |_, feed| feed.classes.is_some() || db.is_none_or(|db| db == feed.db),
+            0,
+            || Content::Marker { db, event },
+        );
+    }
+
+    /// Buffers an entry with `length` bytes of data for each feed that `is_selected` accepts.
+    fn buffer_entries(
+        &mut self,
+        is_selected: impl Fn(&Self, &Feed<'_>) -> bool,
+        length: usize,
+        content: impl Fn() -> Content,
+    ) {
+        let rows = self.tables.get(TableId::Feeds).rows.iter();
+        let selected = rows.filter(|(key, row)| {
+            Feed::decode(key, &row.value).is_some_and(|feed| is_selected(self, &feed))
+        });
+        let selected: Vec<_> = selected.map(|(key, _)| Arc::clone(key)).collect();
+        self.work().visit(self.tables.get(TableId::Feeds).len());
+        let (bytes, bytes_max) = (ENTRY_BYTES + length, self.feed_buffer_bytes_max());
+        for feed in selected {
+            let buffer = &mut self.pending.feeds;
+            if buffer.overflowed.contains(&feed) {
+                continue;
+            }
+            let (content, bytes) = if buffer.bytes + bytes <= bytes_max {
+                (content(), bytes)
+            } else {
+                buffer.overflowed.insert(Arc::clone(&feed));
+                (OVERFLOW, 0)
+            };
+            buffer.bytes += bytes;
+            buffer.entries.push(BufferedEntry { feed, user: None, content, bytes });
+            self.pending.undo.push(Undo::FeedEntry);
+            self.work().insert(1);
+            self.work().write(bytes);
+        }
+    }
+
+    /// Returns whether the running request has buffered entries.
+    #[inline]
+    pub(crate) const fn has_feed_entries(&self) -> bool {
+        !self.pending.feeds.is_empty()
+    }
+
+    /// Commits if the buffer is half full. Expiry calls this between keys, because it chooses the size
+    /// of its batches itself, and must not overflow the buffer.
+    #[inline]
+    pub(in crate::state) fn commit_if_feed_buffer_fills(&mut self) {
+        if self.has_feed_entries() && self.pending.feeds.bytes > self.feed_buffer_bytes_max() / 2 {
+            self.commit();
+        }
+    }
+
+    /// Names `user` in the entries of the command that has just ended.
+    #[cold]
+    pub(crate) fn attribute_feed_entries(&mut self, user: &[u8]) {
+        let (buffer, user) = (&mut self.pending.feeds, Arc::<[u8]>::from(user));
+        for entry in &mut buffer.entries[buffer.attributed..] {
+            entry.user.get_or_insert_with(|| Arc::clone(&user));
+        }
+        buffer.attributed = buffer.entries.len();
+    }
+
+    /// Appends the buffered entries to their streams. The request must commit next.
+    #[cold]
+    pub(in crate::state) fn append_feed_entries(&mut self) {
+        self.end_command();
+        let mut by_feed: BTreeMap<Arc<[u8]>, Vec<BufferedEntry>> = BTreeMap::new();
+        for entry in core::mem::take(&mut self.pending.feeds).entries {
+            by_feed.entry(Arc::clone(&entry.feed)).or_default().push(entry);
+        }
+        for (key, entries) in by_feed {
+            // The request may have deleted the feed.
+            let row = self.tables.get(TableId::Feeds).get(&key).cloned();
+            if let Some(feed) = row.as_ref().and_then(|row| Feed::decode(&key, &row.value)) {
+                self.append_to_feed(feed, &entries);
+            }
+        }
+    }
+
+    /// If the key has been overwritten with another type, the entries are lost. They still use up
+    /// their `seq` numbers, so that consumers notice.
+    fn append_to_feed(&mut self, mut feed: Feed<'_>, entries: &[BufferedEntry]) {
+        let sequences = feed.sequence.saturating_add(1)..;
+        feed.sequence = feed.sequence.saturating_add(entries.len() as u64);
+        if self.can_hold::<Stream>(feed.db, feed.key) {
+            let current = self.stream_at(feed.db, feed.key).map_or(0, |it| it.entries().bytes());
+            let bytes_max = self.feed_bytes_max(current as u64);
+            let (limits, wall_ms) = (self.settings.stream_node_limits(), self.stamp.wall_ms());
+            self.add_to(feed.db, feed.key, |stream: &mut Stream| {
+                // A client may have used up all ids in an earlier stream.
+                let last_id = Some(feed.last_id).filter(|id| *id != StreamId::MAX);
+                feed.last_id = last_id.unwrap_or(StreamId::MIN).max(stream.header().last_id);
+                for (entry, sequence) in entries.iter().zip(sequences) {
+                    let Some(id) = feed.last_id.next_at(wall_ms) else { break };
+                    let fits = entry.bytes as u64 <= bytes_max;
+                    let content = if fits { &entry.content } else { &OVERFLOW };
+                    let user = entry.user.as_deref().unwrap_or_default();
+                    content.with_fields(&feed, sequence, user, |fields| {
+                        stream.add(id, fields, limits)
+                    });
+                    feed.last_id = id;
+                }
+                trim(stream, feed.length_max, bytes_max);
+            });
+        }
+        self.put_feed(&feed);
+    }
+}
+
+impl Content {
+    /// Calls `add` with the names and values of the entry's fields. A marker has the same fields as
+    /// the other entries of its feed, so that consumers can read all entries alike.
+    fn with_fields(&self, feed: &Feed<'_>, sequence: u64, user: &[u8], add: impl FnOnce(&[&[u8]])) {
+        let (db, key, event) = match self {
+            Self::Event { db, key, event } => (Some(*db), &**key, event.as_bytes()),
+            Self::Marker { db, event } => (*db, &[][..], event.as_bytes()),
+            Self::Message { .. } => (None, &[][..], &b"message"[..]),
+        };
+        let (channel, message) = match self {
+            Self::Message { channel, message } => (&**channel, &**message),
+            _ => (&[][..], &[][..]),
+        };
+        let (sequence, db) = (int_bytes(sequence as i64), int_bytes(db.map_or(-1, |db| db as i64)));
+
+        let mut fields = vec![&b"seq"[..], &sequence, b"user", user, b"event", event];
+        let has_key = match self {
+            Self::Marker { .. } => feed.classes.is_some(),
+            Self::Event { .. } => true,
+            Self::Message { .. } => false,
+        };
+        if has_key {
+            fields.extend([&b"db"[..], &db, b"key", key]);
+        } else {
+            fields.extend([b"channel", channel, b"message", message]);
+        }
+        add(&fields);
+    }
+}
+
+/// Removes the oldest entries until the stream is within both limits. The newest entry always stays.
+fn trim(stream: &mut Stream, length_max: u64, bytes_max: u64) {
+    let (mut length, mut bytes) = (stream.len() as u64, stream.entries().bytes() as u64);
+    let oldest = stream.entries().iter_from(0).take_while(|entry| {
+        let is_excess = length > 1 && (length > length_max || bytes > bytes_max);
+        (length, bytes) = (length - 1, bytes.saturating_sub(entry.len() as u64));
+        is_excess
+    });
+    let count = oldest.count();
+    if count > 0 {
+        stream.trim(count);
+    }
+}

@@ -1,0 +1,203 @@
+//! Pending jobs: list elements that a client has popped from a queue and not acknowledged yet.
+//!
+//! A job is always in exactly one place: its queue, the table of pending jobs, or a dead-letter
+//! list. Only an acknowledgement or a flush removes a pending job.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::codec::{FieldReader, FieldWriter, key_in_db};
+use super::{Row, TableId};
+use crate::base::reply::Reply;
+use crate::base::stamp::NEVER;
+use crate::base::xxh3::{xxh3_64, xxh3_128_with_seed};
+use crate::state::notify::EventClass;
+use crate::state::pubsub::Subscriber;
+use crate::state::{Replicated, State};
+use crate::types::{List, ListEnd};
+
+/// The delivery counts of at most this many jobs are kept while the jobs wait in their queues.
+const DELIVERY_COUNTS_MAX: usize = 10_000;
+/// How long a delivery count is kept, in milliseconds.
+const DELIVERY_COUNT_MS: u64 = 24 * 60 * 60 * 1000;
+/// The interval between attempts to return a job that no list can take, in milliseconds.
+const RETURN_INTERVAL_MS: u64 = 10_000;
+/// The owner of a job that no list can take. No node has this id.
+const NO_OWNER: Subscriber = Subscriber { node: 0, client: 0 };
+
+/// A job that a client has popped.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingJob<'a> {
+    /// The connection that popped the job.
+    pub(crate) owner: Subscriber,
+    /// The revision of the pop. It is unique, and orders the jobs by age.
+    pub(crate) id: u64,
+    pub(crate) db: usize,
+    /// The key of the queue.
+    pub(crate) key: &'a [u8],
+    /// The end of the queue that the job was popped from.
+    pub(crate) end: ListEnd,
+    /// How often the job has been popped, including this time.
+    pub(crate) deliveries: u64,
+    /// The log time of the pop.
+    pub(crate) popped_at: u64,
+    pub(crate) element: &'a [u8],
+}
+
+/// Where a job went after its owner failed to acknowledge it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum JobDestination {
+    Queue,
+    DeadLetterList,
+}
+
+/// Returns the row key, or a prefix of it, for a sequence of numbers.
+fn row_key(numbers: &[u64]) -> Vec<u8> {
+    numbers.iter().flat_map(|number| number.to_be_bytes()).collect()
+}
+
+impl<'a> PendingJob<'a> {
+    fn decode(row: &'a Row) -> Option<Self> {
+        let mut fields = FieldReader::new(&row.value);
+        Some(Self {
+            owner: Subscriber { node: fields.number()?, client: fields.number()? },
+            id: fields.number()?,
+            db: usize::from(fields.number()? as u16),
+            key: fields.bytes()?,
+            end: if fields.number()? == 0 { ListEnd::Left } else { ListEnd::Right },
+            deliveries: fields.number()?,
+            popped_at: fields.number()?,
+            element: fields.bytes()?,
+        })
+    }
+
+    /// Returns the reply of the pop.
+    pub(crate) fn reply(&self) -> Reply<'static> {
+        Reply::Array([self.key, self.element].map(Reply::bulk_owned).into())
+    }
+
+    fn row_key(&self) -> Vec<u8> {
+        row_key(&[self.owner.node, self.owner.client, self.id])
+    }
+
+    /// Returns the row key of the job's delivery count. List elements have no identity, so equal
+    /// elements of one queue share a count.
+    fn count_key(&self) -> Vec<u8> {
+        key_in_db(self.db, &xxh3_128_with_seed(self.element, xxh3_64(self.key)).to_le_bytes())
+    }
+}
+
+impl Replicated {
+    /// Returns all pending jobs, sorted by owner.
+    pub(crate) fn pending_jobs(&self) -> impl Iterator<Item = PendingJob<'_>> {
+        self.tables.get(TableId::PendingJobs).rows.values().filter_map(PendingJob::decode)
+    }
+
+    /// Returns the row keys of the jobs that a node's clients hold, or only those of one `client`.
+    /// The newest job comes first, so that returning them in this order restores their order.
+    pub(crate) fn jobs_of(&self, node: u64, client: Option<u64>) -> Vec<Arc<[u8]>> {
+        let prefix = client.map_or_else(|| row_key(&[node]), |client| row_key(&[node, client]));
+        let rows = self.tables.get(TableId::PendingJobs).with_prefix(&prefix);
+        let mut keys: Vec<_> = rows.map(|(key, _)| Arc::clone(key)).collect();
+        keys.sort_by_key(|key| core::cmp::Reverse(key.last_chunk::<8>().copied()));
+        keys
+    }
+
+    /// Returns the job with this row key.
+    pub(crate) fn pending_job(&self, row_key: &[u8]) -> Option<PendingJob<'_>> {
+        PendingJob::decode(self.tables.get(TableId::PendingJobs).get(row_key)?)
+    }
+}
+
+impl State {
+    /// Records that `owner` has popped `element` in the running command. The job is due for
+    /// redelivery after `timeout_ms`, unless that is 0.
+    pub(crate) fn add_pending_job(
+        &mut self,
+        owner: Subscriber,
+        (db, key, end): (usize, &[u8], ListEnd),
+        element: &[u8],
+        timeout_ms: u64,
+    ) {
+        let (id, popped_at) = (self.revision, self.stamp.time.0);
+        let job = PendingJob { owner, id, db, key, end, deliveries: 1, popped_at, element };
+        let count = self.delete_row(TableId::Deliveries, &job.count_key());
+        let earlier = count.and_then(|row| FieldReader::new(&row.value).number()).unwrap_or(0);
+        let deadline = if timeout_ms == 0 { NEVER } else { self.deadline_after(timeout_ms) };
+        self.put_job(&PendingJob { deliveries: earlier.saturating_add(1), ..job }, deadline);
+    }
+
+    fn put_job(&mut self, job: &PendingJob<'_>, deadline: u64) {
+        let mut fields = FieldWriter::default();
+        fields.number(job.owner.node).number(job.owner.client).number(job.id);
+        fields.number(job.db as u64).bytes(job.key).number(u64::from(job.end == ListEnd::Right));
+        fields.number(job.deliveries).number(job.popped_at).bytes(job.element);
+        self.put_row(TableId::PendingJobs, &job.row_key(), deadline, fields.finish());
+    }
+
+    /// Gives a pending job to another connection, and returns its new row key.
+    pub(crate) fn move_job(&mut self, row_key: &[u8], owner: Subscriber) -> Option<Vec<u8>> {
+        let row = self.delete_row(TableId::PendingJobs, row_key)?;
+        let job = PendingJob { owner, ..PendingJob::decode(&row)? };
+        self.put_job(&job, row.deadline);
+        Some(job.row_key())
+    }
+
+    /// Drops the pending jobs and delivery counts of one database, or of all if `db` is `None`.
+    pub(in crate::state) fn drop_jobs(&mut self, db: Option<usize>) {
+        self.delete_rows(TableId::Deliveries, &db.map_or_else(Vec::new, |db| key_in_db(db, b"")));
+        self.work().visit(self.tables.get(TableId::PendingJobs).len());
+        let jobs = self.pending_jobs().filter(|job| db.is_none_or(|db| db == job.db));
+        for key in jobs.map(|job| job.row_key()).collect::<Vec<_>>() {
+            self.delete_row(TableId::PendingJobs, &key);
+        }
+    }
+
+    /// Takes a job away from its owner. The job goes back to the end of the queue that it came from,
+    /// or to the dead-letter list if it has no retries left. If the chosen key holds another type,
+    /// the job goes to the other list. If both do, the job stays pending and `None` is returned.
+    pub(crate) fn return_job(&mut self, row_key: &[u8]) -> Option<JobDestination> {
+        let row = self.delete_row(TableId::PendingJobs, row_key)?;
+        let job = PendingJob::decode(&row)?;
+        let rule = self.queue_rule(job.db, job.key);
+        let dead_letter = rule.and_then(|rule| rule.dead_letter);
+        let dead_letter = dead_letter.map_or_else(|| [job.key, b":dead"].concat(), <[u8]>::to_vec);
+        let has_retries = rule.is_none_or(|rule| job.deliveries <= rule.retries);
+        let has_dead_letter_list = self.can_hold::<List>(job.db, &dead_letter);
+        if self.can_hold::<List>(job.db, job.key) && (has_retries || !has_dead_letter_list) {
+            self.push_job(job.db, job.key, job.end, job.element);
+            self.store_delivery_count(&job);
+            Some(JobDestination::Queue)
+        } else if has_dead_letter_list {
+            // The command that reads the queue then reads the dead-letter list in order, too.
+            let end = if job.end == ListEnd::Left { ListEnd::Right } else { ListEnd::Left };
+            self.push_job(job.db, &dead_letter, end, job.element);
+            Some(JobDestination::DeadLetterList)
+        } else {
+            let deadline = self.deadline_after(RETURN_INTERVAL_MS);
+            self.put_job(&PendingJob { owner: NO_OWNER, ..job }, deadline);
+            None
+        }
+    }
+
+    fn push_job(&mut self, db: usize, key: &[u8], end: ListEnd, element: &[u8]) {
+        if self.keyspace.live(db, key, self.stamp.time.0).is_none() {
+            self.notify_new(db, key, self.stamp.time.0, false);
+        }
+        self.add_to(db, key, |list: &mut List| list.push(end, element));
+        let event = if end == ListEnd::Left { "lpush" } else { "rpush" };
+        self.notify(db, EventClass::List, event, key);
+    }
+
+    fn store_delivery_count(&mut self, job: &PendingJob<'_>) {
+        let counts = self.tables.get(TableId::Deliveries);
+        let oldest =
+            counts.due(NEVER).next().filter(|_| counts.len() >= DELIVERY_COUNTS_MAX).cloned();
+        if let Some(oldest) = oldest {
+            self.delete_row(TableId::Deliveries, &oldest);
+        }
+        let deadline = self.deadline_after(DELIVERY_COUNT_MS);
+        let count = FieldWriter::default().number(job.deliveries).finish();
+        self.put_row(TableId::Deliveries, &job.count_key(), deadline, count);
+    }
+}

@@ -1,0 +1,280 @@
+//! System tables: replicated rows that are not keys. They hold the sessions of `ONCE`, the rules
+//! and pending jobs of `QUEUE`, and the definitions of `FEED`.
+//!
+//! A row is a key, a value and an optional deadline. This module gives all tables their digest,
+//! memory charge and undo, and snapshots store the rows as they are. The submodules define what the
+//! rows mean.
+
+mod codec;
+pub(crate) mod feeds;
+pub(crate) mod jobs;
+pub(crate) mod queue_rules;
+pub(crate) mod sessions;
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+use super::State;
+use super::undo::Undo;
+use crate::base::stamp::NEVER;
+use crate::base::xxh3::{xxh3_128, xxh3_128_with_seed};
+use crate::types::collection::Collection;
+
+/// The estimated overhead of a row in both indexes of its table, in bytes.
+const ROW_BYTES: usize = 224;
+
+/// Identifies a system table. Snapshots store the discriminant.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TableId {
+    /// The last request of each `ONCE` session.
+    Sessions,
+    /// The `ONCE` session of each blocked request that has one.
+    BlockedSessions,
+    QueueRules,
+    /// The jobs that were popped and not acknowledged yet.
+    PendingJobs,
+    /// How often each job that went back to its queue has been delivered.
+    Deliveries,
+    Feeds,
+}
+
+impl TableId {
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Sessions,
+        Self::BlockedSessions,
+        Self::QueueRules,
+        Self::PendingJobs,
+        Self::Deliveries,
+        Self::Feeds,
+    ];
+}
+
+/// A row without its key.
+#[derive(Clone, Debug)]
+pub(crate) struct Row {
+    /// The log time at which the row is due, or [`NEVER`].
+    pub(crate) deadline: u64,
+    /// A vector, because converting it into a shared slice would copy a large job.
+    pub(crate) value: Arc<Vec<u8>>,
+}
+
+/// The inverse of a change to a row.
+#[derive(Debug)]
+pub(super) struct RowUndo {
+    table: TableId,
+    key: Arc<[u8]>,
+    old: Option<Row>,
+}
+
+impl RowUndo {
+    /// Returns the bytes that the inverse retains.
+    pub(super) fn bytes(&self) -> usize {
+        self.old.as_ref().map_or(self.key.len(), |old| row_bytes(&self.key, old))
+    }
+}
+
+fn row_bytes(key: &[u8], row: &Row) -> usize {
+    ROW_BYTES + key.len() + row.value.len()
+}
+
+fn digest_term(table: TableId, key: &[u8], row: &Row) -> u128 {
+    let mut parts = [0; 32];
+    parts[..16].copy_from_slice(&xxh3_128_with_seed(key, table as u64).to_le_bytes());
+    parts[16..].copy_from_slice(&xxh3_128_with_seed(&row.value, row.deadline).to_le_bytes());
+    xxh3_128(&parts)
+}
+
+/// The rows of one table, sorted by key.
+#[derive(Debug, Default)]
+pub(crate) struct Table {
+    rows: BTreeMap<Arc<[u8]>, Row>,
+    deadlines: BTreeSet<(u64, Arc<[u8]>)>,
+    bytes: usize,
+}
+
+impl Table {
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    fn get(&self, key: &[u8]) -> Option<&Row> {
+        self.rows.get(key)
+    }
+
+    /// Returns the rows whose keys start with `prefix`.
+    fn with_prefix<'t>(&'t self, prefix: &[u8]) -> impl Iterator<Item = (&'t Arc<[u8]>, &'t Row)> {
+        let rows = self.rows.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        rows.take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// Returns the keys of the rows whose deadline is at most `now`, earliest first.
+    pub(crate) fn due(&self, now: u64) -> impl Iterator<Item = &Arc<[u8]>> {
+        self.deadlines.iter().take_while(move |(at, _)| *at <= now).map(|(_, key)| key)
+    }
+}
+
+/// All system tables.
+#[derive(Debug, Default)]
+pub(crate) struct SystemTables {
+    tables: [Table; TableId::ALL.len()],
+    digest: u128,
+    bytes: usize,
+}
+
+impl SystemTables {
+    #[inline]
+    pub(crate) const fn get(&self, table: TableId) -> &Table {
+        &self.tables[table as usize]
+    }
+
+    /// Returns the contribution to the state digest: the sum of one term per row.
+    pub(crate) const fn digest(&self) -> u128 {
+        self.digest
+    }
+
+    /// Estimated bytes of all rows. It is 0 if and only if all tables are empty.
+    pub(crate) const fn used_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the earliest deadline of any row.
+    pub(crate) fn next_deadline(&self) -> Option<u64> {
+        self.tables.iter().filter_map(|table| table.deadlines.first()).map(|(at, _)| *at).min()
+    }
+
+    /// Returns every row, for a snapshot.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (TableId, Arc<[u8]>, Row)> {
+        TableId::ALL.into_iter().flat_map(|id| {
+            self.get(id).rows.iter().map(move |(key, row)| (id, Arc::clone(key), row.clone()))
+        })
+    }
+
+    /// Adds or replaces a row, or deletes it if `row` is `None`. Returns the previous row.
+    pub(crate) fn put(&mut self, id: TableId, key: Arc<[u8]>, row: Option<Row>) -> Option<Row> {
+        let table = &mut self.tables[id as usize];
+        self.bytes -= table.bytes;
+        let old = table.rows.remove(&key);
+        if let Some(old) = &old {
+            table.deadlines.remove(&(old.deadline, Arc::clone(&key)));
+            table.bytes -= row_bytes(&key, old);
+            self.digest = self.digest.wrapping_sub(digest_term(id, &key, old));
+        }
+        if let Some(row) = row {
+            if row.deadline != NEVER {
+                table.deadlines.insert((row.deadline, Arc::clone(&key)));
+            }
+            table.bytes += row_bytes(&key, &row);
+            self.digest = self.digest.wrapping_add(digest_term(id, &key, &row));
+            table.rows.insert(key, row);
+        }
+        self.bytes += table.bytes;
+        old
+    }
+
+    pub(super) fn undo(&mut self, RowUndo { table, key, old }: RowUndo) {
+        self.put(table, key, old);
+    }
+}
+
+impl State {
+    /// Adds or replaces a row. No key is modified, so the revision does not change.
+    fn put_row(&mut self, table: TableId, key: &[u8], deadline: u64, mut value: Vec<u8>) {
+        value.shrink_to_fit();
+        self.change_row(table, key, Some(Row { deadline, value: Arc::new(value) }));
+    }
+
+    /// Deletes a row, and returns it if it existed.
+    pub(crate) fn delete_row(&mut self, table: TableId, key: &[u8]) -> Option<Row> {
+        self.tables.get(table).get(key)?;
+        self.change_row(table, key, None)
+    }
+
+    /// Deletes the rows whose keys start with `prefix`.
+    fn delete_rows(&mut self, table: TableId, prefix: &[u8]) {
+        let keys: Vec<_> =
+            self.tables.get(table).with_prefix(prefix).map(|(key, _)| Arc::clone(key)).collect();
+        keys.iter().for_each(|key| drop(self.delete_row(table, key)));
+    }
+
+    fn change_row(&mut self, table: TableId, key: &[u8], row: Option<Row>) -> Option<Row> {
+        self.work().insert(1);
+        self.mutate(|Self { replicated, pending, .. }| {
+            let key: Arc<[u8]> = key.into();
+            let old = replicated.tables.put(table, Arc::clone(&key), row);
+            pending.undo.push(Undo::Row(RowUndo { table, key, old: old.clone() }));
+            old
+        })
+    }
+
+    /// Returns the log time `ms` milliseconds from now, as the deadline of a row.
+    fn deadline_after(&self, ms: u64) -> u64 {
+        self.stamp.time.0.saturating_add(ms).min(NEVER - 1)
+    }
+
+    /// Returns whether `key` is missing or holds a collection of type `T`.
+    fn can_hold<T: Collection>(&self, db: usize, key: &[u8]) -> bool {
+        let found = self.keyspace.live(db, key, self.stamp.time.0);
+        found.is_none_or(|(_, item)| item.record.value.type_name() == T::TYPE)
+    }
+
+    /// Adds to the collection at `key`, which [`Self::can_hold`] has accepted, and wakes the clients
+    /// that are blocked on it. Unlike a command, this has no memory budget and cannot fail.
+    fn add_to<T: Collection>(&mut self, db: usize, key: &[u8], add: impl FnOnce(&mut T)) {
+        if let Some((location, _)) = self.keyspace.live(db, key, self.stamp.time.0) {
+            self.change(location, |value| {
+                (add(T::of_mut(value).expect("the caller has checked the type")), true)
+            });
+        } else {
+            let mut value = T::default();
+            add(&mut value);
+            self.set(db, key, value.into(), NEVER);
+        }
+        if self.waiters.is_blocked_on(db, key) {
+            self.signal(db, key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rollback_restores_rows_digest_and_memory() {
+        let mut state = State::default();
+        state.put_row(TableId::Sessions, b"kept", 5, b"old".to_vec());
+        state.put_row(TableId::Feeds, b"deleted", NEVER, b"value".to_vec());
+        state.commit();
+        let summary =
+            |state: &State| (state.digest(), state.stored_bytes(), state.tables.next_deadline());
+        let before = summary(&state);
+        state.put_row(TableId::Sessions, b"kept", 9, b"newer".to_vec());
+        state.put_row(TableId::PendingJobs, b"added", 2, b"value".to_vec());
+        assert!(state.delete_row(TableId::Feeds, b"deleted").is_some());
+        assert_ne!(summary(&state), before);
+        state.roll_back(0);
+        assert_eq!(summary(&state), before);
+    }
+
+    #[test]
+    fn digest_covers_every_part_of_a_row() {
+        let digest = |table, key: &[u8], deadline, value: &[u8]| {
+            digest_term(table, key, &Row { deadline, value: Arc::new(value.to_vec()) })
+        };
+        let digests = BTreeSet::from([
+            digest(TableId::Sessions, b"a", 1, b"b"),
+            digest(TableId::Feeds, b"a", 1, b"b"),
+            digest(TableId::Sessions, b"b", 1, b"a"),
+            digest(TableId::Sessions, b"ab", 1, b""),
+            digest(TableId::Sessions, b"a", 2, b"b"),
+        ]);
+        assert_eq!(digests.len(), 5);
+    }
+}

@@ -1,0 +1,74 @@
+//! The rules of `QUEUE SET`, which select the lists whose popped elements are redelivered.
+
+use alloc::vec::Vec;
+
+use super::TableId;
+use super::codec::{FieldReader, FieldWriter, key_in_db, split_db};
+use crate::base::number::int_bytes;
+use crate::base::stamp::NEVER;
+use crate::state::{Replicated, State};
+
+/// How the jobs of the lists that match a pattern are redelivered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QueueRule<'a> {
+    pub(crate) db: usize,
+    /// A glob pattern for the keys of the lists.
+    pub(crate) pattern: &'a [u8],
+    /// How long a job may stay pending, in milliseconds, or 0 for no limit.
+    pub(crate) timeout_ms: u64,
+    /// How often a job is redelivered before it moves to the dead-letter list.
+    pub(crate) retries: u64,
+    /// The key of the dead-letter list. The default is the queue's key followed by `:dead`.
+    pub(crate) dead_letter: Option<&'a [u8]>,
+}
+
+impl<'a> QueueRule<'a> {
+    fn decode(key: &'a [u8], value: &'a [u8]) -> Option<Self> {
+        let ((db, pattern), mut fields) = (split_db(key)?, FieldReader::new(value));
+        let (timeout_ms, retries) = (fields.number()?, fields.number()?);
+        Some(Self { db, pattern, timeout_ms, retries, dead_letter: fields.bytes() })
+    }
+
+    /// Returns the command that defines the rule.
+    pub(crate) fn command(&self) -> Vec<Vec<u8>> {
+        let (timeout, retries) =
+            (int_bytes(self.timeout_ms as i64), int_bytes(self.retries as i64));
+        let args =
+            [&b"QUEUE"[..], b"SET", self.pattern, b"TIMEOUT", &timeout, b"RETRIES", &retries];
+        let dead_letter = self.dead_letter.into_iter().flat_map(|key| [&b"DEADLETTER"[..], key]);
+        args.into_iter().chain(dead_letter).map(<[u8]>::to_vec).collect()
+    }
+}
+
+impl Replicated {
+    /// Returns all rules, sorted by database and pattern.
+    pub(crate) fn queue_rules(&self) -> impl Iterator<Item = QueueRule<'_>> {
+        let rows = self.tables.get(TableId::QueueRules).rows.iter();
+        rows.filter_map(|(key, row)| QueueRule::decode(key, &row.value))
+    }
+}
+
+impl State {
+    /// Returns the rule for a key. If several patterns match, the longest one applies.
+    pub(crate) fn queue_rule(&self, db: usize, key: &[u8]) -> Option<QueueRule<'_>> {
+        let matches =
+            |rule: &QueueRule<'_>| rule.db == db && self.work().matches(rule.pattern, key);
+        self.queue_rules().filter(matches).max_by_key(|rule| rule.pattern.len())
+    }
+
+    /// Adds a rule, or replaces the rule with the same database and pattern.
+    pub(crate) fn put_queue_rule(&mut self, rule: &QueueRule<'_>) {
+        let mut fields = FieldWriter::default();
+        fields.number(rule.timeout_ms).number(rule.retries);
+        if let Some(key) = rule.dead_letter {
+            fields.bytes(key);
+        }
+        let key = key_in_db(rule.db, rule.pattern);
+        self.put_row(TableId::QueueRules, &key, NEVER, fields.finish());
+    }
+
+    /// Deletes a rule. Returns false if it does not exist.
+    pub(crate) fn delete_queue_rule(&mut self, db: usize, pattern: &[u8]) -> bool {
+        self.delete_row(TableId::QueueRules, &key_in_db(db, pattern)).is_some()
+    }
+}

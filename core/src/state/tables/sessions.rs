@@ -1,0 +1,192 @@
+//! The sessions of `ONCE`: the number and the result of each session's last request.
+//! `machine/once.rs` uses them to run a request at most once.
+
+use alloc::vec::Vec;
+
+use super::codec::{FieldReader, FieldWriter};
+use super::{ROW_BYTES, Row, TableId};
+use crate::base::error::ReplyError;
+use crate::base::reply::Reply;
+use crate::base::stamp::NEVER;
+use crate::state::waiters::RequestSource;
+use crate::state::{Replicated, State};
+
+/// The memory limit of all sessions is the smaller of this many bytes and
+/// `capacity / CAPACITY_DIVISOR`.
+const SESSIONS_BYTES_MAX: usize = 16 << 20;
+const CAPACITY_DIVISOR: u64 = 16;
+/// A reply of up to this many encoded bytes is always stored, because every session reserves the space for it.
+const SMALL_REPLY_BYTES: usize = 128;
+/// A larger reply is never stored.
+const REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// The result of a session's last request.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum RequestResult<'a> {
+    /// The request ran and produced this reply.
+    Replied(Reply<'a>),
+    /// The request ran, but its reply was too large to store.
+    ReplyDiscarded,
+    /// The request was a pop, and made its element the pending job with this row key. Once that job is
+    /// no longer pending, the request may run again.
+    JobPopped(Vec<u8>),
+    /// The request is blocked, as the waiter with this number.
+    Blocked(u64),
+    /// The request was blocked, and lost its client before it had any effect. It may run again.
+    Interrupted,
+    /// The request has not run, and never will.
+    Cancelled,
+}
+
+impl RequestResult<'_> {
+    /// Returns what is kept of a reply that does not fit. An error is only truncated, because the
+    /// client must learn that its request has failed.
+    fn shortened(reply: &Reply<'_>) -> Self {
+        let Reply::Error(error) = reply else { return Self::ReplyDiscarded };
+        let kept = error.text().get(..SMALL_REPLY_BYTES).unwrap_or(error.text());
+        Self::Replied(Reply::Error(ReplyError::new(kept)))
+    }
+}
+
+/// The last request of a session.
+#[derive(Clone, Debug)]
+pub(crate) struct LastRequest<'a> {
+    pub(crate) number: u64,
+    /// A hash of the request's commands.
+    pub(crate) fingerprint: u64,
+    pub(crate) result: RequestResult<'a>,
+}
+
+/// Returns the row key of a session. Each ACL user has its own session ids.
+pub(crate) fn session_key(user: &[u8], session: &[u8]) -> Vec<u8> {
+    FieldWriter::default().bytes(user).bytes(session).finish()
+}
+
+impl Replicated {
+    /// Returns the last request of the session with this [`session_key`].
+    pub(crate) fn last_request(&self, session: &[u8]) -> Option<LastRequest<'_>> {
+        let mut fields = FieldReader::new(&self.tables.get(TableId::Sessions).get(session)?.value);
+        let (number, fingerprint) = (fields.number()?, fields.number()?);
+        let result = match fields.number()? {
+            0 => RequestResult::Replied(fields.reply()?),
+            1 => RequestResult::ReplyDiscarded,
+            2 => RequestResult::Blocked(fields.number()?),
+            3 => RequestResult::Interrupted,
+            5 => RequestResult::JobPopped(fields.bytes()?.to_vec()),
+            _ => RequestResult::Cancelled,
+        };
+        Some(LastRequest { number, fingerprint, result })
+    }
+
+    /// Returns the result of a request from `source` that has just produced `reply`. `revision` is
+    /// the revision before the request. A reply that is too large to store is not copied.
+    pub(crate) fn result_of<'a>(
+        &self,
+        source: RequestSource,
+        revision: u64,
+        reply: &Reply<'a>,
+    ) -> RequestResult<'a> {
+        let newest = self.jobs_of(source.node, Some(source.client)).into_iter().next();
+        match newest.filter(|key| self.pending_job(key).is_some_and(|job| job.id > revision)) {
+            Some(job) => RequestResult::JobPopped(job.to_vec()),
+            None if reply.bytes() > REPLY_BYTES_MAX => RequestResult::shortened(reply),
+            None => RequestResult::Replied(reply.clone()),
+        }
+    }
+
+    /// Returns whether there is memory for a new session with this key.
+    pub(crate) fn can_add_session(&self, session: &[u8]) -> bool {
+        let needed = ROW_BYTES + session.len() + SMALL_REPLY_BYTES;
+        self.reserved_session_bytes() + needed <= self.session_bytes_max()
+    }
+
+    /// Large replies may fill only three quarters of the memory, so that they cannot keep new
+    /// sessions out.
+    fn can_store_reply(&self, reply: &Reply<'_>) -> bool {
+        let bytes = FieldWriter::default().reply(reply).finish().len();
+        bytes <= SMALL_REPLY_BYTES
+            || self.reserved_session_bytes() + bytes <= self.session_bytes_max() / 4 * 3
+    }
+
+    fn reserved_session_bytes(&self) -> usize {
+        let sessions = self.tables.get(TableId::Sessions);
+        sessions.bytes + sessions.len() * SMALL_REPLY_BYTES
+    }
+
+    fn session_bytes_max(&self) -> usize {
+        let share = self.gateways.min_capacity().map_or(u64::MAX, |it| it / CAPACITY_DIVISOR);
+        share.min(SESSIONS_BYTES_MAX as u64) as usize
+    }
+}
+
+impl State {
+    /// Stores the last request of a session, between two requests. The session expires
+    /// `once-window` from now, unless the request is blocked.
+    pub(crate) fn record_request(&mut self, session: &[u8], request: &LastRequest<'_>) {
+        self.assert_committed();
+        // The previous reply must not count against the new one.
+        self.delete_row(TableId::Sessions, session);
+        let mut deadline = self.deadline_after(self.settings.once_window_ms());
+        let mut fields = FieldWriter::default();
+        fields.number(request.number).number(request.fingerprint);
+        let shortened = match &request.result {
+            RequestResult::Replied(reply) if !self.can_store_reply(reply) => {
+                Some(RequestResult::shortened(reply))
+            }
+            _ => None,
+        };
+        match shortened.as_ref().unwrap_or(&request.result) {
+            RequestResult::Replied(reply) => fields.number(0).reply(reply),
+            RequestResult::ReplyDiscarded => fields.number(1),
+            RequestResult::Blocked(waiter) => {
+                deadline = NEVER;
+                self.put_row(
+                    TableId::BlockedSessions,
+                    &waiter.to_be_bytes(),
+                    NEVER,
+                    session.to_vec(),
+                );
+                fields.number(2).number(*waiter)
+            }
+            RequestResult::Interrupted => fields.number(3),
+            RequestResult::Cancelled => fields.number(4),
+            RequestResult::JobPopped(job) => fields.number(5).bytes(job),
+        };
+        self.put_row(TableId::Sessions, session, deadline, fields.finish());
+        self.commit();
+    }
+
+    /// Restarts the `once-window` of a session whose last request has ended.
+    pub(crate) fn renew_session(&mut self, session: &[u8]) {
+        let deadline = self.deadline_after(self.settings.once_window_ms());
+        let row = self.tables.get(TableId::Sessions).get(session).cloned();
+        self.change_row(TableId::Sessions, session, row.map(|row| Row { deadline, ..row }));
+        self.commit();
+    }
+
+    /// Deletes the sessions of a user, so that a later user with the same name cannot read their
+    /// replies.
+    pub(in crate::state) fn delete_sessions(&mut self, user: &[u8]) {
+        self.delete_rows(TableId::Sessions, &FieldWriter::default().bytes(user).finish());
+    }
+
+    /// Stores the result of a waiter that has ended, if its request belongs to a session.
+    pub(crate) fn record_waiter_result<'a>(
+        &mut self,
+        waiter: u64,
+        result: impl FnOnce(&Self) -> RequestResult<'a>,
+    ) {
+        let Some(row) = self.delete_row(TableId::BlockedSessions, &waiter.to_be_bytes()) else {
+            return;
+        };
+        self.commit();
+        // The session may have been deleted with its user, and then used again.
+        let last = self
+            .last_request(&row.value)
+            .filter(|last| last.result == RequestResult::Blocked(waiter));
+        if let Some(LastRequest { number, fingerprint, .. }) = last {
+            let result = result(self);
+            self.record_request(&row.value, &LastRequest { number, fingerprint, result });
+        }
+    }
+}

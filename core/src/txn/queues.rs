@@ -1,0 +1,103 @@
+//! Operations on queue rules, pending jobs and feeds, for command handlers.
+
+use alloc::vec::Vec;
+
+use super::{Txn, View};
+use crate::base::error::Result;
+use crate::state::tables::TableId;
+use crate::state::tables::feeds::Feed;
+use crate::state::tables::jobs::PendingJob;
+use crate::state::tables::queue_rules::QueueRule;
+use crate::types::ListEnd;
+
+/// A blocking pop is matched against the queue rules by at most this many of its keys.
+const MATCHED_KEYS_MAX: usize = 1024;
+
+impl<'a> View<'a> {
+    /// Returns the queue rules of all databases.
+    pub(crate) fn queue_rules(&self) -> impl Iterator<Item = QueueRule<'a>> + use<'a> {
+        self.state.replicated().queue_rules()
+    }
+
+    /// Returns the feeds of all databases.
+    pub(crate) fn feeds(&self) -> impl Iterator<Item = Feed<'a>> + use<'a> {
+        self.state.replicated().feeds()
+    }
+
+    /// Returns the pending jobs of the queue at `key`, oldest first.
+    pub(crate) fn pending_jobs(&self, key: &[u8]) -> Vec<PendingJob<'a>> {
+        self.work().visit(self.state.tables.get(TableId::PendingJobs).len());
+        let jobs = self.state.replicated().pending_jobs();
+        let jobs = jobs.filter(|job| job.db == self.db && job.key == key);
+        let mut jobs: Vec<_> = jobs
+            .take_while(|_| self.budget().try_reserve(2 * size_of::<PendingJob<'_>>()))
+            .collect();
+        jobs.sort_unstable_by_key(|job| job.id);
+        jobs
+    }
+}
+
+impl Txn<'_> {
+    /// Adds a queue rule, or replaces the rule with the same database and pattern.
+    pub(crate) fn put_queue_rule(&mut self, rule: &QueueRule<'_>) {
+        self.state.put_queue_rule(rule);
+    }
+
+    /// Deletes a queue rule. Returns false if it does not exist.
+    pub(crate) fn delete_queue_rule(&mut self, db: usize, pattern: &[u8]) -> bool {
+        self.state.delete_queue_rule(db, pattern)
+    }
+
+    /// Acknowledges the pending job of the calling client. Returns false if it has none.
+    pub(crate) fn acknowledge_job(&mut self) -> bool {
+        let jobs = self.state.jobs_of(self.caller.node, Some(self.caller.client));
+        jobs.iter().for_each(|job| drop(self.state.delete_row(TableId::PendingJobs, job)));
+        !jobs.is_empty()
+    }
+
+    /// Acknowledges the calling client's job if the running pop asks for the next job. A pop on
+    /// other lists does not, because it may be part of the work on the job.
+    #[inline]
+    pub(crate) fn acknowledge_job_before_pop(&mut self, keys: &[&[u8]]) {
+        if !self.is_top_level || self.state.tables.get(TableId::PendingJobs).is_empty() {
+            return;
+        }
+        let jobs = self.state.jobs_of(self.caller.node, Some(self.caller.client));
+        let Some(job) = jobs.first().and_then(|job| self.state.pending_job(job)) else { return };
+        let is_queue = |key: &&[u8]| self.state.queue_rule(self.db, key).is_some();
+        if job.db == self.db && keys.contains(&job.key)
+            || keys.iter().take(MATCHED_KEYS_MAX).any(is_queue)
+        {
+            self.acknowledge_job();
+        }
+    }
+
+    /// Makes a popped element the calling client's pending job, if a queue rule covers `key`. A pop
+    /// in a transaction or a script is final.
+    ///
+    /// # Errors
+    /// The budget is exceeded.
+    #[inline]
+    pub(crate) fn hold_job(&mut self, key: &[u8], end: ListEnd, element: &[u8]) -> Result<()> {
+        if !self.is_top_level || self.state.tables.get(TableId::QueueRules).is_empty() {
+            return Ok(());
+        }
+        let Some(QueueRule { timeout_ms, .. }) = self.state.queue_rule(self.db, key) else {
+            return Ok(());
+        };
+        self.state.budget().reserve(key.len() + element.len())?;
+        self.acknowledge_job();
+        self.state.add_pending_job(self.caller, (self.db, key, end), element, timeout_ms);
+        Ok(())
+    }
+
+    /// Defines a feed. Its key must be missing or hold a stream.
+    pub(crate) fn define_feed(&mut self, feed: Feed<'_>) {
+        self.state.define_feed(feed);
+    }
+
+    /// Deletes the definition of the feed at `key`. Returns false if it does not exist.
+    pub(crate) fn delete_feed(&mut self, key: &[u8]) -> bool {
+        self.state.delete_feed(self.db, key)
+    }
+}

@@ -1,0 +1,134 @@
+//! A harness with two gateways, for the tests of ONCE, QUEUE, FEED and BSETNX. After every entry, it
+//! checks that a replica without clients and a restored snapshot have the same state.
+
+use steadfast_core::entry::{
+    BatchPart, OnceId, Principal, UnblockMode, WatchedKey, encode_proposal, encode_register,
+    encode_tick, push_as, push_command, push_once, push_transaction, push_unblock,
+};
+
+use crate::world::{NO_LIMIT, NODE, Recorded, World, split_args};
+
+/// The second gateway. Its clients get no replies, like clients whose node has died.
+pub const OTHER_NODE: u64 = 2;
+
+/// The sender of a request.
+#[derive(Clone, Copy)]
+pub struct Sender {
+    pub node: u64,
+    pub client: u64,
+    pub user: Option<&'static str>,
+    /// The `ONCE` session and number.
+    pub once: Option<(&'static str, u64)>,
+}
+
+/// A client of the gateway whose replies are recorded.
+pub const fn local(client: u64) -> Sender {
+    Sender { node: NODE, client, user: None, once: None }
+}
+
+/// A client of [`OTHER_NODE`].
+pub const fn remote(client: u64) -> Sender {
+    Sender { node: OTHER_NODE, ..local(client) }
+}
+
+impl Sender {
+    pub const fn once(self, session: &'static str, number: u64) -> Self {
+        Self { once: Some((session, number)), ..self }
+    }
+}
+
+pub struct TwoGateways {
+    pub world: World,
+    mirror: World,
+    other_sequence: u64,
+}
+
+impl TwoGateways {
+    pub fn new() -> Self {
+        let mirror = World { muted: true, ..World::new() };
+        let mut cluster = Self { world: World::new(), mirror, other_sequence: 0 };
+        cluster.entry(encode_register(OTHER_NODE, 1, ""));
+        cluster
+    }
+
+    /// Applies an entry with one operation.
+    pub fn entry(&mut self, op: Vec<u8>) -> Recorded {
+        let ops = [op];
+        self.mirror.now = self.world.now;
+        self.mirror.entry(&ops);
+        let recorded = self.world.entry(&ops);
+        assert_eq!(self.mirror.machine.digest(), self.world.machine.digest());
+        self.mirror = self.mirror.restored(4096);
+        assert_eq!(self.mirror.machine.stored_bytes(), self.world.machine.stored_bytes());
+        recorded
+    }
+
+    pub fn advance(&mut self, ms: u64) -> Recorded {
+        self.world.now += ms;
+        self.entry(encode_tick())
+    }
+
+    fn request(&mut self, sender: Sender, encode: impl FnOnce(&mut Vec<u8>)) -> Recorded {
+        let id =
+            sender.once.map(|(session, number)| OnceId { session: session.as_bytes(), number });
+        let encode = |batch: &mut Vec<u8>| push_once(batch, id.as_ref(), encode);
+        let mut batch = Vec::new();
+        match sender.user {
+            Some(user) => {
+                push_as(
+                    &mut batch,
+                    Principal { user: user.as_bytes(), ..Principal::INTERNAL },
+                    encode,
+                );
+            }
+            None => encode(&mut batch),
+        }
+        let proposal = if sender.node == NODE {
+            self.world.proposal(&batch)
+        } else {
+            self.other_sequence += 1;
+            encode_proposal(sender.node, 1, self.other_sequence, BatchPart::Whole, &batch)
+        };
+        self.entry(proposal)
+    }
+
+    /// Sends a command whose arguments are separated by spaces.
+    pub fn send(&mut self, sender: Sender, line: &str) -> Recorded {
+        let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        self.request(sender, |batch| push_command(batch, sender.client, NO_LIMIT, 0, &argv))
+    }
+
+    /// Sends a command from a local client, and returns its reply.
+    pub fn ask(&mut self, sender: Sender, line: &str) -> String {
+        self.send(sender, line).replies().concat()
+    }
+
+    /// Sends a command from a client that does nothing else, and returns its reply.
+    pub fn query(&mut self, line: &str) -> String {
+        self.ask(local(99), line)
+    }
+
+    /// Sends a transaction, and returns its reply if the client is local.
+    pub fn exec(&mut self, sender: Sender, watched: &[WatchedKey], lines: &[&str]) -> String {
+        let calls: Vec<_> = lines.iter().map(|line| (0, split_args(line))).collect();
+        let encode =
+            |batch: &mut Vec<u8>| push_transaction(batch, sender.client, NO_LIMIT, watched, &calls);
+        self.request(sender, encode).replies().concat()
+    }
+
+    /// Reports that a client's connection has closed.
+    pub fn disconnect(&mut self, sender: Sender) -> Recorded {
+        let (client, mode) = (sender.client, UnblockMode::Disconnected);
+        self.request(sender, |batch| push_unblock(batch, client, NO_LIMIT, client, mode))
+    }
+}
+
+/// Returns the replies to the local blocked requests that an entry has ended.
+pub fn served(recorded: &Recorded) -> Vec<&str> {
+    recorded.served.iter().map(|(.., reply)| reply.as_str()).collect()
+}
+
+/// Returns the code of an error reply, with its leading `-`.
+pub fn code(reply: &str) -> &str {
+    reply.split(' ').next().unwrap_or_default()
+}

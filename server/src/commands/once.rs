@@ -1,0 +1,75 @@
+//! `ONCE session number [command [arg ...]]`. See docs/guides/retries.md.
+//!
+//! The connection removes the `ONCE` prefix before it dispatches a command, so the command is
+//! checked, timed and shown like any other. If the command goes through the log, its request carries
+//! the session and the number (`core/src/machine/once.rs`). Otherwise they are ignored.
+
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::entry::OnceId;
+use steadfast_core::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
+};
+
+use super::LocalHandler;
+
+const SESSION_BYTES_MAX: usize = 64;
+/// The position in `argv` of the wrapped command.
+const COMMAND_AT: usize = 3;
+
+const INVALID_SESSION: ReplyError = ReplyError::from_static(
+    "ERR the ONCE session id must have 1 to 64 bytes; the command was not applied",
+);
+const INVALID_NUMBER: ReplyError = ReplyError::from_static(
+    "ERR the ONCE number must be a non-negative integer; the command was not applied",
+);
+const NESTED: ReplyError =
+    ReplyError::from_static("ERR ONCE cannot be nested; the command was not applied");
+
+/// The table entry of ONCE. A user needs the permission for it in order to store a session.
+pub(crate) const ONCE: &CommandSpec<LocalHandler> = &CommandSpec {
+    name: "ONCE",
+    arity: Arity::AtLeast(COMMAND_AT),
+    keys: Keys::None,
+    flags: flags!(NO_MULTI | SECRET_ARGUMENTS),
+    categories: categories!(WRITE),
+    handler: LocalHandler::Once,
+    summary: "Runs a write or EXEC at most once, however often it is sent. Without a command, \
+         returns the request's reply if it has run, and cancels it otherwise.",
+    syntax: "session number [command [arg ...]]",
+    since: "0.1.0",
+    complexity: "Same as the inner command.",
+};
+
+pub(super) const FAMILY: CommandFamily<LocalHandler> =
+    CommandFamily { group: CommandGroup::Transactions, commands: &[*ONCE] };
+
+fn parse_id<'a>(argv: &[&'a [u8]]) -> Result<OnceId<'a>, ReplyError> {
+    let [_, session, number, ..] = argv else { return Err(ReplyError::SYNTAX) };
+    if !(1..=SESSION_BYTES_MAX).contains(&session.len()) {
+        return Err(INVALID_SESSION);
+    }
+    let number = parse_int(number).and_then(|number| u64::try_from(number).ok());
+    Ok(OnceId { session, number: number.ok_or(INVALID_NUMBER)? })
+}
+
+/// Splits a valid call of ONCE into its id and the command that it wraps. Returns `None` for any
+/// other command, and for a call of ONCE without a command.
+#[inline]
+pub(crate) fn unwrap_once<'a, 'b>(argv: &'b [&'a [u8]]) -> Option<(OnceId<'a>, &'b [&'a [u8]])> {
+    if argv.len() <= COMMAND_AT || !argv[0].eq_ignore_ascii_case(b"ONCE") {
+        return None;
+    }
+    Some((parse_id(argv).ok()?, &argv[COMMAND_AT..]))
+}
+
+/// Returns the id of the request to cancel, for a call of ONCE that was not unwrapped.
+///
+/// # Errors
+/// The id is invalid, or the call is wrapped in another one.
+pub(crate) fn parse_cancel<'a>(
+    argv: &[&'a [u8]],
+    is_wrapped: bool,
+) -> Result<OnceId<'a>, ReplyError> {
+    if is_wrapped { Err(NESTED) } else { parse_id(argv) }
+}

@@ -1,0 +1,72 @@
+//! `QUEUE` and `FEED` on real nodes: closed connections, killed nodes, permissions and backups.
+
+use crate::blocking::blocked_client;
+use crate::harness::{Node, TempDir, next_reply, query, steadfast};
+use crate::once::expect;
+use crate::three_nodes::Cluster;
+
+#[test]
+fn a_job_returns_when_its_connection_closes_or_its_node_restarts() {
+    let mut cluster = Cluster::start(&[]);
+    let mut first = cluster.nodes[0].client();
+    expect(&mut first, &[("QUEUE SET q", "OK"), ("LPUSH q job", "1"), ("BRPOP q 0", "[q job]")]);
+    let mut second = blocked_client(&cluster.nodes[1], "BRPOP q 0", 1);
+    drop(first);
+    assert_eq!(next_reply(&mut second), "[q job]");
+    let mut third = blocked_client(&cluster.nodes[2], "BRPOP q 0", 1);
+    cluster.nodes[1].kill_and_restart_with(&[]);
+    assert_eq!(next_reply(&mut third), "[q job]");
+    expect(&mut third, &[("QUEUE PENDING q", "deliveries 3"), ("QUEUE ACK", "1")]);
+    assert_eq!(cluster.nodes[2].info("queue_pending_jobs").as_deref(), Some("0"));
+}
+
+#[test]
+fn only_administrators_define_queues_and_feeds() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    expect(
+        &mut node.client(),
+        &[
+            ("QUEUE HELP", "PENDING key"),
+            ("FEED HELP", "CHANNELS pattern"),
+            ("COMMAND DOCS feed|set queue|set once bsetnx", "fencing token"),
+            ("ACL SETUSER app on nopass ~app:* +@read +@write +@list +@stream", "OK"),
+            ("AUTH app x", "OK"),
+            ("QUEUE SET app:*", "NOPERM"),
+            ("QUEUE LIST", "NOPERM"),
+            ("FEED SET app:feed EVENTS A", "NOPERM"),
+            ("FEED LIST", "NOPERM"),
+            ("QUEUE PENDING other", "NOPERM"),
+            ("BSETNX other a 1000 0", "NOPERM"),
+            ("QUEUE PENDING app:jobs", "[]"),
+            ("QUEUE ACK", "0"),
+        ],
+    );
+}
+
+#[test]
+fn a_backup_and_an_export_keep_rules_feeds_and_pending_jobs() {
+    let dir = TempDir::new();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let run = |args: &[&str]| {
+        let output = steadfast(args).output().expect("the tool runs");
+        assert!(output.status.success(), "{output:?}");
+    };
+    let mut source = Node::start(&dir.path().join("source"), &[]);
+    let mut client = source.client();
+    expect(&mut client, &[("SELECT 2", "OK"), ("QUEUE SET q\"\n* RETRIES 7 DEADLETTER d", "OK")]);
+    expect(&mut client, &[("QUEUE SET q TIMEOUT 600000", "OK"), ("FEED SET f EVENTS An", "OK")]);
+    expect(&mut client, &[("LPUSH q a b", "2"), ("BRPOP q 0", "[q a]")]);
+    let lines = ["QUEUE LIST", "FEED LIST", "XRANGE f - +"];
+    let expected = lines.map(|line| query(&mut client, line));
+    run(&["backup", &path("backup"), "--port", &source.port.to_string()]);
+    source.kill();
+    run(&["export", &path("export"), "--dir", &path("source")]);
+    for file in ["backup", "export"] {
+        let target = Node::start(&dir.path().join(format!("from-{file}")), &[]);
+        let mut client = target.client();
+        run(&["restore", &path(file), "--port", &target.port.to_string()]);
+        expect(&mut client, &[("SELECT 2", "OK"), ("LRANGE q 0 -1", "[b a]")]);
+        assert_eq!(lines.map(|line| query(&mut client, line)), expected, "{file}");
+    }
+}
