@@ -1,0 +1,277 @@
+"""Sends a request until a node answers, with a ONCE prefix so that it is applied at most once.
+
+The sync and the asyncio client share this code. It consists of coroutines, which never suspend
+when the connections are synchronous."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import os
+import random
+import sys
+import time
+import uuid
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import redis
+from redis.exceptions import ExecAbortError, ResponseError, WatchError
+
+from . import _errors
+from ._nodes import Nodes
+
+Arguments = Sequence[Any]
+
+_FAILURES = (ResponseError, redis.ConnectionError, redis.TimeoutError)
+# Old releases of redis-py require a command name in get_connection, and new ones warn about it.
+_POOL_ARGUMENTS = ("ONCE",) if tuple(redis.VERSION) < (5, 3) else ()
+_BACKOFF_SECONDS_MAX = 0.5
+# After this share of retry_timeout, a request with an unknown outcome is settled, not repeated.
+_REPEAT_SHARE = 0.75
+# A client that waits for a blocking command checks its node at this share of retry_timeout.
+_CHECK_SHARE = 1 / 6
+
+
+async def resolve(result: Any) -> Any:
+    """Returns the result of a call into redis-py, whether that call is synchronous or not."""
+    return await result if inspect.isawaitable(result) else result
+
+
+def _now() -> float:
+    # Records expire on the nodes while this machine is suspended, so that time must count too.
+    return time.clock_gettime(time.CLOCK_BOOTTIME) if sys.platform == "linux" else time.monotonic()
+
+
+class Session:
+    """A ONCE session. Get one from `borrow_session`."""
+
+    def __init__(self) -> None:
+        self.process = os.getpid()
+        self._name = uuid.uuid4().hex
+        self._number = 0
+
+    def next_prefix(self) -> Arguments:
+        """Returns the prefix of a new request, which supersedes all earlier requests."""
+        self._number += 1
+        return ("ONCE", self._name, self._number)
+
+
+# All clients of a process share these, because each session takes memory on the nodes.
+_idle_sessions: list[Session] = []
+
+
+@contextlib.contextmanager
+def borrow_session() -> Iterator[Session]:
+    """Provides a session that no other thread, task or process uses until the block ends."""
+    try:
+        while (session := _idle_sessions.pop()).process != os.getpid():
+            pass  # the parent process still uses this session
+    except IndexError:
+        session = Session()
+    try:
+        yield session
+    finally:
+        _idle_sessions.append(session)
+
+
+@dataclass
+class Request:
+    """A command, or a transaction if `queued` is set and `command` is EXEC."""
+
+    command: Arguments
+    # Reads the reply to `command` from a connection.
+    read: Callable[[Any], Any]
+    queued: Sequence[Arguments] | None = None
+    may_block: bool = False
+    # False for a command that ONCE does not cover. Such a command is sent at most once.
+    is_repeatable: bool = True
+
+
+class QueueError(ResponseError):
+    """A node rejected the command at `position` in a transaction, so nothing was applied."""
+
+    def __init__(self, position: int, error: ResponseError) -> None:
+        super().__init__(*error.args)
+        self.position, self.error = position, error
+
+
+class Channel(ABC):
+    """Runs one request at a time on a pooled connection, which it replaces after a failure."""
+
+    def __init__(self, nodes: Nodes) -> None:
+        self.retry_timeout = nodes.retry_timeout
+        self._nodes = nodes
+        self._pool = nodes.current
+        self._connection: Any = None
+        self._has_watches = False
+        self._has_lost_watches = False
+        # The nodes keep the record of the current request for once-window after this time, or longer.
+        self._recorded_since = 0.0
+
+    @abstractmethod
+    async def _sleep(self, seconds: float) -> None:
+        """Pauses the calling thread or task."""
+
+    @abstractmethod
+    async def _read_blocked(self, connection: Any, request: Request, interval: float) -> Any:
+        """Reads a reply without a timeout, and calls `_check_node` every `interval` seconds."""
+
+    def set_watching(self, is_watching: bool) -> None:
+        """Records whether the next transaction depends on keys that this channel has watched."""
+        self._has_watches = is_watching
+        self._has_lost_watches &= is_watching
+
+    async def release(self) -> None:
+        """Returns the connection to its pool, without watches. The channel can be used again."""
+        try:
+            if self._has_watches:
+                with contextlib.suppress(*_FAILURES):
+                    await self._send([("UNWATCH",)])
+                    await resolve(self._connection.read_response())
+                    self._has_watches = False
+        finally:
+            await self._release_connection(disconnect=self._has_watches)
+            self._has_lost_watches = False
+
+    async def run(self, request: Request, session: Session) -> Any:
+        """Returns the reply to a request that has been applied exactly once.
+
+        Raises OutcomeUnknownError or ReplyLostError as they describe. Any other error is the
+        request's own reply, or means that the request was not applied."""
+        prefix = session.next_prefix() if request.is_repeatable else ()
+        self._recorded_since = _now()
+        is_unknown = must_settle = False
+        failure: Exception | None = None
+        backoff = 0.002
+        while True:
+            is_conflict = request.queued is not None and self._has_lost_watches
+            if is_conflict and not is_unknown:
+                raise WatchError("the connection broke after WATCH; the transaction was not applied. Start again") from failure
+            is_sent = settles = False
+            try:
+                await self._connect()
+                if is_unknown and self._share_used() > 1:
+                    break
+                settles = is_unknown and (must_settle or is_conflict or self._share_used() > _REPEAT_SHARE)
+                is_sent = True
+                return await self._attempt(request, prefix, settles)
+            except _FAILURES as error:
+                failure = error
+
+            if is_sent and not request.is_repeatable:
+                raise failure
+            if _errors.is_reply_discarded(failure):
+                raise _errors.ReplyLostError(*failure.args)
+            if settles and _errors.is_cancelled(failure):
+                prefix, is_unknown, must_settle = session.next_prefix(), False, False
+                continue
+            if is_sent and _errors.leaves_outcome_unknown(failure):
+                is_unknown = True
+            elif _errors.is_temporary(failure) or _errors.is_unreachable(failure):
+                # A caller repeats after WatchError, and would do so for ever while a disk is full.
+                if not is_unknown and request.queued is not None and self._has_watches and _errors.is_try_again(failure):
+                    raise failure
+            elif not is_unknown or settles and not _errors.rejects_settling(failure):
+                raise failure
+            elif settles:
+                break
+            elif is_sent:
+                must_settle = True  # the error may concern only this attempt
+                continue
+
+            await self._release_connection(disconnect=True)
+            self._nodes.fail_over(self._pool)
+            if self._share_used() > 1:
+                if is_unknown:
+                    break
+                raise failure
+            await self._sleep(random.uniform(0, backoff))
+            backoff = min(2 * backoff, _BACKOFF_SECONDS_MAX)
+        raise _errors.OutcomeUnknownError(
+            f"the request may or may not have been applied; check before you repeat it. The last error was: {failure}"
+        ) from failure
+
+    def _share_used(self) -> float:
+        return (_now() - self._recorded_since) / self.retry_timeout
+
+    async def _attempt(self, request: Request, prefix: Arguments, settles: bool) -> Any:
+        connection = self._connection
+        commands = [prefix] if settles else [*(request.queued or ()), (*prefix, *request.command)]
+        packed = connection.pack_commands(commands)  # an invalid argument must not cost the connection
+        try:
+            if request.queued is not None and not settles:
+                return await self._attempt_transaction(request, packed, len(request.queued))
+            await self._send_packed(packed)
+            if request.may_block and not settles:
+                return await self._read_blocked(connection, request, self.retry_timeout * _CHECK_SHARE)
+            return await resolve(request.read(connection))
+        except ResponseError:
+            raise
+        except BaseException:
+            # Replies may be outstanding, for example after a cancellation or KeyboardInterrupt.
+            await self._release_connection(disconnect=True)
+            raise
+
+    async def _attempt_transaction(self, request: Request, packed: Any, count: int) -> Any:
+        # If the node rejected MULTI, it would run the commands one by one and outside ONCE.
+        await self._send([("MULTI",)])
+        await resolve(self._connection.read_response())
+        await self._send_packed(packed)
+        rejected = None
+        for position in range(count):
+            try:
+                await resolve(self._connection.read_response())
+            except ResponseError as error:
+                rejected = rejected or (error if _errors.is_temporary(error) else QueueError(position, error))
+        try:
+            reply = await resolve(request.read(self._connection))
+        except ExecAbortError as error:
+            raise rejected or error from None
+        self._has_watches = False
+        return reply
+
+    async def _check_node(self, timeout: float) -> None:
+        """Raises an error unless the node of a blocked request answers on a second connection."""
+        started = _now()
+        options = {**self._pool.connection_kwargs, "socket_timeout": timeout, "retry": None}
+        if "host" in options:
+            options["socket_connect_timeout"] = timeout
+        connection = self._pool.connection_class(**options)
+        try:
+            # Any reply shows that the node is alive, and would have delivered the request's reply.
+            with contextlib.suppress(ResponseError, redis.AuthenticationError):
+                await resolve(connection.send_command("PING"))
+                await resolve(connection.read_response())
+        finally:
+            await _disconnect(connection)
+        self._recorded_since = started
+
+    async def _connect(self) -> None:
+        if self._connection is None:
+            self._pool = self._nodes.current
+            self._connection = await resolve(self._pool.get_connection(*_POOL_ARGUMENTS))
+
+    async def _send(self, commands: Sequence[Arguments]) -> None:
+        await self._send_packed(self._connection.pack_commands(commands))
+
+    async def _send_packed(self, packed: Any) -> None:
+        # A failed health check would reconnect unnoticed, without the watches or the open MULTI.
+        await resolve(self._connection.send_packed_command(packed, check_health=False))
+
+    async def _release_connection(self, disconnect: bool) -> None:
+        connection, self._connection = self._connection, None
+        self._has_lost_watches |= self._has_watches
+        self._has_watches = False
+        if connection is not None:
+            try:
+                if disconnect:
+                    await _disconnect(connection)
+            finally:
+                await resolve(self._pool.release(connection))
+
+
+async def _disconnect(connection: Any) -> None:
+    await resolve(connection.disconnect(True))  # the asyncio connection then does not wait for the node

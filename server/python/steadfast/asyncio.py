@@ -1,0 +1,164 @@
+"""The client, pipeline and lock for asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, cast
+
+import redis.asyncio
+import redis.asyncio.client
+import redis.asyncio.lock
+
+from . import _commands, _once
+from ._nodes import RETRY_TIMEOUT_SECONDS, Address, Nodes, create_pools
+
+__all__ = ["Lock", "Pipeline", "Redis"]
+
+
+class _Channel(_once.Channel):
+    async def _sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def _read_blocked(self, connection: Any, request: _once.Request, interval: float) -> Any:
+        socket_timeout, connection.socket_timeout = connection.socket_timeout, None
+        reading = asyncio.ensure_future(request.read(connection))
+        try:
+            while not (await asyncio.wait([reading], timeout=interval))[0]:
+                await self._check_node(interval)
+            return reading.result()
+        finally:
+            connection.socket_timeout = socket_timeout
+            # The read must have ended before another request can get the connection.
+            if reading.cancel():
+                await asyncio.gather(reading, return_exceptions=True)
+
+
+class Redis(redis.asyncio.Redis):
+    """A `redis.asyncio.Redis` that retries requests, and applies each exactly once.
+
+    `nodes` and `retry_timeout` have the same meaning as in `steadfast.Redis`."""
+
+    def __init__(
+        self,
+        *,
+        nodes: Sequence[Address] | None = None,
+        retry_timeout: float = RETRY_TIMEOUT_SECONDS,
+        single_connection_client: bool = False,
+        **kwargs: Any,
+    ) -> None:
+        self._retry_timeout = retry_timeout
+        if nodes is None:
+            super().__init__(**kwargs)
+        else:
+            pools = create_pools(redis.asyncio.Redis, nodes, kwargs)
+            super().__init__(connection_pool=pools[0])
+            self._nodes = Nodes(pools, retry_timeout)
+            self.auto_close_connection_pool = True
+        self._single_channel = _Channel(self._nodes) if single_connection_client else None
+        self._single_channel_lock = asyncio.Lock()
+
+    @classmethod
+    def from_url(
+        cls, url: str, single_connection_client: bool = False, auto_close_connection_pool: bool | None = None, **kwargs: Any
+    ) -> Redis:
+        """Returns a client for one node. For several URLs, pass `nodes` to the constructor."""
+        client = cls(nodes=[url], single_connection_client=single_connection_client, **kwargs)
+        client.auto_close_connection_pool = auto_close_connection_pool is not False
+        return client
+
+    @property
+    def connection_pool(self) -> redis.asyncio.ConnectionPool:
+        """The pool of the node that the client currently uses."""
+        pool: redis.asyncio.ConnectionPool = self._nodes.current
+        return pool
+
+    @connection_pool.setter
+    def connection_pool(self, pool: redis.asyncio.ConnectionPool) -> None:
+        self._nodes = Nodes([pool], self._retry_timeout)
+
+    async def execute_command(self, *args: Any, **options: Any) -> Any:
+        """Runs a command exactly once and returns its reply."""
+        if self._single_channel:
+            async with self._single_channel_lock:
+                return await _commands.run_command(self._single_channel, self, args, options)
+        channel = _Channel(self._nodes)
+        try:
+            return await _commands.run_command(channel, self, args, options)
+        finally:
+            await channel.release()
+
+    def pipeline(self, transaction: bool = True, shard_hint: str | None = None) -> Pipeline:
+        """Returns a pipeline whose commands are applied exactly once and in order."""
+        return Pipeline(self, transaction, shard_hint)
+
+    def lock(self, name: str | bytes | memoryview, *args: Any, **kwargs: Any) -> Lock:
+        """Returns a fair lock. The arguments are those of `redis.asyncio.Redis.lock`."""
+        kwargs["lock_class"] = kwargs.get("lock_class") or Lock
+        return cast(Lock, super().lock(name, *args, **kwargs))
+
+    def client(self) -> Redis:
+        """Returns a client for the same nodes that keeps one connection to itself."""
+        client = type(self)(connection_pool=self.connection_pool)
+        client._nodes, client._single_channel = self._nodes, _Channel(self._nodes)
+        return client
+
+    async def aclose(self, close_connection_pool: bool | None = None) -> None:
+        """Closes the connections to all nodes, unless the caller provided the pool."""
+        if self._single_channel:
+            await self._single_channel.release()
+        if self.auto_close_connection_pool if close_connection_pool is None else close_connection_pool:
+            for pool in self._nodes.pools:
+                await pool.aclose()
+
+
+class Pipeline(redis.asyncio.client.Pipeline):
+    """The pipeline that `Redis.pipeline` returns."""
+
+    def __init__(self, client: Redis, transaction: bool, shard_hint: str | None) -> None:
+        self._channel = _Channel(client._nodes)
+        super().__init__(client.connection_pool, client.response_callbacks, transaction, shard_hint)
+
+    async def immediate_execute_command(self, *args: Any, **options: Any) -> Any:
+        """Runs WATCH, or a command between WATCH and MULTI, exactly once."""
+        return await _commands.run_immediately(self._channel, self, args, options)
+
+    async def execute(self, raise_on_error: bool = True) -> list[Any]:
+        """Runs the queued commands exactly once. WatchError means that none was applied."""
+        return await _commands.run_pipeline(self._channel, self, self.is_transaction, raise_on_error)
+
+    async def reset(self) -> None:  # type: ignore[override]
+        """Drops the queued commands and the watches, and returns the connection to its pool."""
+        await super().reset()  # type: ignore[no-untyped-call]
+        await self._channel.release()
+
+
+class Lock(redis.asyncio.lock.Lock):
+    """A redis-py lock that is granted in order of arrival. Get one from `Redis.lock`."""
+
+    redis: Redis
+
+    def __init__(self, redis: Redis, name: str | bytes | memoryview, *args: Any, **kwargs: Any) -> None:
+        if not isinstance(redis, Redis):
+            raise TypeError("steadfast.asyncio.Lock needs a steadfast.asyncio.Redis client")
+        super().__init__(redis, name, *args, **kwargs)
+
+    async def __aenter__(self) -> Lock:
+        await super().__aenter__()  # type: ignore[no-untyped-call]
+        return self
+
+    @property
+    def fencing_token(self) -> int | None:
+        """A number that is higher for each later holder, or None if the lock is not acquired."""
+        return _commands.fencing_token(self)
+
+    async def acquire(
+        self,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: str | bytes | None = None,
+        *,
+        sleep: float | None = None,
+    ) -> bool:
+        """Waits in line for the lock, and returns whether it was granted. `sleep` is ignored."""
+        return await _commands.acquire(_Channel(self.redis._nodes), self, blocking, blocking_timeout, token)
