@@ -1,5 +1,6 @@
 """Fixtures for the tests that run real clients against real server processes. CONTRIBUTING.md explains how to run them."""
 
+import contextlib
 import os
 import shutil
 from pathlib import Path
@@ -9,9 +10,11 @@ import pytest
 pytest.register_assert_rewrite("harness")  # only affects modules that are imported afterwards
 
 from harness import isolation
+from harness.clients import Clients
 from harness.namespaces import Network
 from harness.nodes import Cluster, Node, RedisServer
 from harness.processes import Processes
+from harness.proxy import Proxy
 
 # The client libraries need conflicting versions of redis-py, so there is one virtual environment per file in requirements/.
 # Modules that are not listed here run in "base" only.
@@ -22,6 +25,9 @@ ENVIRONMENTS = {
     "test_frameworks.py": ["frameworks"],
     "test_job_queue_failover.py": ["latest"],
     "test_other_libraries.py": ["latest"],
+    "test_python_client.py": ["base", "latest"],
+    "test_python_lock.py": ["base", "latest"],
+    "test_python_package.py": ["latest"],
     "test_tls.py": ["base", "latest"],
 }
 
@@ -143,6 +149,20 @@ def node(start_node):
 def cluster(start_cluster):
     """Three nodes with default settings."""
     return start_cluster()
+
+
+@pytest.fixture
+def start_proxy():
+    """A function that starts a proxy in front of a loopback port. The proxy can lose requests and replies."""
+    with contextlib.ExitStack() as stack:
+        yield lambda port: stack.enter_context(Proxy(port))
+
+
+@pytest.fixture(params=["threads", "asyncio"])
+def clients(request):
+    """Creates clients of the package in server/python. The test runs with the sync client and with the asyncio client."""
+    with Clients(is_async=request.param == "asyncio") as created:
+        yield created
 
 
 @pytest.fixture

@@ -1,0 +1,63 @@
+"""The package in server/python can be installed with pip, and is typed."""
+
+import os
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[3]
+PACKAGE = ROOT / "server/python"
+
+# With --strict, mypy also fails if the line with the ignored error is accepted.
+TYPED_PROGRAM = """\
+from typing import assert_type
+
+import steadfast
+import steadfast.asyncio
+
+with steadfast.Redis(nodes=["a:1", ("b", 2)]).lock("lock") as lock:
+    assert_type(lock.fencing_token, int | None)
+assert_type(steadfast.Redis.from_url("redis://a").incr("counter"), int)
+steadfast.Redis(retry_timeout="long")  # type: ignore[arg-type]
+
+
+async def main(client: steadfast.asyncio.Redis) -> None:
+    async with client.lock("lock") as lock:
+        assert_type(lock.fencing_token, int | None)
+    assert_type(await client.incr("counter"), int)
+"""
+
+
+def python(*arguments, directory, **variables):
+    command = [sys.executable, *map(str, arguments)]
+    result = subprocess.run(command, cwd=directory, env=os.environ | variables, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
+
+
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory):
+    """The directory into which pip has installed the package."""
+    target = tmp_path_factory.mktemp("site-packages")
+    python("-m", "pip", "install", "--no-index", "--no-build-isolation", "--no-deps", "--target", target, PACKAGE, directory=target)
+    return str(target)
+
+
+def test_the_installed_package_works_and_has_the_version_of_the_server(installed, node, tmp_path):
+    program = f"""
+import importlib.metadata, steadfast
+assert steadfast.__file__.startswith({installed!r})
+print(steadfast.Redis(port={node.port}).incr("counter"), importlib.metadata.version("steadfast-client"))
+"""
+    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    assert python("-c", program, directory=tmp_path, PYTHONPATH=installed) == f"1 {version}\n"
+
+
+def test_the_package_and_a_program_that_uses_it_pass_mypy_strict(installed, tmp_path):
+    mypy = ["-m", "mypy", "--strict", "--cache-dir", tmp_path / "cache"]
+    python(*mypy, PACKAGE / "steadfast", directory=tmp_path)
+    (tmp_path / "program.py").write_text(TYPED_PROGRAM)
+    python(*mypy, "program.py", directory=tmp_path, PYTHONPATH=installed)
