@@ -219,6 +219,14 @@ pub enum Canary {
     CompactionIgnoresFollowers,
     /// Compaction never removes obsolete segments.
     LogKept,
+    /// The retained history ignores its limits.
+    HistoryNotTrimmed,
+    /// At startup, a segment whose rename to the history was lost is deleted.
+    HistoryLosesSegments,
+    /// A replay of the history applies entries that were never committed.
+    HistoryHasUncommitted,
+    /// The repair of a diverged state leaves the diverged snapshots in the history.
+    HistoryKeepsDiverged,
     /// A snapshot from the leader is installed but not saved.
     InstallNotSaved,
     /// A node starts with an empty log regardless of its disk contents.

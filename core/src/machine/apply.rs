@@ -121,7 +121,7 @@ impl StateMachine {
             self.inject_batch_twice(batch, proposal, is_local, rng, sandbox, sink);
         }
         let mut argv = Vec::new();
-        sink.batch_started();
+        sink.batch_started(proposal.node);
         let mut requests = entry::decode_checked_batch(batch);
         let (mut next, mut positions) = (Vec::with_capacity(PREFETCHED_KEYS_MAX), 0_u32..);
         loop {

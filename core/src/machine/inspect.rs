@@ -10,7 +10,7 @@ use crate::base::key_hash::SLOTS;
 use crate::base::stamp::{Stamp, UnixMillis};
 use crate::state::Replicated;
 use crate::state::gateways::GatewayState;
-use crate::state::local::stats::LookupCounts;
+use crate::state::local::stats::{FlushedKeys, LookupCounts};
 use crate::state::pubsub::{Subscriber, SubscriptionCounts, SubscriptionKind};
 use crate::state::settings::Settings;
 use crate::state::tables::TableId;
@@ -93,6 +93,22 @@ impl StateMachine {
     /// including runs that were rolled back. The count differs between replicas.
     pub const fn flushes(&self) -> u64 {
         self.state.local.stats.flushes()
+    }
+
+    /// Returns the keys that flushes have removed since this replica was created or restored.
+    pub const fn flushed_keys(&self) -> FlushedKeys {
+        self.state.local.stats.flushed()
+    }
+
+    /// Returns the revision of a key's last change, or `None` if the key is not stored. A key is
+    /// stored after its deadline until an entry deletes it.
+    pub fn stored_revision(&self, db: usize, key: &[u8]) -> Option<u64> {
+        self.state.keyspace.find_item(db, key).map(|(_, item)| item.record.modified_revision)
+    }
+
+    /// Returns whether a key was created like a lock, by one command with both `NX` and a TTL.
+    pub fn is_lock_like(&self, db: usize, key: &[u8]) -> bool {
+        self.state.keyspace.find_item(db, key).is_some_and(|(_, it)| it.record.lock_ttl.is_some())
     }
 
     /// The cluster's identity; 0 before bootstrap.

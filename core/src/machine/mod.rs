@@ -72,8 +72,8 @@ pub trait Sink {
     /// Receives the outcome of a request from the local gateway. `position` is its index in the
     /// batch, and `sequence` identifies the proposal that completed the batch.
     fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>);
-    /// Called before each batch from any gateway.
-    fn batch_started(&mut self) {}
+    /// Called before each batch from any gateway, with the node id of that gateway.
+    fn batch_started(&mut self, _node: u64) {}
     /// Called before each request from any gateway, and with `None` at the end of a batch.
     fn set_current_request(&mut self, _request: Option<&Request<'_>>) {}
     /// Called before each request from any gateway. Returning true skips the request. Only offline

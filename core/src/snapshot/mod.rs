@@ -66,6 +66,19 @@ const VERSION: u8 = 11;
 /// size in order to finish a key.
 const CHUNK_BYTES: usize = 256 * 1024;
 
+/// The number of bytes at each end of a snapshot that [`recorded_digest`] needs.
+pub const END_SECTION_BYTES: usize = 29;
+
+/// Returns the digest of the state in a snapshot, given the snapshot's first and last
+/// [`END_SECTION_BYTES`] bytes. Returns `None` if they are damaged or in another format version.
+pub fn recorded_digest(start: &[u8], end: &[u8]) -> Option<u128> {
+    let (checksum, covered) = end.get(4..)?.split_first_chunk()?;
+    let is_valid = start.strip_prefix(MAGIC)?.first() == Some(&VERSION)
+        && u64::from_le_bytes(*checksum) == crate::base::xxh3::xxh3_64(covered);
+    let digest = covered.strip_prefix(&[6])?.try_into().ok()?;
+    is_valid.then(|| u128::from_le_bytes(digest))
+}
+
 /// An error from restoring a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SnapshotError {

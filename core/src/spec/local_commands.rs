@@ -47,7 +47,7 @@ pub const LOCAL: &[(&str, &str)] = &[
     ("PSYNC", ""),
     ("QUEUE", "HELP"),
     ("QUIT", ""),
-    ("RAFT", "ADD HELP NODES PROMOTE REMOVE STEPDOWN TRANSFER"),
+    ("RAFT", "ADD HELP NODES PROMOTE PURGE REMOVE STEPDOWN TRANSFER"),
     ("READONLY", ""),
     ("READWRITE", ""),
     ("REPLCONF", ""),

@@ -19,7 +19,7 @@ pub use error::{FatalError, FencedError};
 pub use status::Status;
 
 use crate::membership::{LearnerGoal, Member};
-use crate::storage::{SnapshotStream, StateChunk};
+use crate::storage::{HistoryLimits, SnapshotStream, StateChunk};
 use crate::types::{Checkpoint, CommittedEntry};
 
 /// The capacity of each channel, in messages. It exceeds the number of messages that the protocol
@@ -77,6 +77,9 @@ pub enum DriverRequest {
     /// The state machine has applied an entry at which all nodes compare their states
     /// (`is_checkpoint`).
     Checkpoint(Checkpoint),
+    /// The state machine has applied an entry that flushed a database. The digest is that of the
+    /// removed keys.
+    Flushed(Checkpoint),
     /// The state has been restored from a snapshot or by replaying the log.
     Restored {
         /// The applied index of the state.
@@ -98,6 +101,8 @@ pub enum DriverRequest {
     SnapshotStarted {
         /// The applied index that the snapshot captures.
         index: u64,
+        /// An estimate of the size of the state, for which the history must leave disk space.
+        state_bytes: u64,
     },
     /// Takes a snapshot regardless of the log size.
     Save,
@@ -106,6 +111,13 @@ pub enum DriverRequest {
     ReadSnapshot,
     /// Changes the session timeout (`ReplicationConfig::session_time`).
     SetSessionTimeout(Duration),
+    /// Changes the limits of the retained history.
+    SetHistoryLimits(HistoryLimits),
+    /// Removes the history, takes a snapshot, and removes all older snapshots and entries.
+    PurgeHistory {
+        /// Becomes `Status::purged_ticket` once the files are gone.
+        ticket: u64,
+    },
     /// Transfers leadership and keeps this node running. Does nothing if this node is not the
     /// leader or there is no eligible voter.
     TransferLeadership {

@@ -35,6 +35,9 @@ pub struct Status {
     divergences: AtomicU64,
     repairs: AtomicU64,
     synced_index: AtomicU64,
+    history_bytes: AtomicU64,
+    history_oldest_ms: AtomicU64,
+    purged_ticket: AtomicU64,
     saving: AtomicBool,
     /// Log time minus the local monotonic clock, in microseconds. It lets any thread compute log
     /// time.
@@ -101,6 +104,13 @@ impl Status {
         repairs, set_repairs;
         /// The index up to which the log was synced for a `DriverRequest::Sync`.
         synced_index, set_synced_index;
+        /// Total size of the history files, in bytes.
+        history_bytes, set_history_bytes;
+        /// Unix time in milliseconds of the oldest state that the data directory can provide; 0 if
+        /// it is unknown.
+        history_oldest_ms, set_history_oldest_ms;
+        /// The ticket of the last completed `DriverRequest::PurgeHistory`; 0 if there is none.
+        purged_ticket, set_purged_ticket;
     }
 
     /// Returns the submit-to-commit latencies of this node's proposals.

@@ -13,11 +13,12 @@
 //! * `inputs` orders the driver's inputs, `outbound` orders the messages to the event loop, and
 //!   `wal_queue` orders the requests to the log writer.
 //! * `divergence`, `match_index` and `commit_latency` report the state's health, the members'
-//!   progress and the commit latency.
+//!   progress and the commit latency. `history` drives the retained history.
 
 mod bootstrap;
 mod commit_latency;
 mod divergence;
+mod history;
 mod inputs;
 mod match_index;
 mod members;
@@ -35,6 +36,7 @@ use tokio::sync::mpsc;
 pub use open::{LogWriterTask, OpenError, RecoveredNode, open};
 
 use commit_latency::CommitLatencyTracker;
+use history::HistoryState;
 use inputs::{DriverInput, InputSources};
 use members::MembershipState;
 use outbound::EventQueue;
@@ -156,6 +158,7 @@ struct RunningDriver<N: Net, C: Clock> {
     outbound: EventQueue,
     status: Arc<Status>,
     commit_latency: CommitLatencyTracker,
+    history: HistoryState,
     /// Raft snapshot messages that are waiting for the snapshot file to be opened, keyed by
     /// recipient.
     snapshot_messages: BTreeMap<u64, RaftMessage>,
@@ -226,6 +229,7 @@ impl Driver {
             outbound: EventQueue::new(event_sender),
             status,
             commit_latency: CommitLatencyTracker::new(),
+            history: HistoryState::new(self.config.log.history),
             snapshot_messages: BTreeMap::new(),
             chunks: None,
             shutdown_ticks_left: None,
@@ -355,6 +359,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
                 self.step(Input::Tick);
                 self.tick_pending_member();
                 self.retry_meta_save()?;
+                self.tick_history()?;
                 if let Some(ticks) = &mut self.shutdown_ticks_left {
                     *ticks = ticks.saturating_sub(1);
                     // retry, in case no follower was active enough at the last attempt
@@ -446,6 +451,14 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
                 self.step(Input::Applied { index, applied_sequence, registered });
             }
             Some(DriverRequest::Checkpoint(checkpoint)) => self.step(Input::Checkpoint(checkpoint)),
+            Some(DriverRequest::Flushed(flush)) => self.record_flush(flush)?,
+            Some(DriverRequest::SetHistoryLimits(limits)) => {
+                self.history.limits = limits;
+                self.trim_history()?;
+            }
+            Some(DriverRequest::PurgeHistory { ticket }) => {
+                self.log.submit(LogRequest::PurgeHistory { ticket })?;
+            }
             Some(DriverRequest::Restored { index, stamp, level, gateways }) => {
                 // Record these now, even if replay continues, so that an old copy of a member is
                 // rejected.
@@ -460,7 +473,9 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
                 return Err(FatalError::Restore(reason));
             }
             Some(DriverRequest::RestoreFailed { .. }) => {}
-            Some(DriverRequest::SnapshotStarted { index }) => {
+            Some(DriverRequest::SnapshotStarted { index, state_bytes }) => {
+                self.history.state_bytes = state_bytes;
+                self.trim_history()?;
                 self.step(Input::SnapshotStarted { index });
             }
             Some(DriverRequest::Save) => self.step(Input::SnapshotRequested),
@@ -531,6 +546,12 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
                 self.status.set_synced_index(index);
                 self.emit(DriverEvent::StatusChanged);
             }
+            Some(LogEvent::History(summary)) => {
+                self.status.set_history_bytes(summary.bytes);
+                self.status.set_history_oldest_ms(summary.oldest_ms);
+            }
+            Some(LogEvent::PurgeStarted { index }) => self.history.purge_index = Some(index),
+            Some(LogEvent::Purged { ticket }) => self.status.set_purged_ticket(ticket),
             Some(LogEvent::MetaSaved) => return self.meta_saved(),
             Some(LogEvent::MetaNoSpace) => self.meta_save_deferred(),
             Some(LogEvent::Fatal(error)) => return Err(FatalError::Log(error)),
@@ -658,6 +679,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             }
             Output::Install { number, meta, received, hard_state } => {
                 self.outbound.end_replay();
+                self.trim_history()?; // sets the save time
                 self.log.submit(LogRequest::Install { number, meta, received, hard_state })?;
             }
             Output::Send { message, time_sample } => {
@@ -695,6 +717,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             Output::ChangeRejected { ticket, error: reason } => self.reject_change(ticket, &reason),
             Output::SendStateReport { to, report } => self.send_report(to, report),
             Output::ReplaceSnapshots { meta, received } => {
+                self.trim_history()?;
                 self.log.submit(LogRequest::ReplaceSnapshots { meta, received })?;
             }
             Output::Replayed => self.emit(DriverEvent::Replayed),

@@ -190,6 +190,23 @@ impl Node {
         self.checkpoints.checked()
     }
 
+    /// Returns the latest checkpoint that the voters have confirmed. A single node confirms its own
+    /// checkpoints.
+    pub fn confirmed_checkpoint(&self) -> Option<Checkpoint> {
+        if self.repair.is_diverged() {
+            None
+        } else if self.has_states_to_compare() {
+            self.checkpoints.local_at(self.checkpoints.checked())
+        } else {
+            self.checkpoints.newest()
+        }
+    }
+
+    /// Returns the index up to which the state machine has applied the log.
+    pub const fn applied_index(&self) -> u64 {
+        self.applied
+    }
+
     /// Returns whether this node's state may be served.
     pub fn state_health(&self) -> StateHealth {
         let grace = DISPUTE_GRACE_TIMEOUTS * self.config.election_ticks as u64;

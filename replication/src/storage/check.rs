@@ -2,12 +2,12 @@
 //! that a node would recover.
 
 use super::dir::{read_prefix, unused};
-use super::recovery;
 use super::recovery_scan::{self, RecoveryScan};
 use super::wal::log_end::{self, LogEnd};
 use super::wal::record::{HEADER_BYTES, SegmentHeader, SegmentId};
 use super::wal::segment::segment_of;
 use super::{IoContext, LogConfig, NodeMeta, Recovered, StoreError, snapshot};
+use super::{history, recovery};
 use crate::ports::Disk;
 
 /// The result of checking a data directory.
@@ -123,5 +123,12 @@ fn describe_recovery(
          later entries",
         meta.node_id
     ));
+    let retained = names.iter().filter_map(|name| history::original_name(name)).count();
+    if retained > 0 {
+        lines.push(format!(
+            "{retained} history files were not checked, because a node does not need them. \
+             `steadfast history list` checks them"
+        ));
+    }
     Ok(lines)
 }

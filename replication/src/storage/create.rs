@@ -21,8 +21,8 @@ const TERM: u64 = 1;
 /// Limits unsynced data, because dirty pages count against a container's memory limit.
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 
-/// Populates an empty directory. `state` is the encoded state at entry `index`. `storage_id` must
-/// be random and non-zero.
+/// Populates an empty directory. `state` is the encoded state at entry `index`, and `wall_ms` is
+/// its Unix time in milliseconds. `storage_id` must be random and non-zero.
 ///
 /// # Errors
 /// Returns an error if a file cannot be written or `state` yields an error. A node refuses to start
@@ -31,7 +31,7 @@ pub async fn create<D: Disk>(
     disk: D,
     config: LogConfig,
     storage_id: u128,
-    index: u64,
+    (index, wall_ms): (u64, u64),
     state: impl Iterator<Item = io::Result<Vec<u8>>>,
 ) -> Result<(), StoreError> {
     let (mut store, _) = open(disk, config).await?;
@@ -48,7 +48,7 @@ pub async fn create<D: Disk>(
     };
     store.meta = meta.clone();
     let snapshot = SnapshotMeta { index, term: TERM, membership, bytes: 0, checksum: 0 };
-    write_snapshot(&store, snapshot, state).await?;
+    write_snapshot(&store, snapshot, wall_ms, state).await?;
 
     // The log records the snapshot as its base, so that a node can detect a missing snapshot.
     store.new_base = Some((index, TERM));
@@ -70,6 +70,7 @@ pub async fn create<D: Disk>(
 async fn write_snapshot<D: Disk>(
     store: &LogStore<D>,
     mut meta: SnapshotMeta,
+    wall_ms: u64,
     state: impl Iterator<Item = io::Result<Vec<u8>>>,
 ) -> Result<(), StoreError> {
     let disk = &*store.disk;
@@ -92,6 +93,6 @@ async fn write_snapshot<D: Disk>(
         }
     }
     meta.checksum = hasher.finalize();
-    let header = snapshot::SnapshotHeader { meta, group: 0, created_at: 0 };
+    let header = snapshot::SnapshotHeader::new(meta, 0, wall_ms);
     snapshot::finish(disk, store.meta.storage_id, &header, file, &temp_name).await
 }

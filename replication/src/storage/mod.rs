@@ -2,7 +2,7 @@
 //! files (`snapshot`), and the node's metadata and other small files (`dir`). `recovery` opens it,
 //! using `recovery_scan` to read the log. `scrub` verifies it while the node runs, and `backup`
 //! handles copied directories. `check`, `salvage` and `create` are used by the offline tools, and
-//! `memory` is a disk for tests.
+//! `memory` is a disk for tests. `history` keeps obsolete files for point-in-time recovery.
 //!
 //! * Every write that `write_loop` has reported is as durable as the `Fsync` mode guarantees. A
 //!   failed sync stops the node.
@@ -26,6 +26,7 @@ mod backup;
 mod check;
 mod create;
 mod dir;
+mod history;
 pub mod memory;
 mod recovery;
 mod recovery_scan;
@@ -38,6 +39,10 @@ pub use backup::{Origin, origin};
 pub use check::{CheckReport, check_directory, dry_run_recovery};
 pub use create::create;
 pub use dir::meta::{FenceReason, NodeMeta, RejoinState};
+pub use history::{
+    Archive, ArchiveError, ArchiveReport, HistoryLimits, HistoryPolicy, HistoryReader,
+    HistorySnapshot, HistorySummary, LogRecord, remove_history,
+};
 pub use recovery::{Recovered, example_log_files, open, read_meta, recover_from_bytes};
 pub use salvage::{EntryId, Salvage};
 pub use snapshot::receive::{IncomingChunk, IncomingSnapshot, ReceiveOutcome};
@@ -101,6 +106,8 @@ pub struct LogConfig {
     pub keep_snapshot_in_memory: bool,
     /// The pause between two scrub passes over the directory.
     pub scrub_interval: Duration,
+    /// The limits of the retained history, until `LogRequest::TrimHistory` changes them.
+    pub history: HistoryLimits,
 }
 
 impl Default for LogConfig {
@@ -114,6 +121,7 @@ impl Default for LogConfig {
             cached_entry_bytes: u64::MAX,
             keep_snapshot_in_memory: true,
             scrub_interval: Duration::from_secs(600),
+            history: HistoryLimits::default(),
         }
     }
 }
@@ -193,9 +201,21 @@ impl StoreError {
         Some(salvage_command(Path::new(file).parent()?.to_str()?))
     }
 
+    /// Describes the error without the advice that applies only to a running node.
+    pub fn without_advice(&self) -> String {
+        match self {
+            Self::Io { operation, source } => format!("cannot {operation}: {source}"),
+            other => other.to_string(),
+        }
+    }
+
     /// Returns whether the disk is full or a quota is exceeded.
     fn is_no_space(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_no_space(source))
+    }
+
+    fn is_not_found(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
     /// Hides the I/O error kind so that callers do not retry. A failed sync is fatal even if the

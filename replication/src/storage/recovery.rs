@@ -33,7 +33,7 @@ use super::wal::log_end::{self, LogEnd};
 use super::wal::reader::{EntryInfo, LogSpan, SpanReader};
 use super::wal::record::HEADER_BYTES;
 use super::wal::segment::{ActiveSegment, LogStore, SPARE_NAME, segment_name};
-use super::{DamagePolicy, IoContext, LogConfig, StoreError, snapshot};
+use super::{DamagePolicy, IoContext, LogConfig, StoreError, remove_history, snapshot};
 use crate::ports::{Disk, File};
 use crate::types::{HardState, LogEntry, SnapshotMeta};
 
@@ -250,6 +250,7 @@ async fn apply_plan<D: Disk>(
     store.segments = std::mem::take(&mut scan.segments).into();
     store.new_base = new_base;
     store.written_index = scan.last_index;
+    store.last_flush = scan.last_flush;
     // Remove obsolete files first, because on a full disk the later steps may need the space.
     let leftover = |name: &&String| {
         name.as_bytes().ends_with(b".part")
@@ -264,10 +265,11 @@ async fn apply_plan<D: Disk>(
     if !scan.stale.is_empty() {
         coverage::reached(Mark::CompactionResumed);
     }
-    for name in leftovers.chain(scan.stale.iter().map(|segment| segment_name(*segment))) {
+    for name in leftovers {
         remove_if_exists(&*store.disk, &name)?;
     }
     file_set::rename_replaced(&*store.disk, &replaced)?;
+    store.load_history(&scan.stale)?;
     if scan.must_erase_tail {
         zero_tail(&store, scan.end).await?;
         scan.is_tail_zeroed = true;
@@ -300,6 +302,7 @@ async fn quarantine_and_open<D: Disk>(
     reason: String,
 ) -> Result<(LogStore<D>, Recovered), StoreError> {
     coverage::reached(Mark::DamageQuarantined);
+    remove_history(&disk).await?; // the new log reuses the segment numbers
     let meta = quarantine(&disk, meta).await?;
     let note = format!(
         "{reason}. The damaged files are kept with the prefix `damaged-` until this node has \
@@ -317,6 +320,7 @@ async fn open_unused<D: Disk>(
     config: LogConfig,
     names: &[String],
 ) -> Result<(LogStore<D>, Recovered), StoreError> {
+    remove_history(&disk).await?;
     unused::clear(&disk, names).await?;
     Ok((LogStore::new(disk, config, NodeMeta::default()), Recovered::default()))
 }
@@ -535,7 +539,7 @@ mod tests {
         let (bytes, checksum) = (state.len() as u64, crc32fast::hash(state));
         let membership = Membership::with_voters(&[1]);
         let meta = SnapshotMeta { index: 20, term: 1, membership, bytes, checksum };
-        let header = snapshot::SnapshotHeader { meta, group: 20, created_at: 0 };
+        let header = snapshot::SnapshotHeader::new(meta, 20, 0);
         let mut file = snapshot::create(&disk, "part").expect("create snapshot file");
         file.write_at(state, snapshot::header_len(&header.meta)).expect("write state");
         let written = snapshot::finish(&disk, 5, &header, file, "part");

@@ -15,7 +15,7 @@ use super::wal::record::{
 use super::wal::segment::{SegmentInfo, segment_name, segment_of};
 use super::{StoreError, snapshot};
 use crate::ports::Disk;
-use crate::types::HardState;
+use crate::types::{HardState, RecordedDigest};
 
 /// The minimum distance between two seek points.
 const SEEK_POINT_INTERVAL_BYTES: u64 = 256 << 10;
@@ -52,6 +52,8 @@ pub(super) struct RecoveryScan {
     corrupt_offset: Option<u64>,
     /// The index and term of the installed snapshot that the log records as its base.
     pub(super) base: Option<(u64, u64)>,
+    /// The latest flush that a record mentions.
+    pub(super) last_flush: Option<RecordedDigest>,
     pub(super) note: Option<String>,
 }
 
@@ -160,7 +162,7 @@ pub(super) fn scan_segment(
     while let Some((at, group)) = next_group(bytes, offset, segment_id, scan.group.wrapping_add(1))
     {
         offset = at;
-        let Prologue { hard_state, base, prev_index: last_index } = group.prologue;
+        let Prologue { hard_state, base, prev_index: last_index, digests } = group.prologue;
         if base.is_some_and(|(index, _)| is_snapshot_missing(index)) {
             scan.must_erase_tail = true;
             break;
@@ -176,6 +178,7 @@ pub(super) fn scan_segment(
             _ => {}
         }
         scan.hard_state = hard_state.unwrap_or(scan.hard_state);
+        scan.last_flush = digests.flush.or(scan.last_flush);
         if let Some((index, _)) = base {
             scan.entries.clear();
             scan.last_index = index;

@@ -2,6 +2,7 @@
 //! that they exchange.
 
 use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::entry::DIGEST_VERSION;
 
 /// The maximum number of entries between two checkpoints.
 const CHECKPOINT_EVERY: u64 = 64;
@@ -17,6 +18,32 @@ pub struct Checkpoint {
     pub index: u64,
     /// `StateMachine::digest` at that index.
     pub digest: u128,
+}
+
+/// A digest that a node has stored in its log, so that a later replay can be verified.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RecordedDigest {
+    /// The index of the entry after which the digest was computed.
+    pub index: u64,
+    /// The digest.
+    pub digest: u128,
+    /// The `DIGEST_VERSION` of the release that computed the digest.
+    pub version: u32,
+}
+
+impl From<Checkpoint> for RecordedDigest {
+    fn from(Checkpoint { index, digest }: Checkpoint) -> Self {
+        Self { index, digest, version: DIGEST_VERSION }
+    }
+}
+
+/// The digests in one record of the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RecordedDigests {
+    /// The digest of the state at a checkpoint that the voters have confirmed.
+    pub state: Option<RecordedDigest>,
+    /// The digest of the keys that the last flush removed. No later state digest covers them.
+    pub flush: Option<RecordedDigest>,
 }
 
 /// Returns whether the entry at `index` is a checkpoint. `before` and `after` are the log times of

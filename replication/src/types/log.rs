@@ -21,6 +21,13 @@ pub struct LogEntry {
     pub payload: Bytes,
 }
 
+impl LogEntry {
+    /// Returns the entry's Unix time in milliseconds. Raft's own entries have none.
+    pub fn wall_ms(&self) -> Option<u64> {
+        stamp_of(&self.payload).filter(|_| self.kind == 0).map(Stamp::wall_ms)
+    }
+}
+
 /// A committed entry, as delivered to the state machine.
 #[derive(Debug, Clone)]
 pub struct CommittedEntry {

@@ -8,7 +8,10 @@ mod write_order;
 use std::time::Duration;
 
 pub(crate) use checkpoint::CHECKPOINT_EVERY_MS;
-pub use checkpoint::{Checkpoint, ReportKind, StateHealth, StateReport, is_checkpoint};
+pub use checkpoint::{
+    Checkpoint, RecordedDigest, RecordedDigests, ReportKind, StateHealth, StateReport,
+    is_checkpoint,
+};
 pub(crate) use log::stamp_of;
 pub use log::{CommittedEntry, EntryRange, HardState, LogEntry, SnapshotMeta};
 pub(crate) use write_order::WriteOrder;

@@ -461,6 +461,7 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
             cached_entry_bytes: 0,
             keep_snapshot_in_memory: true,
             scrub_interval: Duration::from_secs(600),
+            history: LogConfig::default().history,
         },
         adopt_copy: false,
         snapshot_log_bytes: 64 << 20,
@@ -625,7 +626,7 @@ async fn serve(
             DriverEvent::Replayed => drop(send(state.machine.restored())),
             DriverEvent::ReadIndex { round, index } => state.read_indexes.push((round, index)),
             DriverEvent::TakeSnapshot { chunks } => {
-                send(DriverRequest::SnapshotStarted { index: state.machine.index });
+                send(DriverRequest::SnapshotStarted { index: state.machine.index, state_bytes: 0 });
                 let chunk = StateChunk { bytes: state.machine.encode(), is_last: true };
                 chunks.try_send(chunk).expect("channel should have capacity for the first chunk");
             }

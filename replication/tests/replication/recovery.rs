@@ -6,6 +6,8 @@ mod log_harness;
 
 mod copies;
 
+mod history;
+
 mod restores;
 
 mod salvage;

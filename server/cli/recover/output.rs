@@ -57,11 +57,11 @@ pub(super) fn write(
     let runtime = runtime.map_err(RecoverError::Runtime)?;
     let disk = FileDisk::open(name)?;
     check(dir, &[])?; // check again, in case a node used the directory during the replay
-    let index = machine.begin_snapshot();
+    let end = (machine.begin_snapshot(), machine.last_stamp().wall_ms());
     let state = std::iter::from_fn(|| machine.step_snapshot(CHUNK_BYTES)).map(|step| {
         let (chunk, _) = step.map_err(|_| io::Error::other("the state in memory is corrupted"))?;
         Ok(chunk)
     });
-    let created = runtime.block_on(create(disk, LogConfig::default(), storage_id, index, state));
+    let created = runtime.block_on(create(disk, LogConfig::default(), storage_id, end, state));
     created.map_err(|source| RecoverError::Write { output: name.to_owned(), source })
 }

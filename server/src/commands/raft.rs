@@ -1,4 +1,5 @@
-//! Commands that change the cluster's membership. They must be sent to the leader.
+//! Commands that change the cluster's membership, which must be sent to the leader, and `RAFT
+//! PURGE`, which concerns only the node that receives it.
 //!
 //! A command replies OK if the change is already in effect. Otherwise it replies with a ticket
 //! number, and the client polls `INFO raft`. That section lists the current members. It also lists
@@ -75,6 +76,13 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             promote,
         ),
         command(
+            "RAFT|PURGE",
+            Arity::Exactly(2),
+            "",
+            "Starts removing the history and all older snapshots and log entries from this node.",
+            purge,
+        ),
+        command(
             "RAFT|REMOVE",
             Arity::Exactly(3),
             "node-id",
@@ -83,6 +91,10 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
         ),
     ],
 };
+
+fn purge(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    Ok(ticket(node.replica.raft().purge_history())).into()
+}
 
 /// Parses a node id.
 fn id(arg: Option<&&[u8]>) -> Result<u64, ReplyError> {

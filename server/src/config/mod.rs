@@ -45,7 +45,7 @@ use steadfast_replication::api::CHANNEL_MESSAGES_MAX;
 use steadfast_replication::driver::ReplicationConfig;
 use steadfast_replication::membership::Member;
 use steadfast_replication::secret::ClusterSecret;
-use steadfast_replication::storage::{Fsync, LogConfig};
+use steadfast_replication::storage::Fsync;
 use steadfast_replication::types::PROPOSAL_BYTES_MAX;
 
 pub(crate) use directive::is_secret;
@@ -556,12 +556,7 @@ impl Config {
             joins: self.join,
             secret: self.cluster_secret.clone(),
             announced: self.announced(),
-            log: LogConfig {
-                segment_bytes: self.segment_bytes,
-                fsync: self.appendfsync,
-                scrub_interval: self.scrub_pause,
-                ..LogConfig::default()
-            },
+            log: self.log_config(),
             snapshot_log_bytes,
             snapshot_log_grows,
             adopt_copy: self.adopt_copy,

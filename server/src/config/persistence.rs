@@ -1,11 +1,14 @@
-//! Settings that control when a node writes an RDB file, and whether persistence is enabled.
+//! Settings that control when a node writes an RDB file, how much history it keeps, and whether
+//! persistence is enabled.
 
 use std::time::Duration;
+
+use steadfast_replication::storage::{HistoryLimits, LogConfig};
 
 use super::Config;
 use super::directive::{Directive, Effect, find};
 use super::error::ValueError;
-use super::server::{accessors, directive, yes_no};
+use super::server::{accessors, directive, set_parsed, set_seconds, yes_no};
 use super::syntax::ValueSyntax;
 use crate::redis_format::{RedisFileNames, is_reserved_name};
 
@@ -32,8 +35,8 @@ pub struct SaveRule {
     pub changes: u64,
 }
 
-/// The values of `save`, `appendonly`, `dbfilename`, `shutdown-on-sigterm` and
-/// `shutdown-on-sigint`.
+/// The values of `save`, `appendonly`, `dbfilename`, `shutdown-on-sigterm`,
+/// `shutdown-on-sigint`, `history-retention` and `history-max-bytes`.
 #[derive(Debug, Clone)]
 pub struct Persistence {
     /// `None` if `save` was never set, which is not the same as `save ""`.
@@ -42,6 +45,7 @@ pub struct Persistence {
     rdb_name: String,
     on_sigterm: String,
     on_sigint: String,
+    history: HistoryLimits,
     /// Fixed at startup.
     is_off: bool,
 }
@@ -54,6 +58,10 @@ impl Default for Persistence {
             rdb_name: RedisFileNames::default().rdb,
             on_sigterm: "default".to_owned(),
             on_sigint: "default".to_owned(),
+            history: HistoryLimits {
+                retention: Duration::from_secs(24 * 3600),
+                bytes_max: 1 << 30,
+            },
             is_off: false,
         }
     }
@@ -63,6 +71,17 @@ impl Persistence {
     /// Whether this node keeps its data only in memory.
     pub const fn is_off(&self) -> bool {
         self.is_off
+    }
+
+    /// The limits of the retained history. A node without persistence keeps none.
+    pub(crate) fn history_limits(&self) -> HistoryLimits {
+        if self.is_off { HistoryLimits::default() } else { self.history }
+    }
+
+    /// Returns these settings with other limits for the retained history.
+    #[must_use]
+    pub fn with_history(self, history: HistoryLimits) -> Self {
+        Self { history, ..self }
     }
 
     /// Whether the settings are `save ""` and `appendonly no`.
@@ -105,6 +124,17 @@ impl Persistence {
 }
 
 impl Config {
+    /// Returns the settings of the write-ahead log.
+    pub(super) fn log_config(&self) -> LogConfig {
+        LogConfig {
+            segment_bytes: self.segment_bytes,
+            fsync: self.appendfsync,
+            scrub_interval: self.scrub_pause,
+            history: self.persistence.history_limits(),
+            ..LogConfig::default()
+        }
+    }
+
     /// The names of Redis's files in the data directory.
     pub(crate) fn file_names(&self) -> RedisFileNames {
         let (aof_dir, aof) =
@@ -119,6 +149,28 @@ impl Config {
 
 /// The persistence settings.
 pub(super) const TABLE: &[Directive] = &[
+    directive(
+        "history-retention",
+        ValueSyntax::Number(0, i32::MAX as i64),
+        "seconds for which this node keeps old snapshots and log segments, so that `steadfast \
+         restore --to` can bring back earlier data. Deleted data stays on disk for at least as \
+         long. 0 keeps no history",
+        Effect::Runtime(accessors(
+            |c| c.persistence.history.retention.as_secs().to_string(),
+            |c, text| set_seconds(&mut c.persistence.history.retention, text),
+        )),
+    ),
+    directive(
+        "history-max-bytes",
+        ValueSyntax::Memory(0, i64::MAX as u64),
+        "disk space for this node's history. The oldest history is removed first, and the state \
+         before the last flush is removed last. The node also removes history when the disk runs \
+         low on space. 0 keeps no history",
+        Effect::Runtime(accessors(
+            |c| c.persistence.history.bytes_max.to_string(),
+            |c, text| set_parsed(&mut c.persistence.history.bytes_max, text),
+        )),
+    ),
     directive(
         "save",
         ValueSyntax::List("seconds changes ..."),

@@ -71,6 +71,9 @@ pub(super) fn persistence(
     out.put("aof_delayed_fsync", node.front.stats.counters.get(Counter::DelayedSyncs));
     out.put("log_bytes", status.log_bytes());
     out.put("snapshot_index", status.snapshot_index());
+    out.put("history_bytes", status.history_bytes());
+    out.put("history_oldest_time", status.history_oldest_ms().div_ceil(1000));
+    out.put("history_purged_ticket", status.purged_ticket());
     out.put(
         "snapshot_step_usec_max",
         node.front.stats.samples().snapshot_step_max.as_micros() as u64,

@@ -5,6 +5,9 @@
 //!
 //! inotify coalesces consecutive identical events. With several concurrent readers, the watcher
 //! therefore cannot tell which one has finished, so every reader eventually times out.
+//!
+//! `steadfast archive` reads files every few seconds, which would keep every reader active forever.
+//! It therefore holds the file `lock` open while it reads, and reads in that time are ignored.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -17,6 +20,7 @@ use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use steadfast_replication::ports::Clock;
 
 use super::SystemClock;
+use super::disk::LOCK_FILE;
 
 /// How long a reader is still considered active after it has closed the directory. Each file read
 /// restarts the period. `cp` closes the directory as soon as it has listed the files.
@@ -38,6 +42,8 @@ struct WatchState {
     readers: Vec<DirReader>,
     /// When events were last polled. All unread events are newer.
     polled_at: Duration,
+    /// Whether another process has the lock file open.
+    is_archiving: bool,
 }
 
 /// A process that has opened the directory.
@@ -63,7 +69,11 @@ impl DirWatcher {
         Ok(Self {
             inotify_fd,
             grace,
-            state: Mutex::new(WatchState { readers: vec![initial], polled_at }),
+            state: Mutex::new(WatchState {
+                readers: vec![initial],
+                polled_at,
+                is_archiving: false,
+            }),
         })
     }
 
@@ -78,6 +88,12 @@ impl DirWatcher {
             let flags = event.events();
             if flags.contains(ReadFlags::QUEUE_OVERFLOW) {
                 state.readers.push(DirReader { started, until: Some(now + self.grace) });
+                state.is_archiving = false;
+            } else if event.file_name().is_some_and(|name| name.to_bytes() == LOCK_FILE.as_bytes())
+            {
+                state.is_archiving = flags.contains(ReadFlags::OPEN);
+            } else if state.is_archiving && !flags.contains(ReadFlags::OPEN) {
+                // The archiver opens the directory only once, so an open is someone else's.
             } else if flags.contains(ReadFlags::ISDIR) && event.file_name().is_none() {
                 if flags.contains(ReadFlags::OPEN) {
                     state.readers.push(DirReader { started, until: None });
@@ -133,6 +149,25 @@ mod tests {
         assert_eq!(deadline(), first);
         fs::read(directory.path().join("segment")).unwrap();
         assert!(deadline() > first);
+    }
+
+    #[test]
+    fn reads_of_the_archiver_do_not_extend_the_grace_period() {
+        let directory = tempfile::tempdir().unwrap();
+        for name in [LOCK_FILE, "segment"] {
+            fs::write(directory.path().join(name), b"content").unwrap();
+        }
+        let watcher = DirWatcher::new(directory.path(), GRACE).unwrap();
+        let deadline_after_read = || {
+            fs::read(directory.path().join("segment")).unwrap();
+            watcher.read_duration();
+            watcher.state.lock().unwrap().readers[0].until
+        };
+        let first = deadline_after_read();
+        let lock = fs::File::open(directory.path().join(LOCK_FILE)).unwrap();
+        assert_eq!(deadline_after_read(), first);
+        drop(lock);
+        assert!(deadline_after_read() > first);
     }
 
     /// Reading a single file does not count.

@@ -53,7 +53,8 @@ pub(super) fn take_longest_sync() -> Duration {
     Duration::from_micros(LONGEST_SYNC_US.swap(0, Ordering::Relaxed))
 }
 
-const LOCK_FILE: &str = "lock";
+/// The name of the file that a node keeps locked while it runs.
+pub const LOCK_FILE: &str = "lock";
 const SNAPSHOT_PREFIX: &str = "snapshot";
 /// A stopping node closes its connections before it releases the lock. These retries let a script
 /// restart or inspect the node right after SHUTDOWN.

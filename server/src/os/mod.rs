@@ -34,7 +34,7 @@ pub use allocator::set_up_allocator;
 pub use apply_tracker::ApplyTracker;
 pub use clients::ClientNet;
 pub use clock::SystemClock;
-pub use disk::{DiskFile, FileDisk};
+pub use disk::{DiskFile, FileDisk, LOCK_FILE};
 pub use entropy::{fill_entropy, random_seed};
 pub use error::{DaemonError, DirectoryError, LoggingError};
 pub use limits::{adjust_open_files_limit, detect_memory_limit};

@@ -34,7 +34,7 @@ const RESERVED_PREFIXES: [&str; 11] = [
     "spare",
 ];
 /// The storage layer treats every file with one of these prefixes as its own.
-const ALWAYS_RESERVED_PREFIXES: [&str; 3] = ["adopted-", "damaged-", "replaced-"];
+const ALWAYS_RESERVED_PREFIXES: [&str; 4] = ["adopted-", "damaged-", "history-", "replaced-"];
 
 /// Returns whether a node could mistake a file of this name for one of its own, and overwrite or
 /// delete it.

@@ -16,7 +16,6 @@ use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_core::state::pubsub::Subscriber;
 use steadfast_core::txn::{Handler, Sandbox};
-use steadfast_replication::api::DriverRequest;
 use steadfast_replication::types::{Checkpoint, CommittedEntry, is_checkpoint};
 
 use super::blocked::{BlockedRequests, UNBLOCK_TICKET, is_cleanup};
@@ -104,14 +103,14 @@ impl Replica {
             users: UserEvents::default(),
             tracking_effects: DeferredTracking::default(),
         };
-        let mut checkpoints = Vec::new();
+        let (mut checkpoints, mut last_flush) = (Vec::new(), None);
         for &CommittedEntry { index, term, ref payload, .. } in entries {
             self.observer.applying(index);
             (sink.index, sink.first_batch_at) = (index, None);
             let (started, expired) = (sink.now, self.machine.expired());
             #[cfg(feature = "canaries")]
             expire_by_local_clock(&mut self.machine, sink.cx.env);
-            let before = self.machine.last_stamp().time;
+            let (before, flushed) = (self.machine.last_stamp().time, self.machine.flushed_keys());
             let applied = self.machine.apply(
                 index,
                 &self.observer.payload_to_apply(index, payload),
@@ -133,10 +132,11 @@ impl Replica {
             if is_checkpoint(index, before, self.machine.last_stamp().time) {
                 checkpoints.push(Checkpoint { index, digest: self.machine.digest() });
             }
+            if let Some(removed) = self.machine.flushed_keys().since(flushed) {
+                last_flush = Some(Checkpoint { index, digest: removed.digest });
+            }
         }
-        checkpoints
-            .into_iter()
-            .for_each(|checkpoint| self.raft.send(DriverRequest::Checkpoint(checkpoint)));
+        self.raft.report_digests(checkpoints, last_flush);
         let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
         self.snapshots.record_applied(bytes, self.machine.work_instructions().wrapping_sub(work));
         Ok((sink.denials, sink.users))
@@ -277,7 +277,7 @@ impl Sink for ClientSink<'_, '_> {
         node == self.origin.node && incarnation == self.origin.incarnation
     }
 
-    fn batch_started(&mut self) {
+    fn batch_started(&mut self, _node: u64) {
         self.now = self.cx.env.now();
         self.started = self.now;
         self.first_batch_at.get_or_insert(self.now);

@@ -211,6 +211,9 @@ impl Replica {
         if env.config().session_timeout() != before.session_timeout() {
             self.raft.update_session_timeout();
         }
+        if env.config().persistence.history_limits() != before.persistence.history_limits() {
+            self.raft.update_history_limits();
+        }
         env.request_flush();
         if env.config().request_timeout() < before.request_timeout() {
             let deadline = env.deadline();

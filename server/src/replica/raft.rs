@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use steadfast_replication::api::{DriverRequest, MembershipChange, Status};
+use steadfast_replication::types::Checkpoint;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
@@ -32,6 +33,7 @@ pub(crate) struct RaftHandle {
 
 /// The control requests since the last flush.
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools)] // the requests are independent
 struct ControlRequests {
     match_indexes: bool,
     snapshot: bool,
@@ -40,6 +42,9 @@ struct ControlRequests {
     /// The target of a leadership transfer, or 0 for any other node.
     transfer: Option<u64>,
     session_timeout: bool,
+    /// The ticket of the latest request to purge the history.
+    purge: Option<u64>,
+    history_limits: bool,
     /// Membership changes, with their tickets.
     changes: VecDeque<(u64, MembershipChange)>,
 }
@@ -140,6 +145,30 @@ impl RaftHandle {
         self.queue().session_timeout = true;
     }
 
+    /// Sends the driver the limits of the retained history.
+    pub(super) fn update_history_limits(&mut self) {
+        self.queue().history_limits = true;
+    }
+
+    /// Starts removing all past states from this node's disk. Returns a ticket that INFO shows once
+    /// they are gone.
+    pub(crate) fn purge_history(&mut self) -> u64 {
+        let ticket = self.status.next_ticket();
+        self.queue().purge = Some(ticket);
+        ticket
+    }
+
+    /// Sends the digests of the checkpoints and of the last flush among the applied entries.
+    #[inline]
+    pub(super) fn report_digests(
+        &mut self,
+        checkpoints: Vec<Checkpoint>,
+        flush: Option<Checkpoint>,
+    ) {
+        checkpoints.into_iter().for_each(|it| self.send(DriverRequest::Checkpoint(it)));
+        flush.into_iter().for_each(|it| self.send(DriverRequest::Flushed(it)));
+    }
+
     /// Sends the queued control requests.
     pub(crate) fn flush(&mut self, config: &Config) {
         let mut queued = std::mem::take(&mut self.queued);
@@ -158,6 +187,12 @@ impl RaftHandle {
         }
         if queued.session_timeout {
             self.send(DriverRequest::SetSessionTimeout(config.session_timeout()));
+        }
+        if queued.history_limits {
+            self.send(DriverRequest::SetHistoryLimits(config.persistence.history_limits()));
+        }
+        if let Some(ticket) = queued.purge {
+            self.send(DriverRequest::PurgeHistory { ticket });
         }
         for (ticket, change) in queued.changes.drain(..queued.changes.len().min(CHANGES_MAX)) {
             self.send(DriverRequest::Change { ticket, change });

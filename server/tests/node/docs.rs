@@ -50,6 +50,10 @@ const NOTES: &[(&str, &str)] = &[
     ("QUEUE|SET", "Steadfast extension; see [Reliable queues](guides/reliable-queues.md)."),
     ("RAFT|ADD", MEMBERSHIP_NOTE),
     ("RAFT|PROMOTE", MEMBERSHIP_NOTE),
+    (
+        "RAFT|PURGE",
+        "Steadfast extension. Returns a ticket. `steadfast history purge` waits for the purge to complete; see [Undoing mistakes](guides/undo.md).",
+    ),
     ("RAFT|REMOVE", MEMBERSHIP_NOTE),
     ("RAFT|STEPDOWN", LEADERSHIP_NOTE),
     ("RAFT|TRANSFER", LEADERSHIP_NOTE),

@@ -2,6 +2,8 @@
 
 use core::cell::Cell;
 
+use crate::keyspace::Database;
+
 /// `keyspace_hits` and `keyspace_misses`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LookupCounts {
@@ -11,12 +13,33 @@ pub struct LookupCounts {
     pub misses: u64,
 }
 
+/// The keys that FLUSHALL and FLUSHDB have removed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct FlushedKeys {
+    /// The number of keys.
+    pub count: u64,
+    /// The sum of the digests of the flushed databases.
+    pub digest: u128,
+}
+
+impl FlushedKeys {
+    /// Returns the keys that were removed after the reading `earlier`, if there are any.
+    #[inline]
+    pub fn since(self, earlier: Self) -> Option<Self> {
+        (self.count != earlier.count).then(|| Self {
+            count: self.count - earlier.count,
+            digest: self.digest.wrapping_sub(earlier.digest),
+        })
+    }
+}
+
 /// Counts lookups and changes. A rollback does not decrease the change count.
 #[derive(Debug, Default)]
 pub(crate) struct KeyspaceStats {
     lookups: Cell<LookupCounts>,
     changes: u64,
     flushes: u64,
+    flushed: FlushedKeys,
 }
 
 impl KeyspaceStats {
@@ -52,6 +75,20 @@ impl KeyspaceStats {
 
     pub(in crate::state) const fn count_flush(&mut self) {
         self.flushes += 1;
+    }
+
+    pub(in crate::state) fn add_flushed(&mut self, database: &Database) {
+        self.flushed.count += database.key_count() as u64;
+        self.flushed.digest = self.flushed.digest.wrapping_add(database.digest());
+    }
+
+    pub(in crate::state) fn undo_flushed(&mut self, database: &Database) {
+        self.flushed.count -= database.key_count() as u64;
+        self.flushed.digest = self.flushed.digest.wrapping_sub(database.digest());
+    }
+
+    pub(crate) const fn flushed(&self) -> FlushedKeys {
+        self.flushed
     }
 
     /// Returns how many times FLUSHALL has run.

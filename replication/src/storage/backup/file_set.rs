@@ -27,7 +27,7 @@ use crate::storage::dir::meta::{self, NodeMeta};
 use crate::storage::dir::{creation_time, read_file, read_prefix, remove_if_exists};
 use crate::storage::wal::record::{HEADER_BYTES, SegmentHeader};
 use crate::storage::wal::segment::segment_of;
-use crate::storage::{IoContext, StoreError, backup, snapshot};
+use crate::storage::{IoContext, StoreError, backup, history, snapshot};
 
 const MAGIC: &[u8; 8] = b"SFADOP\0\x01";
 const PREFIX: &str = "adopted-";
@@ -151,6 +151,16 @@ pub(in crate::storage) fn classify(
     }
     let mut file_set = FileSet::default();
     for name in names {
+        if history::original_name(name).is_some() {
+            // Older history may come from a log that the copy never had.
+            let provenance = history::provenance(disk, name);
+            let origin =
+                provenance.and_then(|(_, time)| adopted.file_origin(disk, name, time).ok());
+            let is_copied = origin.is_some_and(|origin| origin != FileOrigin::Local);
+            if is_copied { &mut file_set.current } else { &mut file_set.replaced }
+                .push(name.clone());
+            continue;
+        }
         let was_here = match read_provenance(disk, name)?.filter(|_| name != meta::NAME) {
             None => false,
             Some((id, _)) if id != storage_id => true,
@@ -210,12 +220,17 @@ fn decode(bytes: &[u8]) -> Option<(u64, Vec<u64>)> {
     Some((origin, std::iter::from_fn(|| reader.u64()).collect()))
 }
 
-/// Renames the replaced files so that the next startup removes them.
+/// Renames the replaced files so that the next startup removes them. Replaced history is removed
+/// immediately, because nothing would free its space on a full disk.
 pub(in crate::storage) fn rename_replaced(
     disk: &impl Disk,
     replaced: &[String],
 ) -> Result<(), StoreError> {
     for name in replaced {
+        if history::original_name(name).is_some() {
+            remove_if_exists(disk, name)?;
+            continue;
+        }
         let renamed = disk.rename(name, &format!("{REPLACED_PREFIX}{name}"));
         renamed.context(|| format!("rename {}", disk.describe(name)))?;
     }
@@ -226,8 +241,10 @@ pub(in crate::storage) fn rename_replaced(
 /// name of the record.
 pub(in crate::storage) async fn adopt(disk: &impl Disk) -> Result<String, StoreError> {
     let names = disk.list().context(|| format!("list {}", disk.describe("")))?;
-    let is_data_file =
-        |name: &&String| segment_of(name).is_some() || snapshot::index_of(name).is_some();
+    let is_data_file = |name: &&String| {
+        let name = history::original_name(name).unwrap_or(name);
+        segment_of(name).is_some() || snapshot::index_of(name).is_some()
+    };
     let creation_times: Result<Vec<u64>, _> =
         names.iter().filter(is_data_file).map(|name| creation_time(disk, name)).collect();
     let origin_time = creation_time(disk, backup::NAME)?;

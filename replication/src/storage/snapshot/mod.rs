@@ -2,7 +2,8 @@
 //! verified before use.
 //!
 //! ```text
-//! snapshot = magic "SFSNAP\0\3" · storage id u128 · file creation time u64 · group u64 · index u64 · term u64
+//! snapshot = magic "SFSNAP\0\4" · storage id u128 · file creation time u64 · group u64 · save time u64
+//!            · index u64 · term u64
 //!            · ids · ids · ids · ids · member list length u32 · member list · bytes u64 · checksum u32 (of the state)
 //!            · crc32 u32 (of all preceding bytes) · state
 //! ids      = count u32 · node u64*     (voters, learners, outgoing voters, next learners)
@@ -14,14 +15,16 @@ pub(super) mod worker;
 use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_injected};
 
-use super::dir::{check_length, creation_time, read_prefix, read_range, remove_if_exists};
+use super::dir::{
+    check_length, creation_time, read_prefix, read_range, read_up_to, remove_if_exists,
+};
 use super::{IoContext, StoreError};
 use crate::codec::ByteCursor;
 use crate::membership::{MemberList, Membership};
 use crate::ports::{Disk, File};
 use crate::types::SnapshotMeta;
 
-const MAGIC: &[u8; 8] = b"SFSNAP\0\x03";
+const MAGIC: &[u8; 8] = b"SFSNAP\0\x04";
 const MEMBERS_MAX: u32 = 1024;
 const MEMBER_LIST_BYTES_MAX: usize = 512 << 10;
 const HEADER_BYTES_MAX: u64 = 32 * MEMBERS_MAX as u64 + MEMBER_LIST_BYTES_MAX as u64 + 128;
@@ -57,14 +60,24 @@ pub(super) struct SnapshotHeader {
     /// The file's creation time, or 0 if the file system reports none. Filled in when the header is
     /// written.
     pub(super) created_at: u64,
+    /// The Unix time in milliseconds at which the node saved or received the snapshot.
+    pub(super) saved_ms: u64,
+}
+
+impl SnapshotHeader {
+    /// Creates the header of a file that has yet to be written.
+    pub(super) const fn new(meta: SnapshotMeta, group: u64, saved_ms: u64) -> Self {
+        Self { meta, group, created_at: 0, saved_ms }
+    }
 }
 
 fn encode_header(header: &SnapshotHeader, storage_id: u128) -> Vec<u8> {
-    let SnapshotHeader { meta, group, created_at } = header;
+    let SnapshotHeader { meta, group, created_at, saved_ms } = header;
     let mut header = MAGIC.to_vec();
     header.extend(storage_id.to_le_bytes());
     header.extend(created_at.to_le_bytes());
     header.extend(group.to_le_bytes());
+    header.extend(saved_ms.to_le_bytes());
     header.extend(meta.index.to_le_bytes());
     header.extend(meta.term.to_le_bytes());
     let Membership { voters, learners, outgoing, learners_next, member_list } = &meta.membership;
@@ -92,7 +105,8 @@ fn decode_header(bytes: &[u8], storage_id: u128) -> Option<(SnapshotHeader, usiz
         return None;
     }
     let created_at = reader.u64()?;
-    let (group, index, term) = (reader.u64()?, reader.u64()?, reader.u64()?);
+    let (group, saved_ms) = (reader.u64()?, reader.u64()?);
+    let (index, term) = (reader.u64()?, reader.u64()?);
     let (voters, learners) = (members(&mut reader)?, members(&mut reader)?);
     let (outgoing, learners_next) = (members(&mut reader)?, members(&mut reader)?);
     let length = reader.u32()? as usize;
@@ -104,12 +118,12 @@ fn decode_header(bytes: &[u8], storage_id: u128) -> Option<(SnapshotHeader, usiz
         return None;
     }
     let meta = SnapshotMeta { index, term, membership, bytes: length, checksum };
-    Some((SnapshotHeader { meta, group, created_at }, covered + 4))
+    Some((SnapshotHeader { meta, group, created_at, saved_ms }, covered + 4))
 }
 
 /// Returns the length of the header, which is the offset of the state in the file.
 pub(super) fn header_len(meta: &SnapshotMeta) -> u64 {
-    encode_header(&SnapshotHeader { meta: meta.clone(), group: 0, created_at: 0 }, 0).len() as u64
+    encode_header(&SnapshotHeader::new(meta.clone(), 0, 0), 0).len() as u64
 }
 
 /// Creates the temporary file for a local snapshot.
@@ -121,10 +135,7 @@ pub(super) fn begin<D: Disk>(
     let temp_name = local_temp_name(meta.index);
     let mut file = create(disk, &temp_name)?;
     if is_injected(Canary::PartialSnapshotLoaded) {
-        let header = encode_header(
-            &SnapshotHeader { meta: meta.clone(), group: 0, created_at: 0 },
-            storage_id,
-        );
+        let header = encode_header(&SnapshotHeader::new(meta.clone(), 0, 0), storage_id);
         file.write_at(&header, 0).context(|| format!("write {}", disk.describe(&temp_name)))?;
     }
     Ok(file)
@@ -230,6 +241,13 @@ pub(super) fn read_provenance(
     let id_and_header = storage_id.and_then(|id| Some((id, decode_header(&prefix, id)?.0)));
     let matching = id_and_header.filter(|(_, header)| name == self::name(header.meta.index));
     Ok(matching.map(|(id, header)| (id, header.created_at)))
+}
+
+/// Returns the storage id and the header of an open file, or `None` if it has no valid header.
+pub(super) fn read_header(file: &impl File) -> Option<(u128, SnapshotHeader)> {
+    let prefix = read_up_to(file, 0, HEADER_BYTES_MAX as usize).ok()?;
+    let storage_id = ByteCursor(prefix.get(MAGIC.len()..)?).u128()?;
+    Some((storage_id, decode_header(&prefix, storage_id)?.0))
 }
 
 /// Reads the header without verifying the state.

@@ -1,6 +1,7 @@
 //! The write-ahead log: its record format and segments, and the code that writes, syncs and reads
 //! them.
 
+mod compaction;
 pub(super) mod log_end;
 mod preallocate;
 pub(super) mod reader;

@@ -7,8 +7,8 @@ use std::io;
 use bytes::Bytes;
 
 use super::record::{
-    Group, HEADER_BYTES, RECORD_HEADER_BYTES, SECTOR_BYTES, SegmentId, decode_record_header,
-    next_group,
+    Group, HEADER_BYTES, RECORD_HEADER_BYTES, SECTOR_BYTES, SegmentHeader, SegmentId,
+    decode_record_header, next_group,
 };
 use super::segment::{SegmentInfo, segment_name};
 use crate::ports::{Disk, File};
@@ -167,7 +167,7 @@ pub(in crate::storage) struct SpanReader<F> {
 }
 
 /// A read position in a segment.
-struct SegmentCursor<F> {
+pub(in crate::storage) struct SegmentCursor<F> {
     file: F,
     /// The path, for error messages.
     path: String,
@@ -256,8 +256,26 @@ impl<F: File> Iterator for SpanReader<F> {
 }
 
 impl<F: File> SegmentCursor<F> {
+    /// Creates a cursor at the first group of a segment. Also returns the segment's header.
+    pub(in crate::storage) fn at_start(
+        file: F,
+        path: String,
+        storage_id: u128,
+        segment: u64,
+    ) -> Result<(Self, SegmentHeader), StoreError> {
+        let header = read_up_to(&file, 0, HEADER_BYTES as usize).ok();
+        let header = header.and_then(|bytes| SegmentHeader::decode(&bytes));
+        let Some(header) = header.filter(|it| (it.storage_id, it.segment) == (storage_id, segment))
+        else {
+            return Err(StoreError::damaged(path, 0, "the header is invalid or from another log"));
+        };
+        let (segment_id, window) = (SegmentId { storage_id, segment }, Bytes::new());
+        let (group, offset) = (header.first_group, HEADER_BYTES);
+        Ok((Self { file, path, segment_id, group, offset, window, window_offset: 0 }, header))
+    }
+
     /// Reads the next group. Returns `None` at the end of the segment.
-    fn read_group(&mut self) -> io::Result<Option<Group>> {
+    pub(in crate::storage) fn read_group(&mut self) -> io::Result<Option<Group>> {
         let mut read = 0;
         loop {
             let from = (self.offset - self.window_offset) as usize;

@@ -7,7 +7,9 @@
 //! record         = record header · body · zeroes up to a multiple of 8
 //! record header  = magic u32 · length u32 (of the body) · segment u64 · group u64 · synced u64 · crc32 u32 (of the body)
 //!                  · crc32 u32 (of the storage id and the preceding header bytes)
-//! body           = flags u8 · [1: term u64 · vote u64 · commit u64] · [2: index u64 · term u64] · [4: previous index u64] · entry*
+//! body           = flags u8 · [1: term u64 · vote u64 · commit u64] · [2: index u64 · term u64] · [4: previous index u64]
+//!                  · [8: digest] · [16: digest] · entry*
+//! digest         = index u64 · digest u128 · digest version u32
 //! entry          = index u64 · term u64 · kind u8 · length u32 · payload
 //! ```
 //!
@@ -25,13 +27,16 @@
 //! log before this group. Flag 4 is the last index before this group. The first record of each
 //! segment has flags 1 and 4, so that earlier segments can be deleted and a missing snapshot is
 //! detected.
+//!
+//! Flag 8 is a digest of the state, and flag 16 a digest of the keys that the last flush removed
+//! (see `history`). The first record of each segment repeats the latter.
 
 use bitflags::bitflags;
 use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_injected};
 
 use crate::codec::ByteCursor;
-use crate::types::{HardState, LogEntry};
+use crate::types::{HardState, LogEntry, RecordedDigest, RecordedDigests};
 
 pub(in crate::storage) const HEADER_BYTES: u64 = 64;
 pub(in crate::storage) const RECORD_HEADER_BYTES: usize = 40;
@@ -40,9 +45,10 @@ pub(in crate::storage) const ALIGNMENT: usize = 8;
 pub(in crate::storage) const SECTOR_BYTES: u64 = 512;
 const SEGMENT_MAGIC: &[u8; 8] = b"SFSEG\0\0\x02";
 /// The number of record header bytes that the checksum covers, and the maximum size of a prologue
-/// including its flags.
+/// including its flags but not its digests.
 const HEADER_CHECKSUMMED_BYTES: usize = 36;
 const PROLOGUE_BYTES_MAX: usize = 49;
+const DIGEST_BYTES: usize = 28;
 pub(in crate::storage) const RECORD_MAGIC: u32 = 0x5245_4346;
 
 bitflags! {
@@ -52,6 +58,8 @@ bitflags! {
         const HARD_STATE = 1;
         const BASE = 2;
         const PREV_INDEX = 4;
+        const STATE_DIGEST = 8;
+        const FLUSH_DIGEST = 16;
     }
 }
 
@@ -122,6 +130,7 @@ pub(in crate::storage) struct Prologue {
     /// The index and term of an installed snapshot.
     pub(in crate::storage) base: Option<(u64, u64)>,
     pub(in crate::storage) prev_index: Option<u64>,
+    pub(in crate::storage) digests: RecordedDigests,
 }
 
 /// A decoded record.
@@ -137,7 +146,7 @@ pub(in crate::storage) struct Group {
 }
 
 /// Encodes one group as a record and appends it to `out`.
-pub(super) fn encode_group(
+pub(in crate::storage) fn encode_group(
     out: &mut Vec<u8>,
     segment_id: SegmentId,
     (group, synced): (u64, u64),
@@ -146,11 +155,13 @@ pub(super) fn encode_group(
 ) {
     let start = out.len();
     out.resize(start + RECORD_HEADER_BYTES, 0);
-    let Prologue { hard_state, base, prev_index } = prologue;
+    let Prologue { hard_state, base, prev_index, digests } = prologue;
     let mut fields = PrologueFlags::empty();
     fields.set(PrologueFlags::HARD_STATE, hard_state.is_some());
     fields.set(PrologueFlags::BASE, base.is_some());
     fields.set(PrologueFlags::PREV_INDEX, prev_index.is_some());
+    fields.set(PrologueFlags::STATE_DIGEST, digests.state.is_some());
+    fields.set(PrologueFlags::FLUSH_DIGEST, digests.flush.is_some());
     out.push(fields.bits());
     if let Some(hard_state) = hard_state {
         out.extend(hard_state.term.to_le_bytes());
@@ -162,6 +173,11 @@ pub(super) fn encode_group(
         out.extend(term.to_le_bytes());
     }
     out.extend(prev_index.map(u64::to_le_bytes).iter().flatten());
+    for recorded in digests.state.iter().chain(&digests.flush) {
+        out.extend(recorded.index.to_le_bytes());
+        out.extend(recorded.digest.to_le_bytes());
+        out.extend(recorded.version.to_le_bytes());
+    }
     for entry in entries {
         out.extend(entry.index.to_le_bytes());
         out.extend(entry.term.to_le_bytes());
@@ -189,10 +205,11 @@ pub(super) fn encode_group(
     out.resize(start + bytes, 0);
 }
 
-/// Returns an upper bound on the size of a record with these entries.
-pub(super) fn group_bytes(entries: &[LogEntry]) -> usize {
+/// Returns an upper bound on the size of a record with these entries and digests.
+pub(super) fn group_bytes(entries: &[LogEntry], digests: &RecordedDigests) -> usize {
     let body: usize = entries.iter().map(|entry| 21 + entry.payload.len()).sum();
-    padded(RECORD_HEADER_BYTES + PROLOGUE_BYTES_MAX + body)
+    let digests = digests.state.iter().chain(&digests.flush).count() * DIGEST_BYTES;
+    padded(RECORD_HEADER_BYTES + PROLOGUE_BYTES_MAX + digests + body)
 }
 
 fn padded(bytes: usize) -> usize {
@@ -245,6 +262,15 @@ pub(in crate::storage) fn decode_group(bytes: &Bytes, segment_id: SegmentId) -> 
     if fields.contains(PrologueFlags::PREV_INDEX) {
         prologue.prev_index = Some(reader.u64()?);
     }
+    for (flag, recorded) in [
+        (PrologueFlags::STATE_DIGEST, &mut prologue.digests.state),
+        (PrologueFlags::FLUSH_DIGEST, &mut prologue.digests.flush),
+    ] {
+        if fields.contains(flag) {
+            let (index, digest, version) = (reader.u64()?, reader.u128()?, reader.u32()?);
+            *recorded = Some(RecordedDigest { index, digest, version });
+        }
+    }
     let mut entries = Vec::new();
     while !reader.0.is_empty() {
         let (index, term, kind) = (reader.u64()?, reader.u64()?, reader.u8()?);
@@ -288,14 +314,19 @@ mod tests {
     fn groups_round_trip() {
         let entries = [entry(7, b"seven"), entry(8, b"")];
         let hard_state = Some(HardState { term: 3, vote: 2, commit: 6 });
+        let digest = |index| Some(RecordedDigest { index, digest: 1 << 100, version: 6 });
+        let digests = RecordedDigests { state: digest(5), flush: digest(4) };
         for prologue in [
             Prologue::default(),
-            Prologue { hard_state, base: Some((6, 2)), prev_index: Some(9) },
+            Prologue { hard_state, base: Some((6, 2)), prev_index: Some(9), digests },
             Prologue { prev_index: Some(6), ..Prologue::default() },
         ] {
             let mut bytes = Vec::new();
             encode_group(&mut bytes, SEGMENT_ID, (9, 8), prologue, &entries);
-            assert!(bytes.len() <= group_bytes(&entries) && bytes.len() % ALIGNMENT == 0);
+            assert!(
+                bytes.len() <= group_bytes(&entries, &prologue.digests)
+                    && bytes.len() % ALIGNMENT == 0
+            );
             let bytes = Bytes::from(bytes);
             let group = decode_group(&bytes, SEGMENT_ID).expect("decode record");
             assert_eq!((group.number, group.bytes), (9, bytes.len()));

@@ -1,4 +1,4 @@
-//! The open log: the active segment, the spare segment that comes next, and compaction.
+//! The open log: the active segment, the spare segment that comes next, and the snapshots.
 //!
 //! A segment is preallocated before it is used (`preallocate.rs`). On a full disk, the rest of the
 //! active segment is therefore still available for ticks and deletes.
@@ -26,13 +26,16 @@ use crate::histogram::LatencyHistogram;
 use crate::ports::{Disk, File};
 use crate::storage::backup::isolation::IsolatedDisk;
 use crate::storage::dir::{creation_time, remove_if_exists, reserve};
+use crate::storage::history::RetainedFiles;
 use crate::storage::scrub::{Scrub, ScrubTarget};
 use crate::storage::snapshot;
 use crate::storage::snapshot::worker::{
     self, CHUNKS_MAX, LoadJob, SnapshotStream, StateFile, StorageWorkers, WorkerHandle, WorkerJob,
 };
-use crate::storage::{Fsync, IoContext, LogConfig, NodeMeta, StoreError};
-use crate::types::{EntryRange, HardState, LogEntry, SnapshotMeta};
+use crate::storage::{Fsync, HistoryPolicy, IoContext, LogConfig, NodeMeta, StoreError};
+use crate::types::{
+    EntryRange, HardState, LogEntry, RecordedDigest, RecordedDigests, SnapshotMeta,
+};
 
 /// A write buffer that has grown beyond this size is freed after use.
 const BUFFER_CAPACITY_MAX: usize = 1 << 20;
@@ -69,6 +72,11 @@ pub struct LogStore<D: Disk> {
     pub(in crate::storage) new_base: Option<(u64, u64)>,
     /// Snapshots on disk, oldest first. The last intact one is kept until the next one is complete.
     pub(in crate::storage) snapshots: Vec<snapshot::SnapshotHeader>,
+    pub(in crate::storage) history: RetainedFiles,
+    /// The digests to store in the next record.
+    pub(in crate::storage) unwritten_digests: RecordedDigests,
+    /// The latest flush that has been recorded.
+    pub(in crate::storage) last_flush: Option<RecordedDigest>,
     /// The index of the newest snapshot, if it was found to be unreadable.
     unreadable: Option<u64>,
     /// Segments in which the scrubber found corruption.
@@ -156,6 +164,8 @@ impl<D: Disk> LogStore<D> {
         config: LogConfig,
         meta: NodeMeta,
     ) -> Self {
+        let mut history = RetainedFiles::default();
+        history.set_policy(HistoryPolicy { limits: config.history, ..HistoryPolicy::default() });
         Self {
             disk: Arc::new(disk),
             config,
@@ -172,6 +182,9 @@ impl<D: Disk> LogStore<D> {
             written_index: 0,
             new_base: None,
             snapshots: Vec::new(),
+            history,
+            unwritten_digests: RecordedDigests::default(),
+            last_flush: None,
             unreadable: None,
             corrupted: BTreeSet::new(),
             opened_at: 0,
@@ -200,10 +213,20 @@ impl<D: Disk> LogStore<D> {
             self.meta = meta.clone();
             self.begin_log().await?;
         }
-        reserve::retry_with_reserve(&*self.disk, async || {
-            meta.save(&*self.disk, self.opened_at).await
-        })
-        .await?;
+        loop {
+            let save = async || meta.save(&*self.disk, self.opened_at).await;
+            let saved = if self.history.bytes() > 0 {
+                save().await
+            } else {
+                reserve::retry_with_reserve(&*self.disk, save).await
+            };
+            match saved {
+                Err(error) if error.is_no_space() && self.history.bytes() > 0 => {
+                    self.clear_history().await?;
+                }
+                saved => break saved?,
+            }
+        }
         if new {
             let mark =
                 async || crate::storage::backup::mark_original(&*self.disk, meta.storage_id).await;
@@ -255,7 +278,8 @@ impl<D: Disk> LogStore<D> {
         hard_state: Option<HardState>,
         entries: &[LogEntry],
     ) -> Result<(), AppendError> {
-        let needed = group_bytes(entries) as u64;
+        let digests = RecordedDigests { flush: self.last_flush, ..self.unwritten_digests };
+        let needed = group_bytes(entries, &digests) as u64;
         if self.active.as_ref().is_none_or(|active| active.offset + needed > active.bytes) {
             self.roll(needed).await?;
         }
@@ -270,6 +294,7 @@ impl<D: Disk> LogStore<D> {
                 .then_some(hard_state_now),
             base: self.new_base,
             prev_index: first.then_some(self.written_index),
+            digests: if first { digests } else { self.unwritten_digests },
         };
         self.buffer.clear();
         let numbers = (self.group + 1, self.synced);
@@ -285,6 +310,8 @@ impl<D: Disk> LogStore<D> {
             self.buffer = Vec::new();
         }
         self.group += 1;
+        self.unwritten_digests = RecordedDigests::default();
+        self.history.observe(entries);
         (self.hard_state, self.written_hard_state) = (hard_state_now, hard_state_now);
         info.last_index = entries.iter().map(|entry| entry.index).fold(info.last_index, u64::max);
         let base = self.new_base.take().map(|(index, _)| index);
@@ -382,7 +409,7 @@ impl<D: Disk> LogStore<D> {
 
     /// Closes the active segment and starts the next one. Every segment but the last is fully
     /// durable.
-    async fn roll(&mut self, needed: u64) -> Result<(), AppendError> {
+    pub(super) async fn roll(&mut self, needed: u64) -> Result<(), AppendError> {
         self.roll_to(self.config.segment_bytes.max(HEADER_BYTES + needed + 64)).await
     }
 
@@ -513,10 +540,11 @@ impl<D: Disk> LogStore<D> {
     }
 
     /// Creates an empty spare file, if there is space for both the segment and the next snapshot.
-    fn create_spare(&self, bytes: u64) -> Result<Preallocation<D::File>, AppendError> {
+    fn create_spare(&mut self, bytes: u64) -> Result<Preallocation<D::File>, AppendError> {
         let path = self.disk.describe(SPARE_NAME);
         let operation = || format!("prepare the next segment {path}");
         remove_if_exists(&*self.disk, SPARE_NAME)?;
+        self.make_space(bytes.saturating_sub(self.config.segment_bytes))?;
         let snapshot = self.snapshots.last().map_or(0, |snapshot| snapshot.meta.bytes);
         if self.disk.free_bytes().context(operation)? < bytes + snapshot + self.config.reserve_bytes
         {
@@ -552,10 +580,9 @@ impl<D: Disk> LogStore<D> {
         self.sync().await.map_err(StoreError::into_fatal)?;
         let file = self.disk.open(received);
         let file = file.context(|| format!("open {}", self.disk.describe(received)))?;
-        let header =
-            snapshot::SnapshotHeader { meta: meta.clone(), group: self.group, created_at: 0 };
+        let header = self.snapshot_header(meta.clone(), self.group);
         snapshot::finish(&*self.disk, self.meta.storage_id, &header, file, received).await?;
-        self.add_snapshot(meta, self.group);
+        self.add_snapshot(header);
         Ok(())
     }
 
@@ -567,12 +594,21 @@ impl<D: Disk> LogStore<D> {
         snapshot::begin(&*self.disk, self.meta.storage_id, meta)
     }
 
+    /// Returns the header for a snapshot that is saved now.
+    pub(super) const fn snapshot_header(
+        &self,
+        meta: SnapshotMeta,
+        group: u64,
+    ) -> snapshot::SnapshotHeader {
+        snapshot::SnapshotHeader::new(meta, group, self.history.policy().now_ms)
+    }
+
     /// Registers a published snapshot as the newest one.
-    pub(super) fn add_snapshot(&mut self, meta: &SnapshotMeta, group: u64) {
+    pub(super) fn add_snapshot(&mut self, header: snapshot::SnapshotHeader) {
         let unreadable = self.unreadable.take();
-        let is_replaced = |index| index == meta.index || Some(index) == unreadable;
+        let is_replaced = |index| index == header.meta.index || Some(index) == unreadable;
         self.snapshots.retain(|kept| !is_replaced(kept.meta.index));
-        self.snapshots.push(snapshot::SnapshotHeader { meta: meta.clone(), group, created_at: 0 });
+        self.snapshots.push(header);
     }
 
     /// Opens the newest snapshot. If it is unreadable, it no longer counts as retained, and the
@@ -697,59 +733,5 @@ impl<D: Disk> LogStore<D> {
             );
         }
         Ok(())
-    }
-
-    /// Returns whether `name` is a current segment or snapshot. The name of an obsolete file may
-    /// have been reused.
-    pub(super) fn is_in_use(&self, name: &str) -> bool {
-        self.segments.iter().any(|info| segment_name(info.segment) == name)
-            || self.snapshots.iter().any(|kept| snapshot::name(kept.meta.index) == name)
-    }
-
-    /// Selects the files that the retained snapshots make obsolete: older snapshots, and segments
-    /// with no entry above `compact_to`.
-    ///
-    /// The second-newest snapshot is kept until the next call. The log is also kept, starting at
-    /// the last group that was written before that snapshot was saved. This lets recovery fall back
-    /// to the older snapshot if the newest is damaged, and ensures that the retained log still
-    /// contains the hard state. On a full disk only the newest snapshot is kept, because the log
-    /// may be what is filling the disk.
-    ///
-    /// Returns the index up to which entries are compacted, and the names of the files to remove,
-    /// in removal order.
-    pub(super) fn compact(
-        &mut self,
-        compact_to: u64,
-        full: bool,
-    ) -> Result<(u64, Vec<String>), StoreError> {
-        let (mut removed, mut obsolete) = (Vec::new(), Vec::new());
-        let kept_max = if full { 1 } else { 2 };
-        while self.snapshots.len() > kept_max {
-            self.snapshots.remove(0);
-        }
-        let names = self.disk.list().context(|| format!("list {}", self.disk.describe("")))?;
-        for name in names {
-            let index = snapshot::index_of(&name);
-            if index.is_some_and(|at| self.snapshots.iter().all(|kept| kept.meta.index != at)) {
-                removed.push(name);
-            }
-        }
-        let before = self.snapshots.first().filter(|_| self.snapshots.len() == kept_max);
-        let (mut below, mut group) =
-            before.map_or((0, 0), |kept| (kept.meta.index.min(compact_to), kept.group));
-        if is_injected(Canary::CompactsTooMuch) {
-            (below, group) = (u64::MAX, self.snapshots.last().map_or(0, |newest| newest.group));
-        }
-        while !is_injected(Canary::LogKept)
-            && self.segments.get(1).is_some_and(|next| next.first_group <= group)
-            && self.segments.front().is_some_and(|info| info.last_index <= below)
-        {
-            let Some(info) = self.segments.pop_front() else { break };
-            obsolete.push(segment_name(info.segment));
-        }
-        // Remove the newest first. After a crash, recovery treats the segments before a gap as
-        // obsolete.
-        removed.extend(obsolete.into_iter().rev());
-        Ok((below, removed))
     }
 }

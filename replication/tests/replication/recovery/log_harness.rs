@@ -9,9 +9,9 @@ use steadfast_replication::membership::Membership;
 use steadfast_replication::membership::voters::VoterSet;
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{
-    CHUNKS_MAX, CopyPolicy, DamagePolicy, Fsync, IncomingChunk, IncomingSnapshot, LogConfig,
-    LogEvent, LogRequest, LogStore, NodeMeta, ReceiveOutcome, Recovered, RejoinState, StateChunk,
-    StoreError, open, write_loop,
+    CHUNKS_MAX, CopyPolicy, DamagePolicy, Fsync, HistoryLimits, IncomingChunk, IncomingSnapshot,
+    LogConfig, LogEvent, LogRequest, LogStore, NodeMeta, ReceiveOutcome, Recovered, RejoinState,
+    StateChunk, StoreError, open, write_loop,
 };
 use steadfast_replication::types::{HardState, LogEntry, SnapshotMeta};
 use tokio::sync::{mpsc, oneshot};
@@ -27,6 +27,7 @@ pub(crate) const SMALL_SEGMENTS: LogConfig = LogConfig {
     cached_entry_bytes: 300, // only a few entries, so that the others are read from disk
     keep_snapshot_in_memory: true,
     scrub_interval: Duration::from_secs(600),
+    history: HistoryLimits { retention: Duration::ZERO, bytes_max: 0 },
 };
 
 /// Runs a test on a single thread with a clock that advances only when all tasks are idle.

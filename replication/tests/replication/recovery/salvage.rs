@@ -175,7 +175,7 @@ fn an_interrupted_creation_never_starts() {
         for operation in 1.. {
             let disk = MemoryDisk::default().with_creation_times(1);
             disk.fail_at(operation, InjectedFailure::Crash);
-            let is_done = create(disk.clone(), SMALL_SEGMENTS, 5, 9, state()).await.is_ok();
+            let is_done = create(disk.clone(), SMALL_SEGMENTS, 5, (9, 0), state()).await.is_ok();
             for keeps in [false, true] {
                 let after = disk.after_power_cut(|| keeps);
                 let is_empty = after.files().is_empty();

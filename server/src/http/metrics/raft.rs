@@ -99,6 +99,16 @@ fn add_storage(families: &mut MetricFamilies, status: &Status) {
             status.log_bytes() as f64,
         ),
         (
+            "steadfast_history_bytes",
+            "Size of the retained history in bytes",
+            status.history_bytes() as f64,
+        ),
+        (
+            "steadfast_history_oldest_timestamp_seconds",
+            "Unix time of the oldest state that can be recovered, or 0 if there is none",
+            status.history_oldest_ms().div_ceil(1000) as f64,
+        ),
+        (
             "steadfast_disk_full",
             "Whether writes are rejected because the disk is full",
             flag(status.disk_full()),

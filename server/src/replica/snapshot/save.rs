@@ -120,7 +120,8 @@ impl Replica {
         self.snapshots.copies.clear();
         self.record_snapshot_for_dumps(front, index, compatibility);
         front.stats.activity.saves.begin(started);
-        self.raft.send(DriverRequest::SnapshotStarted { index });
+        self.raft
+            .send(DriverRequest::SnapshotStarted { index, state_bytes: self.machine.used_bytes() });
         self.snapshots.output = Some(chunks);
         self.snapshots.started_notify.notify_one();
         Some((index, compatibility))
@@ -131,7 +132,7 @@ impl Replica {
     fn skip_snapshot(&mut self, chunks: &mpsc::Sender<StateChunk>) {
         let index = self.machine.applied_index();
         self.snapshots.replay_work.reset();
-        self.raft.send(DriverRequest::SnapshotStarted { index });
+        self.raft.send(DriverRequest::SnapshotStarted { index, state_bytes: 0 });
         // fails only if the Raft driver has stopped
         drop(chunks.try_send(StateChunk { bytes: Bytes::new(), is_last: true }));
     }

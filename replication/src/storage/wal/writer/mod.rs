@@ -5,16 +5,21 @@
 //! simulator it is a task. Requests are executed in order. On a full disk, appends are buffered and
 //! retried; nothing is partly written.
 
+mod history_jobs;
+mod messages;
 mod snapshot_jobs;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
+
+pub use messages::{LogEvent, LogRequest};
+
+use history_jobs::PendingPurge;
 
 use super::reader::SpanReader;
 use super::segment::{AppendError, LogStore};
@@ -22,12 +27,9 @@ use super::syncer::SyncerTask;
 use crate::ports::Disk;
 use crate::storage::dir::obsolete::ObsoleteFiles;
 use crate::storage::scrub::ScrubTarget;
-use crate::storage::snapshot::receive::IncomingSnapshot;
-use crate::storage::snapshot::worker::{
-    self, SnapshotStream, StateChunk, WorkerEvent, WorkerHandle, WorkerJob,
-};
-use crate::storage::{Fsync, NodeMeta, StoreError};
-use crate::types::{EntryRange, HardState, LogEntry, SnapshotMeta, WriteOrder};
+use crate::storage::snapshot::worker::{self, WorkerEvent, WorkerHandle, WorkerJob};
+use crate::storage::{Fsync, HistorySummary, StoreError};
+use crate::types::{HardState, LogEntry, SnapshotMeta, WriteOrder};
 
 /// How long the log may be idle before a seal is written. The seal lets recovery distinguish damage
 /// to the last data record from a torn write.
@@ -39,165 +41,6 @@ const GROUP_BYTES_MAX: usize = 8 << 20;
 /// The number of log readers cached for lagging peers, so that each batch can continue without
 /// another seek.
 const READERS_MAX: usize = 4;
-
-/// A request from the driver to the log writer.
-#[derive(Debug)]
-pub enum LogRequest {
-    /// Appends entries and the hard state. An entry replaces any existing entries at or after its
-    /// index.
-    Append {
-        /// An increasing request number, echoed in the response.
-        number: u64,
-        /// The entries, which must be contiguous.
-        entries: Vec<LogEntry>,
-        /// The hard state, if it changed.
-        hard_state: Option<HardState>,
-        /// Whether everything must be synced, including the commit index, which is otherwise only a
-        /// hint.
-        must_sync: bool,
-    },
-    /// Saves a local snapshot in the background, then removes obsolete files. Only one save runs at
-    /// a time.
-    SaveSnapshot {
-        /// The index, term and membership. The writer fills in the size and checksum.
-        meta: SnapshotMeta,
-        /// The chunks of the encoded state.
-        chunks: mpsc::Receiver<StateChunk>,
-        /// Entries above this index are kept for followers.
-        compact_to: u64,
-    },
-    /// Streams a snapshot from the leader to disk.
-    Receive(IncomingSnapshot),
-    /// Removes a received snapshot that is not needed.
-    Discard {
-        /// The number of the received snapshot.
-        received: u64,
-    },
-    /// Makes a received, verified snapshot the newest one. Entries appended later follow it.
-    Install {
-        /// The request number, echoed in the response.
-        number: u64,
-        /// The snapshot's metadata.
-        meta: SnapshotMeta,
-        /// The number of the received snapshot (`ReceiveOutcome::Stored`).
-        received: u64,
-        /// The hard state to persist with the snapshot.
-        hard_state: Option<HardState>,
-    },
-    /// Replaces all snapshots on disk with a received, verified one. The log is kept, and must
-    /// already contain the snapshot's last entry.
-    ReplaceSnapshots {
-        /// The snapshot's metadata. No other snapshot on disk may have a higher index.
-        meta: SnapshotMeta,
-        /// The number of the received snapshot (`ReceiveOutcome::Stored`).
-        received: u64,
-    },
-    /// Reads the newest snapshot, for a peer or for this node itself.
-    LoadSnapshot {
-        /// The id of the destination node, echoed in the response.
-        to: u64,
-    },
-    /// Reads one batch of committed entries from disk.
-    ReadEntries {
-        /// The entries to read.
-        range: EntryRange,
-    },
-    /// Replaces the node's metadata.
-    SaveMeta {
-        /// The new metadata.
-        meta: NodeMeta,
-        /// Whether a full disk is a fatal error. If not, the old metadata stays in place when the
-        /// disk is full.
-        must_sync: bool,
-    },
-    /// Syncs all written data, regardless of the `Fsync` mode.
-    Sync {
-        /// The index of an entry that has been written, echoed in the response.
-        index: u64,
-    },
-    /// Syncs the log and stops the writer.
-    Close,
-}
-
-/// An event from the log writer to the driver.
-#[derive(Debug)]
-pub enum LogEvent {
-    /// All appends up to `number` are as durable as the `Fsync` mode guarantees.
-    Appended {
-        /// The highest completed request number.
-        number: u64,
-    },
-    /// There is no space for a new segment, so client writes must stop. Submitted appends stay
-    /// buffered.
-    NoSpace,
-    /// Disk space is available again.
-    SpaceAvailable,
-    /// The local snapshot is durable.
-    SnapshotSaved {
-        /// The snapshot's metadata.
-        meta: SnapshotMeta,
-        /// Entries up to this index may be discarded.
-        compacted_to: u64,
-        /// The free disk space, or 0 if it is unknown.
-        free_bytes: u64,
-    },
-    /// The local snapshot could not be saved. The log continues without it.
-    SnapshotFailed {
-        /// The cause.
-        error: StoreError,
-    },
-    /// The local snapshot was abandoned, because its chunk stream ended early or a received
-    /// snapshot superseded it.
-    SnapshotAbandoned,
-    /// A received snapshot is durable.
-    Installed {
-        /// The number from the request.
-        number: u64,
-        /// The snapshot's metadata.
-        meta: SnapshotMeta,
-        /// The chunks of the state. The last chunk is withheld if the file is unreadable or
-        /// corrupted.
-        chunks: mpsc::Receiver<Bytes>,
-    },
-    /// The result of `ReplaceSnapshots`: the snapshot and the chunks of its state, or `None` if the
-    /// disk is full.
-    SnapshotsReplaced(Option<(SnapshotMeta, mpsc::Receiver<Bytes>)>),
-    /// The response to `LoadSnapshot`.
-    SnapshotLoading {
-        /// The id of the destination node.
-        to: u64,
-        /// The snapshot to send, or `None` if the newest one cannot be opened and a new one is
-        /// needed.
-        snapshot: Option<SnapshotStream>,
-    },
-    /// The snapshot that was being loaded is corrupted or unreadable. A new one is needed.
-    SnapshotUnreadable,
-    /// The first batch of the requested entries.
-    EntriesRead {
-        /// The first index from the request.
-        first: u64,
-        /// The entries; empty if they could not be read.
-        entries: Vec<LogEntry>,
-    },
-    /// A scrub pass has finished.
-    Scrubbed {
-        /// Whether it found a corrupted file that a new snapshot would make obsolete.
-        needs_snapshot: bool,
-    },
-    /// A requested sync has finished.
-    Synced {
-        /// The index from the request.
-        index: u64,
-    },
-    /// The metadata is durable.
-    MetaSaved,
-    /// The metadata was not saved because the disk is full. The previous version is intact.
-    MetaNoSpace,
-    /// The log has failed, and the node must stop.
-    Fatal(StoreError),
-    /// The log is synced and closed.
-    Closed,
-}
 
 /// A received snapshot that is waiting to be installed.
 struct Install {
@@ -253,6 +96,8 @@ struct LogWriter<D: Disk> {
     /// When the next scrub pass starts; `None` while one is running.
     scrub_at: Option<Instant>,
     obsolete: ObsoleteFiles,
+    reported_history: HistorySummary,
+    purge: Option<PendingPurge>,
 }
 
 /// The event that woke the loop.
@@ -291,6 +136,8 @@ pub async fn write_loop<D: Disk>(
         last_space_check: now,
         scrub_at: None,
         obsolete: ObsoleteFiles::new(),
+        reported_history: HistorySummary::default(),
+        purge: None,
     };
     writer.schedule_scrub();
     loop {
@@ -390,6 +237,7 @@ impl<D: Disk> LogWriter<D> {
                         self.write().await?;
                     }
                 }
+                LogRequest::RecordDigests(digests) => self.store.record_digests(digests),
                 other => {
                     self.write().await?;
                     if !self.handle_request(other).await? {
@@ -426,7 +274,9 @@ impl<D: Disk> LogWriter<D> {
 
     async fn handle_request(&mut self, request: LogRequest) -> Result<bool, StoreError> {
         match request {
-            LogRequest::Append { .. } => {}
+            LogRequest::Append { .. } | LogRequest::RecordDigests(_) => {}
+            LogRequest::TrimHistory(policy) => self.trim_history(policy).await?,
+            LogRequest::PurgeHistory { ticket } => self.begin_purge(ticket).await?,
             LogRequest::SaveSnapshot { meta, chunks, compact_to } => {
                 self.begin_save(meta, chunks, compact_to).await?;
             }
@@ -567,8 +417,17 @@ impl<D: Disk> LogWriter<D> {
             entries.first().is_none_or(|first| first.index <= next),
             "the log on disk has no gaps"
         );
-        let written = self.store.write_group(hard_state, entries).await;
+        let mut written = self.store.write_group(hard_state, entries).await;
+        while self.can_retry(&written)? {
+            written = self.store.write_group(hard_state, entries).await;
+        }
         self.handle_append_result(written).await
+    }
+
+    /// Returns whether a write has failed for lack of space, and some history has been removed for
+    /// it. The free space that a file system reports does not reflect quotas.
+    fn can_retry<T>(&mut self, written: &Result<T, AppendError>) -> Result<bool, StoreError> {
+        Ok(matches!(written, Err(AppendError::NoSpace)) && self.store.release_history()?)
     }
 
     async fn handle_append_result(
@@ -620,6 +479,7 @@ impl<D: Disk> LogWriter<D> {
     /// again.
     async fn begin_spare(&mut self) -> Result<(), StoreError> {
         match self.store.begin_spare() {
+            result if self.can_retry(&result)? => {} // the spare is still needed at the next step
             Ok(Some(task)) => self.send_task(task).await?,
             Ok(None) if self.store.is_preparing_spare() => self.last_space_check = Instant::now(),
             Ok(None) => self.set_space_available(true).await,
@@ -632,6 +492,7 @@ impl<D: Disk> LogWriter<D> {
     /// Handles the results of finished syncer tasks.
     async fn poll_syncer(&mut self) -> Result<(), StoreError> {
         match self.store.poll_syncer() {
+            result if self.can_retry(&result)? => {}
             Ok(true) if self.no_space => {
                 self.write().await?;
                 if self.unreported.is_empty() && self.install.is_none() {
@@ -681,7 +542,10 @@ impl<D: Disk> LogWriter<D> {
     /// Writes and syncs a seal, which records how much of the log is durable.
     async fn seal(&mut self) -> Result<(), StoreError> {
         self.store.check_replaced_files()?;
-        let written = self.store.write_seal().await;
+        let mut written = self.store.write_seal().await;
+        while self.can_retry(&written)? {
+            written = self.store.write_seal().await;
+        }
         if self.handle_append_result(written).await? {
             self.store.sync().await?;
             self.sealed = self.store.group;
@@ -732,23 +596,6 @@ impl<D: Disk> LogWriter<D> {
         self.worker.tasks.send(task).await.map_err(|_| worker_exited())
     }
 
-    /// Removes the files that the retained snapshots make obsolete. If `newest_only` is set,
-    /// retains only the newest snapshot.
-    async fn compact(&mut self, compact_to: u64, newest_only: bool) -> Result<u64, StoreError> {
-        self.readers.clear(); // an open file's disk space is not freed
-        let (compacted_to, names) = self.store.compact(compact_to, self.no_space || newest_only)?;
-        self.obsolete.add(names);
-        self.remove_obsolete().await?;
-        Ok(compacted_to)
-    }
-
-    /// Removes obsolete files. On a full disk, does so even while a backup is reading them.
-    async fn remove_obsolete(&mut self) -> Result<(), StoreError> {
-        let read_for = self.store.disk.external_read_duration().filter(|_| !self.no_space);
-        let names = self.obsolete.take_removable(read_for, |name| self.store.is_in_use(name));
-        if names.is_empty() { Ok(()) } else { self.send_job(WorkerJob::Remove(names)).await }
-    }
-
     async fn close(&mut self) -> Result<bool, StoreError> {
         self.abandon_save().await?;
         self.write().await?;
@@ -767,10 +614,6 @@ impl<D: Disk> LogWriter<D> {
     async fn report(&self, done: LogEvent) {
         let _ = self.done.send(done).await;
     }
-}
-
-fn is_not_found(error: &StoreError) -> bool {
-    matches!(error, StoreError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound)
 }
 
 fn worker_exited() -> StoreError {

@@ -8,7 +8,7 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 
-use super::{Install, LogEvent, LogWriter, PendingSave, is_not_found};
+use super::{Install, LogEvent, LogWriter, PendingSave};
 use crate::ports::Disk;
 use crate::storage::dir::remove_if_exists;
 use crate::storage::snapshot;
@@ -63,7 +63,7 @@ impl<D: Disk> LogWriter<D> {
         (saving.meta.bytes, saving.meta.checksum) = measured;
         let meta = saving.meta.clone();
         self.store.sync_up_to(saving.group).await.map_err(StoreError::into_fatal)?;
-        let header = snapshot::SnapshotHeader { meta, group: self.store.synced, created_at: 0 };
+        let header = self.store.snapshot_header(meta, self.store.synced);
         let storage_id = self.store.meta.storage_id;
         self.send_job(WorkerJob::Publish(PublishJob { file, number, storage_id, header })).await
     }
@@ -81,12 +81,16 @@ impl<D: Disk> LogWriter<D> {
             // the file.
             return Ok(());
         };
-        self.store.add_snapshot(&header.meta, header.group);
+        self.store.add_snapshot(header.clone());
         let mut compacted_to = self.compact(compact_to, false).await?;
         if self.store.covers_corrupted_segment(header.meta.index) {
             compacted_to = self.compact(header.meta.index, true).await?;
         }
-        let free_bytes = self.store.disk.free_bytes().unwrap_or(0);
+        compacted_to = self.finish_purge(&header).await?.unwrap_or(compacted_to);
+        // The history gives up its space on demand, so it must not shorten the snapshot interval.
+        let history_bytes = self.store.history.bytes();
+        let free_bytes =
+            self.store.disk.free_bytes().map_or(0, |free| free.saturating_add(history_bytes));
         self.report(LogEvent::SnapshotSaved { meta: header.meta, compacted_to, free_bytes }).await;
         Ok(())
     }
@@ -98,13 +102,16 @@ impl<D: Disk> LogWriter<D> {
         number: u64,
         error: StoreError,
     ) -> Result<(), StoreError> {
-        if !error.is_no_space() && !is_not_found(&error) {
+        if !error.is_no_space() && !error.is_not_found() {
             return Err(error);
         }
         let Some(saving) = self.saving.take_if(|saving| saving.number == number) else {
             return Ok(());
         };
         remove_if_exists(&*self.store.disk, &snapshot::local_temp_name(saving.meta.index))?;
+        if error.is_no_space() {
+            self.store.clear_history().await?;
+        }
         coverage::reached(Mark::SnapshotNotSaved);
         self.report(LogEvent::SnapshotFailed { error }).await;
         Ok(())
@@ -120,6 +127,7 @@ impl<D: Disk> LogWriter<D> {
         let (number, name) = (self.receives, receive::temp_name(self.receives));
         let path = self.store.disk.describe(&name);
         let SnapshotMeta { bytes, checksum, .. } = incoming.meta;
+        self.store.make_space(bytes)?;
         match self.create_receive_file(&name, bytes) {
             Ok(file) => {
                 let offset = snapshot::header_len(&incoming.meta);
@@ -153,6 +161,7 @@ impl<D: Disk> LogWriter<D> {
             Ok(Some(false)) => Some(ReceiveOutcome::Damaged),
             Ok(None) => None,
             Err(error) if error.is_no_space() => {
+                self.store.clear_history().await?;
                 coverage::reached(Mark::InstallAwaitedSpace);
                 if self.had_space {
                     tracing::error!(
@@ -235,6 +244,7 @@ impl<D: Disk> LogWriter<D> {
             match self.store.install_snapshot(meta, &received).await {
                 Ok(()) => {}
                 Err(error) if error.is_no_space() => {
+                    self.store.clear_history().await?;
                     self.install = Some(install);
                     coverage::reached(Mark::InstallAwaitedSpace);
                     self.set_space_available(false).await;
@@ -261,13 +271,16 @@ impl<D: Disk> LogWriter<D> {
     }
 
     /// Replaces all snapshots on disk with a received one. The old snapshots may hold a diverged
-    /// state, and recovery must not fall back to them. They are therefore durably removed before
-    /// completion is reported.
+    /// state, and neither recovery nor a replay of the history may use them. They are therefore
+    /// durably removed before completion is reported.
     pub(super) async fn replace_snapshots(
         &mut self,
         meta: SnapshotMeta,
         received: u64,
     ) -> Result<(), StoreError> {
+        if !is_injected(Canary::HistoryKeepsDiverged) {
+            self.store.clear_history().await?;
+        }
         match self.store.install_snapshot(&meta, &receive::temp_name(received)).await {
             Err(error) if error.is_no_space() => {
                 self.report(LogEvent::SnapshotsReplaced(None)).await;

@@ -1,0 +1,173 @@
+//! Reads the snapshots and the committed log of a data directory, including its history, or of an
+//! archive. It takes no lock and writes nothing, so a node may be running on the directory.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use super::stream::{LogRecord, RecordStream};
+use super::{archive, files, original_name};
+use crate::ports::{Disk, File};
+use crate::storage::backup::{self, Origin, file_set};
+use crate::storage::dir::read_up_to;
+use crate::storage::wal::log_end::LogEnd;
+use crate::storage::wal::segment::{segment_name, segment_of};
+use crate::storage::{IoContext, NodeMeta, StoreError, snapshot};
+
+/// A snapshot in a data directory or an archive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HistorySnapshot {
+    /// The index of the last entry in the state.
+    pub index: u64,
+    /// The Unix time in milliseconds at which the node saved or received the snapshot.
+    pub saved_ms: u64,
+    /// The size of the encoded state.
+    pub bytes: u64,
+    /// The offset of the state in the file.
+    pub(super) offset: u64,
+    pub(super) checksum: u32,
+}
+
+/// The snapshots and segments that a directory held when it was opened.
+pub struct HistoryReader<'a, D> {
+    pub(super) disk: &'a D,
+    pub(super) storage_id: u128,
+    /// `None` for an archive.
+    meta: Option<NodeMeta>,
+    snapshots: Vec<HistorySnapshot>,
+    pub(super) segments: Vec<u64>,
+    recorded_end: u64,
+    damage: Vec<String>,
+}
+
+impl<'a, D: Disk> HistoryReader<'a, D> {
+    /// Lists a directory and reads the headers of its snapshots. Returns `None` if the directory
+    /// holds neither a node's data nor an archive.
+    ///
+    /// # Errors
+    /// Returns an error if the directory is unreadable, or if its file `meta` is damaged.
+    pub fn open(disk: &'a D) -> Result<Option<Self>, StoreError> {
+        let operation = || format!("list {}", disk.describe(""));
+        let mut names = disk.list().context(operation)?;
+        let meta = NodeMeta::load(disk, &names)?.map(|(meta, _)| meta);
+        let mut archived = names.iter().filter(|name| archive::original_name(name).is_some());
+        let storage_id = match &meta {
+            Some(meta) => Some(meta.storage_id),
+            None => archived.find_map(|name| Some(files::provenance(disk, name)?.0)),
+        };
+        let Some(storage_id) = storage_id else { return Ok(None) };
+        // The end is read before the list of segments, so that it cannot be ahead of that list.
+        let end = LogEnd::read(disk, Some(storage_id), &names)?;
+        if meta.is_none() {
+            names = names
+                .iter()
+                .filter_map(|name| archive::original_name(name))
+                .map(str::to_owned)
+                .collect();
+        } else if backup::read_origin(disk, Some(storage_id), &names)? == Origin::Copy {
+            names = file_set::classify(disk, storage_id, &names)?.current;
+        } else {
+            // A listing can miss a file that is renamed at the same time.
+            names.extend(disk.list().context(operation)?);
+        }
+        let names: BTreeSet<&str> =
+            names.iter().map(|name| original_name(name).unwrap_or(name)).collect();
+        let mut reader = Self {
+            disk,
+            storage_id,
+            meta,
+            snapshots: Vec::new(),
+            segments: names.iter().filter_map(|name| segment_of(name)).collect(),
+            recorded_end: end.map_or(0, |end| end.position().index),
+            damage: Vec::new(),
+        };
+        for index in names.iter().filter_map(|name| snapshot::index_of(name)) {
+            reader.add_snapshot(index)?;
+        }
+        Ok(Some(reader))
+    }
+
+    fn add_snapshot(&mut self, index: u64) -> Result<(), StoreError> {
+        match files::snapshot_header(self.disk, self.storage_id, index) {
+            Ok(header) => self.snapshots.push(HistorySnapshot {
+                index,
+                saved_ms: header.saved_ms,
+                bytes: header.meta.bytes,
+                offset: snapshot::header_len(&header.meta),
+                checksum: header.meta.checksum,
+            }),
+            Err(error @ StoreError::Damaged { .. }) => self.damage.push(error.to_string()),
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Returns the snapshots with an intact header, oldest first.
+    pub fn snapshots(&self) -> &[HistorySnapshot] {
+        &self.snapshots
+    }
+
+    /// Returns a description of each snapshot whose header is damaged.
+    pub fn damage(&self) -> &[String] {
+        &self.damage
+    }
+
+    /// Returns the last index of the log as the node last recorded it, or 0 if it is unknown.
+    pub const fn recorded_end(&self) -> u64 {
+        self.recorded_end
+    }
+
+    /// Returns whether the node's state has diverged and has not been repaired yet. Its snapshots
+    /// must not be used until then.
+    pub fn is_diverged(&self) -> bool {
+        self.meta.as_ref().is_some_and(|meta| meta.diverged_from.is_some())
+    }
+
+    /// Opens a snapshot. Returns a function that reads up to `len` bytes at an offset of the
+    /// encoded state. The bytes are not verified.
+    ///
+    /// # Errors
+    /// Returns an error if the file cannot be opened.
+    pub fn open_snapshot(
+        &self,
+        snapshot: HistorySnapshot,
+    ) -> Result<impl Fn(u64, usize) -> Result<Vec<u8>, StoreError> + use<D>, StoreError> {
+        let (file, path) = files::open(self.disk, &snapshot::name(snapshot.index))?;
+        Ok(move |at, len| {
+            read_up_to(&file, snapshot.offset + at, len).context(|| format!("read {path}"))
+        })
+    }
+
+    /// Streams the log from a position before the entry that follows `index`, or from its beginning
+    /// if there is no such position.
+    pub fn records_after(&self, index: u64) -> impl Iterator<Item = Result<LogRecord, StoreError>> {
+        // If a segment starts at or before `index`, every later entry is in it or after it.
+        let starts_early_enough = |segment: &u64| {
+            let opened = files::open_segment(self.disk, self.storage_id, *segment).ok();
+            let first = opened.and_then(|(mut cursor, _)| cursor.read_group().ok()?);
+            first.and_then(|it| it.prologue.prev_index).is_some_and(|start| start < index)
+        };
+        let first = self.segments.partition_point(starts_early_enough).saturating_sub(1);
+        let first =
+            Some(first).filter(|at| self.segments.get(*at).is_some_and(starts_early_enough));
+        let is_sole_voter = self.meta.as_ref().is_some_and(|meta| {
+            meta.voter_set.voters == [meta.node_id] && meta.voter_set.outgoing.is_empty()
+        });
+        let segments = &self.segments[first.unwrap_or(0)..];
+        RecordStream::new(self.disk, self.storage_id, segments, is_sole_voter)
+    }
+
+    /// Makes the entries that have been read so far durable. A node that does not sync every write
+    /// could otherwise lose them in a power failure, and reuse their indexes.
+    pub(super) async fn sync_log(&self) -> Result<(), StoreError> {
+        let Some(name) = self.segments.last().map(|last| segment_name(*last)) else {
+            return Ok(());
+        };
+        let (mut file, path) = files::open(self.disk, &name)?;
+        match file.sync().await {
+            // Nothing is written to a file system that cannot be synced.
+            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(()),
+            synced => synced.context(|| format!("sync {path}")),
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Decides which obsolete files to keep as history. It does no I/O.
+//!
+//! A replay starts at a *base*: a snapshot, or the empty state before entry 1. The history is
+//! trimmed one base at a time, oldest first, and a segment is kept while a base needs it. The base
+//! before the last flush is the exception: unless it is too old, it goes after all others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use steadfast_core::base::canary::{Canary, is_injected};
+
+use super::{HistoryPolicy, HistorySummary, history_name};
+use crate::storage::snapshot::{self, SnapshotHeader};
+use crate::storage::wal::segment::{segment_name, segment_of};
+use crate::types::LogEntry;
+
+/// Whether the log in this directory began with entry 1.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum LogStart {
+    /// The log has no entry yet.
+    #[default]
+    Empty,
+    /// The log began with entry 1, but no entry has had a stamp yet.
+    Unstamped,
+    /// The Unix time in milliseconds of the first stamp.
+    At(u64),
+    /// The log began with a snapshot, or its beginning has been trimmed.
+    Missing,
+}
+
+struct RetainedSnapshot {
+    bytes: u64,
+    saved_ms: u64,
+}
+
+struct RetainedSegment {
+    bytes: u64,
+    /// No entry above this index has to be read from the segment.
+    last_index: u64,
+}
+
+/// The files of the history. Methods that take `current` need the headers of the snapshots that the
+/// log still uses. Methods that drop files return their names on disk, for the caller to remove.
+#[derive(Default)]
+pub(in crate::storage) struct RetainedFiles {
+    policy: HistoryPolicy,
+    snapshots: BTreeMap<u64, RetainedSnapshot>,
+    segments: BTreeMap<u64, RetainedSegment>,
+    /// Files that keep their original names until a backup has finished.
+    unrenamed: BTreeSet<String>,
+    /// For each base, the Unix time in milliseconds of the last state that depends on it. It is not
+    /// derived from the next base each time, because that one may be trimmed first.
+    end_times: BTreeMap<u64, u64>,
+    log_start: LogStart,
+    /// The index of the last entry that flushed a database, or 0.
+    last_flush: u64,
+}
+
+impl RetainedFiles {
+    pub(in crate::storage) const fn policy(&self) -> HistoryPolicy {
+        self.policy
+    }
+
+    pub(in crate::storage) const fn set_policy(&mut self, policy: HistoryPolicy) {
+        self.policy = policy;
+    }
+
+    pub(super) const fn set_last_flush(&mut self, index: u64) {
+        self.last_flush = index;
+    }
+
+    /// Returns whether [`Self::observe`] needs more entries.
+    pub(super) const fn awaits_log_start(&self) -> bool {
+        matches!(self.log_start, LogStart::Empty | LogStart::Unstamped)
+    }
+
+    /// Learns the time of the log's beginning from the next entries of its first segment.
+    #[inline]
+    pub(in crate::storage) fn observe(&mut self, entries: &[LogEntry]) {
+        for entry in entries {
+            self.log_start = match self.log_start {
+                LogStart::At(_) | LogStart::Missing => return,
+                LogStart::Empty if entry.index != 1 => LogStart::Missing,
+                _ => entry.wall_ms().map_or(LogStart::Unstamped, LogStart::At),
+            };
+        }
+    }
+
+    pub(super) const fn forget_log_start(&mut self) {
+        self.log_start = LogStart::Missing;
+    }
+
+    /// Adds a snapshot that still has its original name.
+    pub(in crate::storage) fn add_snapshot(&mut self, header: &SnapshotHeader) {
+        let bytes = snapshot::header_len(&header.meta) + header.meta.bytes;
+        let saved_ms = header.saved_ms;
+        self.snapshots.insert(header.meta.index, RetainedSnapshot { bytes, saved_ms });
+        self.unrenamed.insert(snapshot::name(header.meta.index));
+    }
+
+    /// Adds a segment that still has its original name.
+    pub(super) fn add_segment(&mut self, segment: u64, last_index: u64, bytes: u64) {
+        self.segments.insert(segment, RetainedSegment { bytes, last_index });
+        self.unrenamed.insert(segment_name(segment));
+    }
+
+    /// Returns whether the file is part of the history and had yet to be renamed. From now on, it
+    /// counts as renamed.
+    pub(super) fn mark_renamed(&mut self, name: &str) -> bool {
+        self.unrenamed.remove(name)
+    }
+
+    /// Returns whether the file that originally had this name is part of the history.
+    pub(super) fn contains(&self, name: &str) -> bool {
+        segment_of(name).is_some_and(|segment| self.segments.contains_key(&segment))
+            || snapshot::index_of(name).is_some_and(|index| self.snapshots.contains_key(&index))
+    }
+
+    /// Drops the file that originally had this name. Returns its name on disk if it was renamed.
+    /// Otherwise it is still queued as an obsolete file, and is removed as one.
+    pub(super) fn forget(&mut self, name: &str) -> Option<String> {
+        if let Some(segment) = segment_of(name) {
+            self.segments.remove(&segment);
+            if segment == 1 {
+                self.forget_log_start();
+            }
+        } else if let Some(index) = snapshot::index_of(name) {
+            self.snapshots.remove(&index);
+        }
+        (!self.unrenamed.remove(name)).then(|| history_name(name))
+    }
+
+    /// Returns whether trimming can free any space before a running backup has finished.
+    pub(super) fn has_renamed_files(&self) -> bool {
+        self.snapshots.len() + self.segments.len() > self.unrenamed.len()
+    }
+
+    pub(in crate::storage) fn bytes(&self) -> u64 {
+        let snapshots = self.snapshots.values().map(|snapshot| snapshot.bytes);
+        snapshots.chain(self.segments.values().map(|segment| segment.bytes)).sum()
+    }
+
+    pub(super) fn summary(&self, current: &[SnapshotHeader]) -> HistorySummary {
+        let retained = self.snapshots.values().map(|snapshot| snapshot.saved_ms);
+        let saved = retained.chain(current.iter().map(|header| header.saved_ms));
+        let oldest_ms = match self.log_start {
+            _ if !self.policy.limits.is_enabled() => 0,
+            LogStart::At(ms) => ms,
+            _ => saved.min().unwrap_or(0),
+        };
+        HistorySummary { bytes: self.bytes(), oldest_ms }
+    }
+
+    /// Drops what exceeds the limits, and the segments that no base needs.
+    pub(super) fn trim(&mut self, current: &[SnapshotHeader]) -> Vec<String> {
+        let limits = self.policy.limits;
+        if !limits.is_enabled() {
+            return self.clear();
+        }
+        let mut dropped = Vec::new();
+        if is_injected(Canary::HistoryNotTrimmed) {
+            return dropped;
+        }
+        self.update_end_times(current);
+        while let Some(base) = self.oldest_base(None).filter(|base| self.is_expired(*base)) {
+            dropped.extend(self.drop_base(base));
+        }
+        dropped.extend(self.drop_segments(current, None));
+        while self.bytes() > limits.bytes_max {
+            dropped.extend(self.shrink(current));
+        }
+        dropped
+    }
+
+    /// Drops all files.
+    pub(super) fn clear(&mut self) -> Vec<String> {
+        let snapshots = self.snapshots.keys().map(|index| snapshot::name(*index));
+        let names: Vec<_> =
+            snapshots.chain(self.segments.keys().map(|n| segment_name(*n))).collect();
+        names.iter().filter_map(|name| self.forget(name)).collect()
+    }
+
+    /// Gives up the least valuable part of the history. Repeated calls drop all files.
+    pub(super) fn shrink(&mut self, current: &[SnapshotHeader]) -> Vec<String> {
+        let protected = self.base_before_flush(current);
+        if let Some(base) = self.oldest_base(protected) {
+            let mut dropped = Vec::from_iter(self.drop_base(base));
+            dropped.extend(self.drop_segments(current, protected.filter(|it| *it < base)));
+            return dropped;
+        }
+        let segments = self.segments.len();
+        let dropped = self.drop_segments(current, protected);
+        if self.segments.len() < segments { dropped } else { self.clear() }
+    }
+
+    /// Returns the bases whose removal would free files of the history, oldest first.
+    fn bases(&self) -> impl DoubleEndedIterator<Item = u64> {
+        let has_start = self.log_start != LogStart::Missing && self.segments.contains_key(&1);
+        has_start.then_some(0).into_iter().chain(self.snapshots.keys().copied())
+    }
+
+    fn oldest_base(&self, except: Option<u64>) -> Option<u64> {
+        self.bases().find(|base| Some(*base) != except)
+    }
+
+    /// Returns the base that the state before the last flush depends on, if it is in the history.
+    fn base_before_flush(&self, current: &[SnapshotHeader]) -> Option<u64> {
+        let base = self.bases().rfind(|base| *base < self.last_flush)?;
+        let is_later =
+            |header: &SnapshotHeader| (base..self.last_flush).contains(&header.meta.index);
+        (!current.iter().any(is_later)).then_some(base)
+    }
+
+    /// Ends each new base where the next one begins.
+    fn update_end_times(&mut self, current: &[SnapshotHeader]) {
+        let retained = self.snapshots.iter().map(|(index, it)| (*index, it.saved_ms));
+        let all = retained.chain(current.iter().map(|it| (it.meta.index, it.saved_ms)));
+        let all: BTreeMap<u64, u64> = all.collect();
+        let end_time = |base| {
+            let next = all.range(base + 1..).next().map_or(0, |(_, saved_ms)| *saved_ms);
+            (base, self.end_times.get(&base).map_or(next, |known| next.min(*known)))
+        };
+        self.end_times = self.bases().map(end_time).collect();
+    }
+
+    /// Records that the log has a gap soon after `last_index` and `end_ms`, which ends the bases
+    /// before it.
+    pub(super) fn add_gap(&mut self, last_index: u64, end_ms: u64) {
+        let bases: Vec<u64> = self.bases().filter(|base| *base < last_index).collect();
+        self.end_times.extend(bases.into_iter().map(|base| (base, end_ms)));
+    }
+
+    fn is_expired(&self, base: u64) -> bool {
+        let age_ms = self.policy.now_ms.saturating_sub(self.end_times[&base]);
+        u128::from(age_ms) > self.policy.limits.retention.as_millis()
+    }
+
+    fn drop_base(&mut self, base: u64) -> Option<String> {
+        if base == 0 {
+            self.forget_log_start();
+            return None;
+        }
+        self.forget(&snapshot::name(base))
+    }
+
+    /// Drops the segments that no base needs. The base `until_flush` needs only the segments up to
+    /// the last flush, and one more, which may hold the commit index that covers the flush.
+    fn drop_segments(
+        &mut self,
+        current: &[SnapshotHeader],
+        until_flush: Option<u64>,
+    ) -> Vec<String> {
+        let current = current.iter().map(|header| header.meta.index);
+        let oldest = current.chain(self.oldest_base(until_flush)).min().unwrap_or(u64::MAX);
+        let mut from_flush =
+            self.segments.iter().skip_while(|(_, it)| it.last_index < self.last_flush);
+        let last_for_flush = from_flush.nth(1).map_or(u64::MAX, |(segment, _)| *segment);
+        let (mut unneeded, mut reached) = (Vec::new(), 0);
+        for (segment, retained) in &self.segments {
+            // A segment without entries belongs to the same bases as the one before it.
+            reached = reached.max(retained.last_index);
+            let is_needed_by = |base| base == 0 || reached > base;
+            let is_for_flush = until_flush.is_some_and(is_needed_by) && *segment <= last_for_flush;
+            if !is_needed_by(oldest) && !is_for_flush {
+                unneeded.push(segment_name(*segment));
+            }
+        }
+        unneeded.iter().filter_map(|name| self.forget(name)).collect()
+    }
+}

@@ -1,0 +1,293 @@
+//! Tests of the retained history and the archive: which entries stay readable, in which order they
+//! are given up, and that they never take space that the log needs.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use steadfast_replication::ports::{Disk as _, File as _};
+use steadfast_replication::storage::memory::MemoryDisk;
+use steadfast_replication::storage::{
+    Archive, ArchiveError, ArchiveReport, HistoryLimits, HistoryPolicy, HistoryReader, LogConfig,
+    LogEvent, LogRecord, LogRequest,
+};
+use steadfast_replication::types::{Checkpoint, HardState, LogEntry, RecordedDigests};
+use tokio::time::Instant;
+
+use super::log_harness::{LogHarness, LogOp, SMALL_SEGMENTS, SplitMix64, entry, run};
+
+const LIMITS: HistoryLimits =
+    HistoryLimits { retention: Duration::from_secs(100), bytes_max: u64::MAX };
+const CONFIG: LogConfig = LogConfig { history: LIMITS, ..SMALL_SEGMENTS };
+const SNAPSHOT: LogOp = LogOp::Snapshot { back: 0 };
+
+async fn start(disk: &MemoryDisk) -> LogHarness {
+    LogHarness::start(disk.clone(), CONFIG).await.expect("the log should open").0
+}
+
+/// Appends committed entries. Three of them fill a segment.
+async fn append(harness: &mut LogHarness, count: u64) {
+    for _ in 0..count {
+        let (index, state) = (harness.current().last().0 + 1, harness.current().hard_state);
+        let state = HardState { term: state.term.max(1), commit: index, ..state };
+        harness.append(vec![entry(index, state.term, 450)], Some(state)).await;
+        assert!(harness.settle().await);
+    }
+}
+
+/// Appends 20 entries and saves a snapshot, `count` times.
+async fn rounds(harness: &mut LogHarness, count: u64) {
+    for _ in 0..count {
+        append(harness, 20).await;
+        assert!(harness.execute(&SNAPSHOT).await);
+    }
+}
+
+async fn trim(harness: &mut LogHarness, bytes_max: u64, now_ms: u64) {
+    let limits = HistoryLimits { bytes_max, ..LIMITS };
+    harness.send(LogRequest::TrimHistory(HistoryPolicy { limits, now_ms, state_bytes: 0 })).await;
+    assert!(harness.execute(&LogOp::Idle).await);
+}
+
+async fn record_flush(harness: &mut LogHarness, index: u64) {
+    let flush = Some(Checkpoint { index, digest: 7 }.into());
+    harness.send(LogRequest::RecordDigests(RecordedDigests { state: None, flush })).await;
+}
+
+fn reader(disk: &MemoryDisk) -> HistoryReader<'_, MemoryDisk> {
+    HistoryReader::open(disk).expect("the disk is readable").expect("the disk has data")
+}
+
+fn records(disk: &MemoryDisk) -> Vec<LogRecord> {
+    reader(disk).records_after(0).map(|record| record.expect("the disk is readable")).collect()
+}
+
+fn entries(disk: &MemoryDisk) -> Vec<LogEntry> {
+    let entry = |record| if let LogRecord::Entry(entry) = record { Some(entry) } else { None };
+    records(disk).into_iter().filter_map(entry).collect()
+}
+
+fn snapshots(disk: &MemoryDisk) -> Vec<u64> {
+    reader(disk).snapshots().iter().map(|snapshot| snapshot.index).collect()
+}
+
+fn has_entries(disk: &MemoryDisk, indexes: RangeInclusive<u64>) -> bool {
+    let found = entries(disk).into_iter().map(|entry| entry.index);
+    found.filter(|index| indexes.contains(index)).eq(indexes.clone())
+}
+
+fn bytes(disk: &MemoryDisk, prefix: &str) -> u64 {
+    let files = disk.files().into_iter().filter(|(name, _)| name.starts_with(prefix));
+    files.map(|(_, bytes)| bytes.len() as u64).sum()
+}
+
+#[test]
+fn history_costs_no_writes_and_survives_lost_renames() {
+    run(async {
+        let (disk, plain) = (MemoryDisk::default(), MemoryDisk::default());
+        let mut harness = start(&disk).await;
+        let mut without = LogHarness::start(plain.clone(), SMALL_SEGMENTS).await.expect("open").0;
+        rounds(&mut harness, 4).await;
+        for seed in 0..40 {
+            let mut rng = SplitMix64(seed);
+            let files = disk.files().into_iter().map(|(name, bytes)| {
+                let original = name.strip_prefix("history-").filter(|_| rng.below(2) == 0);
+                (original.unwrap_or(&name).to_owned(), bytes)
+            });
+            let cut = MemoryDisk::with_files(files.collect());
+            let mut restarted = start(&cut).await;
+            trim(&mut restarted, u64::MAX, 0).await;
+            rounds(&mut restarted, 2).await;
+            assert!(has_entries(&cut, 1..=120), "seed {seed}");
+            assert_eq!(snapshots(&cut), [20, 40, 60, 80, 100, 120], "seed {seed}");
+        }
+        rounds(&mut without, 4).await;
+        assert!(without.execute(&LogOp::Idle).await);
+        assert!(disk.operations() <= plain.operations());
+        assert_eq!((bytes(&plain, "history-"), snapshots(&plain)), (0, vec![60, 80]));
+    });
+}
+
+#[test]
+fn replaced_and_uncommitted_entries_are_left_out() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let mut harness = start(&disk).await;
+        append(&mut harness, 5).await;
+        let uncommitted = LogOp::Append { count: 3, bytes: 450 };
+        assert!(harness.execute(&uncommitted).await);
+        assert!(matches!(records(&disk).last(), Some(LogRecord::Uncommitted(8))));
+        let state = HardState { term: 2, vote: 0, commit: 6 };
+        harness.append(vec![entry(6, 2, 10)], Some(state)).await;
+        assert!(harness.execute(&uncommitted).await);
+        // The snapshot commits a higher index, but not entries 7 to 9 of this log.
+        assert!(harness.execute(&LogOp::Install { ahead: 2, contradicting: false }).await);
+        append(&mut harness, 1).await;
+        let found: Vec<_> = entries(&disk).iter().map(|it| (it.index, it.term)).collect();
+        assert_eq!(found, [(1, 1), (2, 1), (3, 1), (4, 1), (5, 1), (6, 2), (13, 3)]);
+    });
+}
+
+/// The flush is known after a restart, although its record is no longer in the current log.
+#[test]
+fn state_before_the_last_flush_is_trimmed_last() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let mut harness = start(&disk).await;
+        rounds(&mut harness, 2).await;
+        append(&mut harness, 3).await;
+        record_flush(&mut harness, 43).await;
+        rounds(&mut harness, 5).await;
+        harness.close().await;
+        let (mut harness, mut seen) = (start(&disk).await, vec![snapshots(&disk)]);
+        while let size @ 1.. = bytes(&disk, "history-") {
+            assert!(snapshots(&disk).contains(&40) && has_entries(&disk, 41..=43));
+            trim(&mut harness, size - 1, 0).await;
+            assert!(bytes(&disk, "history-") < size);
+            seen.push(snapshots(&disk));
+        }
+        seen.dedup();
+        let history: Vec<&[u64]> = seen.iter().map(|all| &all[..all.len() - 2]).collect();
+        let expected: [&[u64]; 6] =
+            [&[20, 40, 63, 83, 103], &[40, 63, 83, 103], &[40, 83, 103], &[40, 103], &[40], &[]];
+        assert_eq!(history, expected);
+    });
+}
+
+/// The state before a flush expires too, even if the history after it was trimmed for its size.
+#[test]
+fn history_covers_the_retention_time_and_no_more() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let mut harness = start(&disk).await;
+        for seconds in [10, 20, 30, 40, 50, 60] {
+            trim(&mut harness, u64::MAX, seconds * 1000).await;
+            rounds(&mut harness, 1).await;
+        }
+        record_flush(&mut harness, 41).await;
+        trim(&mut harness, u64::MAX, 120_000).await;
+        assert!(snapshots(&disk)[0] == 20 && has_entries(&disk, 21..=120));
+        assert!(!has_entries(&disk, 1..=1));
+        trim(&mut harness, u64::MAX, 120_001).await;
+        assert_eq!(snapshots(&disk), [40, 60, 80, 100, 120]);
+        trim(&mut harness, bytes(&disk, "history-") - 1, 130_000).await;
+        assert_eq!(snapshots(&disk), [40, 80, 100, 120]);
+        trim(&mut harness, u64::MAX, 130_001).await;
+        assert!(snapshots(&disk)[0] == 80 && has_entries(&disk, 81..=120));
+    });
+}
+
+#[test]
+fn history_gives_way_on_a_small_disk() {
+    run(async {
+        let disk = MemoryDisk::default();
+        disk.set_capacity(Some(100_000));
+        let mut harness = start(&disk).await;
+        rounds(&mut harness, 20).await;
+        assert!(bytes(&disk, "history-") > 10_000);
+        // Another program fills the disk while a backup is running.
+        disk.set_read_since(Some(Instant::now()));
+        disk.set_capacity(Some(bytes(&disk, "")));
+        append(&mut harness, 10).await;
+        assert!(harness.execute(&SNAPSHOT).await);
+        assert_eq!((harness.no_space_events, harness.snapshots), (0, 21));
+    });
+}
+
+#[test]
+fn history_gives_way_at_startup() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let mut harness = start(&disk).await;
+        rounds(&mut harness, 6).await;
+        harness.close().await;
+        disk.set_capacity(Some(bytes(&disk, "")));
+        let mut harness = start(&disk).await;
+        rounds(&mut harness, 1).await;
+        assert_eq!((harness.no_space_events, harness.snapshots), (0, 1));
+    });
+}
+
+#[test]
+fn backup_sees_no_rename_and_its_restore_drops_later_history() {
+    run(async {
+        let disk = MemoryDisk::default().with_creation_times(1);
+        let mut harness = start(&disk).await;
+        rounds(&mut harness, 3).await;
+        let backup = disk.files();
+        disk.set_read_since(Some(Instant::now()));
+        rounds(&mut harness, 4).await;
+        trim(&mut harness, bytes(&disk, "history-") * 3, 0).await;
+        assert!(backup.keys().all(|name| disk.files().contains_key(name) || name == "spare"));
+        disk.set_read_since(None);
+        trim(&mut harness, u64::MAX, 0).await;
+        assert!(disk.files().contains_key("history-snapshot-0000000000000064"));
+        harness.close().await;
+
+        for (name, bytes) in &backup {
+            let _ = disk.remove(name); // the file may be gone
+            disk.create(name).and_then(|mut file| file.write_at(bytes, 0)).expect("unpack");
+        }
+        for _ in 0..2 {
+            assert_eq!(snapshots(&disk), [20, 40, 60]);
+            assert!(has_entries(&disk, 1..=60) && entries(&disk).len() == 60);
+            start(&disk).await.close().await;
+        }
+    });
+}
+
+#[test]
+fn purge_leaves_one_snapshot_and_no_earlier_entry() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let mut harness = start(&disk).await;
+        rounds(&mut harness, 4).await;
+        append(&mut harness, 2).await;
+        disk.set_read_since(Some(Instant::now()));
+        harness.send(LogRequest::PurgeHistory { ticket: 9 }).await;
+        while !matches!(harness.event().await, Some(LogEvent::PurgeStarted { index: 82 })) {}
+        assert_eq!(bytes(&disk, "history-"), 0);
+        assert!(harness.execute(&LogOp::Snapshot { back: 1 }).await);
+        assert!(has_entries(&disk, 82..=82), "that snapshot is too old to complete the purge");
+        assert!(harness.execute(&SNAPSHOT).await);
+        assert_eq!((snapshots(&disk), entries(&disk)), (vec![82], vec![]));
+        append(&mut harness, 1).await;
+        harness.close().await;
+        assert_eq!(start(&disk).await.current().last(), (83, 1));
+    });
+}
+
+async fn update(archive: &MemoryDisk, source: &MemoryDisk) -> Result<ArchiveReport, ArchiveError> {
+    Ok(Archive::open(archive)?.update(&reader(source), &|_| ()).await?.1)
+}
+
+#[test]
+fn archive_continues_where_it_ended_and_reports_gaps() {
+    run(async {
+        let (disk, archive) = (MemoryDisk::default(), MemoryDisk::default());
+        let mut harness = start(&disk).await;
+        record_flush(&mut harness, 1).await;
+        append(&mut harness, 7).await;
+        assert_eq!(update(&archive, &disk).await.expect("update").entries, 7);
+        let (first, old_log) = (archive.files(), MemoryDisk::with_files(disk.files()));
+        assert_eq!(update(&archive, &disk).await.expect("update"), ArchiveReport::default());
+        rounds(&mut harness, 3).await;
+        assert_eq!(update(&archive, &disk).await.expect("update").entries, 60);
+        assert_eq!(entries(&archive), entries(&disk));
+        assert!(first.iter().all(|(name, bytes)| archive.files()[name] == *bytes));
+        assert!(records(&archive).iter().any(|it| matches!(it, LogRecord::Digests(_))));
+
+        trim(&mut harness, 0, 0).await;
+        rounds(&mut harness, 3).await;
+        let report = update(&archive, &disk).await.expect("update");
+        assert_eq!((report.gaps, report.snapshots), (vec![68..=107], vec![107]));
+        let durable = archive.after_power_cut(|| false);
+        assert!(has_entries(&durable, 1..=67) && has_entries(&durable, 108..=127));
+
+        // A node that was restored from a backup is first behind the archive, and then differs.
+        assert!(matches!(update(&archive, &old_log).await, Err(ArchiveError::OtherLog(127))));
+        let mut restored = start(&old_log).await;
+        assert!(restored.execute(&LogOp::NewTerm { replaced: 0 }).await);
+        append(&mut restored, 130).await;
+        assert!(matches!(update(&archive, &old_log).await, Err(ArchiveError::OtherLog(127))));
+    });
+}
