@@ -9,8 +9,10 @@ use clap_complete::Shell;
 use steadfast_core::commands::REDIS_VERSION;
 use steadfast_server::config::{Directive, Effect, SECTIONS, Section};
 
+use crate::archive::ArchiveArgs;
 use crate::client::args::NodeArgs;
 use crate::cluster::args::ClusterArgs;
+use crate::history::HistoryCommand;
 use crate::inspect::InspectTarget;
 use crate::migrate::args::{ExportArgs, ImportArgs, RestoreArgs};
 use crate::recover::RecoverArgs;
@@ -106,10 +108,15 @@ pub(crate) enum Command {
     /// Back up a running node or cluster to an RDB file that `restore` and Redis can load.
     Backup(BackupArgs),
     /// Load a backup or a dump.rdb into a node or a new cluster, including users and replicated
-    /// settings.
+    /// settings. With --to, bring back the keys of an earlier point in time instead.
     Restore(RestoreArgs),
     /// Export a data directory to an RDB file that Redis can load.
     Export(ExportArgs),
+    /// List the points in time that can be restored, show the changes to a key, or erase the past.
+    #[command(subcommand)]
+    History(HistoryCommand),
+    /// Copy a running node's log to another directory continuously, for `restore --to`.
+    Archive(ArchiveArgs),
     /// Build a new data directory from the directories of stopped nodes. Use this after quorum loss
     /// or corruption, or if a request in the log cannot be applied.
     Recover(RecoverArgs),
@@ -148,6 +155,7 @@ impl Command {
             Self::Backup(args) => Some(&mut args.node),
             Self::Import(args) => Some(&mut args.target),
             Self::Restore(args) => Some(&mut args.target),
+            Self::History(HistoryCommand::Purge(args)) => Some(&mut args.node),
             _ => None,
         }
     }
@@ -236,7 +244,9 @@ mod tests {
 
     #[test]
     fn tools_share_the_connection_options() {
-        for tool in ["cluster status", "backup file", "restore file", "import file"] {
+        for tool in
+            ["cluster status", "backup file", "restore file", "import file", "history purge"]
+        {
             for options in ["-h db -p 7 --user me -a p@ss --tls", "-u rediss://me:p%40ss@db:7"] {
                 let line = format!("steadfast {tool} {options}");
                 let mut parsed = CommandLine::parse_argv(line.split(' ').map(OsString::from));

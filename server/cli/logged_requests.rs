@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use steadfast_core::entry::{self, BatchPart, Call, Op, Request, RequestBody};
 
-/// A summary truncates the command name and the first argument to this many bytes each.
+/// A summary truncates the command name and each argument to this many bytes.
 const SHOWN_BYTES_MAX: usize = 64;
 /// A summary lists at most this many of a transaction's commands.
 const SHOWN_CALLS_MAX: usize = 8;
@@ -59,22 +59,34 @@ impl RequestNumbers {
 /// Summarizes a request in one line: each command with its first argument, which is usually the
 /// key. Values are not shown.
 pub(crate) fn summary(request: &Request<'_>) -> String {
-    let description = match &request.body {
-        RequestBody::Command(call) => call_summary(call),
+    let once = request.once.map(|id| format!(", ONCE {} {}", id.session.escape_ascii(), id.number));
+    format!("{} (user {}{})", commands(request, 1), user(request), once.unwrap_or_default())
+}
+
+/// Returns the ACL user that a request runs as.
+pub(crate) fn user(request: &Request<'_>) -> String {
+    let user = request.principal.map_or(&b"default"[..], |principal| principal.user);
+    user.escape_ascii().to_string()
+}
+
+/// Describes the commands of a request in one line, each with its first `arguments` arguments.
+pub(crate) fn commands(request: &Request<'_>, arguments: usize) -> String {
+    match &request.body {
+        RequestBody::Command(call) => call_summary(call, arguments),
         RequestBody::Transaction(transaction) => {
-            let shown = transaction.calls().take(SHOWN_CALLS_MAX).map(|call| call_summary(&call));
+            let shown = transaction
+                .calls()
+                .take(SHOWN_CALLS_MAX)
+                .map(|call| call_summary(&call, arguments));
             let more = transaction.calls().count().saturating_sub(SHOWN_CALLS_MAX);
             let more = (more > 0).then(|| format!("{more} more commands"));
             format!("MULTI: {}", shown.chain(more).collect::<Vec<_>>().join(", "))
         }
         RequestBody::Unblock { client, .. } => format!("unblock client {client}"),
-    };
-    let user = request.principal.map_or(&b"default"[..], |principal| principal.user);
-    let once = request.once.map(|id| format!(", ONCE {} {}", id.session.escape_ascii(), id.number));
-    format!("{description} (user {}{})", user.escape_ascii(), once.unwrap_or_default())
+    }
 }
 
-fn call_summary(call: &Call<'_>) -> String {
+fn call_summary(call: &Call<'_>, arguments: usize) -> String {
     let mut argv = Vec::new();
     call.argv_into(&mut argv);
     let shown = |argument: &[u8]| match argument.split_at_checked(SHOWN_BYTES_MAX) {
@@ -82,7 +94,8 @@ fn call_summary(call: &Call<'_>) -> String {
         _ => argument.escape_ascii().to_string(),
     };
     let name = argv.first().map(|name| shown(name)).unwrap_or_default();
-    let key = argv.get(1).map(|key| format!(" \"{}\"", shown(key))).unwrap_or_default();
+    let quoted = argv.iter().skip(1).take(arguments).map(|it| format!(" \"{}\"", shown(it)));
+    let arguments = quoted.collect::<Vec<_>>().concat();
     let db = if call.db == 0 { String::new() } else { format!(" in db {}", call.db) };
-    format!("{name}{key}{db}")
+    format!("{name}{arguments}{db}")
 }

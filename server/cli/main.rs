@@ -2,17 +2,20 @@
 //! directory.
 //!
 //! Each tool declares its own flags, and `args` collects them. Tools do not import each other. They
-//! share `client` for connecting to a running node, and `replay` and `logged_requests` for reading
-//! the log of a stopped node.
+//! share `client` for connecting to a running node, `replay` and `logged_requests` for reading the
+//! log of a stopped node, and `past` for reading the retained history.
 
+mod archive;
 mod args;
 mod check;
 mod client;
 mod cluster;
 mod entrypoint;
+mod history;
 mod inspect;
 mod logged_requests;
 mod migrate;
+mod past;
 mod recover;
 mod redis_cli;
 mod replay;
@@ -76,6 +79,8 @@ fn main() -> ExitCode {
         Command::Backup(args) => redis_cli::backup(&args),
         Command::Restore(args) => migrate::restore(&args),
         Command::Export(args) => migrate::export::run(&args),
+        Command::History(command) => history::run(&command),
+        Command::Archive(args) => archive::run(&args),
         Command::Recover(args) => {
             let mut config = Config::default();
             detect_memory_limit(&mut config);

@@ -263,16 +263,3 @@ impl Sink for SkippingSink<'_> {
         true
     }
 }
-
-/// A sink for state changes that have no client to notify.
-pub(crate) struct NoClients;
-
-impl Sink for NoClients {
-    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
-        false
-    }
-
-    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
-}

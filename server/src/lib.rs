@@ -9,6 +9,7 @@ mod errors;
 mod event_loop;
 mod frontend;
 
+pub mod history;
 pub mod http;
 pub mod import;
 pub mod os;

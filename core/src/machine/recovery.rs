@@ -1,4 +1,4 @@
-//! State changes that only offline recovery (`steadfast recover`) makes: skipping a request, and
+//! State changes that only offline tools make: skipping a request, returning all pending jobs, and
 //! moving a state into a new cluster.
 
 use alloc::vec::Vec;
@@ -29,6 +29,12 @@ impl StateMachine {
         self.state.skip_revisions(writes);
     }
 
+    /// Returns all pending jobs to their queues, so that a copy of the keys includes them.
+    pub fn return_all_jobs(&mut self, sink: &mut dyn Sink) {
+        let nodes: Vec<u64> = self.state.gateways.iter().map(|(node, _)| node).collect();
+        nodes.into_iter().for_each(|node| self.return_jobs_of(node, None, sink));
+    }
+
     /// Turns this state into the initial state of a new cluster. Keys, scripts, functions, users
     /// and settings are kept. The old members are removed, along with their blocked clients,
     /// subscriptions, partially received requests and memory limits. Pending jobs go back to their
@@ -44,10 +50,10 @@ impl StateMachine {
         newest_stamp: Stamp,
         sink: &mut dyn Sink,
     ) {
+        self.return_all_jobs(sink);
         for node in self.state.gateways_mut().clear() {
             self.cancel_waiters(node, sink);
             self.state.unsubscribe_node(node);
-            self.return_jobs_of(node, None, sink);
         }
         self.state.move_to_cluster(cluster_id, newest_stamp);
     }

@@ -98,6 +98,11 @@ pub(crate) fn io_error_message(error: &io::Error) -> String {
     text.to_owned()
 }
 
+/// Returns whether AUTH has failed only because the server needs no password.
+pub(crate) fn is_no_password_error(error: &[u8]) -> bool {
+    error.starts_with(b"ERR AUTH <password> called without any password configured")
+}
+
 /// A TCP or Unix socket.
 #[derive(Debug)]
 pub(crate) enum Socket {

@@ -13,7 +13,7 @@ use steadfast_server::resp::Frame;
 use super::args::ClusterArgs;
 use super::error::ClusterError;
 use crate::client::args::password;
-use crate::client::{Connection, Endpoint, io_error_message};
+use crate::client::{Connection, Endpoint, io_error_message, is_no_password_error};
 
 /// The timeout for connecting to a node, and for each reply.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -328,8 +328,4 @@ fn connect(args: &ClusterArgs, host: &str, port: u16) -> io::Result<Connection> 
         }
     }
     Ok(connection)
-}
-
-fn is_no_password_error(error: &[u8]) -> bool {
-    error.starts_with(b"ERR AUTH <password> called without any password configured")
 }

@@ -1,10 +1,13 @@
 //! The flags of `steadfast import`, `restore` and `export`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use steadfast_server::history::Point;
 
 use crate::client::args::NodeArgs;
+use crate::past::DirArgs;
 
 /// Flags of `steadfast import`.
 #[derive(Debug, Clone, Args)]
@@ -50,13 +53,34 @@ pub(crate) struct ImportArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RestoreArgs {
     /// A file written by `steadfast backup`.
-    pub(crate) file: PathBuf,
+    #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dir", "pattern", "db", "missing_only", "dry_run"])]
+    pub(crate) file: Option<PathBuf>,
+    /// Bring back the keys as they were at this point of the history in --dir: `before-flush`, the
+    /// index of an entry, or an RFC 3339 time. Locks and keys that have expired since are skipped.
+    #[arg(long, value_name = "POINT")]
+    pub(crate) to: Option<Point>,
+    /// The source for --to.
+    #[command(flatten)]
+    pub(crate) dir: DirArgs,
+    /// With --to: restore only the keys that match this glob pattern.
+    #[arg(long = "match")]
+    pub(crate) pattern: Option<OsString>,
+    /// With --to: restore only this database.
+    #[arg(long)]
+    pub(crate) db: Option<u16>,
+    /// With --to: leave the keys that exist now unchanged, instead of overwriting them.
+    #[arg(long, conflicts_with = "empty_first")]
+    pub(crate) missing_only: bool,
+    /// With --to: count the keys, but change nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Delete all data on the target node first. With --to: delete the keys that --match and --db
+    /// select.
+    #[arg(long)]
+    pub(crate) empty_first: bool,
     /// The target node.
     #[command(flatten)]
     pub(crate) target: NodeArgs,
-    /// Delete all data on the target node first.
-    #[arg(long)]
-    pub(crate) empty_first: bool,
 }
 
 /// Flags of `steadfast export`.
@@ -64,7 +88,11 @@ pub(crate) struct RestoreArgs {
 pub(crate) struct ExportArgs {
     /// The RDB file to write. It must not exist.
     pub(crate) file: PathBuf,
-    /// The data directory of a stopped node, or a copy of it.
-    #[arg(long)]
-    pub(crate) dir: PathBuf,
+    /// The source. Without --to, the node must be stopped.
+    #[command(flatten)]
+    pub(crate) dir: DirArgs,
+    /// Export the state at this point of the history: `before-flush`, the index of an entry, or an
+    /// RFC 3339 time. The node may be running; without this flag, it must be stopped.
+    #[arg(long, value_name = "POINT")]
+    pub(crate) to: Option<Point>,
 }

@@ -16,6 +16,7 @@ use steadfast_server::redis_format::{RdbCompatibility, write_state};
 
 use super::args::ExportArgs;
 use super::report::ExportError;
+use crate::past;
 use crate::replay::{self, ReplayError};
 
 /// Runs `steadfast export` and returns its exit code.
@@ -37,7 +38,10 @@ fn export(args: &ExportArgs) -> Result<String, ExportError> {
     if args.file.exists() {
         return Err(ExportError::FileExists(args.file.clone()));
     }
-    let (machine, note) = load_state(&args.dir)?;
+    let (machine, note) = match args.to {
+        Some(point) => (past::load(&args.dir, point)?.machine, String::new()),
+        None => load_state(&args.dir.path())?,
+    };
     let mut temp_path = args.file.clone().into_os_string();
     temp_path.push(".part");
     let part = PathBuf::from(temp_path);

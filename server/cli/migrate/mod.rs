@@ -7,6 +7,7 @@ pub(crate) mod export;
 mod follow;
 mod psync;
 mod report;
+mod restore_past;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -43,7 +44,10 @@ pub(crate) fn import(args: &ImportArgs) -> ExitCode {
 
 /// Runs `steadfast restore` and returns its exit code.
 pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
-    run(restore_backup(args))
+    match (args.to, &args.file) {
+        (Some(point), _) => run(restore_past::run(args, point)),
+        (None, file) => run(restore_backup(args, file.as_ref().expect("clap requires a file"))),
+    }
 }
 
 fn run(work: impl Future<Output = Result<String, MigrateError>>) -> ExitCode {
@@ -78,8 +82,8 @@ async fn import_files(args: &ImportArgs) -> Result<String, MigrateError> {
     import_result(args, &stats, format!("imported {}", summary(&stats)))
 }
 
-async fn restore_backup(args: &RestoreArgs) -> Result<String, MigrateError> {
-    let files = RedisFiles::rdb(&args.file);
+async fn restore_backup(args: &RestoreArgs, file: &Path) -> Result<String, MigrateError> {
+    let files = RedisFiles::rdb(file);
     let mut copier = connect(&args.target, false).await?;
     let metadata = BackupMetadata::new(args.target.user.as_deref().unwrap_or_default());
     copier.metadata = Some(metadata.keeping_passwords(copier.has_default_password().await?));

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use steadfast_replication::storage::StoreError;
+use steadfast_server::history::HistoryError;
 use steadfast_server::import::ImportError;
 use steadfast_server::import::report::ImportStats;
 use steadfast_server::redis_format::FilesError;
@@ -32,6 +33,13 @@ pub(super) enum MigrateError {
     Files(#[from] FilesError),
     #[error(transparent)]
     Import(#[from] ImportError),
+    #[error(transparent)]
+    History(#[from] HistoryError),
+    #[error(
+        "{source}. The restore is incomplete ({done}), and other keys may have been written. Run \
+         the command again with --to {index}"
+    )]
+    PartlyRestored { done: String, index: u64, source: ImportError },
     #[error("interrupted before the copy was complete")]
     Interrupted,
     #[error("the reader thread exited unexpectedly")]
@@ -78,6 +86,8 @@ pub(super) enum ExportError {
     FileExists(PathBuf),
     #[error(transparent)]
     Replay(#[from] ReplayError),
+    #[error("{0}.")]
+    History(#[from] HistoryError),
     #[error(
         "{0}. Nothing was written. Salvage the directory with `steadfast recover`, and export the result."
     )]

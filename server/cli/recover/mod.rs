@@ -14,13 +14,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use steadfast_server::history::NoClients;
 use steadfast_server::os::logging::format_date;
 use steadfast_server::os::{fill_entropy, set_up_allocator};
 
 use error::RecoverError;
 use inputs::InputDirs;
 
-use crate::replay::{NoClients, ReplayResult, Skip, replay};
+use crate::replay::{ReplayResult, Skip, replay};
 
 /// Flags of `steadfast recover`.
 #[derive(Debug, Clone, Args)]

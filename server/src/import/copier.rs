@@ -91,13 +91,13 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         }
     }
 
-    async fn query(&mut self, args: &[&[u8]]) -> Result<Reply<'static>, ImportError> {
+    pub(super) async fn query(&mut self, args: &[&[u8]]) -> Result<Reply<'static>, ImportError> {
         let mut replies = self.target.query(&[args.to_vec()], &mut self.stats).await?;
         Ok(replies.pop().expect("the target returns one reply per command"))
     }
 
     /// Sends a command and fails if the reply is an error.
-    async fn query_ok(&mut self, args: &[&[u8]]) -> Result<(), ImportError> {
+    pub(super) async fn query_ok(&mut self, args: &[&[u8]]) -> Result<(), ImportError> {
         match self.query(args).await? {
             Reply::Error(error) => Err(ImportError::Refused {
                 command: args[0].escape_ascii().to_string(),
@@ -238,6 +238,11 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             self.databases = self.count_databases().await?;
         }
         Ok(())
+    }
+
+    /// Returns the number of databases that `begin` has found on the target.
+    pub(super) const fn databases(&self) -> u64 {
+        self.databases
     }
 
     fn beyond_databases(&self, description: &str) -> String {
@@ -580,7 +585,7 @@ fn original_expiry(postponed: &Reply<'_>) -> Option<String> {
 }
 
 /// Parses a SCAN or HSCAN reply into the next cursor and the keys or fields.
-fn parse_scan_reply(reply: Reply<'static>) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
+pub(super) fn parse_scan_reply(reply: Reply<'static>) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
     let Reply::Array(parts) = reply else { return None };
     let [Reply::Bulk(cursor), Reply::Array(keys)] = &parts[..] else { return None };
     let key = |key: &Reply<'_>| match key {

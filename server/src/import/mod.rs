@@ -5,6 +5,7 @@
 //! A thread reads the source and sends steps through a `feed`. The `copier` turns them into
 //! commands for the `target`, and counts them in a `report`. `first_start` runs an import before a
 //! node serves clients, and `conflict` handles Redis files that are found on a later startup.
+//! `past` writes the keys of a past state instead of a file.
 
 mod conflict;
 pub mod copier;
@@ -13,6 +14,7 @@ mod expiry;
 pub mod feed;
 mod first_start;
 pub mod metadata;
+pub mod past;
 pub mod report;
 mod target;
 

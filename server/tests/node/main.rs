@@ -25,6 +25,7 @@ mod golden;
 mod handshake;
 mod harness;
 mod help_texts;
+mod history;
 mod info;
 mod input;
 mod launchpad;

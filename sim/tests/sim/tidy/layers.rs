@@ -58,7 +58,7 @@ const CRATES: [Crate; 4] = [
             &["info"],
             &["commands"],
             &["event_loop"],
-            &["http", "import", "banner"],
+            &["http", "import", "history", "banner"],
             &["run"],
         ],
     },
@@ -226,8 +226,18 @@ fn modules_import_only_from_lower_layers() {
 fn tools_import_only_from_lower_layers() {
     let layers: &[&[&str]] = &[
         &["client", "logged_requests"],
-        &["replay"],
-        &["check", "cluster", "entrypoint", "inspect", "migrate", "recover", "redis_cli"],
+        &["past", "replay"],
+        &[
+            "archive",
+            "check",
+            "cluster",
+            "entrypoint",
+            "history",
+            "inspect",
+            "migrate",
+            "recover",
+            "redis_cli",
+        ],
         &["args"],
     ];
     let sources = sources_in(&root().join("server/cli"));

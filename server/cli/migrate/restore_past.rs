@@ -1,0 +1,67 @@
+//! `steadfast restore --to`: brings back the keys of a past state. The keys are written as new
+//! commands, so the log is never rewound, and the restore can itself be undone.
+
+use std::os::unix::ffi::OsStrExt;
+
+use steadfast_server::history::{NoClients, Point};
+use steadfast_server::import::past::{ExistingKeys, PastRestore, RestoreCounts};
+
+use super::args::RestoreArgs;
+use super::connect;
+use super::report::{MigrateError, notes};
+use crate::past::{self, Throttle};
+
+pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, MigrateError> {
+    let restore = PastRestore {
+        pattern: args.pattern.as_deref().map_or(b"*", OsStrExt::as_bytes),
+        db: args.db.map(usize::from),
+        existing: match (args.missing_only, args.empty_first) {
+            (true, _) => ExistingKeys::Keep,
+            (_, true) => ExistingKeys::Delete,
+            _ => ExistingKeys::Overwrite,
+        },
+        is_dry_run: args.dry_run,
+    };
+    // Report a wrong address or password before the replay. Connect again afterwards, because the
+    // node may close an idle connection.
+    drop(connect(&args.target, false).await?);
+    let mut past = past::load(&args.dir, point)?.machine;
+    past.return_all_jobs(&mut NoClients);
+    let mut copier = connect(&args.target, false).await?;
+    let (mut counts, messages) = (RestoreCounts::default(), Throttle::for_progress());
+    let on_progress = |counts: &RestoreCounts| {
+        if messages.is_due() {
+            eprintln!("{} so far", describe(&restore, counts));
+        }
+    };
+    let result = restore.run(&past, &mut copier, &mut counts, &on_progress).await;
+    let done = describe(&restore, &counts) + &notes(&copier.stats);
+    match result {
+        Err(source) if args.dry_run => Err(MigrateError::NothingWritten(Box::new(source.into()))),
+        Err(source) => {
+            Err(MigrateError::PartlyRestored { done, index: past.applied_index(), source })
+        }
+        Ok(()) if copier.stats.is_complete() => Ok(done),
+        Ok(()) => {
+            Err(MigrateError::IncompleteRestore { done, missing: copier.stats.describe_omitted() })
+        }
+    }
+}
+
+fn describe(restore: &PastRestore<'_>, counts: &RestoreCounts) -> String {
+    let verb = |done: &'static str, planned| if restore.is_dry_run { planned } else { done };
+    let existing = match restore.existing {
+        ExistingKeys::Keep => (verb("kept", "keep"), counts.existing, "existing keys"),
+        ExistingKeys::Overwrite => ("overwrite", counts.existing, "existing keys"),
+        ExistingKeys::Delete => (verb("deleted", "delete"), counts.deleted, "keys first"),
+    };
+    let others = [
+        existing,
+        (verb("skipped", "skip"), counts.locks, "locks"),
+        (verb("skipped", "skip"), counts.expired, "expired keys"),
+    ];
+    let others = others.iter().filter(|(_, count, _)| *count > 0);
+    let others = others.map(|(verb, count, keys)| format!("{verb} {count} {keys}"));
+    let first = format!("{} {} keys", verb("restored", "would restore"), counts.restored);
+    std::iter::once(first).chain(others).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,280 @@
+//! Rebuilds a past state from the retained history of a data directory, or from an archive. The
+//! command-line tools and the simulator use it; a node does not.
+//!
+//! [`History::open`] scans the log once, to find the ranges that can be replayed and the digests
+//! that the node has recorded. `point` names an entry in those ranges. `replay` streams a snapshot
+//! and the entries after it, and fails at the first digest that does not match.
+
+mod point;
+mod replay;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use steadfast_core::entry::{EntryError, SEMANTICS_LEVEL};
+use steadfast_replication::ports::Disk;
+use steadfast_replication::storage::{HistoryReader, LogRecord, StoreError};
+use steadfast_replication::types::{LogEntry, RecordedDigest};
+
+pub use point::{Point, format_time};
+pub use replay::{NoClients, PastState, Replay};
+
+/// An error from reading or replaying the history. Nothing is changed by either.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // the messages document the variants
+pub enum HistoryError {
+    #[error("{}", .0.without_advice())]
+    Store(#[from] StoreError),
+    #[error(
+        "{0} holds neither the data of a node nor an archive. Check --dir. A node without \
+         persistence has no history"
+    )]
+    NoData(String),
+    #[error(
+        "the state of this node has diverged from the other nodes and is not repaired yet. Use \
+         the directory of another node"
+    )]
+    Diverged,
+    #[error("{point} is not in the history, which has {}", describe_ranges(.ranges))]
+    Unreachable { point: Point, ranges: Vec<Range> },
+    #[error("there is no flush in the history, which has {}", describe_ranges(.0))]
+    NoFlush(Vec<Range>),
+    #[error(
+        "cannot load the snapshot at entry {index}: {reason}. Use the directory of another node"
+    )]
+    Snapshot { index: u64, reason: String },
+    #[error("the node removed entry {0} from its history while it was being read. Try again")]
+    Trimmed(u64),
+    #[error("cannot apply entry {index}: {source}. Use the release that wrote it")]
+    Apply { index: u64, source: EntryError },
+    #[error(
+        "the replay does not give the state that the node had at entry {0}. Use the release that \
+         wrote the history, or the directory of another node"
+    )]
+    Mismatch(u64),
+    #[error(
+        "the digest at entry {0} was recorded by a release with another digest algorithm, so the \
+         replay cannot be checked. Use that release"
+    )]
+    DigestVersion(u64),
+    /// The caller's progress function has ended the work, for this reason.
+    #[error("{0}")]
+    Stopped(String),
+}
+
+fn describe_ranges(ranges: &[Range]) -> String {
+    if ranges.is_empty() {
+        return "no entries".to_owned();
+    }
+    ranges.iter().map(ToString::to_string).collect::<Vec<_>>().join(", and ")
+}
+
+/// Consecutive entries after each of which the state can be rebuilt.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Range {
+    /// The index of the first state. 0 is the empty state.
+    pub first: u64,
+    /// The index of the last state.
+    pub last: u64,
+    /// The Unix time of the first state, in milliseconds.
+    pub first_ms: u64,
+    /// The Unix time of the last state, in milliseconds.
+    pub last_ms: u64,
+    /// The indexes at which a replay can start, in ascending order: snapshots, or 0.
+    pub bases: Vec<u64>,
+}
+
+impl fmt::Display for Range {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (from, to) = (format_time(self.first_ms), format_time(self.last_ms));
+        write!(f, "entries {} to {} ({from} to {to})", self.first, self.last)
+    }
+}
+
+/// The step that a long operation has reached.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Progress {
+    /// The log is being read, and this is the index of the current entry.
+    Reading(u64),
+    /// A snapshot is being loaded.
+    Loading {
+        /// The snapshot's index.
+        index: u64,
+        /// How much of it has been loaded.
+        percent: u64,
+    },
+    /// The entry with this index is being applied.
+    Replaying(u64),
+}
+
+/// Called for each entry and each chunk of a snapshot. An error ends the operation with
+/// [`HistoryError::Stopped`].
+pub type OnProgress<'a> = &'a dyn Fn(Progress) -> Result<(), String>;
+
+/// The past states that a data directory or an archive can provide.
+pub struct History<'a, D> {
+    reader: HistoryReader<'a, D>,
+    on_progress: OnProgress<'a>,
+    supported_level: u32,
+    ranges: Vec<Range>,
+    state_digests: BTreeMap<u64, RecordedDigest>,
+    flush_digests: BTreeMap<u64, RecordedDigest>,
+    warnings: Vec<String>,
+    /// The start of the latest replay, and the last index at which it matched a digest.
+    verified: Cell<(u64, u64)>,
+}
+
+/// What a scan has learned about the entries.
+#[derive(Default)]
+struct ScannedEntries {
+    /// The sequences of consecutive entries. `first` is the index before the first entry.
+    runs: Vec<Range>,
+    /// The time of the state at each snapshot whose last entry is in the log.
+    snapshot_times: BTreeMap<u64, u64>,
+}
+
+impl<'a, D: Disk> History<'a, D> {
+    /// Scans a directory. A node may be running on it.
+    ///
+    /// # Errors
+    /// Fails if the directory is unreadable or holds no usable data. Damage is only a warning.
+    pub fn open(disk: &'a D, on_progress: OnProgress<'a>) -> Result<Self, HistoryError> {
+        let reader = HistoryReader::open(disk)?;
+        let reader = reader.ok_or_else(|| HistoryError::NoData(disk.describe("")))?;
+        if reader.is_diverged() {
+            return Err(HistoryError::Diverged);
+        }
+        let mut history = Self {
+            warnings: reader.damage().to_vec(),
+            reader,
+            on_progress,
+            supported_level: SEMANTICS_LEVEL,
+            ranges: Vec::new(),
+            state_digests: BTreeMap::new(),
+            flush_digests: BTreeMap::new(),
+            verified: Cell::default(),
+        };
+        let entries = history.scan()?;
+        history.find_ranges(&entries);
+        Ok(history)
+    }
+
+    /// Sets the highest supported semantics level. The simulator uses this to emulate other
+    /// releases.
+    #[must_use]
+    pub fn with_supported_level(self, supported_level: u32) -> Self {
+        Self { supported_level, ..self }
+    }
+
+    /// Returns the ranges that can be replayed, oldest first.
+    pub fn ranges(&self) -> &[Range] {
+        &self.ranges
+    }
+
+    /// Returns a description of each problem that makes the ranges shorter.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    fn report(&self, progress: Progress) -> Result<(), HistoryError> {
+        (self.on_progress)(progress).map_err(HistoryError::Stopped)
+    }
+
+    fn scan(&mut self) -> Result<ScannedEntries, HistoryError> {
+        let (mut found, mut end) = (ScannedEntries::default(), 0);
+        let snapshots = self.reader.snapshots();
+        for record in self.reader.records_after(0) {
+            match record? {
+                LogRecord::Entry(entry) => {
+                    self.report(Progress::Reading(entry.index))?;
+                    end = entry.index;
+                    let is_snapshot = snapshots.binary_search_by_key(&end, |it| it.index).is_ok();
+                    found.add(&entry, is_snapshot);
+                }
+                // If an entry was applied again after a restart, its first digest is the original.
+                LogRecord::Digests(digests) => {
+                    if let Some(state) = digests.state {
+                        self.state_digests.entry(state.index).or_insert(state);
+                    }
+                    if let Some(flush) = digests.flush {
+                        self.flush_digests.entry(flush.index).or_insert(flush);
+                    }
+                }
+                LogRecord::Damage(damage) => self.warnings.push(damage),
+                LogRecord::Uncommitted(last) => {
+                    let text = "are left out, because they are not known to be committed";
+                    self.warnings.push(format!("the newest entries, up to {last}, {text}"));
+                    end = last;
+                }
+            }
+        }
+        let recorded = self.reader.recorded_end();
+        if end.max(snapshots.last().map_or(0, |newest| newest.index)) < recorded {
+            self.warnings
+                .push(format!("the log once reached entry {recorded}, but its end is missing"));
+        }
+        Ok(found)
+    }
+
+    fn find_ranges(&mut self, found: &ScannedEntries) {
+        let snapshots = self.reader.snapshots();
+        let newest = snapshots.last().map_or(0, |newest| newest.index);
+        let start = found.runs.first().filter(|run| run.first == 0).map(|run| (0, run.first_ms));
+        for (base, saved_ms) in
+            start.into_iter().chain(snapshots.iter().map(|it| (it.index, it.saved_ms)))
+        {
+            if let Some(range) = self.ranges.last_mut().filter(|range| base <= range.last) {
+                range.bases.push(base);
+                continue;
+            }
+            let run = found.runs.iter().find(|run| (run.first..=run.last).contains(&base));
+            let first_ms = found.snapshot_times.get(&base).copied().unwrap_or(saved_ms);
+            let (last, last_ms) = run.map_or((base, first_ms), |run| (run.last, run.last_ms));
+            // A snapshot from the leader may have replaced a state that had diverged unnoticed. The
+            // older snapshots are therefore used only if the voters have confirmed a later state.
+            if base == 0 || newest <= last || self.state_digests.range(base..=last).next().is_some()
+            {
+                let last_ms = last_ms.max(first_ms);
+                self.ranges.push(Range { first: base, last, first_ms, last_ms, bases: vec![base] });
+            }
+        }
+    }
+
+    fn range_of(&self, index: u64) -> Result<&Range, HistoryError> {
+        let range = self.ranges.iter().find(|range| (range.first..=range.last).contains(&index));
+        range.ok_or_else(|| self.unreachable(Point::Index(index)))
+    }
+
+    fn unreachable(&self, point: Point) -> HistoryError {
+        HistoryError::Unreachable { point, ranges: self.ranges.clone() }
+    }
+
+    /// Streams the committed entries after `index`.
+    fn entries_after(&self, index: u64) -> impl Iterator<Item = Result<LogEntry, StoreError>> {
+        self.reader.records_after(index).filter_map(move |record| match record {
+            Ok(LogRecord::Entry(entry)) if entry.index > index => Some(Ok(entry)),
+            Ok(_) => None,
+            Err(error) => Some(Err(error)),
+        })
+    }
+}
+
+impl ScannedEntries {
+    fn add(&mut self, entry: &LogEntry, is_snapshot: bool) {
+        let before = entry.index - 1;
+        if self.runs.last().is_none_or(|run| run.last != before) {
+            let bases = Vec::new();
+            self.runs.push(Range { first: before, last: before, first_ms: 0, last_ms: 0, bases });
+        }
+        let Some(run) = self.runs.last_mut() else { return };
+        run.last = entry.index;
+        run.last_ms = entry.wall_ms().unwrap_or(run.last_ms);
+        if run.first_ms == 0 {
+            run.first_ms = run.last_ms;
+        }
+        if is_snapshot && run.last_ms > 0 {
+            self.snapshot_times.insert(entry.index, run.last_ms);
+        }
+    }
+}

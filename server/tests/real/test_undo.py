@@ -1,0 +1,100 @@
+"""Point-in-time recovery with redis-py: a FLUSHALL under load is undone with one command."""
+
+import itertools
+import os
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+
+from harness.cgroups import MemoryCgroup
+from harness.nodes import Node
+from harness.processes import answers, wait_until
+
+OLD_KEYS, PASSWORD = 2000, "correct-horse"
+
+
+def restore_argv(binary, node):
+    return [binary, "restore", "--to", "before-flush", "--missing-only", "-p", str(node.port)]
+
+
+def test_a_flush_under_load_is_undone_and_later_writes_are_kept(start_cluster, binary):
+    cluster = start_cluster("--segment-bytes", 65536)
+    redis.Redis(port=cluster.ports[0]).config_set("requirepass", PASSWORD)
+    clients = [redis.Redis(port=port, password=PASSWORD, decode_responses=True) for port in cluster.ports]
+    wait_until("every node requires the password", lambda: not any(answers(port) for port in cluster.ports))
+    admin = clients[0]
+    expected = {f"old:{number}": "old" for number in range(OLD_KEYS)}
+    admin.mset(expected)
+    assert admin.lock("lock", timeout=3600).acquire()
+    is_flushed, is_done, written = threading.Event(), threading.Event(), [{}, {}, {}]
+
+    def write(writer):
+        """Creates keys. After the flush, also overwrites old keys, which races with the restore."""
+        for number in itertools.takewhile(lambda _: not is_done.is_set(), itertools.count()):
+            keys = [f"new:{writer}:{number}"]
+            if is_flushed.is_set():
+                keys.append(f"old:{(number * 3 + writer) % (OLD_KEYS // 2)}")
+            clients[writer].mset(dict.fromkeys(keys, "new"))
+            written[writer].update(dict.fromkeys(keys, "new"))
+
+    def wait_for_more_writes():
+        counts = [len(keys) for keys in written]
+        wait_until("every writer has made progress", lambda: all(len(keys) > count + 20 for keys, count in zip(written, counts)))
+
+    with ThreadPoolExecutor(3) as pool:
+        writers = [pool.submit(write, writer) for writer in range(3)]
+        try:
+            wait_for_more_writes()
+            admin.save()
+            # A write that shares its entry with the flush and precedes it is not restored.
+            before = {key: "new" for keys in written for key in keys.copy()}
+            admin.flushall()
+            is_flushed.set()
+            in_doubt = {f"new:{writer}:{number}" for writer, keys in enumerate(written) for number in range(len(keys) + 1)} - set(before)
+            for _ in range(2):
+                wait_for_more_writes()
+                admin.save()
+            # As with `docker exec`: the data directory is the working directory, and the password is in the environment.
+            node, environment = cluster.nodes[0], {**os.environ, "REDIS_PASSWORD": PASSWORD}
+            tool = subprocess.run(restore_argv(binary, node), cwd=node.directory, env=environment, capture_output=True, text=True)
+            assert tool.returncode == 0, tool.stderr
+            wait_for_more_writes()
+        finally:
+            is_done.set()
+        for writer in writers:
+            writer.result()
+
+    assert "matches the node's digests" in tool.stderr and "skipped 1 locks" in tool.stdout
+    expected.update({key: value for keys in written for key, value in keys.items() if key not in in_doubt})
+    for client in clients:
+        assert dict(zip(expected, client.mget(list(expected)))) == expected
+        assert not client.exists("lock")
+
+
+@pytest.mark.full
+@pytest.mark.memory
+def test_the_tool_does_not_take_the_memory_of_the_node(processes, binary, require):
+    require(root=True)
+    with MemoryCgroup(128 << 20) as cgroup:
+        node = Node(processes, binary)
+        node.argv = cgroup.wrap(node.argv)
+        client = redis.Redis(port=node.start().wait().port)
+
+        def restore(wrap):
+            return subprocess.run(wrap(restore_argv(binary, node)), cwd=node.directory, capture_output=True, text=True)
+
+        client.set("small", "value")
+        client.flushall()
+        assert restore(cgroup.wrap).stdout == "restored 1 keys\n"
+
+        for number in range(600):
+            client.set(f"key:{number}", b"x" * 100_000)
+        client.flushall()
+        refused = restore(cgroup.wrap)
+        assert refused.returncode == 1 and "in its own container" in refused.stderr, refused
+        assert client.dbsize() == 0
+        assert restore(list).stdout == "restored 601 keys\n"
+        assert cgroup.oom_kills() == 0
