@@ -65,6 +65,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("sessions"),
     checker("discovery"),
     checker("divergence"),
+    checker("history"),
     checker("final-state"),
     checker("protocol"),
     checker("no-panic"),

@@ -7,7 +7,7 @@ use steadfast_core::base::canary::Canary;
 
 use super::{
     COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk, fields,
-    memory, messages, queues, settings, snapshots, streams,
+    history, memory, messages, queues, settings, snapshots, streams,
 };
 
 /// All injected bugs.
@@ -534,6 +534,10 @@ pub const ALL: &[CanarySpec] = &[
     disk::LOG_END_IGNORED,
     disk::COMPACTS_TOO_MUCH,
     disk::LOG_KEPT,
+    history::NOT_TRIMMED,
+    history::LOSES_SEGMENTS,
+    history::HAS_UNCOMMITTED,
+    history::KEEPS_DIVERGED,
     disk::INSTALL_NOT_SAVED,
     disk::RECOVERY_SKIPPED,
     disk::INCARNATION_REUSED,

@@ -14,6 +14,7 @@ mod clocks;
 mod disk;
 mod fields;
 mod first_seeds;
+mod history;
 mod list;
 mod memory;
 mod messages;

@@ -1,8 +1,9 @@
 //! Checks that a node's disk usage is bounded by the size of its state and its settings, not by its
 //! uptime.
 //!
-//! Obsolete log segments and snapshots must be removed. Only runs without faults are checked,
-//! because disk failures and unreachable followers legitimately let the log grow.
+//! Obsolete log segments and snapshots must be removed, or fit in the limit of the history. Only
+//! runs without faults are checked, because disk failures and unreachable followers legitimately
+//! let the log grow.
 
 use crate::base::Violation;
 use crate::plan::PlanHeader;
@@ -25,10 +26,16 @@ pub fn check(header: &PlanHeader, node: u64, files: &[(String, u64)]) -> Option<
     let log_max = header.snapshot_log_bytes * SPANS_MAX + header.segment_bytes * SEGMENTS_MAX;
     // a single value may exceed the limit
     let has_large_values = header.mix.large_values || header.mix.big_percent > 0;
+    // A file that is being deleted no longer belongs to the history.
+    let history = of("history-").filter(|(name, _)| !name.contains(".gone"));
+    let history_bytes: u64 = history.map(|(_, bytes)| bytes).sum();
+    let history_max = header.history_limits(node).bytes_max;
     let text = if snapshots > SNAPSHOTS_MAX {
         format!("n{node} keeps {snapshots} snapshots")
     } else if log_bytes > log_max && !has_large_values {
         format!("n{node} keeps {log_bytes} bytes of log, above the limit of {log_max}")
+    } else if history_bytes > history_max {
+        format!("n{node} keeps {history_bytes} bytes of history, above the limit of {history_max}")
     } else {
         return None;
     };
@@ -52,6 +59,7 @@ mod tests {
         let snapshot = |at| ["snapshot-1", "snapshot-2", "snapshot-3.part", "snapshot-4"][at];
         assert!(!found(&[("log-1", 60_000), (snapshot(0), 1 << 30), (snapshot(1), 1 << 30)]));
         assert!(found(&[("log-1", 60_000), ("log-2", 60_000)]));
+        assert!(!found(&[("history-log-1", 20_000)]) && found(&[("history-log-1", 21_000)]));
         assert!(found(&[0, 1, 2, 3].map(|at| (snapshot(at), 10))));
     }
 }

@@ -16,6 +16,7 @@ pub mod messages;
 pub mod observer;
 pub mod persistence;
 pub mod rejections;
+pub mod retained_history;
 pub mod sessions;
 pub mod stability;
 pub mod wall_time;

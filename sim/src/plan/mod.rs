@@ -10,8 +10,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use steadfast_replication::storage::HistoryLimits;
 
 mod fault;
 mod injected_bug;
@@ -101,6 +103,25 @@ pub struct PlanHeader {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub corruptible: Vec<u64>,
 }
+
+impl PlanHeader {
+    /// Returns the limits of a node's retained history. They vary with the node and the seed: no
+    /// history, tight limits on size or age, or limits that a run never reaches.
+    pub fn history_limits(&self, node: u64) -> HistoryLimits {
+        let (seconds, bytes_max) = match (self.seed + node) % 6 {
+            0 => (0, 0),
+            1 => (3600, self.segment_bytes * 5),
+            2 => (1, u64::MAX),
+            3 => (2, self.segment_bytes * 20),
+            _ => return UNLIMITED_HISTORY,
+        };
+        HistoryLimits { retention: Duration::from_secs(seconds), bytes_max }
+    }
+}
+
+/// Limits of the retained history that a run never reaches, even if its clocks jump.
+pub const UNLIMITED_HISTORY: HistoryLimits =
+    HistoryLimits { retention: Duration::MAX, bytes_max: u64::MAX };
 
 /// Short enough that scrubs overlap with the creation and removal of snapshots.
 pub(crate) const SCRUB_PAUSE_MS: u64 = 700;

@@ -43,6 +43,7 @@ mod paused_leader_read;
 mod power_cut_all;
 mod pubsub;
 mod random_writes;
+pub(crate) mod retained_history;
 mod rolling_upgrade;
 mod silent_gateway;
 mod single_node;
@@ -422,6 +423,11 @@ pub const ALL: &[Scenario] = &[
         name: "flush-during-snapshot",
         description: "databases are flushed and keys change while snapshots are being written",
         plan: flush_during_snapshot::plan,
+    },
+    Scenario {
+        name: retained_history::NAME,
+        description: "databases are flushed, and nodes lose power while they move files to the history",
+        plan: retained_history::plan,
     },
     Scenario {
         name: "random-writes",

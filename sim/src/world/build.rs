@@ -12,7 +12,7 @@ use steadfast_core::entry::SEMANTICS_LEVEL;
 use steadfast_replication::membership::Member;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::wire::PeerFrame;
-use steadfast_server::config::{Config, ServerMode};
+use steadfast_server::config::{Config, Persistence, ServerMode};
 use steadfast_server::run::{NodeDependencies, Placement, run};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
@@ -192,6 +192,7 @@ fn node_config(id: u64, plan: &Plan) -> Config {
         join: id > initial_members,
         cluster_secret: configured_secret(header),
         segment_bytes: header.segment_bytes,
+        persistence: Persistence::default().with_history(header.history_limits(id)),
         snapshot_log_bytes: if uses_adaptive_snapshot_threshold(header) {
             0
         } else {

@@ -23,16 +23,17 @@ use crate::check::persistence::PersistenceChecker;
 use crate::check::wall_time::ClockHistory;
 use crate::check::{
     CheckerResults, availability, discovery, disk_usage, divergence, final_state, log, memory,
-    messages, rejections, sessions, stability,
+    messages, rejections, retained_history, sessions, stability,
 };
 use crate::client::Recorder;
 use crate::history::{Operation, SharedHistory};
 use crate::model::Model;
-use crate::plan::{InjectedBug, Plan, PlannedFault};
+use crate::plan::{Fault, InjectedBug, Plan, PlannedFault, UNLIMITED_HISTORY};
 use crate::ports::clock::SimClock;
 use crate::ports::disk::{RestoreMode, SharedDiskImage, SimDisk};
 use crate::ports::net::NetworkConditions;
 use crate::ports::pause::PauseSwitch;
+use crate::scenario;
 use crate::trace::{Actor, Event, EventKind, SharedTrace, record_event_at};
 use crate::workload::SharedClientState;
 use crate::workload::controller::ControllerRequest;
@@ -228,6 +229,7 @@ fn check_world(world: &mut World<'_>, shared: &SharedClientState) {
     world.check_durability();
     world.check_disk_usage();
     world.check_memory_usage();
+    world.check_retained_history();
     world.check_wall_time();
     world.check_unresponsive_nodes(shared.unresponsive_nodes.as_deref().unwrap_or_default());
 }
@@ -323,6 +325,34 @@ impl World<'_> {
         for node in &self.nodes {
             let files = node.image.lock().files();
             self.violations.extend(disk_usage::check(&self.plan.header, node.id, &files));
+        }
+    }
+
+    /// Replays the retained history. This costs as much as applying the log, so most runs check
+    /// only one node. A run that has already failed has no reliable past to compare with.
+    fn check_retained_history(&mut self) {
+        let (header, observations) = (&self.plan.header, self.recorder.observations.borrow());
+        if !self.violations.is_empty() || !observations.violations.is_empty() {
+            return;
+        }
+        let has_fault = |is: fn(&Fault) -> bool| self.plan.faults.iter().any(|it| is(&it.fault));
+        let is_disturbed = has_fault(|it| {
+            matches!(it, Fault::DiskFull { .. } | Fault::DiskError { .. } | Fault::Diverge { .. })
+        });
+        let checks_all = header.scenario == scenario::retained_history::NAME
+            || has_fault(|it| matches!(it, Fault::Diverge { .. }));
+        let chosen = header.seed / 6 % self.nodes.len() as u64 + 1;
+        for node in self.nodes.iter().filter(|node| checks_all || node.id == chosen) {
+            let is_intact = !self.damaged.contains_key(&node.id);
+            let is_unlimited = header.history_limits(node.id) == UNLIMITED_HISTORY;
+            let is_complete = is_intact && is_unlimited && !is_disturbed;
+            let expected = retained_history::Expectations { is_intact, is_complete };
+            self.violations.extend(retained_history::check(
+                node.id,
+                &node.image,
+                expected,
+                &observations,
+            ));
         }
     }
 

@@ -1,0 +1,40 @@
+//! Injected bugs in the retained history.
+
+use steadfast_core::base::canary::Canary;
+
+use super::{CanarySpec, InjectedBug};
+
+/// The disk fills up with history.
+pub(super) const NOT_TRIMMED: CanarySpec = CanarySpec::new(
+    "history-not-trimmed",
+    InjectedBug::Product(Canary::HistoryNotTrimmed),
+    "the history ignores its limits",
+    &["disk-usage"],
+)
+.found_in("calm", 30);
+/// A power cut during compaction leaves a gap in the history.
+pub(super) const LOSES_SEGMENTS: CanarySpec = CanarySpec::new(
+    "history-loses-segments",
+    InjectedBug::Product(Canary::HistoryLosesSegments),
+    "at startup, a segment whose rename to the history was lost is deleted",
+    &["history"],
+)
+.found_in("history", 100)
+.alone();
+/// A restore brings back writes that never took effect.
+pub(super) const HAS_UNCOMMITTED: CanarySpec = CanarySpec::new(
+    "history-has-uncommitted",
+    InjectedBug::Product(Canary::HistoryHasUncommitted),
+    "a replay of the history applies entries that a later leader has replaced",
+    &["history"],
+)
+.found_in("history", 30)
+.alone();
+/// A restore brings back a state that the cluster never had.
+pub(super) const KEEPS_DIVERGED: CanarySpec = CanarySpec::new(
+    "history-keeps-diverged",
+    InjectedBug::Product(Canary::HistoryKeepsDiverged),
+    "the repair of a diverged state leaves the diverged snapshots in the history",
+    &["history"],
+)
+.found_in("divergence", 200);
