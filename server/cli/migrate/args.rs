@@ -53,7 +53,7 @@ pub(crate) struct ImportArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RestoreArgs {
     /// A file written by `steadfast backup`.
-    #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dir", "pattern", "db", "missing_only", "dry_run"])]
+    #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dir", "pattern", "db", "missing_only", "with_locks", "dry_run"])]
     pub(crate) file: Option<PathBuf>,
     /// Bring back the keys as they were at this point of the history in --dir: `before-flush`, the
     /// index of an entry, or an RFC 3339 time. Locks and keys that have expired since are skipped.
@@ -71,6 +71,9 @@ pub(crate) struct RestoreArgs {
     /// With --to: leave the keys that exist now unchanged, instead of overwriting them.
     #[arg(long, conflicts_with = "empty_first")]
     pub(crate) missing_only: bool,
+    /// With --to: also restore the keys that were created with SET NX and a TTL, or with BSETNX.
+    #[arg(long)]
+    pub(crate) with_locks: bool,
     /// With --to: count the keys, but change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -20,6 +20,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Migr
             (_, true) => ExistingKeys::Delete,
             _ => ExistingKeys::Overwrite,
         },
+        restores_locks: args.with_locks,
         is_dry_run: args.dry_run,
     };
     // Report a wrong address or password before the replay. Connect again afterwards, because the

@@ -39,6 +39,8 @@ pub struct PastRestore<'a> {
     pub db: Option<usize>,
     /// What to do with the keys that the target has.
     pub existing: ExistingKeys,
+    /// Whether to restore lock-like keys too.
+    pub restores_locks: bool,
     /// Whether to count the keys without changing anything.
     pub is_dry_run: bool,
 }
@@ -86,7 +88,7 @@ impl PastRestore<'_> {
             select(copier, db).await?;
             let mut keys = dumped_keys(past, db).filter(|it| glob::matches(self.pattern, &it.key));
             loop {
-                let batch = next_batch(&mut keys, past, counts);
+                let batch = next_batch(&mut keys, past, self.restores_locks, counts);
                 if batch.is_empty() {
                     break;
                 }
@@ -181,6 +183,7 @@ async fn select<S: AsyncRead + AsyncWrite>(
 fn next_batch(
     keys: &mut impl Iterator<Item = DumpedKey>,
     past: &StateMachine,
+    restores_locks: bool,
     counts: &mut RestoreCounts,
 ) -> Vec<DumpedKey> {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -191,7 +194,7 @@ fn next_batch(
     {
         if key.expires_at.is_some_and(|at| Duration::from_millis(at) <= now) {
             counts.expired += 1;
-        } else if past.is_lock_like(key.db, &key.key) {
+        } else if !restores_locks && past.is_lock_like(key.db, &key.key) {
             counts.locks += 1;
         } else {
             bytes += key.key.len() + key.payload.len();

@@ -372,3 +372,13 @@ fn archive_follows_a_node_and_restores_after_its_loss() {
     assert!(archive_to(target).contains("belongs to another node"));
     assert!(archive_to(other.dir()).contains("is a data directory"));
 }
+
+#[test]
+fn a_restore_includes_pending_jobs_and_locks_on_request() {
+    let mut setup = Setup::new(&[]);
+    setup.send("QUEUE SET q, LPUSH q job, BRPOP q 0, BSETNX lock a 9000000 0, SET key 1, FLUSHALL");
+    assert_eq!(setup.restore("before-flush --missing-only"), "restored 2 keys, skipped 1 locks");
+    assert_eq!(setup.send("LRANGE q 0 -1, EXISTS lock"), "[job], 0");
+    setup.restore("before-flush --missing-only --with-locks");
+    assert_eq!(setup.send("LRANGE q 0 -1, GET lock"), "[job], a");
+}
