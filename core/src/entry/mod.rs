@@ -40,7 +40,7 @@ mod versions;
 
 use alloc::vec::Vec;
 
-pub use once::{CANCEL_ONCE, OnceId, push_once};
+pub use once::{OnceId, SETTLE_ONCE, push_once};
 pub use requests::{push_transaction, push_transaction_from, push_with_password, raise_latest};
 pub use versions::{DIGEST_VERSION, ENTRY_VERSION, FIRST_LEVEL, SEMANTICS_LEVEL};
 

@@ -8,8 +8,9 @@ use crate::base::xxh3::xxh3_128_with_seed;
 /// The kind of the request that wraps another request in a `ONCE` session.
 pub(super) const ONCE_KIND: u8 = 5;
 
-/// The command that cancels a request of a session, unless that request has already run.
-pub const CANCEL_ONCE: &[u8] = b"ONCE";
+/// The command that settles a request of a session: it returns the reply if the request has run,
+/// and cancels the request otherwise.
+pub const SETTLE_ONCE: &[u8] = b"ONCE";
 
 /// Identifies a request across all of its attempts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,9 +43,9 @@ impl<'a> EntryReader<'a> {
 }
 
 impl RequestBody<'_> {
-    /// Returns whether the request is a [`CANCEL_ONCE`].
-    pub fn is_cancel(&self) -> bool {
-        matches!(self, Self::Command(call) if call.arguments().eq([CANCEL_ONCE]))
+    /// Returns whether the request is a [`SETTLE_ONCE`].
+    pub fn is_settle(&self) -> bool {
+        matches!(self, Self::Command(call) if call.arguments().eq([SETTLE_ONCE]))
     }
 
     /// Returns a hash of the request's commands. Watched keys are left out, because a client that

@@ -50,6 +50,14 @@ const fn replied(reply: Reply<'static>) -> RequestStatus {
 }
 
 impl StateMachine {
+    /// Returns whether a request of `user`, or of `default` if that is `None`, is blocked on keys.
+    pub fn is_once_blocked(&self, user: Option<&[u8]>, id: OnceId<'_>) -> bool {
+        let last = self.state.last_request(&session_key(user.unwrap_or(DEFAULT), id.session));
+        last.is_some_and(|last| {
+            last.number == id.number && matches!(last.result, RequestResult::Blocked(_))
+        })
+    }
+
     /// Checks a request against its session. Returns `None` if the request must run, in which case
     /// [`Self::record_once`] must follow.
     #[inline(never)]
@@ -60,7 +68,7 @@ impl StateMachine {
         source: RequestSource,
         sink: &mut dyn Sink,
     ) -> Option<RequestStatus> {
-        let (session, is_cancel) = (session_of(request, id), request.body.is_cancel());
+        let (session, is_settle) = (session_of(request, id), request.body.is_settle());
         let fail = |error| Some(replied(Reply::Error(error)));
         let reply = match self.state.last_request(&session) {
             None if !self.state.can_add_session(&session) => return fail(TOO_MANY_SESSIONS),
@@ -70,7 +78,7 @@ impl StateMachine {
                 let is_retry = id.number == number;
                 match result {
                     RequestResult::Cancelled if is_retry => Some(Reply::Error(CANCELLED)),
-                    _ if is_retry && !is_cancel && fingerprint != request.body.fingerprint() => {
+                    _ if is_retry && !is_settle && fingerprint != request.body.fingerprint() => {
                         return fail(NUMBER_REUSED);
                     }
                     RequestResult::Replied(reply) if is_retry => Some(reply.into_owned()),
@@ -90,7 +98,7 @@ impl StateMachine {
                         }
                         reply
                     }
-                    RequestResult::Blocked(waiter) if is_retry && !is_cancel => {
+                    RequestResult::Blocked(waiter) if is_retry && !is_settle => {
                         self.statistics.once_retries += 1;
                         self.move_waiter(waiter, source, TAKEN_OVER, sink);
                         return Some(RequestStatus::Blocked);
@@ -114,7 +122,7 @@ impl StateMachine {
             self.state.renew_session(&session);
             return Some(replied(reply));
         }
-        is_cancel.then(|| {
+        is_settle.then(|| {
             let result = RequestResult::Cancelled;
             let cancelled = LastRequest { number: id.number, fingerprint: 0, result };
             self.state.record_request(&session, &cancelled);

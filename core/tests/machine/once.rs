@@ -90,7 +90,7 @@ fn a_retried_pop_takes_over_its_pending_job_or_runs_again() {
 }
 
 #[test]
-fn a_cancel_returns_the_reply_or_stops_a_delayed_attempt() {
+fn settling_returns_the_reply_or_stops_a_delayed_attempt() {
     let mut cluster = TwoGateways::new();
     cluster.send(remote(1).once("s", 1), "INCR n");
     assert_eq!(cluster.ask(local(1).once("s", 1), "ONCE"), ":1");

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import itertools
 import math
 import uuid
@@ -28,7 +27,8 @@ _TRANSACTION_CONTROL = frozenset("DISCARD EXEC MULTI QUIT RESET WATCH".split())
 _BATCH_COMMANDS_MAX = 100
 # BSETNX requires a TTL, so a lock without a timeout gets one of 100 years.
 _NO_TIMEOUT_SECONDS = 100 * 365 * 86400
-_ABANDON_SECONDS_MAX = 2.0
+# How long each node gets to release a lock that an interrupted `acquire` may have been granted.
+_RELEASE_SECONDS = 2.0
 
 
 def _text(argument: Any) -> str:
@@ -52,6 +52,7 @@ def _command_request(client: Any, arguments: Arguments, options: dict[str, Any])
         read=lambda connection: client.parse_response(connection, arguments[0], **options),
         may_block=_may_block(command),
         is_repeatable=_name(command) not in _NOT_REPEATABLE,
+        is_recorded=_name(command) not in ("WAIT", "WAITAOF", "XREAD"),
     )
 
 
@@ -193,10 +194,16 @@ async def acquire(channel: Channel, lock: Any, blocking: bool | None, blocking_t
     command = ("BSETNX", lock.name, value, ttl_ms, max(timeout, 0.001) if waits and timeout not in (None, math.inf) else 0)
     # BSETNX does not wait inside a transaction.
     request = _command_request(lock.redis, command, {}) if waits else _transaction_request([command])
+    renew = _command_request(lock.redis, ("EVAL", lock.LUA_REACQUIRE_SCRIPT, 1, lock.name, value, ttl_ms), {})
     with borrow_session() as session:
         try:
             try:
-                reply = await channel.run(request, session)
+                while True:
+                    reply = await channel.run(request, session)
+                    fencing_token = reply if waits else reply[0]
+                    # A recorded grant may have expired while the client was looking for a node.
+                    if not (isinstance(fencing_token, int) and channel.has_retried) or await channel.run(renew, session):
+                        break
             finally:
                 await channel.release()
         except QueueError as rejected:
@@ -206,15 +213,8 @@ async def acquire(channel: Channel, lock: Any, blocking: bool | None, blocking_t
             if not is_settled and not isinstance(error, GeneratorExit):
                 # The lock may have been granted, and nobody would release it. A later request of
                 # the same session also keeps the abandoned one from being granted afterwards.
-                release = _command_request(lock.redis, ("EVAL", lock.LUA_RELEASE_SCRIPT, 1, lock.name, value), {})
-                channel.retry_timeout = min(channel.retry_timeout, _ABANDON_SECONDS_MAX)
-                try:
-                    with contextlib.suppress(RedisError):
-                        await channel.run(release, session)
-                finally:
-                    await channel.release()
+                await channel.send_to_any_node(("EVAL", lock.LUA_RELEASE_SCRIPT, 1, lock.name, value), session, _RELEASE_SECONDS)
             raise
-    fencing_token = reply if waits else reply[0]
     if isinstance(fencing_token, Exception):
         raise fencing_token
     if fencing_token is not None:

@@ -36,6 +36,11 @@ def is_unreachable(error: Exception) -> bool:
     return not is_permanent and not isinstance(error, exceptions.BusyLoadingError)
 
 
+def is_node_full(error: Exception) -> bool:
+    """Returns whether a node rejected a connection because it has too many clients."""
+    return "max number of clients reached" in str(error)
+
+
 def leaves_outcome_unknown(error: Exception) -> bool:
     """Returns whether an attempt that was sent and ended with `error` may be applied."""
     return is_unreachable(error) or str(error).startswith("UNKNOWN ")

@@ -88,6 +88,8 @@ class Request:
     may_block: bool = False
     # False for a command that ONCE does not cover. Such a command is sent at most once.
     is_repeatable: bool = True
+    # False for a blocking command that changes nothing, which the nodes therefore do not record.
+    is_recorded: bool = True
 
 
 class QueueError(ResponseError):
@@ -110,6 +112,10 @@ class Channel(ABC):
         self._has_lost_watches = False
         # The nodes keep the record of the current request for once-window after this time, or longer.
         self._recorded_since = 0.0
+        self._prefix: Arguments = ()
+        self._is_reply_due = False
+        # Whether the last reply may have been produced by an earlier attempt, some time ago.
+        self.has_retried = False
 
     @abstractmethod
     async def _sleep(self, seconds: float) -> None:
@@ -117,7 +123,7 @@ class Channel(ABC):
 
     @abstractmethod
     async def _read_blocked(self, connection: Any, request: Request, interval: float) -> Any:
-        """Reads a reply without a timeout, and calls `_check_node` every `interval` seconds."""
+        """Reads a reply without a timeout, and calls `_check_blocked` every `interval` seconds."""
 
     def set_watching(self, is_watching: bool) -> None:
         """Records whether the next transaction depends on keys that this channel has watched."""
@@ -142,7 +148,7 @@ class Channel(ABC):
         Raises OutcomeUnknownError or ReplyLostError as they describe. Any other error is the
         request's own reply, or means that the request was not applied."""
         prefix = session.next_prefix() if request.is_repeatable else ()
-        self._recorded_since = _now()
+        self._recorded_since, self.has_retried = _now(), False
         is_unknown = must_settle = False
         failure: Exception | None = None
         backoff = 0.002
@@ -169,7 +175,7 @@ class Channel(ABC):
                 prefix, is_unknown, must_settle = session.next_prefix(), False, False
                 continue
             if is_sent and _errors.leaves_outcome_unknown(failure):
-                is_unknown = True
+                is_unknown = self.has_retried = True
             elif _errors.is_temporary(failure) or _errors.is_unreachable(failure):
                 # A caller repeats after WatchError, and would do so for ever while a disk is full.
                 if not is_unknown and request.queued is not None and self._has_watches and _errors.is_try_again(failure):
@@ -198,7 +204,7 @@ class Channel(ABC):
         return (_now() - self._recorded_since) / self.retry_timeout
 
     async def _attempt(self, request: Request, prefix: Arguments, settles: bool) -> Any:
-        connection = self._connection
+        connection, self._prefix, self._is_reply_due = self._connection, prefix, False
         commands = [prefix] if settles else [*(request.queued or ()), (*prefix, *request.command)]
         packed = connection.pack_commands(commands)  # an invalid argument must not cost the connection
         try:
@@ -233,21 +239,32 @@ class Channel(ABC):
         self._has_watches = False
         return reply
 
-    async def _check_node(self, timeout: float) -> None:
-        """Raises an error unless the node of a blocked request answers on a second connection."""
+    async def _check_blocked(self, request: Request, timeout: float) -> None:
+        """Asks on a second connection whether the request is still blocked, and raises an error if
+        the node does not answer or the request's reply is overdue."""
         started = _now()
-        options = {**self._pool.connection_kwargs, "socket_timeout": timeout, "retry": None}
-        if "host" in options:
-            options["socket_connect_timeout"] = timeout
-        connection = self._pool.connection_class(**options)
+        question = (*self._prefix, "BLOCKED") if request.is_recorded else ("PING",)
         try:
-            # Any reply shows that the node is alive, and would have delivered the request's reply.
-            with contextlib.suppress(ResponseError, redis.AuthenticationError):
-                await resolve(connection.send_command("PING"))
-                await resolve(connection.read_response())
-        finally:
-            await _disconnect(connection)
-        self._recorded_since = started
+            is_blocked = await _ask(self._pool, question, timeout)
+        except (ResponseError, redis.ConnectionError) as error:
+            if _errors.is_unreachable(error) and not _errors.is_node_full(error):
+                raise
+            return  # the node is alive, but nothing is known about the request
+        if is_blocked:
+            self._recorded_since, self._is_reply_due = started, False
+        elif self._is_reply_due:
+            raise redis.TimeoutError("the request is not blocked, but its reply has not arrived")
+        else:
+            self._is_reply_due = True
+
+    async def send_to_any_node(self, command: Arguments, session: Session, timeout: float) -> None:
+        """Tries a command on one node after the other, for `timeout` seconds each. Ignores errors."""
+        command, pools = (*session.next_prefix(), *command), self._nodes.pools
+        start = pools.index(self._nodes.current)
+        for pool in (*pools[start:], *pools[:start]):
+            with contextlib.suppress(*_FAILURES):
+                await _ask(pool, command, timeout)
+                return
 
     async def _connect(self) -> None:
         if self._connection is None:
@@ -275,3 +292,16 @@ class Channel(ABC):
 
 async def _disconnect(connection: Any) -> None:
     await resolve(connection.disconnect(True))  # the asyncio connection then does not wait for the node
+
+
+async def _ask(pool: Any, command: Arguments, timeout: float) -> Any:
+    """Runs a command on a new connection to the node of `pool`."""
+    options = {**pool.connection_kwargs, "socket_timeout": timeout, "retry": None}
+    if "host" in options:
+        options["socket_connect_timeout"] = timeout
+    connection = pool.connection_class(**options)
+    try:
+        await resolve(connection.send_command(*command))
+        return await resolve(connection.read_response())
+    finally:
+        await _disconnect(connection)

@@ -33,7 +33,7 @@ class _Channel(_once.Channel):
 
     async def _read_blocked(self, connection: Any, request: _once.Request, interval: float) -> Any:
         while not connection.can_read(interval):
-            await self._check_node(interval)
+            await self._check_blocked(request, interval)
         return request.read(connection)
 
 

@@ -25,7 +25,7 @@ class _Channel(_once.Channel):
         reading = asyncio.ensure_future(request.read(connection))
         try:
             while not (await asyncio.wait([reading], timeout=interval))[0]:
-                await self._check_node(interval)
+                await self._check_blocked(request, interval)
             return reading.result()
         finally:
             connection.socket_timeout = socket_timeout

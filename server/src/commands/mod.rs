@@ -42,7 +42,7 @@ pub(crate) use connection::{
     AuthContext, allows_unauthenticated, authenticate, planned_select, run_hello, selected_database,
 };
 pub use context::Context;
-pub(crate) use once::{ONCE, parse_cancel, unwrap_once};
+pub(crate) use once::{ONCE, asks_if_blocked, parse_once_id, unwrap_once};
 
 use crate::client::session::Session;
 use crate::config::Config;

@@ -1,4 +1,4 @@
-//! `ONCE session number [command [arg ...]]`. See docs/guides/retries.md.
+//! `ONCE session number [BLOCKED | command [arg ...]]`. See docs/guides/retries.md.
 //!
 //! The connection removes the `ONCE` prefix before it dispatches a command, so the command is
 //! checked, timed and shown like any other. If the command goes through the log, its request carries
@@ -35,8 +35,9 @@ pub(crate) const ONCE: &CommandSpec<LocalHandler> = &CommandSpec {
     categories: categories!(WRITE),
     handler: LocalHandler::Once,
     summary: "Runs a write or EXEC at most once, however often it is sent. Without a command, \
-         returns the request's reply if it has run, and cancels it otherwise.",
-    syntax: "session number [command [arg ...]]",
+         returns the request's reply if it has run, and cancels it otherwise. With BLOCKED, reports \
+         whether the request is still blocked.",
+    syntax: "session number [BLOCKED | command [arg ...]]",
     since: "0.1.0",
     complexity: "Same as the inner command.",
 };
@@ -60,14 +61,19 @@ pub(crate) fn unwrap_once<'a, 'b>(argv: &'b [&'a [u8]]) -> Option<(OnceId<'a>, &
     if argv.len() <= COMMAND_AT || !argv[0].eq_ignore_ascii_case(b"ONCE") {
         return None;
     }
-    Some((parse_id(argv).ok()?, &argv[COMMAND_AT..]))
+    Some((parse_id(argv).ok()?, &argv[COMMAND_AT..])).filter(|_| !asks_if_blocked(argv))
 }
 
-/// Returns the id of the request to cancel, for a call of ONCE that was not unwrapped.
+/// Returns whether a call of ONCE has the BLOCKED option in place of a command.
+pub(crate) fn asks_if_blocked(argv: &[&[u8]]) -> bool {
+    matches!(argv, [_, _, _, option] if option.eq_ignore_ascii_case(b"BLOCKED"))
+}
+
+/// Returns the id in a call of ONCE that was not unwrapped.
 ///
 /// # Errors
 /// The id is invalid, or the call is wrapped in another one.
-pub(crate) fn parse_cancel<'a>(
+pub(crate) fn parse_once_id<'a>(
     argv: &[&'a [u8]],
     is_wrapped: bool,
 ) -> Result<OnceId<'a>, ReplyError> {

@@ -8,7 +8,7 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::entry::{self, UnblockMode};
+use steadfast_core::entry::{self, OnceId, UnblockMode};
 use steadfast_core::spec::{CommandSpec, Flags, wrong_arity};
 
 use super::EventLoop;
@@ -16,8 +16,8 @@ use super::dispatch::{CallState, send_reply};
 use super::reads::waiting_read;
 use crate::client::{Client, ExecPlan, PlannedCall, ReadPurpose, ReplySlot};
 use crate::commands::{
-    LocalHandler, LocalOutcome, ResolvedCommand, RewriteFn, check_enabled, config_change, find,
-    killed_user, parse_cancel,
+    LocalHandler, LocalOutcome, ResolvedCommand, RewriteFn, asks_if_blocked, check_enabled,
+    config_change, find, killed_user, parse_once_id,
 };
 use crate::config::Config;
 use crate::errors;
@@ -119,7 +119,11 @@ impl EventLoop {
                 }
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
-            LocalHandler::Once => self.cancel_once(client, call, argv),
+            LocalHandler::Once => match parse_once_id(argv, call.once.is_some()) {
+                Ok(once) if asks_if_blocked(argv) => self.report_blocked(client, call, once),
+                Ok(once) => self.settle_once(client, call, once),
+                Err(error) => send_reply(client, call, &Reply::Error(error)),
+            },
             LocalHandler::Unblock => {
                 let slot = ReplySlot::Pending { protocol: call.protocol, exec: None };
                 self.unblock(client, slot, argv);
@@ -261,20 +265,24 @@ impl EventLoop {
         client.replies.borrow_mut().stall(); // later commands must see this change
     }
 
+    /// Implements `ONCE … BLOCKED` from the applied state. A node without a leader replies 0, because
+    /// it cannot tell whether the request has ended.
+    fn report_blocked(&self, client: &Client, call: &CallState<'_>, once: OnceId<'_>) {
+        let is_blocked = self.replica.status().leader_id() != 0
+            && self.machine().is_once_blocked(call.user.as_deref(), once);
+        send_reply(client, call, &Reply::flag(is_blocked));
+    }
+
     /// Implements ONCE without a command. Only the log can order it against a delayed attempt of the
     /// same request.
-    fn cancel_once(&mut self, client: &Rc<Client>, call: &CallState<'_>, argv: &[&[u8]]) {
-        let admitted = parse_cancel(argv, call.once.is_some()).and_then(|once| {
-            self.replica.admit_write(&self.front.env, Flags::empty()).map(|()| once)
-        });
-        let once = match admitted {
-            Ok(once) => once,
-            Err(error) => return send_reply(client, call, &Reply::Error(error)),
-        };
+    fn settle_once(&mut self, client: &Rc<Client>, call: &CallState<'_>, once: OnceId<'_>) {
+        if let Err(error) = self.replica.admit_write(&self.front.env, Flags::empty()) {
+            return send_reply(client, call, &Reply::Error(error));
+        }
         let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec: None });
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
             entry::push_once(batch, Some(&once), |batch| {
-                entry::push_command(batch, id, latest, 0, &[entry::CANCEL_ONCE]);
+                entry::push_command(batch, id, latest, 0, &[entry::SETTLE_ONCE]);
             });
         });
     }

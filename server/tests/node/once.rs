@@ -21,6 +21,8 @@ fn a_retry_works_on_any_node_after_the_first_one_is_killed() {
     expect(&mut client, &[("MULTI", "OK"), ("INCR m", "QUEUED"), ("GET n", "QUEUED")]);
     assert_eq!(query(&mut client, "ONCE c 1 EXEC"), "[1 7]");
     let _waiting = blocked_client(&cluster.nodes[0], "ONCE d 1 BLPOP q 0", 1);
+    assert_eq!(query(&mut client, "ONCE d 1 BLOCKED"), "1");
+    expect(&mut client, &[("ONCE d 2 BLOCKED", "0"), ("ONCE a 1 BLOCKED", "0")]);
     cluster.nodes[0].kill();
     let mut waiting = blocked_client(&cluster.nodes[1], "ONCE d 1 BLPOP q 0", 1);
     let mut client = cluster.nodes[2].client();

@@ -87,8 +87,9 @@ def test_the_retries_of_plain_redis_py_count_too_much(proxy, plain):
     assert plain.get("counter") == b"149"
 
 
-def test_another_node_has_the_reply_when_the_own_node_dies(clients, cluster, start_proxy):
-    leader, follower = cluster.leader(), cluster.followers()[0]
+def test_another_node_has_the_reply_when_its_own_node_dies(clients, cluster, start_proxy):
+    leader = cluster.leader()
+    follower = next(node for node in cluster.nodes if node is not leader)
     proxy = start_proxy(leader.port)
     client = clients.connect(proxy, follower)
     script = client.register_script(INCREMENT)
@@ -142,7 +143,7 @@ def test_recorded_replies_are_parsed_as_redis_py_parses_them(clients, proxy, sha
 
     options = {"db": 3, "protocol": protocol, "decode_responses": decode_responses}
     client = clients.connect(proxy, **options)
-    with redis.Redis(port=shared_node.port, **options) as reference:
+    with redis.Redis(port=shared_node.port, socket_timeout=None, **options) as reference:
         for name in (b"HSET", b"HGETALL", b"ZPOPMIN", b"INCRBYFLOAT", b"SCRIPT"):
             proxy.lose_reply(name)
         assert commands(client) == commands(reference)
@@ -373,6 +374,13 @@ def test_a_blocking_command_outlasts_the_retry_timeout(clients, proxy, plain):
     wait_until("the client is blocked again", lambda: any("b" in entry["flags"] for entry in plain.client_list()))
     plain.lpush("jobs", "a")
     assert popped.result() == b"a"
+
+
+def test_a_blocking_pop_leaves_a_connection_that_has_died_without_notice(clients, proxy, plain):
+    plain.lpush("jobs", "a", "b")
+    proxy.withhold_reply(b"BRPOP")
+    assert list(clients.connect(proxy, retry_timeout=24).brpop("jobs", 0)) == [b"jobs", b"a"]
+    assert plain.lrange("jobs", 0, -1) == [b"b"]
 
 
 def test_a_blocking_pop_gets_its_lost_element(client, proxy, plain):

@@ -121,6 +121,13 @@ def test_lost_replies_do_not_change_the_result(clients, start_proxy, shared_node
     assert not plain.exists("lock")
 
 
+def test_a_grant_that_was_lost_before_the_retry_does_not_count(clients, start_proxy, shared_node, plain):
+    proxy = start_proxy(shared_node.port)
+    lock = clients.connect(proxy).lock("lock", timeout=6000, blocking=False)
+    proxy.lose_reply(b"BSETNX", then=lambda: plain.set("lock", "the next holder"))
+    assert not lock.acquire()
+
+
 @pytest.mark.parametrize("blocking", [True, False])
 def test_a_key_of_another_type_is_an_error(client, blocking):
     client.lpush("lock", "a")

@@ -55,7 +55,7 @@ def test_a_feed_consumer_sees_everything_once_and_in_order_across_reconnects_and
             producer.publish("news.sport", number)
 
     def connect(node):
-        return redis.Redis(port=node.port, decode_responses=True)
+        return redis.Redis(port=node.port, socket_timeout=None, decode_responses=True)
 
     def consume(consumer):
         for feed, entries in consumer.xread(positions, count=7, block=0):
@@ -66,7 +66,8 @@ def test_a_feed_consumer_sees_everything_once_and_in_order_across_reconnects_and
         produce()
         with connect(node) as consumer:
             consume(consumer)
-    leader, survivors = cluster.leader(), cluster.followers()
+    leader = cluster.leader()
+    survivors = [node for node in cluster.nodes if node is not leader]
     with connect(leader) as consumer:
         consume(consumer)
         produce()

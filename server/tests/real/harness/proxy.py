@@ -40,6 +40,10 @@ class Proxy:
         """Lets the server run the request, calls `then`, and closes the connection."""
         self._faults.append((text, lambda request, _, server: self._lose_reply(request, server, then)))
 
+    def withhold_reply(self, text):
+        """Lets the server run the request, and keeps the connection open without forwarding the reply."""
+        self._faults.append((text, lambda request, _, server: bool(_exchange(server, request))))
+
     def lose_every_reply(self, text, period):
         """Loses the reply to one in `period` of the requests that contain `text`."""
         self._periodic_loss = (text, itertools.cycle([False] * (period - 1) + [True]))
