@@ -1,6 +1,6 @@
 //! A simulated client. It connects to one node, sends requests one at a time or pipelined, and
 //! records each outcome in the history. If the outcome of a request is unknown, the client drops
-//! the connection and does not retry the request.
+//! the connection and does not retry the request. Only `workload/once.rs` retries.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::history::value::{Parsed, ReplyScanner, Value, argv, encode_command, parse};
+use crate::history::value::{Argv, Parsed, ReplyScanner, Value, argv, encode_command, parse};
 use crate::history::{
     ConnectionId, Outcome, Request, SLOW_READ_BYTES, SLOW_READ_PAUSE, SharedHistory,
     SubscriptionRecord, TRUNCATED_BY_CLIENT,
@@ -63,6 +63,8 @@ pub struct Client {
     name: String,
     node: u64,
     connection: Option<Connection>,
+    /// A connection that stays open although the client no longer reads its replies.
+    abandoned: Option<Connection>,
     /// Whether new connections use RESP3. RESP3 nulls and maps are converted to their RESP2 forms.
     pub resp3: bool,
     /// Whether the client reads replies in small chunks, with a pause before each.
@@ -73,7 +75,15 @@ pub struct Client {
 impl Client {
     /// Creates a client of `node`. It connects on first use.
     pub fn new(name: String, node: u64, recorder: Recorder) -> Self {
-        Self { name, node, connection: None, resp3: false, reads_slowly: false, recorder }
+        Self {
+            name,
+            node,
+            connection: None,
+            abandoned: None,
+            resp3: false,
+            reads_slowly: false,
+            recorder,
+        }
     }
 
     /// Returns the id of the node that this client uses.
@@ -174,6 +184,19 @@ impl Client {
             self.recorder.history.borrow_mut().complete(*last, outcome, now);
         }
         self.trace_note(format!("disconnects in the middle of {}", format_requests(&requests)));
+    }
+
+    /// Sends `request` and does not wait for its outcome. Later requests use a new connection. If
+    /// `stays_open` is set, the old one stays open until the next call of this method.
+    pub async fn send_and_abandon(&mut self, request: &Request, stays_open: bool) {
+        let Some(mut connection) = self.take_connection().await else { return };
+        let mut bytes = Vec::new();
+        encode(&mut bytes, request);
+        self.invoke(connection.id, request);
+        // A write error does not matter, because no reply is awaited.
+        let _ = connection.stream.write_all(&bytes).await;
+        self.trace_note(format!("n{}: abandons {}", self.node, request.readable()));
+        self.abandoned = stays_open.then_some(connection);
     }
 
     /// Subscribes by sending `begin` and collects messages for the duration `time`. Then it sends
@@ -402,8 +425,10 @@ impl Connection {
     /// Reads the outcome of `request`. The outcome of a transaction is the reply to `EXEC` or
     /// `DISCARD`.
     async fn read_outcome(&mut self, request: &Request) -> io::Result<Outcome> {
-        let calls = match request {
-            Request::Command(_) => return self.read_value().await.map(Outcome::from_reply),
+        let calls = match request.without_once() {
+            Request::Command(_) | Request::Once(..) | Request::Settle(_) => {
+                return self.read_value().await.map(Outcome::from_reply);
+            }
             Request::Stale(_) => return self.read_stale_outcome().await,
             Request::Transaction(calls) | Request::Discarded(calls) => calls,
         };
@@ -511,17 +536,21 @@ fn encode(out: &mut Vec<u8>, request: &Request) {
             encode_command(out, read);
             encode_command(out, &argv([b"CLIENT", b"CONSISTENCY", b"linearizable"]));
         }
-        Request::Transaction(calls) => {
-            encode_command(out, &argv([b"MULTI"]));
-            calls.iter().for_each(|call| encode_command(out, call));
-            encode_command(out, &argv([b"EXEC"]));
+        Request::Transaction(calls) => encode_multi(out, calls, &argv([b"EXEC"])),
+        Request::Discarded(calls) => encode_multi(out, calls, &argv([b"DISCARD"])),
+        Request::Once(id, request) if request.is_transaction() => {
+            encode_multi(out, request.calls(), &[id.prefix(), argv([b"EXEC"])].concat());
         }
-        Request::Discarded(calls) => {
-            encode_command(out, &argv([b"MULTI"]));
-            calls.iter().for_each(|call| encode_command(out, call));
-            encode_command(out, &argv([b"DISCARD"]));
+        Request::Once(id, _) | Request::Settle(id) => {
+            encode_command(out, &[id.prefix(), request.calls().concat()].concat());
         }
     }
+}
+
+fn encode_multi(out: &mut Vec<u8>, calls: &[Argv], end: &Argv) {
+    encode_command(out, &argv([b"MULTI"]));
+    calls.iter().for_each(|call| encode_command(out, call));
+    encode_command(out, end);
 }
 
 fn is_message(value: &Value) -> bool {

@@ -318,6 +318,16 @@ pub enum Canary {
     /// Key listings omit the last key.
     KeysOmitsLast,
 
+    // ---- ONCE ----
+    /// Snapshots omit the rows of the system tables.
+    SnapshotLacksTables,
+    /// A request that replies nil is not recorded in its session.
+    OnceNoOpNotRecorded,
+    /// A request runs although its session has already used a higher number.
+    OnceLowerNumberRuns,
+    /// EXEC is proposed without its session and number.
+    OnceIgnoredByExec,
+
     // ---- connections ----
     /// A submitted command whose outcome is unknown is reported as not applied.
     SubmittedWriteRejected,

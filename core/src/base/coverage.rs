@@ -183,6 +183,9 @@ marks! {
     ExecAborted Common "exec-aborted" "EXEC was aborted because a watched key had changed.";
     NoScript Common "no-script" "EVALSHA named a script that is not in the cache.";
     WatchRejected Rare "watch-rejected" "EXEC was rejected because an earlier WATCH had been rejected.";
+    OnceRepeated Designed "once-repeated" "A repeated ONCE request got its recorded reply.";
+    OnceTakenOver Designed "once-taken-over" "A repeated ONCE request took over the waiter of an earlier attempt.";
+    OnceCancelled Designed "once-cancelled" "ONCE without a command cancelled a request that had not run.";
 
     // Client connections.
     RequestTruncated Common "request-truncated" "A connection closed in the middle of a request.";

@@ -9,6 +9,8 @@ use alloc::vec::Vec;
 
 use super::{Outcome, RequestStatus, Sink, StateMachine};
 use crate::acl::DEFAULT;
+use crate::base::canary::{Canary, is_injected};
+use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
 use crate::entry::{OnceId, Request};
@@ -73,7 +75,9 @@ impl StateMachine {
         let reply = match self.state.last_request(&session) {
             None if !self.state.can_add_session(&session) => return fail(TOO_MANY_SESSIONS),
             None => None,
-            Some(last) if id.number < last.number => return fail(NUMBER_TOO_LOW),
+            Some(last) if id.number < last.number && !is_injected(Canary::OnceLowerNumberRuns) => {
+                return fail(NUMBER_TOO_LOW);
+            }
             Some(LastRequest { number, fingerprint, result }) => {
                 let is_retry = id.number == number;
                 match result {
@@ -100,6 +104,7 @@ impl StateMachine {
                     }
                     RequestResult::Blocked(waiter) if is_retry && !is_settle => {
                         self.statistics.once_retries += 1;
+                        coverage::reached(Mark::OnceTakenOver);
                         self.move_waiter(waiter, source, TAKEN_OVER, sink);
                         return Some(RequestStatus::Blocked);
                     }
@@ -119,10 +124,12 @@ impl StateMachine {
         };
         if let Some(reply) = reply {
             self.statistics.once_retries += 1;
+            coverage::reached(Mark::OnceRepeated);
             self.state.renew_session(&session);
             return Some(replied(reply));
         }
         is_settle.then(|| {
+            coverage::reached(Mark::OnceCancelled);
             let result = RequestResult::Cancelled;
             let cancelled = LastRequest { number: id.number, fingerprint: 0, result };
             self.state.record_request(&session, &cancelled);
@@ -138,8 +145,15 @@ impl StateMachine {
         id: OnceId<'_>,
         result: Option<RequestResult<'_>>,
     ) {
-        let result =
-            result.unwrap_or_else(|| RequestResult::Blocked(self.state.waiters.next_number() - 1));
+        let result = match result {
+            Some(RequestResult::Replied(Reply::Nil))
+                if is_injected(Canary::OnceNoOpNotRecorded) =>
+            {
+                return;
+            }
+            Some(result) => result,
+            None => RequestResult::Blocked(self.state.waiters.next_number() - 1),
+        };
         let last =
             LastRequest { number: id.number, fingerprint: request.body.fingerprint(), result };
         self.state.record_request(&session_of(request, id), &last);

@@ -100,11 +100,12 @@ impl SnapshotEncoder {
         scripts.extend(libraries.map(|library| (15, Arc::clone(library.record()))));
         let is_lost = |db: usize| is_injected(Canary::SnapshotLacksHighDatabases) && db > 15;
         let databases = state.keyspace.databases().replicated().filter(|(db, _)| !is_lost(*db));
+        let rows = state.tables.rows().filter(|_| !is_injected(Canary::SnapshotLacksTables));
         Self {
             preamble: encode_preamble(state),
             scripts: scripts.into_iter(),
             subscriptions: state.subscriptions.chunks(SUBSCRIBERS_MAX).into_iter(),
-            rows: state.tables.rows().collect::<Vec<_>>().into_iter(),
+            rows: rows.collect::<Vec<_>>().into_iter(),
             cursor: Cursor::default(),
             digest: state.digest(),
             pending: databases.map(|(db, database)| (db, database.digest())).collect(),

@@ -117,7 +117,8 @@ impl EventLoop {
         let exec = has_local.then(|| Box::new(plan));
         let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec });
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-            entry::push_once(batch, call.once, |batch| {
+            let once = call.once.filter(|_| !is_injected(Canary::OnceIgnoredByExec));
+            entry::push_once(batch, once, |batch| {
                 entry::push_transaction_from::<&[u8]>(batch, id, latest, &watched, calls);
             });
         });

@@ -56,6 +56,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("lock-retention"),
     checker("fence"),
     checker("jobs"),
+    checker("once"),
     checker("limiter-window"),
     checker("limiter-stuck"),
     checker("log-time"),

@@ -7,7 +7,7 @@ use steadfast_core::base::canary::Canary;
 
 use super::{
     COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk, fields,
-    history, memory, messages, queues, settings, snapshots, streams,
+    history, memory, messages, once, queues, settings, snapshots, streams,
 };
 
 /// All injected bugs.
@@ -764,6 +764,10 @@ pub const ALL: &[CanarySpec] = &[
     )
     .found_in("lost-quorum", 10)
     .alone(),
+    once::SNAPSHOT_LACKS_TABLES,
+    once::NO_OP_NOT_RECORDED,
+    once::LOWER_NUMBER_RUNS,
+    once::IGNORED_BY_EXEC,
     CanarySpec::new(
         "input-leaks",
         InjectedBug::Product(Canary::InputLeaks),

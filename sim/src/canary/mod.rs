@@ -18,6 +18,7 @@ mod history;
 mod list;
 mod memory;
 mod messages;
+mod once;
 mod queues;
 mod settings;
 mod snapshots;

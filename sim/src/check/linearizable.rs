@@ -5,8 +5,8 @@
 //!
 //! Keys that a write touches together form one object, and each object is checked separately. A
 //! read that spans several objects is split into one read per object. Objects that involve
-//! deadlines or scripts are left to the log checker. This checker must accept every history that
-//! the log checker accepts. A search that grows too large is reported as undecided.
+//! deadlines, scripts or `ONCE` are left to the log checker. This checker must accept every history
+//! that the log checker accepts. A search that grows too large is reported as undecided.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
@@ -99,7 +99,8 @@ impl Objects {
             if let Some(first) = keys.first().filter(|_| !is_splittable(request)) {
                 keys.iter().for_each(|key| objects.join(first, key));
             }
-            if request.calls().iter().any(|call| !is_supported(call)) {
+            let is_retried = matches!(request, Request::Once(..));
+            if is_retried || request.calls().iter().any(|call| !is_supported(call)) {
                 skipped.extend(keys.into_iter().cloned());
             }
         }

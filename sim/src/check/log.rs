@@ -388,6 +388,8 @@ impl ReadChecker<'_> {
                     }
                 }
                 b"UNWATCH" | b"DISCARD" => watched.clear(),
+                // The reply may be that of an earlier attempt, which had other watches.
+                b"ONCE" if operation.request.is_transaction() => watched.clear(),
                 _ => {}
             }
         }

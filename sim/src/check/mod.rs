@@ -14,6 +14,7 @@ pub mod log_time;
 pub mod memory;
 pub mod messages;
 pub mod observer;
+pub mod once;
 pub mod persistence;
 pub mod rejections;
 pub mod retained_history;
@@ -80,4 +81,21 @@ impl CheckerResults {
             });
         log_violations.into_iter().chain(history_violations).chain(disagreement).collect()
     }
+}
+
+/// Builds a history from `(sent at, request, outcome)`, for the checkers' tests. Each request takes
+/// one millisecond, and all of them use one connection.
+#[cfg(test)]
+fn test_history(requests: Vec<(u64, crate::history::Request, Outcome)>) -> Vec<Operation> {
+    let operation = |(ms, request, outcome)| Operation {
+        client: "c1".to_owned(),
+        connection: crate::history::ConnectionId { node: 1, incarnation: 1, client: 1 },
+        request,
+        invoked: std::time::Duration::from_millis(ms),
+        applied_at_invocation: ms,
+        returned: Some(std::time::Duration::from_millis(ms + 1)),
+        applied_at_return: ms + 1,
+        outcome,
+    };
+    requests.into_iter().map(operation).collect()
 }

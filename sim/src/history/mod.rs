@@ -32,7 +32,31 @@ pub enum Request {
     Discarded(Vec<Argv>),
     /// A read under `CLIENT CONSISTENCY stale`. The connection is switched back afterwards.
     Stale(Argv),
+    /// One attempt of a command or a transaction under `ONCE`.
+    Once(OnceId, Box<Self>),
+    /// `ONCE` without a command. It returns the request's reply, or cancels the request.
+    Settle(OnceId),
 }
+
+/// Identifies a request under `ONCE` across all of its attempts.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OnceId {
+    /// The id of the session.
+    pub session: String,
+    /// The number of the request in its session.
+    pub number: u64,
+}
+
+impl OnceId {
+    /// Returns `ONCE session number`.
+    pub fn prefix(&self) -> Argv {
+        value::argv([b"ONCE", self.session.as_bytes(), self.number.to_string().as_bytes()])
+    }
+}
+
+/// The error of a blocked attempt whose waiter a later attempt has taken over. Unlike other
+/// `UNKNOWN` errors, it follows from the log, so it counts as a reply.
+pub const TAKEN_OVER: &str = "UNKNOWN another attempt of this ONCE request has taken its place";
 
 /// Commands that are served from the applied state. They go through the log only when they precede
 /// a write on the same connection.
@@ -82,6 +106,10 @@ impl Request {
                 let calls: Vec<String> = calls.iter().map(readable_argv).collect();
                 format!("DISCARD{{{}}}", calls.join("; "))
             }
+            Self::Once(id, request) => {
+                format!("{} {}", readable_argv(&id.prefix()), request.readable())
+            }
+            Self::Settle(id) => readable_argv(&id.prefix()),
         }
     }
 
@@ -91,6 +119,7 @@ impl Request {
             Self::Command(argv) | Self::Stale(argv) => argv.first().map_or(&[], Vec::as_slice),
             Self::Transaction(_) => b"EXEC",
             Self::Discarded(_) => b"DISCARD",
+            Self::Once(..) | Self::Settle(_) => b"ONCE",
         }
     }
 
@@ -99,8 +128,26 @@ impl Request {
         match self {
             Self::Command(argv) | Self::Stale(argv) => std::slice::from_ref(argv),
             Self::Transaction(calls) => calls,
-            Self::Discarded(_) => &[],
+            Self::Once(_, request) => request.calls(),
+            Self::Discarded(_) | Self::Settle(_) => &[],
         }
+    }
+
+    /// Returns the request that `ONCE` wraps, or else the request itself.
+    pub fn without_once(&self) -> &Self {
+        if let Self::Once(_, request) = self { request } else { self }
+    }
+
+    /// Returns whether the request is a transaction, with or without `ONCE`.
+    pub fn is_transaction(&self) -> bool {
+        matches!(self.without_once(), Self::Transaction(_))
+    }
+
+    /// Pairs each command with its part of `reply`. A transaction that did not run has no pairs.
+    pub fn results<'a>(&'a self, reply: &'a Value) -> impl Iterator<Item = (&'a Argv, &'a Value)> {
+        let replies =
+            if self.is_transaction() { reply.elements() } else { std::slice::from_ref(reply) };
+        self.calls().iter().zip(replies)
     }
 
     /// Returns whether the request is a read, which may be served without the log.
@@ -142,7 +189,7 @@ impl Outcome {
         match value {
             Value::Error(text) => match code(&text) {
                 "CLUSTERDOWN" | "TRYAGAIN" | "LOADING" | "EXECABORT" => Self::NotApplied(text),
-                "UNKNOWN" => Self::Unknown(text),
+                "UNKNOWN" if !text.starts_with(TAKEN_OVER) => Self::Unknown(text),
                 _ => Self::Reply(Value::Error(text)),
             },
             value => Self::Reply(value),
@@ -208,6 +255,11 @@ impl Operation {
         let is_hash = matches!(keys, [key] if key.starts_with(HASH_PREFIX));
         let name: &[u8] = if is_hash { b"HLEN" } else { b"EXISTS" };
         Some(([&[name.to_vec()], keys].concat(), Value::Int(existing)))
+    }
+
+    /// Pairs each command with its reply. An operation without a reply has no pairs.
+    pub fn results(&self) -> impl Iterator<Item = (&Argv, &Value)> {
+        self.outcome.reply().into_iter().flat_map(|reply| self.request.results(reply))
     }
 
     /// Returns whether the operation may have been served without the log.

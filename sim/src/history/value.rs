@@ -28,6 +28,11 @@ pub fn argv<const N: usize>(args: [&[u8]; N]) -> Argv {
     args.iter().map(|arg| arg.to_vec()).collect()
 }
 
+/// Returns the arguments of a command as slices, for use in patterns.
+pub fn slices(argv: &Argv) -> Vec<&[u8]> {
+    argv.iter().map(Vec::as_slice).collect()
+}
+
 /// Formats a command for display.
 pub fn readable_argv(argv: &Argv) -> String {
     let args: Vec<String> = argv.iter().map(|arg| readable(arg)).collect();
@@ -38,6 +43,29 @@ impl Value {
     /// `+OK`
     pub fn ok() -> Self {
         Self::Simple("OK".to_owned())
+    }
+
+    /// Returns the elements of an array. Any other reply has none.
+    pub fn elements(&self) -> &[Self] {
+        if let Self::Array(elements) = self { elements } else { &[] }
+    }
+
+    /// Returns the bytes of a bulk string, or no bytes for any other reply.
+    pub fn bytes(&self) -> &[u8] {
+        if let Self::Bulk(bytes) = self { bytes } else { &[] }
+    }
+
+    /// Returns an integer reply, or the number in a bulk string.
+    pub fn number(&self) -> Option<i64> {
+        match self {
+            Self::Int(number) => Some(*number),
+            other => std::str::from_utf8(other.bytes()).ok()?.parse().ok(),
+        }
+    }
+
+    /// Returns whether the reply is an error that starts with `prefix`.
+    pub fn is_error(&self, prefix: &str) -> bool {
+        matches!(self, Self::Error(text) if text.starts_with(prefix))
     }
 
     /// Formats the reply for the trace.

@@ -13,6 +13,8 @@ pub(super) struct Waiter {
     call: Argv,
     /// The stamp at which the request times out.
     deadline: u64,
+    /// The `ONCE` session that records the reply.
+    session: Option<Vec<u8>>,
 }
 
 /// Returns the timeout of a blocking command in milliseconds, or `None` for any other command. 0
@@ -42,10 +44,34 @@ fn awaited_keys(call: &Argv) -> Vec<&[u8]> {
 
 impl Model {
     /// Registers a request as a waiter.
-    pub(super) fn block(&mut self, request: ExecutedRequest, timeout_ms: u64) {
+    pub(super) fn block(
+        &mut self,
+        request: ExecutedRequest,
+        timeout_ms: u64,
+        session: Option<&[u8]>,
+    ) {
         let deadline = if timeout_ms > 0 { self.stamp + timeout_ms } else { u64::MAX };
         let call = request.calls.first().map(|call| self.resolve_last_id(call)).unwrap_or_default();
-        self.waiters.push(Waiter { request, call, deadline });
+        self.waiters.push(Waiter { request, call, deadline, session: session.map(<[u8]>::to_vec) });
+    }
+
+    /// Returns the position in `waiters` of the blocked request of a `ONCE` session.
+    pub(super) fn waiter_of(&self, session: &[u8]) -> Option<usize> {
+        self.waiters.iter().position(|waiter| waiter.session.as_deref() == Some(session))
+    }
+
+    /// Removes the waiter at position `at`, and returns its request with the given reply.
+    pub(super) fn finish_waiter(&mut self, at: usize, reply: Value) -> ExecutedRequest {
+        let Waiter { request, session, .. } = self.waiters.remove(at);
+        self.record_reply(session.as_deref(), &reply);
+        ExecutedRequest { reply: Some(reply), completed_at: self.position.0, ..request }
+    }
+
+    /// Gives the waiter at position `at` to `request`, and returns the request that it had before.
+    pub(super) fn take_over(&mut self, at: usize, request: ExecutedRequest) -> ExecutedRequest {
+        let call = self.waiters[at].call.clone();
+        awaited_keys(&call).into_iter().for_each(|key| self.make_ready(key));
+        std::mem::replace(&mut self.waiters[at].request, request)
     }
 
     /// Marks a key as having new data for waiters.
@@ -84,24 +110,16 @@ impl Model {
                     at += 1;
                     continue;
                 }
-                let mut request = self.waiters.remove(at).request;
-                (request.reply, request.completed_at) = (Some(reply), self.position.0);
-                executed.push(request);
+                executed.push(self.finish_waiter(at, reply));
             }
         }
     }
 
     /// Completes the waiters whose timeout has passed.
     pub(super) fn time_out(&mut self, executed: &mut Vec<ExecutedRequest>) {
-        let (stamp, index) = (self.stamp, self.position.0);
-        let is_due = |waiter: &Waiter| waiter.deadline <= stamp;
-        self.waiters.retain_mut(|waiter| {
-            if is_due(waiter) {
-                (waiter.request.reply, waiter.request.completed_at) = (Some(Value::Nil), index);
-                executed.push(waiter.request.clone());
-            }
-            !is_due(waiter)
-        });
+        while let Some(at) = self.waiters.iter().position(|waiter| waiter.deadline <= self.stamp) {
+            executed.push(self.finish_waiter(at, Value::Nil));
+        }
     }
 
     /// Removes the matching waiters without a reply.

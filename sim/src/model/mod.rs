@@ -22,6 +22,7 @@ mod command;
 pub mod fields;
 mod keys;
 pub mod lists;
+mod once;
 mod reference;
 pub mod scripts;
 mod streams;
@@ -125,6 +126,8 @@ pub struct Model {
     history: BTreeMap<Vec<u8>, BTreeMap<u64, Option<Item>>>,
     /// Blocked requests, in arrival order.
     waiters: Vec<blocking::Waiter>,
+    /// The last request of each `ONCE` session.
+    sessions: BTreeMap<Vec<u8>, once::LastRequest>,
     streams: BTreeMap<Vec<u8>, streams::Stream>,
     /// The lists that the current request has created, and the streams that it has appended to.
     ready: Vec<Vec<u8>>,
@@ -300,19 +303,35 @@ impl Model {
                 executed.push(done);
                 continue;
             }
-            let in_time = self.stamp <= request.latest.0;
-            done.reply = in_time.then(|| self.request(&request.body, &done.calls));
-            if let (RequestBody::Command(_), Some(Value::Nil)) = (&request.body, &done.reply)
-                && let Some(ms) = done.calls.first().and_then(block_timeout_ms)
-            {
-                done.reply = None;
-                self.block(done, ms);
-                continue;
+            if self.stamp > request.latest.0 {
+                executed.push(done);
+            } else if let Some(id) = request.once {
+                self.run_once(id, &request.body, done, executed);
+            } else {
+                self.run(&request.body, done, None, executed);
             }
-            executed.push(done);
             self.serve(executed);
         }
         Ok(())
+    }
+
+    /// Executes a request, or blocks it. `session` is the `ONCE` session that records its reply.
+    fn run(
+        &mut self,
+        body: &RequestBody<'_>,
+        mut request: ExecutedRequest,
+        session: Option<&[u8]>,
+        executed: &mut Vec<ExecutedRequest>,
+    ) {
+        let reply = self.request(body, &request.calls);
+        if let (RequestBody::Command(_), Value::Nil) = (body, &reply)
+            && let Some(ms) = request.calls.first().and_then(block_timeout_ms)
+        {
+            return self.block(request, ms, session);
+        }
+        self.record_reply(session, &reply);
+        request.reply = Some(reply);
+        executed.push(request);
     }
 
     /// Evicts each key that has not changed since the given revision. Protected keys and queues
@@ -544,10 +563,10 @@ fn calls(body: &RequestBody<'_>) -> Vec<Argv> {
         args.iter().map(|arg| arg.to_vec()).collect()
     };
     match body {
-        RequestBody::Command(call) => vec![owned(call)],
+        RequestBody::Command(call) if !body.is_settle() => vec![owned(call)],
         RequestBody::Transaction(transaction) => {
             transaction.calls().map(|call| owned(&call)).collect()
         }
-        RequestBody::Unblock { .. } => Vec::new(),
+        RequestBody::Command(_) | RequestBody::Unblock { .. } => Vec::new(),
     }
 }

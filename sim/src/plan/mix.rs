@@ -109,13 +109,15 @@ pub enum WorkloadKind {
     /// High-numbered databases, stream trimming and the settings that they depend on:
     /// `workload/settings.rs`.
     Settings,
+    /// Requests that are retried under `ONCE`: `workload/once.rs`.
+    Once,
 }
 
 impl WorkloadKind {
-    /// The workloads that ordinary seeds choose from. The other workloads run only in dedicated
-    /// scenarios. The model cannot predict the results of `Random` and `Flushes`, so most checkers
-    /// do not apply to those two. The scenarios for `Messages`, `ClientCache`, `Generated`,
-    /// `Fences`, `Jobs` and `Fields` inject the same faults as the swarm scenario.
+    /// The workloads that ordinary seeds choose from. Except for [`Self::EXTRA`], the others run
+    /// only in dedicated scenarios. The model cannot predict the results of `Random` and `Flushes`,
+    /// so most checkers do not apply to those two. The scenarios for `Messages`, `ClientCache`,
+    /// `Generated`, `Fences`, `Jobs` and `Fields` inject the same faults as the swarm scenario.
     pub const ALL: [Self; 9] = [
         Self::Counters,
         Self::Registers,
@@ -127,6 +129,9 @@ impl WorkloadKind {
         Self::WatchedExpiry,
         Self::Queues,
     ];
+
+    /// The workloads that the `swarm` scenario adds to some of its higher seeds.
+    pub const EXTRA: &[Self] = &[Self::Once];
 }
 
 /// The workloads of a run and their parameters.

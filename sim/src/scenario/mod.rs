@@ -37,6 +37,7 @@ mod lock_under_gc;
 mod lost_quorum;
 mod members;
 mod no_ops;
+mod once;
 mod oversized;
 mod pause_after_restart;
 mod paused_leader_read;
@@ -80,7 +81,7 @@ pub const ALL: &[Scenario] = &[
         name: SWARM,
         description: "random faults at random times; each seed enables a random subset of faults and \
              workloads",
-        plan: swarm::plan,
+        plan: swarm::with_extra_workloads,
     },
     Scenario {
         name: "calm",
@@ -128,6 +129,11 @@ pub const ALL: &[Scenario] = &[
         description: "swarm faults with a consumer group whose workers block for jobs and claim them from \
              slow workers",
         plan: jobs::plan,
+    },
+    Scenario {
+        name: "once",
+        description: "swarm faults with clients that retry their requests under ONCE",
+        plan: once::plan,
     },
     Scenario {
         name: "full-memory",

@@ -5,7 +5,7 @@
 use crate::base::rng::SimRng;
 use crate::plan::{
     ClockPlan, CutDirection, CutFrom, DiskError, Fault, FaultClass, FileClass, Impairment, Plan,
-    PlannedFault, Target, Trigger,
+    PlannedFault, Target, Trigger, WorkloadKind,
 };
 use crate::ports::disk::{DiskCorruption, IoKind, IoPhase, RestoreMode};
 use crate::ports::net::StreamScope;
@@ -80,6 +80,21 @@ const FAMILY_WEIGHTS: [(FaultFamily, u64, bool); 21] = [
     (FaultFamily::Suspend, 30, false),
 ];
 
+/// From this seed on, each of `WorkloadKind::EXTRA` joins one run in four. Lower seeds are used to
+/// search for injected bugs, so their plans must not change.
+const EXTRA_WORKLOADS_FIRST_SEED: u64 = 1000;
+
+/// Returns the plan of the `swarm` scenario.
+pub(super) fn with_extra_workloads(seed: u64) -> Plan {
+    let (mut plan, mut rng) = (plan(seed), SimRng::new(seed, "extra workloads"));
+    let mix = &mut plan.header.mix;
+    if seed >= EXTRA_WORKLOADS_FIRST_SEED {
+        mix.kinds.extend(WorkloadKind::EXTRA.iter().filter(|_| rng.chance(25)));
+    }
+    plan
+}
+
+/// Returns a plan with random faults and ordinary workloads. Other scenarios start from it too.
 pub(super) fn plan(seed: u64) -> Plan {
     let mut rng = SimRng::new(seed, "swarm");
     let nodes = rng.pick(&[1, 3, 3, 3, 3, 3, 3, 3, 5, 1]);

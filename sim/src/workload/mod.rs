@@ -16,6 +16,7 @@ mod jobs;
 mod limiter;
 mod locks;
 mod messages;
+mod once;
 mod operator;
 mod oversized;
 mod queues;
@@ -99,6 +100,12 @@ pub struct SharedClientState {
     pub unresponsive_nodes: Option<Vec<u64>>,
 }
 
+/// What one client remembers between its steps.
+#[derive(Debug, Default)]
+pub struct ClientProgress {
+    session: once::Session,
+}
+
 /// A simulated client that runs the workloads.
 pub struct WorkloadClient {
     /// The connection to the cluster.
@@ -132,6 +139,8 @@ pub struct WorkloadClient {
     pub bounded_clocks: bool,
     /// The injected bug, which may be a bug in the client.
     pub bug: Option<InjectedBug>,
+    /// What the client remembers between its steps.
+    pub progress: ClientProgress,
 }
 
 fn now() -> Duration {
@@ -183,8 +192,7 @@ impl WorkloadClient {
     async fn step(&mut self, private_counter: &mut counters::CounterBounds) {
         self.leave_abandoned_node();
         if self.rng.chance(2) {
-            let node = self.rng.between(1, self.nodes);
-            self.client.move_to(node);
+            self.move_to_random_node();
             self.client.resp3 = self.mix.resp3 && self.rng.chance(50);
         }
         self.client.reads_slowly = self.rng.chance(2);
@@ -209,6 +217,7 @@ impl WorkloadClient {
             WorkloadKind::Discovery => self.discover_leader().await,
             WorkloadKind::Fences => self.use_fencing_tokens().await,
             WorkloadKind::Jobs => self.use_jobs().await,
+            WorkloadKind::Once => self.use_once().await,
             WorkloadKind::Fields => self.use_fields().await,
         }
     }
@@ -218,6 +227,9 @@ impl WorkloadClient {
     async fn final_write(&mut self) {
         if self.mix.kinds.contains(&WorkloadKind::Jobs) {
             self.finish_jobs().await;
+        }
+        if self.mix.kinds.contains(&WorkloadKind::Once) {
+            self.finish_once().await;
         }
         self.client.request_final_states();
         let value = self.unique_value();
@@ -240,6 +252,11 @@ impl WorkloadClient {
             }
             sleep(Duration::from_millis(50)).await;
         }
+    }
+
+    fn move_to_random_node(&mut self) {
+        let node = self.rng.between(1, self.nodes);
+        self.client.move_to(node);
     }
 
     /// Moves to a healthy node if the current one will never recover.
@@ -294,8 +311,7 @@ impl WorkloadClient {
             let pause = self.rng.between(20, 150);
             sleep(Duration::from_millis(pause)).await;
             if self.rng.chance(50) {
-                let node = self.rng.between(1, self.nodes);
-                self.client.move_to(node);
+                self.move_to_random_node();
             }
         }
     }

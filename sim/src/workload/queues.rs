@@ -80,7 +80,8 @@ impl WorkloadClient {
         call
     }
 
-    fn timeout_seconds(&mut self) -> Vec<u8> {
+    /// Returns a random timeout for a blocking command, in seconds.
+    pub(super) fn timeout_seconds(&mut self) -> Vec<u8> {
         let ms = self.block_timeout_ms();
         format!("{}.{:03}", ms / 1000, ms % 1000).into_bytes()
     }

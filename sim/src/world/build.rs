@@ -41,7 +41,7 @@ use crate::ports::pause::Pausable;
 use crate::scenario::{NO_OPS, SWARM, interrupted_formation};
 use crate::trace::{Actor, EventKind, SharedTrace, TracedMessage, record_event};
 use crate::workload::controller::ClientController;
-use crate::workload::{SharedClientState, WorkloadClient};
+use crate::workload::{ClientProgress, SharedClientState, WorkloadClient};
 
 /// The host that runs all clients. A single host is enough because faults affect all clients alike.
 /// Each additional host would cost one runtime tick per simulated millisecond.
@@ -143,6 +143,7 @@ impl World<'_> {
                 nodes,
                 bounded_clocks: header.class.has_bounded_clocks(),
                 bug: self.bug,
+                progress: ClientProgress::default(),
             }
         };
         let clients = header.clients as usize;
@@ -243,6 +244,10 @@ fn replicated_settings(header: &PlanHeader) -> BTreeMap<&'static str, String> {
     let mut shared = if header.maxmemory > 0 { BTreeMap::from(settings) } else { BTreeMap::new() };
     if header.mix.kinds.contains(&WorkloadKind::Settings) {
         shared.extend([("databases", "1024".to_owned()), (CHANGING_SETTING, "1".to_owned())]);
+    }
+    if header.mix.kinds.contains(&WorkloadKind::Once) {
+        // After a full outage with unbounded clocks, log time may advance by hours.
+        shared.insert("once-window", i32::MAX.to_string());
     }
     shared
 }

@@ -23,7 +23,7 @@ use crate::check::persistence::PersistenceChecker;
 use crate::check::wall_time::ClockHistory;
 use crate::check::{
     CheckerResults, availability, discovery, disk_usage, divergence, final_state, log, memory,
-    messages, rejections, retained_history, sessions, stability,
+    messages, once, rejections, retained_history, sessions, stability,
 };
 use crate::client::Recorder;
 use crate::history::{Operation, SharedHistory};
@@ -248,7 +248,9 @@ fn check_history(
     let checker_results = run_history_checkers(operations, log_violations, bug);
     fault_counters.count(fault_counts::SEARCHED, checker_results.searched as u64);
     fault_counters.count(fault_counts::UNDECIDED, checker_results.undecided as u64);
-    checker_results.into_violations()
+    let mut violations = checker_results.into_violations();
+    violations.extend(once::check(operations));
+    violations
 }
 
 /// Returns the number of hits of each coverage mark that was reached, by name.
