@@ -328,6 +328,14 @@ pub enum Canary {
     /// EXEC is proposed without its session and number.
     OnceIgnoredByExec,
 
+    // ---- BSETNX ----
+    /// A free lock goes to the waiter that arrived last.
+    NewestLockWaiterFirst,
+    /// The expiry of a lock does not wake its waiters.
+    LockExpiryWakesNobody,
+    /// A BSETNX lock is evicted like any other key.
+    FairLockEvicted,
+
     // ---- connections ----
     /// A submitted command whose outcome is unknown is reported as not applied.
     SubmittedWriteRejected,

@@ -186,6 +186,7 @@ marks! {
     OnceRepeated Designed "once-repeated" "A repeated ONCE request got its recorded reply.";
     OnceTakenOver Designed "once-taken-over" "A repeated ONCE request took over the waiter of an earlier attempt.";
     OnceCancelled Designed "once-cancelled" "ONCE without a command cancelled a request that had not run.";
+    LockLeftToWaiter Designed "lock-left-to-waiter" "BSETNX did not take a free lock, because an earlier client was waiting for it.";
 
     // Client connections.
     RequestTruncated Common "request-truncated" "A connection closed in the middle of a request.";

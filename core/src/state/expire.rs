@@ -54,7 +54,9 @@ impl State {
         self.replicated.tombstones.push(location.db, hash, record.modified_revision);
         self.local.lazy_free.add_unfreed_bytes(record.value.used_bytes() as u64);
         record.value.defer_free(self.local.lazy_free.queue());
-        self.signal_deleted(location.db, &key);
+        if !is_injected(Canary::LockExpiryWakesNobody) {
+            self.signal_deleted(location.db, &key);
+        }
         key
     }
 

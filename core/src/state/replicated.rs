@@ -9,6 +9,7 @@ use super::settings::Settings;
 use super::tables::SystemTables;
 use super::waiters::Waiters;
 use crate::acl::Users;
+use crate::base::canary::{Canary, is_injected};
 use crate::base::key_hash::slot_of;
 use crate::base::stamp::{Stamp, UnixMillis};
 use crate::base::xxh3::xxh3_128;
@@ -125,10 +126,11 @@ impl Replicated {
         let has_value = |waiter: u64, holder: Option<&[u8]>| {
             self.waiters.get(waiter).is_some_and(|waiter| waiter.lock_value() == holder)
         };
-        waiters.find(|waiter| {
+        let mut eligible = waiters.filter(|waiter| {
             held.is_none_or(|(_, item)| has_value(*waiter, item.record.value.as_string()))
                 && self.is_waiter_reachable(*waiter)
-        })
+        });
+        if is_injected(Canary::NewestLockWaiterFirst) { eligible.last() } else { eligible.next() }
     }
 
     /// The LRU clock of a replica that starts from this state.

@@ -57,6 +57,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("fence"),
     checker("jobs"),
     checker("once"),
+    checker("fair-lock"),
     checker("limiter-window"),
     checker("limiter-stuck"),
     checker("log-time"),

@@ -6,8 +6,8 @@
 use steadfast_core::base::canary::Canary;
 
 use super::{
-    COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk, fields,
-    history, memory, messages, once, queues, settings, snapshots, streams,
+    COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk,
+    fair_locks, fields, history, memory, messages, once, queues, settings, snapshots, streams,
 };
 
 /// All injected bugs.
@@ -768,6 +768,9 @@ pub const ALL: &[CanarySpec] = &[
     once::NO_OP_NOT_RECORDED,
     once::LOWER_NUMBER_RUNS,
     once::IGNORED_BY_EXEC,
+    fair_locks::NEWEST_WAITER_FIRST,
+    fair_locks::EXPIRY_WAKES_NOBODY,
+    fair_locks::EVICTED,
     CanarySpec::new(
         "input-leaks",
         InjectedBug::Product(Canary::InputLeaks),

@@ -12,6 +12,7 @@ mod client_cache;
 mod clients;
 mod clocks;
 mod disk;
+mod fair_locks;
 mod fields;
 mod first_seeds;
 mod history;

@@ -16,7 +16,7 @@ use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::history::value::Value;
 use crate::history::{ConnectionId, Operation, Outcome};
-use crate::model::{ExecutedRequest, Model, TimeWindow, fields, is_disconnect};
+use crate::model::{ExecutedRequest, Model, TimeWindow, fields, is_disconnect, is_expected_reply};
 
 /// Checks a run against the log. With bounded clocks, it also checks key expiry against real time.
 pub fn check(
@@ -137,7 +137,7 @@ fn matches(operation: &Operation, request: &ExecutedRequest) -> Result<(), &'sta
     }
     let index = request.at.0;
     match (&operation.outcome, &request.reply) {
-        (Outcome::Reply(actual), Some(expected)) if actual.is_equivalent(expected) => {}
+        (Outcome::Reply(actual), Some(expected)) if is_expected_reply(actual, expected) => {}
         (Outcome::Unknown(_), _) | (Outcome::NotApplied(_), None) => {}
         (Outcome::NotApplied(_), Some(_)) => return Err("not-applied"),
         (Outcome::Reply(_), _) => return Err("replies"),

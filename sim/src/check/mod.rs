@@ -7,6 +7,7 @@ pub mod cycles;
 pub mod discovery;
 pub mod disk_usage;
 pub mod divergence;
+pub mod fair_locks;
 pub mod final_state;
 pub mod linearizable;
 pub mod log;

@@ -1,6 +1,7 @@
 //! The model of blocking commands. Waiters are served in arrival order, after the request that
 //! added the data has finished.
 
+use super::fair_locks::awaits_lock;
 use super::{ExecutedRequest, Model};
 use crate::history::value::{Argv, Value};
 
@@ -22,7 +23,9 @@ pub(super) struct Waiter {
 pub fn block_timeout_ms(call: &Argv) -> Option<u64> {
     let args: Vec<&[u8]> = call.iter().map(Vec::as_slice).collect();
     let (time, factor) = match args.as_slice() {
-        [b"BLPOP" | b"BRPOP" | b"BLMOVE", .., time] | [b"BLMPOP", time, ..] => (time, 1000.0),
+        [b"BLPOP" | b"BRPOP" | b"BLMOVE" | b"BSETNX", .., time] | [b"BLMPOP", time, ..] => {
+            (time, 1000.0)
+        }
         [b"XREAD" | b"XREADGROUP", rest @ ..] => {
             (rest.iter().skip_while(|arg| **arg != b"BLOCK").nth(1)?, 1.0)
         }
@@ -37,7 +40,7 @@ fn awaited_keys(call: &Argv) -> Vec<&[u8]> {
     let args: Vec<&[u8]> = call.iter().map(Vec::as_slice).collect();
     match args.as_slice() {
         [b"BLPOP" | b"BRPOP", keys @ .., _] => keys.to_vec(),
-        [b"BLMOVE", key, ..] | [b"BLMPOP", _, _, key, ..] | [.., key, _] => vec![*key],
+        [b"BLMOVE" | b"BSETNX", key, ..] | [b"BLMPOP", _, _, key, ..] | [.., key, _] => vec![*key],
         _ => Vec::new(),
     }
 }
@@ -99,11 +102,12 @@ impl Model {
             let key = self.ready.remove(0);
             let mut at = 0;
             while let Some(Waiter { request, call, .. }) = self.waiters.get(at) {
-                let is_unreachable =
-                    self.gateways.get(&request.node).is_some_and(|it| it.is_unreachable);
-                // earlier waiters may have emptied the key
-                let exists = self.items.contains_key(&key);
-                let matches = exists && !is_unreachable && awaited_keys(call).contains(&&key[..]);
+                // Earlier waiters may have emptied the list or taken the lock.
+                let is_ready = self.items.contains_key(&key) != awaits_lock(call, &key);
+                let matches = is_ready
+                    && self.is_reachable(request.node)
+                    && awaited_keys(call).contains(&&key[..]);
+                self.caller = Some(request.connection());
                 let call = call.clone();
                 let reply = if matches { self.command(&call) } else { Value::Nil };
                 if reply == Value::Nil {
@@ -113,6 +117,11 @@ impl Model {
                 executed.push(self.finish_waiter(at, reply));
             }
         }
+    }
+
+    /// Returns whether the waiters of this node may be served.
+    pub(super) fn is_reachable(&self, node: u64) -> bool {
+        self.gateways.get(&node).is_none_or(|gateway| !gateway.is_unreachable)
     }
 
     /// Completes the waiters whose timeout has passed.

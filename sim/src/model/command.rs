@@ -37,6 +37,7 @@ impl Model {
             (b"SETNX", [key, value]) => {
                 Value::Int(i64::from(self.set(key, value, &[b"NX"]) == Value::ok()))
             }
+            (b"BSETNX", [key, value, ttl_ms, _]) => self.take_fair_lock(key, value, ttl_ms),
             (b"SETEX", [key, seconds, value]) => self.set(key, value, &[b"EX", seconds]),
             (b"PSETEX", [key, ms, value]) => self.set(key, value, &[b"PX", ms]),
             (b"MSETNX", pairs) => {

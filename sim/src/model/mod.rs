@@ -19,6 +19,7 @@ use crate::history::value::{Argv, Value, range, readable_argv};
 mod blocking;
 mod channels;
 mod command;
+mod fair_locks;
 pub mod fields;
 mod keys;
 pub mod lists;
@@ -29,6 +30,7 @@ mod streams;
 
 pub use blocking::block_timeout_ms;
 pub use channels::is_disconnect;
+pub use fair_locks::is_expected_reply;
 
 /// The range of log time, in milliseconds, in which a read ran according to bounded clocks.
 #[derive(Debug, Clone, Copy)]
@@ -173,6 +175,7 @@ impl Model {
             }
             self.expire_keys();
             self.time_out(&mut executed);
+            self.serve(&mut executed);
             for op in ops {
                 match op? {
                     Op::Register { node, incarnation, .. } => {
@@ -276,6 +279,7 @@ impl Model {
                 && name == b"EVICT"
             {
                 self.evict(pairs);
+                self.serve(executed);
                 continue;
             }
             if request.client == entry::INTERNAL_CLIENT && calls.first().is_some_and(is_node_report)
@@ -525,12 +529,16 @@ impl Model {
         self.channels.publish_expired(&expired);
         for key in expired {
             self.items.remove(&key);
+            self.wake_lock_waiters(&key);
             self.history.entry(key.clone()).or_default().insert(self.position.0, None);
             self.expirations.insert((key, self.position.0));
         }
     }
 
     fn put(&mut self, key: &[u8], item: Option<Item>) {
+        if item.is_none() {
+            self.wake_lock_waiters(key);
+        }
         self.changed.insert(key.to_vec(), self.position);
         self.expirations.remove(&(key.to_vec(), self.position.0));
         self.history.entry(key.to_vec()).or_default().insert(self.position.0, item.clone());

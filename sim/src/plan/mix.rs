@@ -111,6 +111,8 @@ pub enum WorkloadKind {
     Settings,
     /// Requests that are retried under `ONCE`: `workload/once.rs`.
     Once,
+    /// Locks that are taken with `BSETNX`: `workload/fair_locks.rs`.
+    FairLocks,
 }
 
 impl WorkloadKind {
@@ -131,7 +133,7 @@ impl WorkloadKind {
     ];
 
     /// The workloads that the `swarm` scenario adds to some of its higher seeds.
-    pub const EXTRA: &[Self] = &[Self::Once];
+    pub const EXTRA: &[Self] = &[Self::Once, Self::FairLocks];
 }
 
 /// The workloads of a run and their parameters.

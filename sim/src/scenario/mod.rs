@@ -20,6 +20,7 @@ mod connection_storms;
 mod corrupted;
 mod divergence;
 mod expiry_failover;
+mod fair_locks;
 mod fencing;
 mod fields;
 mod figure_8;
@@ -134,6 +135,11 @@ pub const ALL: &[Scenario] = &[
         name: "once",
         description: "swarm faults with clients that retry their requests under ONCE",
         plan: once::plan,
+    },
+    Scenario {
+        name: "fair-locks",
+        description: "swarm faults with clients that wait for locks with BSETNX",
+        plan: fair_locks::plan,
     },
     Scenario {
         name: "full-memory",

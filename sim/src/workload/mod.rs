@@ -9,6 +9,7 @@ pub mod controller;
 mod counters;
 mod discovery;
 pub mod expiry;
+mod fair_locks;
 mod fences;
 pub mod fields;
 mod generated;
@@ -218,6 +219,7 @@ impl WorkloadClient {
             WorkloadKind::Fences => self.use_fencing_tokens().await,
             WorkloadKind::Jobs => self.use_jobs().await,
             WorkloadKind::Once => self.use_once().await,
+            WorkloadKind::FairLocks => self.use_fair_lock().await,
             WorkloadKind::Fields => self.use_fields().await,
         }
     }

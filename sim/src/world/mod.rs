@@ -22,13 +22,13 @@ use crate::check::observer::{LogRecord, Observations};
 use crate::check::persistence::PersistenceChecker;
 use crate::check::wall_time::ClockHistory;
 use crate::check::{
-    CheckerResults, availability, discovery, disk_usage, divergence, final_state, log, memory,
-    messages, once, rejections, retained_history, sessions, stability,
+    CheckerResults, availability, discovery, disk_usage, divergence, fair_locks, final_state, log,
+    memory, messages, once, rejections, retained_history, sessions, stability,
 };
 use crate::client::Recorder;
 use crate::history::{Operation, SharedHistory};
 use crate::model::Model;
-use crate::plan::{Fault, InjectedBug, Plan, PlannedFault, UNLIMITED_HISTORY};
+use crate::plan::{Fault, InjectedBug, Plan, PlannedFault, UNLIMITED_HISTORY, WorkloadKind};
 use crate::ports::clock::SimClock;
 use crate::ports::disk::{RestoreMode, SharedDiskImage, SimDisk};
 use crate::ports::net::NetworkConditions;
@@ -250,6 +250,9 @@ fn check_history(
     fault_counters.count(fault_counts::UNDECIDED, checker_results.undecided as u64);
     let mut violations = checker_results.into_violations();
     violations.extend(once::check(operations));
+    if plan.header.mix.kinds.contains(&WorkloadKind::FairLocks) {
+        violations.extend(fair_locks::check(operations, log));
+    }
     violations
 }
 

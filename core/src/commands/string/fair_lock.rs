@@ -4,6 +4,7 @@
 //! other client can take it in between. Tests: tests/scripts/string/bsetnx.golden.
 
 use super::notify_write;
+use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
@@ -51,6 +52,7 @@ fn bsetnx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
         None if tx.has_earlier_lock_waiter(key) => {
             // The key may have expired without being deleted yet.
             tx.wake(key);
+            coverage::reached(Mark::LockLeftToWaiter);
             return Ok(Blocking::wait(until));
         }
         None => {

@@ -267,6 +267,7 @@ impl Replicated {
             return Protection::Protected;
         }
         if item.record.lock_ttl == Some(TtlClass::FAIR_LOCK)
+            && !is_injected(Canary::FairLockEvicted)
             || self.feed(location.db, item.key).is_some()
         {
             return Protection::Protected;
