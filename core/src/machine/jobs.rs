@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::{Sink, StateMachine};
 use crate::state::pubsub::Subscriber;
 use crate::state::tables::TableId;
-use crate::state::tables::jobs::JobDestination;
+use crate::state::tables::jobs::{JobDestination, sort_for_return};
 
 /// The maximum number of rows of one table that are handled per entry because they are due.
 const DUE_ROWS_MAX: usize = 1000;
@@ -48,7 +48,8 @@ impl StateMachine {
             due(self, table).iter().for_each(|key| drop(self.state.delete_row(table, key)));
         }
         self.state.commit();
-        // The oldest job is returned last, so that it is delivered first.
-        due(self, TableId::PendingJobs).iter().rev().for_each(|job| self.return_job(job, sink));
+        let mut jobs = due(self, TableId::PendingJobs);
+        sort_for_return(&mut jobs);
+        jobs.iter().for_each(|job| self.return_job(job, sink));
     }
 }

@@ -56,6 +56,12 @@ fn row_key(numbers: &[u64]) -> Vec<u8> {
     numbers.iter().flat_map(|number| number.to_be_bytes()).collect()
 }
 
+/// Sorts the row keys of jobs from newest to oldest. Returning the jobs in this order restores the
+/// order that they had in their queue.
+pub(crate) fn sort_for_return(row_keys: &mut [Arc<[u8]>]) {
+    row_keys.sort_by_key(|key| core::cmp::Reverse(key.last_chunk::<8>().copied()));
+}
+
 impl<'a> PendingJob<'a> {
     fn decode(row: &'a Row) -> Option<Self> {
         let mut fields = FieldReader::new(&row.value);
@@ -94,12 +100,12 @@ impl Replicated {
     }
 
     /// Returns the row keys of the jobs that a node's clients hold, or only those of one `client`.
-    /// The newest job comes first, so that returning them in this order restores their order.
+    /// The newest job comes first.
     pub(crate) fn jobs_of(&self, node: u64, client: Option<u64>) -> Vec<Arc<[u8]>> {
         let prefix = client.map_or_else(|| row_key(&[node]), |client| row_key(&[node, client]));
         let rows = self.tables.get(TableId::PendingJobs).with_prefix(&prefix);
         let mut keys: Vec<_> = rows.map(|(key, _)| Arc::clone(key)).collect();
-        keys.sort_by_key(|key| core::cmp::Reverse(key.last_chunk::<8>().copied()));
+        sort_for_return(&mut keys);
         keys
     }
 
