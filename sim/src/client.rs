@@ -69,6 +69,8 @@ pub struct Client {
     pub resp3: bool,
     /// Whether the client reads replies in small chunks, with a pause before each.
     pub reads_slowly: bool,
+    /// Whether the client keeps its connection after an `UNKNOWN` error, as most real clients do.
+    pub stays_after_unknown: bool,
     recorder: Recorder,
 }
 
@@ -82,6 +84,7 @@ impl Client {
             abandoned: None,
             resp3: false,
             reads_slowly: false,
+            stays_after_unknown: false,
             recorder,
         }
     }
@@ -99,6 +102,11 @@ impl Client {
     /// Drops the connection and uses `node` from now on.
     pub fn move_to(&mut self, node: u64) {
         (self.node, self.connection) = (node, None);
+    }
+
+    /// Drops the connection, and also one that was abandoned.
+    pub fn disconnect(&mut self) {
+        (self.connection, self.abandoned) = (None, None);
     }
 
     /// Makes the nodes report their final state from now on.
@@ -147,7 +155,8 @@ impl Client {
             outcomes.push(outcome);
         }
         self.trace_outcomes(&requests, &outcomes);
-        if is_connected && !outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unknown(_))) {
+        let is_known = !outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unknown(_)));
+        if is_connected && (is_known || self.stays_after_unknown && connection.is_open().await) {
             self.connection = Some(connection);
         }
         outcomes
@@ -395,6 +404,15 @@ impl Connection {
     /// Reads the next reply.
     async fn read_value(&mut self) -> io::Result<Value> {
         read_reply(&mut self.stream, &mut self.input, self.reads_slowly).await
+    }
+
+    /// Returns whether the node still answers on this connection.
+    async fn is_open(&mut self) -> bool {
+        let exchange = async {
+            self.stream.write_all(b"*1\r\n$4\r\nPING\r\n").await?;
+            self.read_value().await
+        };
+        matches!(timeout(CONNECT_TIMEOUT, exchange).await, Ok(Ok(Value::Simple(_))))
     }
 
     /// Enables `CLIENT TRACKING` with the given mode. Returns whether the node accepted it.

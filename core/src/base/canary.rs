@@ -336,6 +336,14 @@ pub enum Canary {
     /// A BSETNX lock is evicted like any other key.
     FairLockEvicted,
 
+    // ---- QUEUE ----
+    /// A connection stays open after a snapshot install has lost the reply with its job.
+    UnseenJobAcknowledged,
+    /// The job of a closed connection stays pending.
+    JobKeptAfterDisconnect,
+    /// The jobs of a node's clients stay pending when the node restarts.
+    JobsKeptAfterRestart,
+
     // ---- connections ----
     /// A submitted command whose outcome is unknown is reported as not applied.
     SubmittedWriteRejected,

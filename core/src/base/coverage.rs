@@ -187,6 +187,9 @@ marks! {
     OnceTakenOver Designed "once-taken-over" "A repeated ONCE request took over the waiter of an earlier attempt.";
     OnceCancelled Designed "once-cancelled" "ONCE without a command cancelled a request that had not run.";
     LockLeftToWaiter Designed "lock-left-to-waiter" "BSETNX did not take a free lock, because an earlier client was waiting for it.";
+    JobReturned Designed "job-returned" "A pending job went back to its queue.";
+    JobDead Designed "job-dead" "A pending job went to a dead-letter list.";
+    JobReplyLost Designed "job-reply-lost" "A connection was closed because a snapshot install had lost the reply with its job.";
 
     // Client connections.
     RequestTruncated Common "request-truncated" "A connection closed in the middle of a request.";

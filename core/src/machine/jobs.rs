@@ -5,6 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Sink, StateMachine};
+use crate::base::coverage::{self, Mark};
 use crate::state::pubsub::Subscriber;
 use crate::state::tables::TableId;
 use crate::state::tables::jobs::{JobDestination, sort_for_return};
@@ -28,8 +29,14 @@ impl StateMachine {
     fn return_job(&mut self, row_key: &[u8], sink: &mut dyn Sink) {
         self.state.assert_committed();
         match self.state.return_job(row_key) {
-            Some(JobDestination::Queue) => self.statistics.returned_jobs += 1,
-            Some(JobDestination::DeadLetterList) => self.statistics.dead_jobs += 1,
+            Some(JobDestination::Queue) => {
+                coverage::reached(Mark::JobReturned);
+                self.statistics.returned_jobs += 1;
+            }
+            Some(JobDestination::DeadLetterList) => {
+                coverage::reached(Mark::JobDead);
+                self.statistics.dead_jobs += 1;
+            }
             None => {}
         }
         self.state.commit();

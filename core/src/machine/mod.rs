@@ -470,7 +470,9 @@ impl StateMachine {
                 // these clients belonged to an earlier incarnation
                 self.state.unsubscribe_node(node);
             }
-            self.return_jobs_of(node, None, sink);
+            if !is_injected(Canary::JobsKeptAfterRestart) {
+                self.return_jobs_of(node, None, sink);
+            }
         }
     }
 

@@ -121,6 +121,7 @@ impl Replica {
     fn may_hold_job(&self, client: &Client) -> bool {
         let subscriber = Subscriber { node: self.node_id(), client: client.id };
         client.block_state.has_proposed()
+            && !is_injected(Canary::JobKeptAfterDisconnect)
             && (self.is_restoring()
                 || self.check_health().is_err()
                 || self.machine.holds_job(subscriber))
@@ -221,7 +222,10 @@ pub(super) fn report_lost_reply(machine: &StateMachine, clients: &Clients, to: &
     if client.block_state.blocking_ticket() == Some(to.ticket) {
         client.block_state.unblock_from_keys();
         // The client has not seen the job that it holds, and its next pop would acknowledge it.
-        if machine.holds_job(clients.subscriber(client.id)) {
+        if machine.holds_job(clients.subscriber(client.id))
+            && !is_injected(Canary::UnseenJobAcknowledged)
+        {
+            coverage::reached(Mark::JobReplyLost);
             client.replies.borrow_mut().close_after_replies();
         }
     }

@@ -58,6 +58,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("jobs"),
     checker("once"),
     checker("fair-lock"),
+    checker("reliable-queue"),
     checker("limiter-window"),
     checker("limiter-stuck"),
     checker("log-time"),

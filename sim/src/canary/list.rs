@@ -7,7 +7,8 @@ use steadfast_core::base::canary::Canary;
 
 use super::{
     COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk,
-    fair_locks, fields, history, memory, messages, once, queues, settings, snapshots, streams,
+    fair_locks, fields, history, memory, messages, once, queues, reliable_queues, settings,
+    snapshots, streams,
 };
 
 /// All injected bugs.
@@ -771,6 +772,9 @@ pub const ALL: &[CanarySpec] = &[
     fair_locks::NEWEST_WAITER_FIRST,
     fair_locks::EXPIRY_WAKES_NOBODY,
     fair_locks::EVICTED,
+    reliable_queues::UNSEEN_JOB_ACKNOWLEDGED,
+    reliable_queues::KEPT_AFTER_DISCONNECT,
+    reliable_queues::KEPT_AFTER_RESTART,
     CanarySpec::new(
         "input-leaks",
         InjectedBug::Product(Canary::InputLeaks),

@@ -21,6 +21,7 @@ mod memory;
 mod messages;
 mod once;
 mod queues;
+mod reliable_queues;
 mod settings;
 mod snapshots;
 mod streams;

@@ -18,6 +18,7 @@ pub mod observer;
 pub mod once;
 pub mod persistence;
 pub mod rejections;
+pub mod reliable_queues;
 pub mod retained_history;
 pub mod sessions;
 pub mod stability;

@@ -64,7 +64,7 @@ pub fn check(plan: &Plan, events: &[Event], log: &BTreeMap<u64, LogRecord>) -> V
             let is_kept = silent_ms > session_ms + SLACK_MS;
             if (is_served || is_kept) && model.has_clients_on(downtime.node) {
                 let problem = if is_kept {
-                    "still have waiters or subscriptions"
+                    "still have waiters, subscriptions or pending jobs"
                 } else {
                     "would still be served"
                 };

@@ -63,6 +63,12 @@ impl Value {
         }
     }
 
+    /// Returns the value of a field in an array of alternating names and values, or nil.
+    pub fn field(&self, name: &[u8]) -> &Self {
+        let (pairs, _) = self.elements().as_chunks::<2>();
+        pairs.iter().find(|[field, _]| field.bytes() == name).map_or(&Self::Nil, |[_, value]| value)
+    }
+
     /// Returns whether the reply is an error that starts with `prefix`.
     pub fn is_error(&self, prefix: &str) -> bool {
         matches!(self, Self::Error(text) if text.starts_with(prefix))

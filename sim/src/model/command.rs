@@ -114,6 +114,7 @@ impl Model {
             _ if name.ends_with(b"SUBSCRIBE") || name == b"PUBLISH" => {
                 self.channels.command(self.caller, name, args)
             }
+            (b"QUEUE", args) => self.queue_command(args),
             _ if name.starts_with(b"H") => self.field_command(name, args),
             _ if name.starts_with(b"X") => self.stream_command(name, args),
             _ => self.key_command(name, args),

@@ -47,7 +47,7 @@ impl Model {
         self.put(key, Some(Item { value, deadline }));
     }
 
-    fn push_element(&mut self, key: &[u8], element: &[u8], left: bool) -> usize {
+    pub(super) fn push_element(&mut self, key: &[u8], element: &[u8], left: bool) -> usize {
         let mut list = self.list(key);
         let at = if left { 0 } else { list.len() };
         list.insert(at, element.to_vec());
@@ -87,8 +87,10 @@ impl Model {
                 self.move_element(from, to, out, into)
             }
             (b"BLPOP" | b"BRPOP", [keys @ .., _]) => {
+                self.acknowledge_before_pop(keys);
                 for key in keys {
                     if let Some(element) = self.pop_element(key, name == b"BLPOP") {
+                        self.hold_job(key, &element, name == b"BLPOP");
                         return Value::Array(vec![Value::Bulk(key.to_vec()), Value::Bulk(element)]);
                     }
                 }

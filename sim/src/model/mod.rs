@@ -25,6 +25,7 @@ mod keys;
 pub mod lists;
 mod once;
 mod reference;
+mod reliable_queues;
 pub mod scripts;
 mod streams;
 
@@ -111,6 +112,8 @@ pub struct Model {
     channels: channels::Channels,
     /// The connection whose request is being executed.
     caller: Option<ConnectionId>,
+    /// Whether the command that is being executed belongs to a transaction.
+    is_in_transaction: bool,
     gateways: BTreeMap<u64, Gateway>,
     stamp: u64,
     /// Wall time minus `stamp`.
@@ -130,6 +133,7 @@ pub struct Model {
     waiters: Vec<blocking::Waiter>,
     /// The last request of each `ONCE` session.
     sessions: BTreeMap<Vec<u8>, once::LastRequest>,
+    queues: reliable_queues::ReliableQueues,
     streams: BTreeMap<Vec<u8>, streams::Stream>,
     /// The lists that the current request has created, and the streams that it has appended to.
     ready: Vec<Vec<u8>>,
@@ -175,6 +179,7 @@ impl Model {
             }
             self.expire_keys();
             self.time_out(&mut executed);
+            self.return_overdue_jobs();
             self.serve(&mut executed);
             for op in ops {
                 match op? {
@@ -230,15 +235,19 @@ impl Model {
         }
     }
 
-    /// Removes the waiters and subscriptions of a node.
+    /// Removes the waiters and subscriptions of a node, and returns its pending jobs.
     fn remove_clients(&mut self, node: u64, executed: &mut Vec<ExecutedRequest>) {
         self.remove_waiters(executed, |request| request.node == node);
         self.channels.forget_node(node);
+        self.return_jobs_of(|owner| owner.node == node);
+        self.serve(executed);
     }
 
-    /// Returns whether a node has any waiter or subscription.
+    /// Returns whether a node has any waiter, subscription or pending job.
     pub fn has_clients_on(&self, node: u64) -> bool {
-        self.blocked_requests().any(|request| request.node == node) || self.channels.has_node(node)
+        self.blocked_requests().any(|request| request.node == node)
+            || self.channels.has_node(node)
+            || self.queues.has_node(node)
     }
 
     /// Returns the nodes that are marked as unreachable.
@@ -272,6 +281,8 @@ impl Model {
             if let RequestBody::Unblock { client, .. } = request.body {
                 let target = ConnectionId { client, ..connection_of(proposal, &request) };
                 self.remove_waiters(executed, |blocked| blocked.connection() == target);
+                self.return_jobs_of(|owner| owner == target);
+                self.serve(executed);
                 continue;
             }
             let calls = calls(&request.body);
@@ -364,7 +375,10 @@ impl Model {
         if broken {
             return Value::Nil;
         }
-        Value::Array(calls.iter().map(|call| self.command(call)).collect())
+        self.is_in_transaction = true;
+        let replies = calls.iter().map(|call| self.command(call)).collect();
+        self.is_in_transaction = false;
+        Value::Array(replies)
     }
 
     /// Returns whether a key has changed since `revision`. Expiry does not count, because a key

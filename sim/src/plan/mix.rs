@@ -113,6 +113,8 @@ pub enum WorkloadKind {
     Once,
     /// Locks that are taken with `BSETNX`: `workload/fair_locks.rs`.
     FairLocks,
+    /// Workers on lists that have a `QUEUE` rule: `workload/reliable_queues.rs`.
+    ReliableQueues,
 }
 
 impl WorkloadKind {
@@ -133,7 +135,7 @@ impl WorkloadKind {
     ];
 
     /// The workloads that the `swarm` scenario adds to some of its higher seeds.
-    pub const EXTRA: &[Self] = &[Self::Once, Self::FairLocks];
+    pub const EXTRA: &[Self] = &[Self::Once, Self::FairLocks, Self::ReliableQueues];
 }
 
 /// The workloads of a run and their parameters.

@@ -45,6 +45,7 @@ mod paused_leader_read;
 mod power_cut_all;
 mod pubsub;
 mod random_writes;
+mod reliable_queues;
 pub(crate) mod retained_history;
 mod rolling_upgrade;
 mod silent_gateway;
@@ -140,6 +141,16 @@ pub const ALL: &[Scenario] = &[
         name: "fair-locks",
         description: "swarm faults with clients that wait for locks with BSETNX",
         plan: fair_locks::plan,
+    },
+    Scenario {
+        name: "reliable-queues",
+        description: "swarm faults with workers on lists that have a QUEUE rule",
+        plan: reliable_queues::plan,
+    },
+    Scenario {
+        name: "queue-snapshots",
+        description: "snapshot installs lose the replies that carry jobs, and a node with workers is retired",
+        plan: reliable_queues::with_snapshots,
     },
     Scenario {
         name: "full-memory",

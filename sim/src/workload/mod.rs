@@ -23,6 +23,7 @@ mod oversized;
 mod queues;
 mod random;
 pub mod registers;
+mod reliable_queues;
 mod settings;
 pub mod storm;
 mod transactions;
@@ -37,6 +38,7 @@ use tokio::time::sleep;
 use crate::base::Violation;
 use crate::base::rng::SimRng;
 use crate::client::Client;
+use crate::history::value::Value;
 use crate::history::{DiscoveryReply, Outcome, Request};
 use crate::plan::{InjectedBug, WorkloadKind, WorkloadMix};
 
@@ -105,6 +107,7 @@ pub struct SharedClientState {
 #[derive(Debug, Default)]
 pub struct ClientProgress {
     session: once::Session,
+    has_set_queue_rules: bool,
 }
 
 /// A simulated client that runs the workloads.
@@ -220,6 +223,7 @@ impl WorkloadClient {
             WorkloadKind::Jobs => self.use_jobs().await,
             WorkloadKind::Once => self.use_once().await,
             WorkloadKind::FairLocks => self.use_fair_lock().await,
+            WorkloadKind::ReliableQueues => self.use_reliable_queues().await,
             WorkloadKind::Fields => self.use_fields().await,
         }
     }
@@ -232,6 +236,9 @@ impl WorkloadClient {
         }
         if self.mix.kinds.contains(&WorkloadKind::Once) {
             self.finish_once().await;
+        }
+        if self.mix.kinds.contains(&WorkloadKind::ReliableQueues) {
+            self.finish_reliable_queues().await;
         }
         self.client.request_final_states();
         let value = self.unique_value();
@@ -277,6 +284,17 @@ impl WorkloadClient {
         self.record_outcome(&outcome);
         self.back_off(&outcome).await;
         outcome
+    }
+
+    /// Repeats a request until it is applied, and returns its reply. The reply must not be nil,
+    /// which here means that the watches of an earlier step have aborted a transaction.
+    async fn call_until_applied(&mut self, request: Request) -> Value {
+        loop {
+            match self.call(request.clone()).await {
+                Outcome::Reply(reply) if reply != Value::Nil => return reply,
+                _ => sleep(Duration::from_millis(50)).await,
+            }
+        }
     }
 
     /// Sends a pipeline and returns the outcome of each request. Sometimes it disconnects in the

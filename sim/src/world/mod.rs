@@ -23,7 +23,7 @@ use crate::check::persistence::PersistenceChecker;
 use crate::check::wall_time::ClockHistory;
 use crate::check::{
     CheckerResults, availability, discovery, disk_usage, divergence, fair_locks, final_state, log,
-    memory, messages, once, rejections, retained_history, sessions, stability,
+    memory, messages, once, rejections, reliable_queues, retained_history, sessions, stability,
 };
 use crate::client::Recorder;
 use crate::history::{Operation, SharedHistory};
@@ -169,6 +169,7 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     let subscriptions = std::mem::take(&mut recorder.history.borrow_mut().subscriptions);
     let is_modeled = plan.header.mix.is_modeled();
     violations.extend(check_history(plan, bug, &operations, &log, &mut fault_counters));
+    violations.extend(reliable_queues::check(plan, &operations, all_healed));
     violations.extend(rejections::check(&operations));
     violations.extend(divergence::check(&operations, &recorder.observations.borrow()));
     violations.extend(messages::check(&subscriptions, &log));

@@ -1,0 +1,32 @@
+//! Injected bugs in `QUEUE`.
+
+use steadfast_core::base::canary::Canary;
+
+use super::{CanarySpec, InjectedBug};
+
+/// The job is lost.
+pub(super) const UNSEEN_JOB_ACKNOWLEDGED: CanarySpec = CanarySpec::new(
+    "unseen-job-acknowledged",
+    InjectedBug::Product(Canary::UnseenJobAcknowledged),
+    "a worker's next pop acknowledges a job whose reply a snapshot install lost",
+    &["reliable-queue"],
+)
+.found_in("queue-snapshots", 40)
+.alone();
+
+pub(super) const KEPT_AFTER_DISCONNECT: CanarySpec = CanarySpec::new(
+    "job-kept-after-disconnect",
+    InjectedBug::Product(Canary::JobKeptAfterDisconnect),
+    "a job stays pending after its worker has disconnected",
+    &["reliable-queue"],
+)
+.found_in("reliable-queues", 20)
+.alone();
+
+pub(super) const KEPT_AFTER_RESTART: CanarySpec = CanarySpec::new(
+    "jobs-kept-after-restart",
+    InjectedBug::Product(Canary::JobsKeptAfterRestart),
+    "jobs stay pending after their workers' node has restarted",
+    &["reliable-queue", "replies"],
+)
+.found_in("reliable-queues", 40);

@@ -1,0 +1,139 @@
+//! The model of `QUEUE`: rules, pending jobs and dead letters. Every pattern that the workloads use
+//! has a single `*`, at the end.
+
+use std::collections::BTreeMap;
+
+use super::Model;
+use super::command::{error, number};
+use crate::history::ConnectionId;
+use crate::history::value::Value;
+
+const DEFAULT_RETRIES: i64 = 3;
+
+#[derive(Debug, Clone)]
+struct Rule {
+    timeout_ms: Option<i64>,
+    retries: i64,
+    dead_letter: Option<Vec<u8>>,
+}
+
+#[derive(Debug, Clone)]
+struct PendingJob {
+    owner: ConnectionId,
+    key: Vec<u8>,
+    element: Vec<u8>,
+    is_from_left: bool,
+    popped_at: u64,
+    deliveries: i64,
+    rule: Rule,
+}
+
+/// The rules and the pending jobs.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ReliableQueues {
+    /// The rules, by the part of their pattern before the `*`.
+    rules: BTreeMap<Vec<u8>, Rule>,
+    /// The pending jobs, oldest first.
+    pending: Vec<PendingJob>,
+    /// How often each job that went back to its queue has been delivered.
+    deliveries: BTreeMap<Vec<u8>, i64>,
+}
+
+impl ReliableQueues {
+    /// Returns whether any connection of this node has a pending job.
+    pub(super) fn has_node(&self, node: u64) -> bool {
+        self.pending.iter().any(|job| job.owner.node == node)
+    }
+
+    /// Returns the matching rule with the longest pattern.
+    fn rule(&self, key: &[u8]) -> Option<&Rule> {
+        self.rules.iter().rfind(|(prefix, _)| key.starts_with(prefix)).map(|(_, rule)| rule)
+    }
+}
+
+impl Model {
+    /// Executes a subcommand of QUEUE.
+    pub(super) fn queue_command(&mut self, args: &[&[u8]]) -> Value {
+        match args {
+            [b"SET", [prefix @ .., b'*'], options @ ..] => {
+                let option =
+                    |name: &[u8]| options.iter().skip_while(|it| **it != name).nth(1).copied();
+                let rule = Rule {
+                    timeout_ms: option(b"TIMEOUT").and_then(number),
+                    retries: option(b"RETRIES").and_then(number).unwrap_or(DEFAULT_RETRIES),
+                    dead_letter: option(b"DEADLETTER").map(<[u8]>::to_vec),
+                };
+                self.queues.rules.insert(prefix.to_vec(), rule);
+                Value::ok()
+            }
+            [b"ACK"] => Value::Int(i64::from(self.acknowledge_job())),
+            [b"PENDING", key] => {
+                let jobs = self.queues.pending.iter().filter(|job| job.key == *key);
+                Value::Array(jobs.map(|job| self.describe_job(job)).collect())
+            }
+            _ => error("MODEL does not know this command"),
+        }
+    }
+
+    fn describe_job(&self, job: &PendingJob) -> Value {
+        let fields = [
+            ("element", Value::Bulk(job.element.clone())),
+            ("node", Value::Int(job.owner.node as i64)),
+            ("client", Value::Int(job.owner.client as i64)),
+            ("age", Value::Int((self.stamp - job.popped_at) as i64)),
+            ("deliveries", Value::Int(job.deliveries)),
+        ];
+        let pair = |(name, value): (&str, Value)| [Value::Bulk(name.into()), value];
+        Value::Array(fields.into_iter().flat_map(pair).collect())
+    }
+
+    fn acknowledge_job(&mut self) -> bool {
+        let at = self.queues.pending.iter().position(|job| Some(job.owner) == self.caller);
+        at.map(|at| self.queues.pending.remove(at)).is_some()
+    }
+
+    /// Acknowledges the caller's job if a BLPOP or BRPOP on these keys asks for the next job.
+    pub(super) fn acknowledge_before_pop(&mut self, keys: &[&[u8]]) {
+        if !self.is_in_transaction && keys.iter().any(|key| self.queues.rule(key).is_some()) {
+            self.acknowledge_job();
+        }
+    }
+
+    /// Makes the element of a BLPOP or BRPOP the caller's pending job, if a rule covers the key.
+    pub(super) fn hold_job(&mut self, key: &[u8], element: &[u8], is_from_left: bool) {
+        let rule = self.queues.rule(key).filter(|_| !self.is_in_transaction).cloned();
+        let Some((rule, owner)) = rule.zip(self.caller) else { return };
+        let deliveries = self.queues.deliveries.remove(element).unwrap_or(0) + 1;
+        let (key, element, popped_at) = (key.to_vec(), element.to_vec(), self.stamp);
+        let job = PendingJob { owner, key, element, is_from_left, popped_at, deliveries, rule };
+        self.queues.pending.push(job);
+    }
+
+    /// Returns the jobs of the connections that `is_gone` accepts.
+    pub(super) fn return_jobs_of(&mut self, is_gone: impl Fn(ConnectionId) -> bool) {
+        self.return_jobs(|job| is_gone(job.owner));
+    }
+
+    /// Returns the jobs whose timeout has passed.
+    pub(super) fn return_overdue_jobs(&mut self) {
+        let now = self.stamp;
+        self.return_jobs(|job| {
+            job.rule.timeout_ms.is_some_and(|ms| job.popped_at + ms as u64 <= now)
+        });
+    }
+
+    /// Returns the newest job first, so that the jobs regain their order in the queue.
+    fn return_jobs(&mut self, matches: impl Fn(&PendingJob) -> bool) {
+        while let Some(at) = self.queues.pending.iter().rposition(&matches) {
+            let job = self.queues.pending.remove(at);
+            if job.deliveries <= job.rule.retries {
+                self.push_element(&job.key, &job.element, job.is_from_left);
+                self.queues.deliveries.insert(job.element, job.deliveries);
+            } else {
+                let key =
+                    job.rule.dead_letter.unwrap_or_else(|| [&job.key, &b":dead"[..]].concat());
+                self.push_element(&key, &job.element, !job.is_from_left);
+            }
+        }
+    }
+}
