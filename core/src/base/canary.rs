@@ -344,6 +344,12 @@ pub enum Canary {
     /// The jobs of a node's clients stay pending when the node restarts.
     JobsKeptAfterRestart,
 
+    // ---- FEED ----
+    /// The feed entries of a request survive its rollback.
+    FeedKeepsRolledBack,
+    /// Feeds do not record the expiry of keys.
+    FeedLacksExpiry,
+
     // ---- connections ----
     /// A submitted command whose outcome is unknown is reported as not applied.
     SubmittedWriteRejected,

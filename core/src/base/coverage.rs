@@ -190,6 +190,7 @@ marks! {
     JobReturned Designed "job-returned" "A pending job went back to its queue.";
     JobDead Designed "job-dead" "A pending job went to a dead-letter list.";
     JobReplyLost Designed "job-reply-lost" "A connection was closed because a snapshot install had lost the reply with its job.";
+    FeedEntryRolledBack Designed "feed-entry-rolled-back" "A rollback discarded an entry that was buffered for a feed.";
 
     // Client connections.
     RequestTruncated Common "request-truncated" "A connection closed in the middle of a request.";

@@ -59,6 +59,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("once"),
     checker("fair-lock"),
     checker("reliable-queue"),
+    checker("feed"),
     checker("limiter-window"),
     checker("limiter-stuck"),
     checker("log-time"),

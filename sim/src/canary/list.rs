@@ -7,7 +7,7 @@ use steadfast_core::base::canary::Canary;
 
 use super::{
     COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk,
-    fair_locks, fields, history, memory, messages, once, queues, reliable_queues, settings,
+    fair_locks, feeds, fields, history, memory, messages, once, queues, reliable_queues, settings,
     snapshots, streams,
 };
 
@@ -775,6 +775,9 @@ pub const ALL: &[CanarySpec] = &[
     reliable_queues::UNSEEN_JOB_ACKNOWLEDGED,
     reliable_queues::KEPT_AFTER_DISCONNECT,
     reliable_queues::KEPT_AFTER_RESTART,
+    feeds::KEEPS_ROLLED_BACK,
+    feeds::LACKS_EXPIRY,
+    feeds::RESUMED_AT_END,
     CanarySpec::new(
         "input-leaks",
         InjectedBug::Product(Canary::InputLeaks),

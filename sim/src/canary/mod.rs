@@ -13,6 +13,7 @@ mod clients;
 mod clocks;
 mod disk;
 mod fair_locks;
+mod feeds;
 mod fields;
 mod first_seeds;
 mod history;

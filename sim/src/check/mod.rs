@@ -8,6 +8,7 @@ pub mod discovery;
 pub mod disk_usage;
 pub mod divergence;
 pub mod fair_locks;
+pub mod feeds;
 pub mod final_state;
 pub mod linearizable;
 pub mod log;

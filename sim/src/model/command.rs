@@ -49,9 +49,7 @@ impl Model {
                 }
                 Value::Int(i64::from(!taken))
             }
-            (b"DEL" | b"UNLINK", keys) => {
-                Value::Int(keys.iter().map(|key| i64::from(self.delete(key))).sum())
-            }
+            (b"DEL" | b"UNLINK", keys) => self.delete_keys(keys),
             (b"EXISTS" | b"TOUCH", keys) => {
                 Value::Int(keys.iter().map(|key| i64::from(self.items.contains_key(*key))).sum())
             }
@@ -111,9 +109,13 @@ impl Model {
                 _ => error("ERR range"),
             },
             (b"SETRANGE", [key, offset, new]) => self.set_range(key, offset, new),
-            _ if name.ends_with(b"SUBSCRIBE") || name == b"PUBLISH" => {
+            (b"PUBLISH", [channel, message]) => {
+                self.feed_message(channel, message);
                 self.channels.command(self.caller, name, args)
             }
+            (b"FEED", args) => self.feed_command(args),
+            (b"FLUSHALL", []) => self.flush_all(),
+            _ if name.ends_with(b"SUBSCRIBE") => self.channels.command(self.caller, name, args),
             (b"QUEUE", args) => self.queue_command(args),
             _ if name.starts_with(b"H") => self.field_command(name, args),
             _ if name.starts_with(b"X") => self.stream_command(name, args),
@@ -153,6 +155,10 @@ impl Model {
         }
         if permitted {
             self.write(key, value.to_vec(), deadline);
+            self.feed_event("set", key);
+            if deadline.is_some() {
+                self.feed_event("expire", key);
+            }
         }
         match (returns_old, permitted) {
             (true, _) => old.map_or(Value::Nil, |item| Value::Bulk(item.value)),
@@ -182,6 +188,12 @@ impl Model {
         item.value = sum.to_string().into_bytes();
         self.put(key, Some(item));
         Value::Int(sum)
+    }
+
+    fn delete_keys(&mut self, keys: &[&[u8]]) -> Value {
+        let deleted: Vec<_> = keys.iter().filter(|key| self.delete(key)).collect();
+        deleted.iter().for_each(|key| self.feed_event("del", key));
+        Value::Int(deleted.len() as i64)
     }
 
     pub(super) fn delete(&mut self, key: &[u8]) -> bool {
@@ -245,7 +257,13 @@ impl Model {
                 return count;
             }
             (scripts::TRANSFER, [to, by]) => return self.transfer(key, to, by),
-            (scripts::RUNAWAY, _) => return error("ERR the script was stopped"),
+            (scripts::RUNAWAY | scripts::RUNAWAY_EVENTS, _) => {
+                return error("ERR the script was stopped");
+            }
+            (scripts::FLUSH_OTHER, _) => {
+                self.feed_flush(Some(1));
+                return Value::Int(1);
+            }
             (scripts::RANDOM | scripts::FLUSH, _) => return Value::Int(1),
             _ => {}
         }

@@ -20,6 +20,7 @@ mod blocking;
 mod channels;
 mod command;
 mod fair_locks;
+mod feeds;
 pub mod fields;
 mod keys;
 pub mod lists;
@@ -135,6 +136,8 @@ pub struct Model {
     sessions: BTreeMap<Vec<u8>, once::LastRequest>,
     queues: reliable_queues::ReliableQueues,
     streams: BTreeMap<Vec<u8>, streams::Stream>,
+    /// The feeds, by the key of their stream.
+    feeds: BTreeMap<Vec<u8>, feeds::Feed>,
     /// The lists that the current request has created, and the streams that it has appended to.
     ready: Vec<Vec<u8>>,
     /// If set, computes all replies in place of the model.
@@ -544,6 +547,7 @@ impl Model {
         for key in expired {
             self.items.remove(&key);
             self.wake_lock_waiters(&key);
+            self.feed_event("expired", &key);
             self.history.entry(key.clone()).or_default().insert(self.position.0, None);
             self.expirations.insert((key, self.position.0));
         }

@@ -79,6 +79,21 @@ pub const RUNAWAY: &str = "
         end
     ";
 
+/// Publishes a message, sets a key and then loops forever. No feed may record either of them.
+pub const RUNAWAY_EVENTS: &str = "
+        redis.call('publish', ARGV[1], ARGV[2])
+        redis.call('set', KEYS[1], ARGV[2])
+        while true do
+        end
+    ";
+
+/// Flushes database 1, which feeds of keyspace events record.
+pub const FLUSH_OTHER: &str = "
+        redis.call('select', 1)
+        redis.call('flushdb')
+        return 1
+    ";
+
 /// Reads one key. It is sent by `EVAL_RO`, and the checkers treat it as a `GET`.
 pub const GET: &str = "return redis.call('get', KEYS[1])";
 
@@ -117,5 +132,6 @@ pub fn sha(body: &[u8]) -> Vec<u8> {
 pub fn named(name: &[u8]) -> Option<&'static str> {
     [RELEASE, EXTEND, REACQUIRE, RELEASE_UNCHECKED, LIMIT, TRANSFER, RUNAWAY, RANDOM, FLUSH]
         .into_iter()
+        .chain([RUNAWAY_EVENTS, FLUSH_OTHER])
         .find(|body| sha(body.as_bytes()) == name)
 }

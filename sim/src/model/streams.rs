@@ -22,6 +22,13 @@ pub(super) struct Stream {
     group: Option<ConsumerGroup>,
 }
 
+impl Stream {
+    /// Removes all entries. Later entries still get higher ids.
+    pub(super) fn clear(&mut self) {
+        self.entries.clear();
+    }
+}
+
 #[derive(Debug, Clone)]
 struct ConsumerGroup {
     /// The last entry delivered to the group.
@@ -85,7 +92,8 @@ impl Model {
         }
     }
 
-    fn update_stream_item(&mut self, key: &[u8]) {
+    /// Stores the length of a stream in its item, which this creates if necessary.
+    pub(super) fn update_stream_item(&mut self, key: &[u8]) {
         let count = self.streams.get(key).map_or(0, |stream| stream.entries.len());
         self.put(key, Some(Item { value: count.to_string().into_bytes(), deadline: None }));
     }

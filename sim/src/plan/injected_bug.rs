@@ -24,6 +24,8 @@ pub enum InjectedBug {
     DuplicateRequest,
     /// Workers take jobs without recording the owner.
     UntrackedJobs,
+    /// A consumer of a feed resumes at the end of the stream after it reconnects.
+    FeedResumedAtEnd,
     /// Clients transfer money with two separate writes.
     NonAtomicTransfer,
     /// The log checker is disabled, and nodes serve reads without a read index.

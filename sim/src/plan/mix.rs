@@ -115,6 +115,8 @@ pub enum WorkloadKind {
     FairLocks,
     /// Workers on lists that have a `QUEUE` rule: `workload/reliable_queues.rs`.
     ReliableQueues,
+    /// Messages and keyspace events that are recorded with `FEED`: `workload/feeds.rs`.
+    Feeds,
 }
 
 impl WorkloadKind {
@@ -135,7 +137,7 @@ impl WorkloadKind {
     ];
 
     /// The workloads that the `swarm` scenario adds to some of its higher seeds.
-    pub const EXTRA: &[Self] = &[Self::Once, Self::FairLocks, Self::ReliableQueues];
+    pub const EXTRA: &[Self] = &[Self::Once, Self::FairLocks, Self::ReliableQueues, Self::Feeds];
 }
 
 /// The workloads of a run and their parameters.

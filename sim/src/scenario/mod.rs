@@ -21,6 +21,7 @@ mod corrupted;
 mod divergence;
 mod expiry_failover;
 mod fair_locks;
+mod feeds;
 mod fencing;
 mod fields;
 mod figure_8;
@@ -151,6 +152,11 @@ pub const ALL: &[Scenario] = &[
         name: "queue-snapshots",
         description: "snapshot installs lose the replies that carry jobs, and a node with workers is retired",
         plan: reliable_queues::with_snapshots,
+    },
+    Scenario {
+        name: "feeds",
+        description: "swarm faults with feeds of messages and keyspace events",
+        plan: feeds::plan,
     },
     Scenario {
         name: "full-memory",

@@ -91,6 +91,8 @@ pub(super) fn with_extra_workloads(seed: u64) -> Plan {
     if seed >= EXTRA_WORKLOADS_FIRST_SEED {
         mix.kinds.extend(WorkloadKind::EXTRA.iter().filter(|_| rng.chance(25)));
     }
+    // the model supports only the RESP2 replies of stream reads
+    mix.resp3 &= !mix.kinds.contains(&WorkloadKind::Feeds);
     plan
 }
 

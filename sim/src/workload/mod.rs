@@ -10,6 +10,7 @@ mod counters;
 mod discovery;
 pub mod expiry;
 mod fair_locks;
+mod feeds;
 mod fences;
 pub mod fields;
 mod generated;
@@ -108,6 +109,7 @@ pub struct SharedClientState {
 pub struct ClientProgress {
     session: once::Session,
     has_set_queue_rules: bool,
+    consumer: feeds::Consumer,
 }
 
 /// A simulated client that runs the workloads.
@@ -224,6 +226,7 @@ impl WorkloadClient {
             WorkloadKind::Once => self.use_once().await,
             WorkloadKind::FairLocks => self.use_fair_lock().await,
             WorkloadKind::ReliableQueues => self.use_reliable_queues().await,
+            WorkloadKind::Feeds => self.use_feeds().await,
             WorkloadKind::Fields => self.use_fields().await,
         }
     }
@@ -239,6 +242,9 @@ impl WorkloadClient {
         }
         if self.mix.kinds.contains(&WorkloadKind::ReliableQueues) {
             self.finish_reliable_queues().await;
+        }
+        if self.mix.kinds.contains(&WorkloadKind::Feeds) {
+            self.finish_feeds().await;
         }
         self.client.request_final_states();
         let value = self.unique_value();

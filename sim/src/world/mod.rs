@@ -22,8 +22,9 @@ use crate::check::observer::{LogRecord, Observations};
 use crate::check::persistence::PersistenceChecker;
 use crate::check::wall_time::ClockHistory;
 use crate::check::{
-    CheckerResults, availability, discovery, disk_usage, divergence, fair_locks, final_state, log,
-    memory, messages, once, rejections, reliable_queues, retained_history, sessions, stability,
+    CheckerResults, availability, discovery, disk_usage, divergence, fair_locks, feeds,
+    final_state, log, memory, messages, once, rejections, reliable_queues, retained_history,
+    sessions, stability,
 };
 use crate::client::Recorder;
 use crate::history::{Operation, SharedHistory};
@@ -251,6 +252,7 @@ fn check_history(
     fault_counters.count(fault_counts::UNDECIDED, checker_results.undecided as u64);
     let mut violations = checker_results.into_violations();
     violations.extend(once::check(operations));
+    violations.extend(feeds::check(operations));
     if plan.header.mix.kinds.contains(&WorkloadKind::FairLocks) {
         violations.extend(fair_locks::check(operations, log));
     }

@@ -12,6 +12,8 @@ use alloc::vec::Vec;
 
 use super::TableId;
 use super::codec::{FieldReader, FieldWriter, key_in_db, split_db};
+use crate::base::canary::{Canary, is_injected};
+use crate::base::coverage::{self, Mark};
 use crate::base::number::{int_bytes, parse_int};
 use crate::base::stamp::NEVER;
 use crate::state::notify::{EventClass, EventClasses};
@@ -129,6 +131,7 @@ impl FeedBuffer {
     /// Discards the newest entry.
     pub(in crate::state) fn undo(&mut self) {
         let entry = self.entries.pop().expect("each inverse belongs to a buffered entry");
+        coverage::reached(Mark::FeedEntryRolledBack);
         self.bytes -= entry.bytes;
         self.overflowed.remove(&entry.feed);
         self.attributed = self.attributed.min(self.entries.len());
@@ -219,7 +222,9 @@ impl State {
         event: &str,
         key: &[u8],
     ) {
-        if self.feed(db, key).is_some() {
+        if self.feed(db, key).is_some()
+            || class == EventClass::Expired && is_injected(Canary::FeedLacksExpiry)
+        {
             return;
         }
         let first = self.pending.feeds.entries.len();
@@ -275,7 +280,9 @@ impl State {
             };
             buffer.bytes += bytes;
             buffer.entries.push(BufferedEntry { feed, user: None, content, bytes });
-            self.pending.undo.push(Undo::FeedEntry);
+            if !is_injected(Canary::FeedKeepsRolledBack) {
+                self.pending.undo.push(Undo::FeedEntry);
+            }
             self.work().insert(1);
             self.work().write(bytes);
         }
