@@ -60,8 +60,7 @@ impl DirWatcher {
     /// process.
     pub(super) fn new(directory: &Path, grace: Duration) -> io::Result<Self> {
         let inotify_fd = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
-        let mask =
-            WatchFlags::OPEN | WatchFlags::ACCESS | WatchFlags::CLOSE_NOWRITE | WatchFlags::ONLYDIR;
+        let mask = WatchFlags::OPEN | WatchFlags::ACCESS | WatchFlags::CLOSE | WatchFlags::ONLYDIR;
         // Ignore unlinked files, which are this process's temporary files.
         inotify::add_watch(&inotify_fd, directory, mask | WatchFlags::EXCL_UNLINK)?;
         let polled_at = SystemClock.monotonic();
@@ -92,8 +91,12 @@ impl DirWatcher {
             } else if event.file_name().is_some_and(|name| name.to_bytes() == LOCK_FILE.as_bytes())
             {
                 state.is_archiving = flags.contains(ReadFlags::OPEN);
-            } else if state.is_archiving && !flags.contains(ReadFlags::OPEN) {
-                // The archiver opens the directory only once, so an open is someone else's.
+            } else if flags.contains(ReadFlags::CLOSE_WRITE) {
+                // This process has closed one of its files.
+            } else if state.is_archiving
+                && (event.file_name().is_some() || flags.contains(ReadFlags::ACCESS))
+            {
+                // The archiver keeps the directory open, so another process opens and closes it.
             } else if flags.contains(ReadFlags::ISDIR) && event.file_name().is_none() {
                 if flags.contains(ReadFlags::OPEN) {
                     state.readers.push(DirReader { started, until: None });
@@ -168,6 +171,19 @@ mod tests {
         assert_eq!(deadline_after_read(), first);
         drop(lock);
         assert!(deadline_after_read() > first);
+    }
+
+    /// A second node opens the lock file for writing, and the archiver for reading.
+    #[test]
+    fn reader_ends_while_or_after_another_process_has_the_lock_file_open() {
+        let directory = tempfile::tempdir().unwrap();
+        let watcher = DirWatcher::new(directory.path(), Duration::ZERO).unwrap();
+        drop(fs::File::create(directory.path().join(LOCK_FILE)).unwrap());
+        assert_eq!(watcher.read_duration(), None);
+        assert!(!watcher.state.lock().unwrap().is_archiving);
+        let _lock = fs::File::open(directory.path().join(LOCK_FILE)).unwrap();
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
+        assert_eq!(watcher.read_duration(), None);
     }
 
     /// Reading a single file does not count.
