@@ -112,7 +112,7 @@ pub(crate) enum Command {
     Restore(RestoreArgs),
     /// Export a data directory to an RDB file that Redis can load.
     Export(ExportArgs),
-    /// List the points in time that can be restored, show the changes to a key, or erase the past.
+    /// List the points in time that can be restored, show the changes to a key, or remove the history.
     #[command(subcommand)]
     History(HistoryCommand),
     /// Copy a running node's log to another directory continuously, for `restore --to`.

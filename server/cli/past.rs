@@ -81,8 +81,10 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
     work: impl FnOnce(&History<'_, FileDisk>) -> Result<T, E>,
 ) -> Result<T, E> {
     let (disk, lock) = (dir.open()?, dir.path().join(LOCK_FILE));
-    let is_running = File::open(&lock)
-        .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)));
+    // An archiver locks its archive in the same way.
+    let is_running = is_data_directory(&dir.path())
+        && File::open(&lock)
+            .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)));
     let shared = is_running.then(|| SharedMemoryLimit::find(&lock)).flatten();
     let check_memory = || shared.as_ref().map_or(Ok(()), SharedMemoryLimit::check);
     check_memory().map_err(HistoryError::Stopped)?;
@@ -102,19 +104,24 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
         }
         if checks.is_due() { check_memory() } else { Ok(()) }
     };
-    let history = History::open(&disk, &on_progress)?;
+    let mut history = History::open(&disk, &on_progress)?;
+    if is_running {
+        history = history.with_running_node(SystemClock.wall_ms());
+    }
     history.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
     work(&history)
 }
 
-/// Returns the index of the last entry in the state that `point` names.
-pub(crate) fn resolve(history: &History<'_, FileDisk>, point: Point) -> Result<u64, HistoryError> {
-    history.resolve(point, SystemClock.wall_ms())
-}
-
 /// Rebuilds the state at `point`, and tells the operator which state that is.
 pub(crate) fn load(dir: &DirArgs, point: Point) -> Result<PastState, HistoryError> {
-    let state = with_history(dir, |history| history.state_at(resolve(history, point)?))?;
+    let state = with_history(dir, |history| {
+        let position = history.resolve(point)?;
+        if let Some(index) = history.earlier_flush(position).filter(|_| point == Point::BeforeFlush)
+        {
+            eprintln!("note: an earlier flush is not undone. Its point is before-flush:{index}");
+        }
+        history.state_at(position)
+    })?;
     eprintln!("{}", state.describe());
     Ok(state)
 }

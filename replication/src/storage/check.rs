@@ -47,6 +47,9 @@ pub fn check_directory(disk: &impl Disk) -> Result<CheckReport, StoreError> {
     let summary = loaded_meta.and_then(|loaded_meta| match loaded_meta {
         _ if unused::is_copy(disk, &names)? => Ok(empty()),
         Some((meta, group)) => describe_recovery(disk, &meta, group, &names),
+        None if history::is_archive(&names) => {
+            Ok(vec!["an archive, which was not checked: use `steadfast history list`".to_owned()])
+        }
         None => unused::check(disk, &names).map(|()| empty()),
     });
     Ok(CheckReport { files, summary })

@@ -31,6 +31,14 @@ pub struct RecordedDigest {
     pub version: u32,
 }
 
+impl RecordedDigest {
+    /// Returns a flush record without a digest. It says that the node skipped the entries up to
+    /// `index` by installing a snapshot, so any of them may have been a flush.
+    pub const fn unknown_flush(index: u64) -> Self {
+        Self { index, digest: 0, version: 0 }
+    }
+}
+
 impl From<Checkpoint> for RecordedDigest {
     fn from(Checkpoint { index, digest }: Checkpoint) -> Self {
         Self { index, digest, version: DIGEST_VERSION }

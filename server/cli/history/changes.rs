@@ -48,6 +48,13 @@ pub(super) struct Change {
     author: Option<Author>,
 }
 
+impl Change {
+    /// Returns whether the request has a FLUSHDB command.
+    pub(super) fn is_flushdb(&self) -> bool {
+        self.author.as_ref().is_some_and(|it| it.command.to_uppercase().contains("FLUSHDB"))
+    }
+}
+
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "entry {} {} {}", self.entry, self.time, self.event)?;

@@ -1,5 +1,5 @@
 //! `steadfast history`: shows which past states a node can provide and what has changed a key, or
-//! erases the past.
+//! removes the history.
 
 mod changes;
 mod purge;
@@ -73,19 +73,22 @@ fn print(line: &str) -> io::Result<()> {
 }
 
 fn list(history: &History<'_, FileDisk>) -> Result<(), Box<dyn Error>> {
+    history.verify_snapshots().iter().for_each(|damage| eprintln!("warning: {damage}"));
     for range in history.ranges() {
         print(&format!("recoverable: {range}"))?;
     }
     let mut flushes = 0;
     for_each_change(history, 0, Subject::Flushes, false, |change| {
         flushes += 1;
-        print(&format!("flush: {change}; undo with --to {} --missing-only", change.entry - 1))
+        let point = Point::BeforeFlushAt(change.entry);
+        let db = if change.is_flushdb() { " --db DB" } else { "" };
+        print(&format!("flush: {change}; undo with --to {point} --missing-only{db}"))
     })?;
     Ok(if flushes == 0 { print("no flush") } else { Ok(()) }?)
 }
 
 fn key(history: &History<'_, FileDisk>, args: &KeyArgs) -> Result<(), Box<dyn Error>> {
-    let since = args.since.map_or(Ok(0), |point| past::resolve(history, point))?;
+    let since = args.since.map_or(Ok(0), |point| history.resolve(point).map(|it| it.index))?;
     for range in history.ranges().iter().filter(|range| range.last >= since) {
         eprintln!("searching {range}");
     }

@@ -51,6 +51,7 @@ pub(crate) struct ImportArgs {
 
 /// Flags of `steadfast restore`.
 #[derive(Debug, Clone, Args)]
+#[allow(clippy::struct_excessive_bools)] // each is a flag
 pub(crate) struct RestoreArgs {
     /// A file written by `steadfast backup`.
     #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dir", "pattern", "db", "missing_only", "with_locks", "dry_run"])]

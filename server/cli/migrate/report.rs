@@ -37,9 +37,9 @@ pub(super) enum MigrateError {
     History(#[from] HistoryError),
     #[error(
         "{source}. The restore is incomplete ({done}), and other keys may have been written. Run \
-         the command again with --to {index}"
+         the command again with --to {point}"
     )]
-    PartlyRestored { done: String, index: u64, source: ImportError },
+    PartlyRestored { done: String, point: String, source: ImportError },
     #[error("interrupted before the copy was complete")]
     Interrupted,
     #[error("the reader thread exited unexpectedly")]

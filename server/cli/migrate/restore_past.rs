@@ -3,7 +3,7 @@
 
 use std::os::unix::ffi::OsStrExt;
 
-use steadfast_server::history::{NoClients, Point};
+use steadfast_server::history::{NoClients, PastState, Point};
 use steadfast_server::import::past::{ExistingKeys, PastRestore, RestoreCounts};
 
 use super::args::RestoreArgs;
@@ -26,7 +26,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Migr
     // Report a wrong address or password before the replay. Connect again afterwards, because the
     // node may close an idle connection.
     drop(connect(&args.target, false).await?);
-    let mut past = past::load(&args.dir, point)?.machine;
+    let PastState { machine: mut past, position, .. } = past::load(&args.dir, point)?;
     past.return_all_jobs(&mut NoClients);
     let mut copier = connect(&args.target, false).await?;
     let (mut counts, messages) = (RestoreCounts::default(), Throttle::for_progress());
@@ -40,7 +40,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Migr
     match result {
         Err(source) if args.dry_run => Err(MigrateError::NothingWritten(Box::new(source.into()))),
         Err(source) => {
-            Err(MigrateError::PartlyRestored { done, index: past.applied_index(), source })
+            Err(MigrateError::PartlyRestored { done, point: position.argument(), source })
         }
         Ok(()) if copier.stats.is_complete() => Ok(done),
         Ok(()) => {
@@ -52,17 +52,19 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Migr
 fn describe(restore: &PastRestore<'_>, counts: &RestoreCounts) -> String {
     let verb = |done: &'static str, planned| if restore.is_dry_run { planned } else { done };
     let existing = match restore.existing {
-        ExistingKeys::Keep => (verb("kept", "keep"), counts.existing, "existing keys"),
-        ExistingKeys::Overwrite => ("overwrite", counts.existing, "existing keys"),
-        ExistingKeys::Delete => (verb("deleted", "delete"), counts.deleted, "keys first"),
+        ExistingKeys::Keep => (verb("kept", "keep"), counts.existing, "existing key"),
+        ExistingKeys::Overwrite => ("overwrite", counts.existing, "existing key"),
+        ExistingKeys::Delete => (verb("first deleted", "first delete"), counts.deleted, "key"),
     };
     let others = [
         existing,
-        (verb("skipped", "skip"), counts.locks, "locks"),
-        (verb("skipped", "skip"), counts.expired, "expired keys"),
+        (verb("skipped", "skip"), counts.locks, "lock"),
+        (verb("skipped", "skip"), counts.expired, "expired key"),
     ];
     let others = others.iter().filter(|(_, count, _)| *count > 0);
-    let others = others.map(|(verb, count, keys)| format!("{verb} {count} {keys}"));
-    let first = format!("{} {} keys", verb("restored", "would restore"), counts.restored);
-    std::iter::once(first).chain(others).collect::<Vec<_>>().join(", ")
+    let first = (verb("restored", "would restore"), counts.restored, "key");
+    let phrase = |(verb, count, noun): &(&str, u64, &str)| {
+        format!("{verb} {count} {noun}{}", if *count == 1 { "" } else { "s" })
+    };
+    std::iter::once(&first).chain(others).map(phrase).collect::<Vec<_>>().join(", ")
 }

@@ -17,7 +17,7 @@ use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{HistoryReader, LogRecord, StoreError};
 use steadfast_replication::types::{LogEntry, RecordedDigest};
 
-pub use point::{Point, format_time};
+pub use point::{Point, Position, format_time};
 pub use replay::{NoClients, PastState, Replay};
 
 /// An error from reading or replaying the history. Nothing is changed by either.
@@ -41,6 +41,13 @@ pub enum HistoryError {
     #[error("there is no flush in the history, which has {}", describe_ranges(.0))]
     NoFlush(Vec<Range>),
     #[error(
+        "the last flush in this history is at entry {0}, but a later flush may be in a gap of the \
+         history. Use the directory of another node, or name this flush with `before-flush:{0}`"
+    )]
+    LaterFlush(u64),
+    #[error("entry {0} flushed no key. `steadfast history list` shows the flushes")]
+    NotAFlush(u64),
+    #[error(
         "cannot load the snapshot at entry {index}: {reason}. Use the directory of another node"
     )]
     Snapshot { index: u64, reason: String },
@@ -49,8 +56,8 @@ pub enum HistoryError {
     #[error("cannot apply entry {index}: {source}. Use the release that wrote it")]
     Apply { index: u64, source: EntryError },
     #[error(
-        "the replay does not give the state that the node had at entry {0}. Use the release that \
-         wrote the history, or the directory of another node"
+        "digest mismatch at entry {0}: the replayed state differs from the state that the node had. \
+         Use the release that wrote the history, or the directory of another node"
     )]
     Mismatch(u64),
     #[error(
@@ -120,6 +127,10 @@ pub struct History<'a, D> {
     ranges: Vec<Range>,
     state_digests: BTreeMap<u64, RecordedDigest>,
     flush_digests: BTreeMap<u64, RecordedDigest>,
+    /// The highest index at which the node has recorded a flush, or cannot rule one out.
+    flush_bound: u64,
+    /// The current Unix time in milliseconds if a node is running on the directory, or 0.
+    current_until_ms: u64,
     warnings: Vec<String>,
     /// The start of the latest replay, and the last index at which it matched a digest.
     verified: Cell<(u64, u64)>,
@@ -153,6 +164,8 @@ impl<'a, D: Disk> History<'a, D> {
             ranges: Vec::new(),
             state_digests: BTreeMap::new(),
             flush_digests: BTreeMap::new(),
+            flush_bound: 0,
+            current_until_ms: 0,
             verified: Cell::default(),
         };
         let entries = history.scan()?;
@@ -165,6 +178,19 @@ impl<'a, D: Disk> History<'a, D> {
     #[must_use]
     pub fn with_supported_level(self, supported_level: u32) -> Self {
         Self { supported_level, ..self }
+    }
+
+    /// Declares that a node is running on the directory, so that its newest state is also the state
+    /// at any later time up to the Unix time `now_ms`.
+    #[must_use]
+    pub fn with_running_node(self, now_ms: u64) -> Self {
+        Self { current_until_ms: now_ms, ..self }
+    }
+
+    /// Reads every snapshot, and returns a description of each damaged one.
+    pub fn verify_snapshots(&self) -> Vec<String> {
+        let results = self.reader.snapshots().iter().map(|it| self.reader.verify_snapshot(*it));
+        results.filter_map(Result::err).map(|error| error.without_advice()).collect()
     }
 
     /// Returns the ranges that can be replayed, oldest first.
@@ -198,7 +224,10 @@ impl<'a, D: Disk> History<'a, D> {
                         self.state_digests.entry(state.index).or_insert(state);
                     }
                     if let Some(flush) = digests.flush {
-                        self.flush_digests.entry(flush.index).or_insert(flush);
+                        self.flush_bound = self.flush_bound.max(flush.index);
+                        if flush != RecordedDigest::unknown_flush(flush.index) {
+                            self.flush_digests.entry(flush.index).or_insert(flush);
+                        }
                     }
                 }
                 LogRecord::Damage(damage) => self.warnings.push(damage),
@@ -211,8 +240,7 @@ impl<'a, D: Disk> History<'a, D> {
         }
         let recorded = self.reader.recorded_end();
         if end.max(snapshots.last().map_or(0, |newest| newest.index)) < recorded {
-            self.warnings
-                .push(format!("the log once reached entry {recorded}, but its end is missing"));
+            self.warnings.push(format!("the log entries up to {recorded} are missing"));
         }
         Ok(found)
     }

@@ -1,12 +1,15 @@
-//! The ways to name a past state, and their resolution to the index of an entry.
+//! The ways to name a past state, and their resolution to a position in the log.
 
 use std::fmt;
 use std::str::FromStr;
 
 use chrono::{DateTime, SecondsFormat};
+use steadfast_core::entry::Request;
+use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_replication::ports::Disk;
 
-use super::{History, HistoryError, NoClients, Progress};
+use super::{History, HistoryError, Progress};
 
 /// A past state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,8 +18,11 @@ pub enum Point {
     Index(u64),
     /// The state at this Unix time in milliseconds.
     Time(u64),
-    /// The state before the last entry in which FLUSHALL or FLUSHDB removed a key.
+    /// The state before the last request in which FLUSHALL or FLUSHDB removed a key. If an entry has
+    /// several such requests, the first one counts.
     BeforeFlush,
+    /// The state before the flush in the entry with this index.
+    BeforeFlushAt(u64),
 }
 
 const BEFORE_FLUSH: &str = "before-flush";
@@ -38,7 +44,10 @@ impl FromStr for Point {
         let point = match text.parse() {
             _ if text == BEFORE_FLUSH => Some(Self::BeforeFlush),
             Ok(index) => Some(Self::Index(index)),
-            Err(_) => time().map(Self::Time),
+            Err(_) => match text.split_once(':') {
+                Some((BEFORE_FLUSH, index)) => index.parse().ok().map(Self::BeforeFlushAt),
+                _ => time().map(Self::Time),
+            },
         };
         point.ok_or(
             "expected `before-flush`, the index of an entry, or a time with its zone, such as \
@@ -53,29 +62,93 @@ impl fmt::Display for Point {
             Self::Index(index) => write!(f, "entry {index}"),
             Self::Time(unix_ms) => f.write_str(&format_time(*unix_ms)),
             Self::BeforeFlush => f.write_str(BEFORE_FLUSH),
+            Self::BeforeFlushAt(index) => write!(f, "{BEFORE_FLUSH}:{index}"),
         }
     }
 }
 
-impl<D: Disk> History<'_, D> {
-    /// Returns the index of the last entry in the state that `point` names. `now_ms` is the current
-    /// Unix time: a time between the newest entry and now names the newest entry.
-    ///
-    /// # Errors
-    /// Fails with the available ranges if the history does not have that state.
-    pub fn resolve(&self, point: Point, now_ms: u64) -> Result<u64, HistoryError> {
-        match point {
-            Point::Index(index) => self.range_of(index).map(|_| index),
-            Point::Time(unix_ms) => self.index_at(unix_ms, now_ms),
-            Point::BeforeFlush => Ok(self.last_flush()? - 1),
+/// A position in the log. A flush can share its entry with writes that were applied before it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Position {
+    /// The index of the last entry that is applied completely.
+    pub index: u64,
+    /// The number of requests of the next entry that are applied too, because they precede a flush.
+    pub requests: u64,
+}
+
+impl Position {
+    /// Returns the value of `--to` that names this position.
+    pub fn argument(self) -> String {
+        match self.requests {
+            0 => self.index.to_string(),
+            _ => Point::BeforeFlushAt(self.index + 1).to_string(),
+        }
+    }
+}
+
+/// A sink that finds the first request of an entry that flushes a key.
+struct FlushFinder {
+    flushed_keys: u64,
+    started: u64,
+    /// The number of requests before the flush.
+    found: Option<u64>,
+}
+
+impl Sink for FlushFinder {
+    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
+        false
+    }
+
+    fn should_skip(&mut self, _request: &Request<'_>) -> bool {
+        self.started += 1;
+        false
+    }
+
+    fn keys_touched(&mut self, _client: Option<u64>, _: &TrackedKeys, state: &StateMachine) {
+        if state.flushed_keys().count > self.flushed_keys {
+            self.found.get_or_insert_with(|| self.started.saturating_sub(1));
         }
     }
 
-    fn index_at(&self, unix_ms: u64, now_ms: u64) -> Result<u64, HistoryError> {
+    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
+
+    fn proposal_applied(&mut self, _sequence: u64) {}
+}
+
+impl<D: Disk> History<'_, D> {
+    /// Returns the position of the state that `point` names.
+    ///
+    /// # Errors
+    /// Fails with the available ranges if the history does not have that state.
+    pub fn resolve(&self, point: Point) -> Result<Position, HistoryError> {
+        let after = |index| Position { index, requests: 0 };
+        match point {
+            Point::Index(index) => self.range_of(index).map(|_| after(index)),
+            Point::Time(unix_ms) => self.index_at(unix_ms).map(after),
+            Point::BeforeFlush => self.last_flush(),
+            Point::BeforeFlushAt(index) => {
+                if self.range_of(index)?.first == index {
+                    return Err(self.unreachable(point));
+                }
+                self.last_flush_in(index - 1, index)?.ok_or(HistoryError::NotAFlush(index))
+            }
+        }
+    }
+
+    /// Returns the index of the last flush before `position` that the node has recorded.
+    pub fn earlier_flush(&self, position: Position) -> Option<u64> {
+        let mut earlier = self.flush_digests.range(..=position.index).map(|(index, _)| *index);
+        earlier.rfind(|index| self.range_of(index.saturating_sub(1)).is_ok())
+    }
+
+    fn index_at(&self, unix_ms: u64) -> Result<u64, HistoryError> {
         let is_newest = |last| self.ranges.last().is_some_and(|newest| newest.last == last);
         let range = self.ranges.iter().rfind(|range| {
-            let end_ms =
-                if is_newest(range.last) { range.last_ms.max(now_ms) } else { range.last_ms };
+            let end_ms = if is_newest(range.last) {
+                range.last_ms.max(self.current_until_ms)
+            } else {
+                range.last_ms
+            };
             (range.first_ms..=end_ms).contains(&unix_ms)
         });
         let range = range.ok_or_else(|| self.unreachable(Point::Time(unix_ms)))?;
@@ -94,28 +167,40 @@ impl<D: Disk> History<'_, D> {
         Ok(index)
     }
 
-    /// Returns the index of the last flush. Only a replay can tell whether a command has flushed
-    /// anything, so this replays the parts between the snapshots, newest first.
-    fn last_flush(&self) -> Result<u64, HistoryError> {
-        for range in self.ranges.iter().rev() {
+    /// Returns the position before the last flush. Only a replay can tell whether a command has
+    /// flushed anything, so this replays the parts between the snapshots, newest first.
+    fn last_flush(&self) -> Result<Position, HistoryError> {
+        for (age, range) in self.ranges.iter().rev().enumerate() {
             let mut end = range.last;
             for base in range.bases.iter().copied().rev() {
-                let mut found = None;
-                if base < end {
-                    let mut replay = self.replay_from(base)?;
-                    while replay.index() < end {
-                        if replay.step(&mut NoClients)? > 0 {
-                            found = Some(replay.index());
-                        }
+                match self.last_flush_in(base, end)? {
+                    Some(found) if age > 0 && self.flush_bound > found.index + 1 => {
+                        return Err(HistoryError::LaterFlush(found.index + 1));
                     }
+                    Some(found) => return Ok(found),
+                    None => end = base,
                 }
-                if let Some(index) = found {
-                    return Ok(index);
-                }
-                end = base;
             }
         }
         Err(HistoryError::NoFlush(self.ranges.clone()))
+    }
+
+    /// Returns the position before the last flush in the entries after `start`, up to `end`.
+    fn last_flush_in(&self, start: u64, end: u64) -> Result<Option<Position>, HistoryError> {
+        if start >= end {
+            return Ok(None);
+        }
+        let (mut replay, mut last) = (self.replay_from(start)?, None);
+        replay.run_to(start)?;
+        replay.track_keys();
+        for index in start..end {
+            let flushed_keys = replay.machine().flushed_keys().count;
+            let mut finder = FlushFinder { flushed_keys, started: 0, found: None };
+            if replay.step(&mut finder)? > 0 {
+                last = Some(Position { index, requests: finder.found.unwrap_or(0) });
+            }
+        }
+        Ok(last)
     }
 }
 
@@ -128,6 +213,8 @@ mod tests {
         let noon = Point::Time(1_893_499_200_250);
         for (text, point) in [
             ("before-flush", Some(Point::BeforeFlush)),
+            ("before-flush:7", Some(Point::BeforeFlushAt(7))),
+            ("before-flush:", None),
             ("42", Some(Point::Index(42))),
             ("2030-01-01T12:00:00.250Z", Some(noon)),
             ("2030-01-01T13:00:00.250+01:00", Some(noon)),

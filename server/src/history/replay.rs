@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use steadfast_core::entry::DIGEST_VERSION;
+use steadfast_core::entry::{DIGEST_VERSION, Request};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::snapshot::{END_SECTION_BYTES, SnapshotDecoder, recorded_digest};
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{HistorySnapshot, StoreError};
 use steadfast_replication::types::{LogEntry, RecordedDigest};
 
-use super::{History, HistoryError, Progress, format_time};
+use super::{History, HistoryError, Position, Progress, format_time};
 use crate::replica::lazy_free::KEYS_PER_STEP;
 use crate::replica::sandbox::LuaSandbox;
 
@@ -29,10 +29,29 @@ impl Sink for NoClients {
     fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
+/// A sink that skips the requests of an entry after the first few.
+struct FirstRequests(u64);
+
+impl Sink for FirstRequests {
+    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
+        false
+    }
+
+    fn should_skip(&mut self, _request: &Request<'_>) -> bool {
+        self.0.checked_sub(1).map(|rest| self.0 = rest).is_none()
+    }
+
+    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
+
+    fn proposal_applied(&mut self, _sequence: u64) {}
+}
+
 /// A state that has been rebuilt.
 pub struct PastState {
     /// The state.
     pub machine: StateMachine,
+    /// The position of the state in the log.
+    pub position: Position,
     /// The last index at which the replay matched a digest. It may be later than the state.
     verified: u64,
 }
@@ -40,18 +59,22 @@ pub struct PastState {
 impl PastState {
     /// Tells the operator which state this is, and how far it has been checked.
     pub fn describe(&self) -> String {
-        let (index, verified) = (self.machine.applied_index(), self.verified);
+        let (index, verified) = (self.position.index, self.verified);
         let time = format_time(self.machine.last_stamp().wall_ms());
         let check = if verified >= index {
             format!("the replay matches the node's digests up to entry {verified}")
         } else {
             format!(
                 "entries {} to {index} are not checked, because the node recorded no later digest. \
-                 The result is exact if this release wrote them",
+                 The result may differ if another release wrote them",
                 verified + 1
             )
         };
-        format!("using the state at entry {index} ({time}); {check}")
+        let state = match self.position.requests {
+            0 => format!("at entry {index}"),
+            _ => format!("before the flush in entry {}", index + 1),
+        };
+        format!("using the state {state} ({time}); {check}")
     }
 }
 
@@ -87,12 +110,13 @@ impl<D: Disk> History<'_, D> {
         Err(failure.expect("a range starts with a base"))
     }
 
-    /// Rebuilds the state after the entry `index`. A first replay continues to the next recorded
+    /// Rebuilds the state at `position`. A first replay continues to the next recorded
     /// digest, so that the entries since the previous digest are checked too.
     ///
     /// # Errors
-    /// Fails if `index` is in no range, or if the replay differs from a recorded digest.
-    pub fn state_at(&self, index: u64) -> Result<PastState, HistoryError> {
+    /// Fails if `position` is in no range, or if the replay differs from a recorded digest.
+    pub fn state_at(&self, position: Position) -> Result<PastState, HistoryError> {
+        let Position { index, requests } = position;
         let range = self.range_of(index)?;
         let first_of = |digests: &BTreeMap<u64, RecordedDigest>| {
             digests.range(index..=range.last).next().map(|(at, _)| *at)
@@ -109,7 +133,11 @@ impl<D: Disk> History<'_, D> {
         }
         let mut replay = self.replay_from(index)?;
         replay.run_to(index)?;
-        Ok(PastState { machine: replay.machine, verified: verified.max(self.verified.get().1) })
+        if requests > 0 {
+            replay.apply_next(&mut FirstRequests(requests))?;
+        }
+        let verified = verified.max(self.verified.get().1);
+        Ok(PastState { machine: replay.machine, position, verified })
     }
 
     fn snapshot_at(&self, index: u64) -> Option<HistorySnapshot> {
@@ -181,16 +209,9 @@ impl<D: Disk> Replay<'_, D> {
     /// Fails if the entry cannot be read or applied, or if the result differs from a recorded
     /// digest.
     pub fn step(&mut self, sink: &mut dyn Sink) -> Result<u64, HistoryError> {
-        let (history, index) = (self.history, self.index() + 1);
-        history.report(Progress::Replaying(index))?;
-        let entry = self.entries.next().transpose()?.filter(|entry| entry.index == index);
-        let entry = entry.ok_or(HistoryError::Trimmed(index))?;
-        // The payload of a membership change is for Raft, not for the state machine.
-        let payload = if entry.kind == 0 { &entry.payload[..] } else { &[] };
         let before = self.machine.flushed_keys();
-        let applied = self.machine.apply(index, payload, &mut self.lua, sink);
-        applied.map_err(|source| HistoryError::Apply { index, source })?;
-        while !self.machine.reclaim(KEYS_PER_STEP) {}
+        self.apply_next(sink)?;
+        let (history, index) = (self.history, self.index());
         let flushed = self.machine.flushed_keys().since(before).unwrap_or_default();
         if let Some(recorded) = history.flush_digests.get(&index) {
             self.check(*recorded, flushed.digest)?;
@@ -200,6 +221,19 @@ impl<D: Disk> Replay<'_, D> {
             self.check(recorded, self.machine.digest())?;
         }
         Ok(flushed.count)
+    }
+
+    fn apply_next(&mut self, sink: &mut dyn Sink) -> Result<(), HistoryError> {
+        let index = self.index() + 1;
+        self.history.report(Progress::Replaying(index))?;
+        let entry = self.entries.next().transpose()?.filter(|entry| entry.index == index);
+        let entry = entry.ok_or(HistoryError::Trimmed(index))?;
+        // The payload of a membership change is for Raft, not for the state machine.
+        let payload = if entry.kind == 0 { &entry.payload[..] } else { &[] };
+        let applied = self.machine.apply(index, payload, &mut self.lua, sink);
+        applied.map_err(|source| HistoryError::Apply { index, source })?;
+        while !self.machine.reclaim(KEYS_PER_STEP) {}
+        Ok(())
     }
 
     fn check(&self, recorded: RecordedDigest, digest: u128) -> Result<(), HistoryError> {

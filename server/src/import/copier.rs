@@ -185,9 +185,13 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
     }
 
     async fn evicted_keys(&mut self) -> Result<u64, ImportError> {
-        let (Reply::Bulk(text) | Reply::Verbatim(text)) = self.query(&[b"INFO", b"stats"]).await?
-        else {
-            return Err(ImportError::NoEvictionCount);
+        let text = match self.query(&[b"INFO", b"stats"]).await? {
+            Reply::Bulk(text) | Reply::Verbatim(text) => text,
+            Reply::Error(error) => {
+                let error = String::from_utf8_lossy(error.text()).into_owned();
+                return Err(ImportError::Refused { command: "INFO".to_owned(), error });
+            }
+            _ => return Err(ImportError::NoEvictionCount),
         };
         let text = String::from_utf8_lossy(&text);
         let number = text.lines().find_map(|line| line.strip_prefix("evicted_keys:"));

@@ -77,7 +77,7 @@ impl PastRestore<'_> {
         let is_selected = |db: &usize| self.db.is_none_or(|selected| selected == *db);
         let databases: Vec<usize> = past.databases_in_use().filter(is_selected).collect();
         // If the target has too few databases, fail before anything is changed.
-        select(copier, databases.last().copied().unwrap_or(0)).await?;
+        select(copier, self.db.or_else(|| databases.last().copied()).unwrap_or(0)).await?;
         if self.existing == ExistingKeys::Delete {
             for db in (0..copier.databases() as usize).filter(is_selected) {
                 select(copier, db).await?;

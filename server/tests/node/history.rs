@@ -2,13 +2,18 @@
 //! --to` and `archive`.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Stdio;
 
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry;
+use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::{LogConfig, NodeMeta, example_log_files};
 use steadfast_replication::types::LogEntry;
+use steadfast_server::history::format_time;
+use steadfast_server::os::SystemClock;
 
 use crate::harness::{
     Client, Node, TempDir, next_reply, query, startup_error, steadfast, wait_for,
@@ -105,18 +110,65 @@ fn flush_is_undone_after_saves_and_a_restart() {
     assert!(list.starts_with("recoverable: entries 0 to ") && list.lines().count() == 2, "{list}");
     assert!(list.contains(" 6 keys removed by FLUSHALL (user default, node 1, client "), "{list}");
     let planned = setup.restore("before-flush --missing-only --dry-run");
-    assert_eq!(planned, "would restore 4 keys, keep 1 existing keys, skip 1 locks");
+    assert_eq!(planned, "would restore 4 keys, keep 1 existing key, skip 1 lock");
     assert_eq!(setup.send("DBSIZE"), "1");
 
     // As with `docker exec`, the working directory is the data directory.
     let port = setup.node.port.to_string();
     let mut tool = steadfast(&["restore", "--to", "before-flush", "--missing-only", "-p", &port]);
     let output = tool.current_dir(setup.dir.path()).output().expect("the tool runs");
-    assert_eq!(output.stdout, b"restored 4 keys, kept 1 existing keys, skipped 1 locks\n");
+    assert_eq!(output.stdout, b"restored 4 keys, kept 1 existing key, skipped 1 lock\n");
     assert!(String::from_utf8_lossy(&output.stderr).contains("matches the node's digests"));
     let found = setup.send("GET kept, LRANGE list 0 -1, GET late, EXISTS lock, PERSIST session");
     assert_eq!(found, "new, [a b], 1, 0, 1");
     assert_eq!(setup.send("SELECT 3, HGET hash f"), "OK, v");
+}
+
+#[test]
+fn writes_in_the_entry_of_the_flush_are_restored() {
+    let mut setup = Setup::new(&[]);
+    // One write to the socket becomes one entry.
+    let mut socket = TcpStream::connect(("127.0.0.1", setup.node.port)).expect("the node listens");
+    let pipeline = "SET a 1\r\nSET b 2\r\nFLUSHALL\r\nSET c 3\r\nDEL c\r\nSET a 4\r\nQUIT\r\n";
+    socket.write_all(pipeline.as_bytes()).expect("the connection is open");
+    socket.read_to_end(&mut Vec::new()).expect("the node replies");
+    setup.send("FLUSHALL");
+    let (done, notes) = run(&setup.restore_line("before-flush"));
+    assert_eq!((&*done, &*setup.send("MGET a b c")), ("restored 1 key", "[4 Nil Nil]"));
+    let earlier = notes.split_whitespace().find(|word| word.starts_with("before-flush:"));
+    assert_eq!(setup.restore(earlier.expect("the earlier flush is named")), "restored 2 keys");
+    assert_eq!(setup.send("MGET a b c"), "[1 2 Nil]");
+    assert!(error_of(&setup.restore_line("before-flush:1")).contains("flushed no key"));
+}
+
+#[test]
+fn flush_in_a_gap_is_not_mistaken_for_an_earlier_one() {
+    let (mut setup, archive) = (Setup::new(&[]), TempDir::new());
+    let update = format!("archive --dir {} --to {} --once", setup.dir(), text(archive.path()));
+    setup.send("SET old 1, FLUSHALL, SET new 1");
+    run(&update);
+    setup.send("FLUSHALL");
+    run(&format!("history purge -p {}", setup.node.port));
+    setup.save(1);
+    setup.send("SET later 1");
+    run(&update);
+    let line = format!("restore --dir {} -p {} --to", text(archive.path()), setup.node.port);
+    let error = error_of(&format!("{line} before-flush"));
+    assert!(error.contains("a later flush may be in a gap"), "{error}");
+    let named = error.split('`').nth(1).expect("the error names the earlier flush");
+    assert_eq!(run(&format!("{line} {named}")).0, "restored 1 key");
+}
+
+#[test]
+fn other_files_with_the_prefix_of_the_history_are_left_alone() {
+    let mut setup = Setup::new(&[]);
+    let file = setup.dir.path().join("history-before.rdb");
+    fs::write(&file, "mine").expect("the directory is writable");
+    fs::create_dir(setup.dir.path().join("history-notes")).expect("the directory is writable");
+    setup.node.kill_and_restart_with(&[]);
+    assert_eq!(query(&mut setup.node.client(), "SET key 1"), "OK");
+    run(&format!("history purge -p {}", setup.node.port));
+    assert!(file.exists());
 }
 
 /// The node has never saved a snapshot, so the replay starts at entry 1.
@@ -132,9 +184,9 @@ fn restore_selects_keys_and_overwrites_or_empties() {
     let flags = format!("{index} --match a:* --empty-first");
     assert_eq!(
         setup.restore(&format!("{flags} --dry-run")),
-        "would restore 3 keys, delete 4 keys first"
+        "would restore 3 keys, first delete 4 keys"
     );
-    assert_eq!(setup.restore(&flags), "restored 3 keys, deleted 4 keys first");
+    assert_eq!(setup.restore(&flags), "restored 3 keys, first deleted 4 keys");
     assert_eq!(state(&mut setup), "[old old Nil new], OK, old, OK");
 
     setup.send("CONFIG SET maxmemory 1");
@@ -162,7 +214,7 @@ fn key_that_has_expired_since_is_skipped() {
     let done = setup.restore(&changes[0]["entry"].to_string());
     assert_eq!(
         (&*done, &*setup.send("GET brief")),
-        ("restored 0 keys, skipped 1 expired keys", "new")
+        ("restored 0 keys, skipped 1 expired key", "new")
     );
 }
 
@@ -273,9 +325,9 @@ fn damage_shortens_the_history_and_is_reported() {
     setup.save(2);
     setup.send("FLUSHALL");
     setup.save(1);
+    setup.node.kill();
     for prefix in ["log-0000000000000001", "history-log-0000000000000001"] {
         if setup.dir.path().join(prefix).exists() {
-            setup.node.kill();
             corrupt(setup.dir.path(), prefix, "in-the-first-segment");
         }
     }
@@ -325,7 +377,7 @@ fn replay_that_gives_another_past_is_an_error() {
         setup.node.kill();
         alter_entry(setup.dir.path(), b"one-hundred", b"two-hundred");
         let error = error_of(&export("altered.rdb"));
-        assert!(error.contains("does not give the state that the node had"), "{later}: {error}");
+        assert!(error.contains("digest mismatch at entry"), "{later}: {error}");
     }
 }
 
@@ -368,6 +420,10 @@ fn archive_follows_a_node_and_restores_after_its_loss() {
     let mut other = Setup::new(&[]);
     run(&format!("restore --dir {target} --to before-flush -p {}", other.node.port));
     assert_eq!(other.send("MGET first second"), "[1 2]");
+    // The archive cannot tell what happened after its last entry.
+    let now = format_time(SystemClock.wall_ms());
+    let error = error_of(&format!("restore --dir {target} --to {now} -p {}", other.node.port));
+    assert!(error.contains("is not in the history"), "{error}");
     let archive_to = |to| error_of(&format!("archive --dir {} --to {to} --once", other.dir()));
     assert!(archive_to(target).contains("belongs to another node"));
     assert!(archive_to(other.dir()).contains("is a data directory"));
@@ -377,7 +433,7 @@ fn archive_follows_a_node_and_restores_after_its_loss() {
 fn a_restore_includes_pending_jobs_and_locks_on_request() {
     let mut setup = Setup::new(&[]);
     setup.send("QUEUE SET q, LPUSH q job, BRPOP q 0, BSETNX lock a 9000000 0, SET key 1, FLUSHALL");
-    assert_eq!(setup.restore("before-flush --missing-only"), "restored 2 keys, skipped 1 locks");
+    assert_eq!(setup.restore("before-flush --missing-only"), "restored 2 keys, skipped 1 lock");
     assert_eq!(setup.send("LRANGE q 0 -1, EXISTS lock"), "[job], 0");
     setup.restore("before-flush --missing-only --with-locks");
     assert_eq!(setup.send("LRANGE q 0 -1, GET lock"), "[job], a");

@@ -67,7 +67,7 @@ def test_a_flush_under_load_is_undone_and_later_writes_are_kept(start_cluster, b
         for writer in writers:
             writer.result()
 
-    assert "matches the node's digests" in tool.stderr and "skipped 1 locks" in tool.stdout
+    assert "matches the node's digests" in tool.stderr and "skipped 1 lock" in tool.stdout
     expected.update({key: value for keys in written for key, value in keys.items() if key not in in_doubt})
     for client in clients:
         assert dict(zip(expected, client.mget(list(expected)))) == expected
@@ -88,7 +88,7 @@ def test_the_tool_does_not_take_the_memory_of_the_node(processes, binary, requir
 
         client.set("small", "value")
         client.flushall()
-        assert restore(cgroup.wrap).stdout == "restored 1 keys\n"
+        assert restore(cgroup.wrap).stdout == "restored 1 key\n"
 
         for number in range(600):
             client.set(f"key:{number}", b"x" * 100_000)

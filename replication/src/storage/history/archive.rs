@@ -35,7 +35,12 @@ pub(super) fn archive_name(name: &str) -> String {
 
 /// Returns the name that an archived file would have in a data directory.
 pub(super) fn original_name(name: &str) -> Option<&str> {
-    name.strip_prefix(PREFIX)
+    name.strip_prefix(PREFIX).filter(|name| super::is_log_file(name))
+}
+
+/// Returns whether a directory with these files holds an archive.
+pub(in crate::storage) fn is_archive(names: &[String]) -> bool {
+    names.iter().any(|name| original_name(name).is_some())
 }
 
 /// An error from updating an archive. The files that the archive already holds stay valid.

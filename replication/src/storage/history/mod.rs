@@ -15,6 +15,10 @@ mod stream;
 
 use std::time::Duration;
 
+use super::snapshot;
+use super::wal::segment::segment_of;
+
+pub(super) use archive::is_archive;
 pub use archive::{Archive, ArchiveError, ArchiveReport};
 pub(super) use files::provenance;
 pub use reader::{HistoryReader, HistorySnapshot};
@@ -59,6 +63,11 @@ pub struct HistorySummary {
     pub oldest_ms: u64,
 }
 
+/// Returns whether this is the original name of a segment or a snapshot.
+fn is_log_file(name: &str) -> bool {
+    segment_of(name).is_some() || snapshot::index_of(name).is_some()
+}
+
 /// Returns the name that a segment or snapshot has once it is part of the history.
 pub(super) fn history_name(name: &str) -> String {
     format!("{PREFIX}{name}")
@@ -66,5 +75,5 @@ pub(super) fn history_name(name: &str) -> String {
 
 /// Returns the name that a history file had before, or `None` for any other file.
 pub(super) fn original_name(name: &str) -> Option<&str> {
-    name.strip_prefix(PREFIX)
+    name.strip_prefix(PREFIX).filter(|name| is_log_file(name))
 }

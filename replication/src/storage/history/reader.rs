@@ -138,6 +138,28 @@ impl<'a, D: Disk> HistoryReader<'a, D> {
         })
     }
 
+    /// Reads a whole snapshot and verifies its checksum. A snapshot that the node has removed since
+    /// the directory was opened is not an error.
+    ///
+    /// # Errors
+    /// Returns an error if the file is unreadable or damaged.
+    pub fn verify_snapshot(&self, snapshot: HistorySnapshot) -> Result<(), StoreError> {
+        let (file, path) = match files::open(self.disk, &snapshot::name(snapshot.index)) {
+            Err(error) if error.is_not_found() => return Ok(()),
+            opened => opened?,
+        };
+        let mut hasher = crc32fast::Hasher::new();
+        for at in (0..snapshot.bytes).step_by(snapshot::CHUNK_BYTES) {
+            let chunk = read_up_to(&file, snapshot.offset + at, snapshot::CHUNK_BYTES);
+            hasher.update(&chunk.context(|| format!("read {path}"))?);
+        }
+        if hasher.finalize() == snapshot.checksum {
+            Ok(())
+        } else {
+            Err(StoreError::damaged(path, snapshot.offset, "state checksum mismatch"))
+        }
+    }
+
     /// Streams the log from a position before the entry that follows `index`, or from its beginning
     /// if there is no such position.
     pub fn records_after(&self, index: u64) -> impl Iterator<Item = Result<LogRecord, StoreError>> {

@@ -2,7 +2,7 @@
 //!
 //! A replay starts at a *base*: a snapshot, or the empty state before entry 1. The history is
 //! trimmed one base at a time, oldest first, and a segment is kept while a base needs it. The base
-//! before the last flush is the exception: unless it is too old, it goes after all others.
+//! before the last flush is the exception: unless it is too old, it is removed last.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -189,7 +189,16 @@ impl RetainedFiles {
         }
         let segments = self.segments.len();
         let dropped = self.drop_segments(current, protected);
-        if self.segments.len() < segments { dropped } else { self.clear() }
+        if self.segments.len() < segments {
+            return dropped;
+        }
+        if protected.is_some() {
+            tracing::warn!(
+                "removed the state before the last flush from the history, so that flush can no \
+                 longer be undone. Raise history-max-bytes, or free disk space"
+            );
+        }
+        self.clear()
     }
 
     /// Returns the bases whose removal would free files of the history, oldest first.

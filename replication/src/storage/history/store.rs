@@ -3,7 +3,7 @@
 
 use steadfast_core::base::canary::{Canary, is_injected};
 
-use super::{HistorySummary, files, history_name, original_name};
+use super::{HistorySummary, files, history_name, is_log_file, original_name};
 use crate::ports::{Disk, File};
 use crate::storage::backup::file_set;
 use crate::storage::dir::quarantine::is_quarantined;
@@ -44,8 +44,9 @@ struct SegmentStart {
 
 impl SegmentStart {
     fn read(disk: &impl Disk, storage_id: u128, segment: u64) -> Option<Self> {
-        let (mut cursor, header) = files::open_segment(disk, storage_id, segment).ok()?;
-        let mut start = Self { bytes: header.bytes, index: None, wall_ms: None };
+        let (mut cursor, _) = files::open_segment(disk, storage_id, segment).ok()?;
+        let bytes = files::open(disk, &segment_name(segment)).ok()?.0.len().ok()?;
+        let mut start = Self { bytes, index: None, wall_ms: None };
         while start.wall_ms.is_none()
             && let Some(group) = cursor.read_group().ok()?
         {
@@ -198,8 +199,7 @@ impl<D: Disk> LogStore<D> {
     pub(in crate::storage) async fn remove_old_files(&mut self) -> Result<(), StoreError> {
         self.history.clear();
         for name in list(&*self.disk)? {
-            let is_log_file = segment_of(&name).is_some() || snapshot::index_of(&name).is_some();
-            if is_log_file && !self.is_in_use(&name)
+            if is_log_file(&name) && !self.is_in_use(&name)
                 || original_name(&name).is_some()
                 || file_set::is_replaced(&name)
                 || is_quarantined(&name) && self.meta.rejoin == RejoinState::NotNeeded

@@ -30,6 +30,7 @@
 //!
 //! Flag 8 is a digest of the state, and flag 16 a digest of the keys that the last flush removed
 //! (see `history`). The first record of each segment repeats the latter.
+//! A flush digest of version 0 stands for the entries that an installed snapshot has skipped.
 
 use bitflags::bitflags;
 use bytes::Bytes;

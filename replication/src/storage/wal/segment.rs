@@ -278,6 +278,12 @@ impl<D: Disk> LogStore<D> {
         hard_state: Option<HardState>,
         entries: &[LogEntry],
     ) -> Result<(), AppendError> {
+        if let Some((index, _)) = self.new_base
+            && self.last_flush.is_some_and(|flush| flush.index < index)
+        {
+            self.last_flush = Some(RecordedDigest::unknown_flush(index));
+            self.unwritten_digests.flush = self.last_flush;
+        }
         let digests = RecordedDigests { flush: self.last_flush, ..self.unwritten_digests };
         let needed = group_bytes(entries, &digests) as u64;
         if self.active.as_ref().is_none_or(|active| active.offset + needed > active.bytes) {

@@ -11,7 +11,7 @@ use crate::storage::{HistoryPolicy, StoreError};
 /// A purge that is waiting for a snapshot.
 pub(super) struct PendingPurge {
     ticket: u64,
-    /// The highest entry index in the segments that must go.
+    /// The highest entry index in the segments that must be removed.
     index: u64,
     /// The first group after those segments.
     group: u64,
