@@ -21,7 +21,7 @@ pub fn golden_script(spec: &CommandSpec<Handler>) -> PathBuf {
     spec.name
         .split_once('|')
         .filter(|_| !own.exists())
-        .map_or(own.clone(), |(container, _)| path(container))
+        .map_or_else(|| own.clone(), |(container, _)| path(container))
 }
 
 /// Each command must succeed at least once in the golden script that is named after it.

@@ -106,17 +106,7 @@ impl EventLoop {
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Logged(logged) => match self.rewrite_for_log(logged, argv) {
-                Ok(logged) => {
-                    let args: Vec<&[u8]> = logged.iter().map(Vec::as_slice).collect();
-                    let slot = ReplySlot::Pending { protocol: call.protocol, exec: None };
-                    let id = client.id;
-                    self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-                        entry::push_once(batch, call.once, |batch| {
-                            entry::push_command(batch, id, latest, 0, &args);
-                        });
-                    });
-                    client.replies.borrow_mut().stall(); // later commands must see this change
-                }
+                Ok(logged) => self.propose_logged(client, call, &logged),
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Once => match parse_once_id(argv, call.once.is_some()) {
@@ -132,6 +122,18 @@ impl EventLoop {
                 self.front.stats.activity.begin_command(command);
             }
         }
+    }
+
+    fn propose_logged(&mut self, client: &Rc<Client>, call: &CallState<'_>, logged: &[Vec<u8>]) {
+        let args: Vec<&[u8]> = logged.iter().map(Vec::as_slice).collect();
+        let slot = ReplySlot::Pending { protocol: call.protocol, exec: None };
+        let id = client.id;
+        self.replica.propose(&mut self.front, client, slot, |batch, latest| {
+            entry::push_once(batch, call.once, |batch| {
+                entry::push_command(batch, id, latest, 0, &args);
+            });
+        });
+        client.replies.borrow_mut().stall(); // later commands must see this change
     }
 
     fn run_plain(

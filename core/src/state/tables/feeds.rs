@@ -349,7 +349,7 @@ impl State {
                     let content = if fits { &entry.content } else { &OVERFLOW };
                     let user = entry.user.as_deref().unwrap_or_default();
                     content.with_fields(&feed, sequence, user, |fields| {
-                        stream.add(id, fields, limits)
+                        stream.add(id, fields, limits);
                     });
                     feed.last_id = id;
                 }

@@ -43,7 +43,7 @@ impl RequestResult<'_> {
     /// client must learn that its request has failed.
     fn shortened(reply: &Reply<'_>) -> Self {
         let Reply::Error(error) = reply else { return Self::ReplyDiscarded };
-        let kept = error.text().get(..SMALL_REPLY_BYTES).unwrap_or(error.text());
+        let kept = error.text().get(..SMALL_REPLY_BYTES).unwrap_or_else(|| error.text());
         Self::Replied(Reply::Error(ReplyError::new(kept)))
     }
 }
