@@ -195,6 +195,7 @@ async def acquire(channel: Channel, lock: Any, blocking: bool | None, blocking_t
     # BSETNX does not wait inside a transaction.
     request = _command_request(lock.redis, command, {}) if waits else _transaction_request([command])
     renew = _command_request(lock.redis, ("EVAL", lock.LUA_REACQUIRE_SCRIPT, 1, lock.name, value, ttl_ms), {})
+    fencing_token = None
     with borrow_session() as session:
         try:
             try:
@@ -210,7 +211,7 @@ async def acquire(channel: Channel, lock: Any, blocking: bool | None, blocking_t
             raise rejected.error from None
         except BaseException as error:
             is_settled = isinstance(error, RedisError) and not isinstance(error, (OutcomeUnknownError, ReplyLostError))
-            if not is_settled and not isinstance(error, GeneratorExit):
+            if (not is_settled or isinstance(fencing_token, int)) and not isinstance(error, GeneratorExit):
                 # The lock may have been granted, and nobody would release it. A later request of
                 # the same session also keeps the abandoned one from being granted afterwards.
                 await channel.send_to_any_node(("EVAL", lock.LUA_RELEASE_SCRIPT, 1, lock.name, value), session, _RELEASE_SECONDS)

@@ -262,9 +262,15 @@ class Channel(ABC):
         command, pools = (*session.next_prefix(), *command), self._nodes.pools
         start = pools.index(self._nodes.current)
         for pool in (*pools[start:], *pools[:start]):
-            with contextlib.suppress(*_FAILURES):
-                await _ask(pool, command, timeout)
-                return
+            deadline = _now() + timeout
+            while (remaining := deadline - _now()) > 0:
+                try:
+                    await _ask(pool, command, remaining)
+                    return
+                except _FAILURES as error:
+                    if not _errors.is_temporary(error):
+                        break
+                await self._sleep(min(remaining, _BACKOFF_SECONDS_MAX) / 4)
 
     async def _connect(self) -> None:
         if self._connection is None:

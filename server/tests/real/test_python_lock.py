@@ -11,7 +11,7 @@ import steadfast
 import steadfast.asyncio
 from redis.exceptions import LockError, LockNotOwnedError, ResponseError
 
-from harness.clients import background, wait_for_blocked
+from harness.clients import RETRY_TIMEOUT_SECONDS, background, wait_for_blocked
 from harness.nodes import Node
 from harness.processes import wait_until
 
@@ -27,6 +27,12 @@ def plain(shared_node):
     with redis.Redis(port=shared_node.port, socket_timeout=None) as client:
         client.flushall()
         yield client
+
+
+@pytest.fixture(autouse=True)
+def patient_release(monkeypatch):
+    """The speed of the machine must not decide whether an abandoned lock is released."""
+    monkeypatch.setattr("steadfast._commands._RELEASE_SECONDS", RETRY_TIMEOUT_SECONDS)
 
 
 @pytest.fixture
@@ -126,6 +132,16 @@ def test_a_grant_that_was_lost_before_the_retry_does_not_count(clients, start_pr
     lock = clients.connect(proxy).lock("lock", timeout=6000, blocking=False)
     proxy.lose_reply(b"BSETNX", then=lambda: plain.set("lock", "the next holder"))
     assert not lock.acquire()
+
+
+def test_a_grant_that_cannot_be_renewed_is_released(clients, start_proxy, shared_node, plain):
+    proxy = start_proxy(shared_node.port)
+    proxy.lose_reply(b"BSETNX")
+    proxy.reject(b"EVAL", b"OOM no memory")
+    proxy.reject(b"EVAL", b"TRYAGAIN later")
+    with pytest.raises(ResponseError, match="no memory"):
+        clients.connect(proxy).lock("lock").acquire()
+    assert not plain.exists("lock")
 
 
 @pytest.mark.parametrize("blocking", [True, False])
