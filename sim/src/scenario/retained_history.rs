@@ -9,11 +9,7 @@ pub(crate) const NAME: &str = "history";
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut builder = PlanBuilder::new(seed, NAME, 3);
-    builder.set_workloads(&[
-        WorkloadKind::Flushes,
-        WorkloadKind::Once,
-        WorkloadKind::ReliableQueues,
-    ]);
+    builder.set_workloads(&[WorkloadKind::Flushes, WorkloadKind::Appends]);
     builder.header.snapshot_log_bytes = builder.rng.pick(&[8192, 16 << 10]);
     for node in 1..=3 {
         for files in [FileClass::Segments, FileClass::Segments, FileClass::Snapshots] {
