@@ -156,7 +156,7 @@ impl Sink for ChangeRecorder<'_> {
         let is_internal = by_request.is_none_or(|author| author.client == 0);
         let event = match (before.revision, now.revision) {
             _ if matches!(self.subject, Subject::Flushes) && flushed > 0 => {
-                Some(format!("{flushed} keys removed"))
+                Some(format!("{flushed} key{} removed", if flushed == 1 { "" } else { "s" }))
             }
             (before, now) if before == now => None,
             (_, None) if is_internal && now.evicted_keys > before.evicted_keys => {

@@ -77,14 +77,16 @@ fn list(history: &History<'_, FileDisk>) -> Result<(), Box<dyn Error>> {
     for range in history.ranges() {
         print(&format!("recoverable: {range}"))?;
     }
-    let mut flushes = 0;
+    let mut last_entry = None;
     for_each_change(history, 0, Subject::Flushes, false, |change| {
-        flushes += 1;
+        if last_entry.replace(change.entry) == Some(change.entry) {
+            return print(&format!("flush: {change}; only an entry's first flush can be undone"));
+        }
         let point = Point::BeforeFlushAt(change.entry);
         let db = if change.is_flushdb() { " --db DB" } else { "" };
         print(&format!("flush: {change}; undo with --to {point} --missing-only{db}"))
     })?;
-    Ok(if flushes == 0 { print("no flush") } else { Ok(()) }?)
+    Ok(if last_entry.is_none() { print("no flush") } else { Ok(()) }?)
 }
 
 fn key(history: &History<'_, FileDisk>, args: &KeyArgs) -> Result<(), Box<dyn Error>> {

@@ -41,8 +41,8 @@ pub enum HistoryError {
     #[error("there is no flush in the history, which has {}", describe_ranges(.0))]
     NoFlush(Vec<Range>),
     #[error(
-        "the last flush in this history is at entry {0}, but a later flush may be in a gap of the \
-         history. Use the directory of another node, or name this flush with `before-flush:{0}`"
+        "the last flush in this history is at entry {0}, but a later flush may be in a part of the \
+         log that is missing. Use the directory of another node, or name this flush with `before-flush:{0}`"
     )]
     LaterFlush(u64),
     #[error("entry {0} flushed no key. `steadfast history list` shows the flushes")]
@@ -209,6 +209,7 @@ impl<'a, D: Disk> History<'a, D> {
 
     fn scan(&mut self) -> Result<ScannedEntries, HistoryError> {
         let (mut found, mut end) = (ScannedEntries::default(), 0);
+        let mut damaged_after = None;
         let snapshots = self.reader.snapshots();
         for record in self.reader.records_after(0) {
             match record? {
@@ -230,7 +231,10 @@ impl<'a, D: Disk> History<'a, D> {
                         }
                     }
                 }
-                LogRecord::Damage(damage) => self.warnings.push(damage),
+                LogRecord::Damage(damage) => {
+                    self.warnings.push(damage);
+                    damaged_after = Some(end);
+                }
                 LogRecord::Uncommitted(last) => {
                     let text = "are left out, because they are not known to be committed";
                     self.warnings.push(format!("the newest entries, up to {last}, {text}"));
@@ -241,6 +245,11 @@ impl<'a, D: Disk> History<'a, D> {
         let recorded = self.reader.recorded_end();
         if end.max(snapshots.last().map_or(0, |newest| newest.index)) < recorded {
             self.warnings.push(format!("the log entries up to {recorded} are missing"));
+            damaged_after = Some(end);
+        }
+        // Each segment repeats the last flush, so only damage at the end of the log can hide one.
+        if damaged_after == Some(end) {
+            self.flush_bound = u64::MAX;
         }
         Ok(found)
     }

@@ -170,11 +170,11 @@ impl<D: Disk> History<'_, D> {
     /// Returns the position before the last flush. Only a replay can tell whether a command has
     /// flushed anything, so this replays the parts between the snapshots, newest first.
     fn last_flush(&self) -> Result<Position, HistoryError> {
-        for (age, range) in self.ranges.iter().rev().enumerate() {
+        for range in self.ranges.iter().rev() {
             let mut end = range.last;
             for base in range.bases.iter().copied().rev() {
                 match self.last_flush_in(base, end)? {
-                    Some(found) if age > 0 && self.flush_bound > found.index + 1 => {
+                    Some(found) if self.flush_bound > found.index + 1 => {
                         return Err(HistoryError::LaterFlush(found.index + 1));
                     }
                     Some(found) => return Ok(found),

@@ -154,9 +154,20 @@ fn flush_in_a_gap_is_not_mistaken_for_an_earlier_one() {
     run(&update);
     let line = format!("restore --dir {} -p {} --to", text(archive.path()), setup.node.port);
     let error = error_of(&format!("{line} before-flush"));
-    assert!(error.contains("a later flush may be in a gap"), "{error}");
+    assert!(error.contains("a later flush may be in a part"), "{error}");
     let named = error.split('`').nth(1).expect("the error names the earlier flush");
     assert_eq!(run(&format!("{line} {named}")).0, "restored 1 key");
+}
+
+#[test]
+fn flush_in_a_damaged_end_of_the_log_is_not_mistaken_for_an_earlier_one() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET old 1, FLUSHALL, SET a 1, SET new damaged-value, FLUSHALL, SET z 1, SET z 2");
+    setup.node.signal("TERM");
+    assert_eq!(setup.node.exit_code(), Some(0));
+    corrupt(setup.dir.path(), "log-0000000000000001", "damaged-value");
+    let error = error_of(&format!("export {0}/out.rdb --dir {0} --to before-flush", setup.dir()));
+    assert!(error.contains("a later flush may be in a part"), "{error}");
 }
 
 #[test]
@@ -332,7 +343,7 @@ fn damage_shortens_the_history_and_is_reported() {
         }
     }
     let (list, warnings) = run(&format!("history list --dir {}", setup.dir()));
-    assert!(list.matches("recoverable").count() == 2 && list.contains("1 keys removed"), "{list}");
+    assert!(list.matches("recoverable").count() == 2 && list.contains("1 key removed"), "{list}");
     assert!(warnings.contains("log-0000000000000001 has damaged or missing records"), "{warnings}");
     let error = error_of(&format!("export {0}/out.rdb --dir {0} --to {index}", setup.dir()));
     assert!(error.contains("is not in the history"), "{error}");

@@ -49,11 +49,8 @@ def test_a_flush_under_load_is_undone_and_later_writes_are_kept(start_cluster, b
         try:
             wait_for_more_writes()
             admin.save()
-            # A write that shares its entry with the flush and precedes it is not restored.
-            before = {key: "new" for keys in written for key in keys.copy()}
             admin.flushall()
             is_flushed.set()
-            in_doubt = {f"new:{writer}:{number}" for writer, keys in enumerate(written) for number in range(len(keys) + 1)} - set(before)
             for _ in range(2):
                 wait_for_more_writes()
                 admin.save()
@@ -68,7 +65,7 @@ def test_a_flush_under_load_is_undone_and_later_writes_are_kept(start_cluster, b
             writer.result()
 
     assert "matches the node's digests" in tool.stderr and "skipped 1 lock" in tool.stdout
-    expected.update({key: value for keys in written for key, value in keys.items() if key not in in_doubt})
+    expected.update({key: value for keys in written for key, value in keys.items()})
     for client in clients:
         assert dict(zip(expected, client.mget(list(expected)))) == expected
         assert not client.exists("lock")

@@ -11,7 +11,7 @@ use crate::storage::dir::remove_if_exists;
 use crate::storage::snapshot;
 use crate::storage::wal::segment::{LogStore, SegmentInfo, segment_name, segment_of};
 use crate::storage::{IoContext, RejoinState, StoreError};
-use crate::types::{LogEntry, RecordedDigests};
+use crate::types::{LogEntry, RecordedDigest, RecordedDigests};
 
 fn list(disk: &impl Disk) -> Result<Vec<String>, StoreError> {
     disk.list().context(|| format!("list {}", disk.describe("")))
@@ -110,7 +110,8 @@ impl<D: Disk> LogStore<D> {
             Err(_) => self.history.forget_log_start(),
         }
         gaps.into_iter().for_each(|(index, wall_ms)| self.history.add_gap(index, wall_ms));
-        self.history.set_last_flush(self.last_flush.map_or(0, |flush| flush.index));
+        let flush = self.last_flush.filter(|it| *it != RecordedDigest::unknown_flush(it.index));
+        self.history.set_last_flush(flush.map_or(0, |flush| flush.index));
         self.make_space(0)
     }
 
