@@ -720,6 +720,7 @@ fn help_resetstat_and_raft_errors() {
             ("RAFT ADD 2 nowhere", "-ERR …"),
             ("RAFT PROMOTE 2", "-ERR no node has that id…"),
             ("RAFT REMOVE 1", "-ERR …"),
+            ("RAFT PURGE now", "-ERR wrong number of arguments…"),
         ],
     );
 }

@@ -307,6 +307,10 @@ fn purge_erases_deleted_data_on_a_running_node() {
     assert!(error_of(&setup.restore_line("3")).contains("entry 3 is not in the history"));
     setup.node.kill_and_restart_with(&[]);
     assert_eq!(query(&mut setup.node.client(), "GET other"), "kept");
+    let ticket = query(&mut setup.node.client(), "RAFT PURGE");
+    wait_for("the node reports the ticket", || {
+        (setup.node.info("history_purged_ticket")? == ticket).then_some(())
+    });
 
     setup.node.kill();
     fs::write(setup.dir.path().join("history-log-0000000000000001"), "secret").expect("write");
