@@ -256,7 +256,9 @@ def test_prompt_behaves_like_redis_cli(tools, port, processes, session):
     transcripts = []
     for tool in tools:
         reset_data(port)
-        transcripts.append(normalize(type_on_terminal(processes, [*tool, "-p", port], steps)).splitlines())
+        transcript = normalize(type_on_terminal(processes, [*tool, "-p", port], steps))
+        # In a command's syntax, redis-cli prints the node's words as they are, and `steadfast cli` writes `A|B`.
+        transcripts.append(transcript.replace(b" | ", b"|").splitlines())
     expected, actual = transcripts
     assert actual == expected
 
