@@ -16,6 +16,7 @@ use fixedbitset::FixedBitSet;
 use crate::base::Violation;
 use crate::history::value::{Argv, Value, overwrite, range};
 use crate::history::{ConnectionId, Operation, Outcome, Request};
+use crate::model::PROBE_KEY;
 
 /// The maximum number of configurations to explore per object.
 const CONFIGURATIONS_MAX: usize = 20_000;
@@ -55,7 +56,8 @@ pub fn check(operations: &[Operation]) -> LinearizabilityResult {
     let roots: BTreeSet<&Vec<u8>> =
         objects.parent.keys().filter(|key| objects.root(key) == *key).collect();
     for root in roots {
-        if objects.skipped.contains(root) {
+        // Only the log tells whether a key was evicted.
+        if objects.skipped.contains(root) || root == PROBE_KEY {
             continue;
         }
         let steps: Vec<Step> =

@@ -43,6 +43,8 @@ pub struct TimeWindow {
     pub to_ms: u64,
 }
 
+/// The key with which a run finally checks that each node serves requests. It may be evicted.
+pub const PROBE_KEY: &[u8] = b"asked";
 /// The prefix of the keys that `evict-protect-keys` protects in the `full-cache` scenario.
 pub const PROTECTED_PREFIX: &[u8] = b"protected:";
 

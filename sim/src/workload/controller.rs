@@ -17,11 +17,10 @@ use crate::base::rng::SimRng;
 use crate::client::{Client, MALFORMED, Recorder, read_reply};
 use crate::history::Request;
 use crate::history::value::{Value, argv, encode_command};
+use crate::model::PROBE_KEY;
 use crate::plan::PlannedMemberChange;
 use crate::ports::net::ClientStream;
 
-/// The key that the final probe uses.
-const PROBE_KEY: &[u8] = b"asked";
 /// Once all faults have healed and the cluster is idle, each node must serve a request within this
 /// time. Retries are allowed.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(10);
