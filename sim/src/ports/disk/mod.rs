@@ -577,6 +577,7 @@ impl ports::File for SimFile {
             (image.inode(self.inode).begin_sync(), pending_kill)
         };
         self.disk.wait_for_sync(&mut kill_at).await?;
+        let _owner = heap::untracked();
         let mut image = self.disk.lock_if_alive()?;
         let outcome = image.sync_outcome();
         match outcome {
