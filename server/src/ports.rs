@@ -87,6 +87,8 @@ pub struct ProcessUsage {
 pub trait Observer {
     /// The data directory was opened, and this run's incarnation was chosen.
     fn opened(&self, _incarnation: u64) {}
+    /// The node had lost its disk, and its cluster has given this run a higher incarnation.
+    fn incarnation_raised(&self, _incarnation: u64) {}
     /// The entry at `index` is about to be applied.
     fn applying(&self, _index: u64) {}
     /// The next request in the entry is about to run. `None` marks the end of a batch.

@@ -95,6 +95,12 @@ pub enum Canary {
     CopyAccepted,
     /// A node with an empty disk is accepted under its former identity.
     WipedNodeAccepted,
+    /// A member whose new disk was registered takes part in Raft as if it had lost nothing.
+    NewDiskSkipsRejoin,
+    /// A member whose new disk was registered keeps the incarnation of a first start.
+    NewDiskKeepsIncarnation,
+    /// A leader proposes a member's new disk although no majority responds.
+    NewDiskWithoutMajority,
     /// A node that is the only configured member bootstraps a new cluster without waiting to see
     /// whether an existing cluster contacts it.
     BootstrapWithoutWaiting,

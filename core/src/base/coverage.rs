@@ -205,6 +205,7 @@ marks! {
     StartRefusedCopy Rare "start-refused-copy" "A member did not start because its data directory was a copy.";
     OlderCopyRejected Designed "older-copy-rejected" "A peer was rejected because it ran on an older copy of its directory.";
     WipedNodeRejected Rare "wiped-node-rejected" "A node with an empty or replaced disk was not allowed to vote under its old id.";
+    NewDiskProposed Designed "new-disk-proposed" "A leader proposed to register the new disk of a member that had lost its disk.";
     StreamTimedOut Common "stream-timed-out" "A peer stream was closed because it was idle for too long.";
     StreamReplaced Rare "stream-replaced" "A peer's stream was replaced by a newer one.";
     NewerIncarnationKnown VeryRare "newer-incarnation-known" "A stream was closed because the log recorded a newer incarnation of the peer.";

@@ -4,7 +4,7 @@
 use std::error::Error;
 use std::io;
 
-use crate::membership::bootstrap::removed_message;
+use crate::membership::bootstrap::{disk_replaced_message, removed_message};
 use crate::node::{LostEntries, NodeError, RepeatedDivergence};
 use crate::storage::{FenceReason, StoreError};
 
@@ -75,6 +75,9 @@ pub enum FencedError {
     /// The node with this id was removed from its cluster.
     #[error("{text}.", text = removed_message(*.0))]
     Removed(u64),
+    /// The cluster has registered another disk for the node with this id.
+    #[error("{text}.", text = disk_replaced_message(*.0))]
+    DiskReplaced(u64),
     /// The node with this id has been running as a single-node cluster while its original cluster
     /// continued without it.
     #[error(
@@ -95,6 +98,7 @@ impl FencedError {
     pub(crate) const fn new(node_id: u64, reason: FenceReason) -> Self {
         match reason {
             FenceReason::Removed => Self::Removed(node_id),
+            FenceReason::DiskReplaced => Self::DiskReplaced(node_id),
             FenceReason::LeftBehind => Self::SplitBrain(node_id),
         }
     }

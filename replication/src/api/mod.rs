@@ -173,6 +173,9 @@ pub struct MemberInfo {
 /// A message from the driver to the event loop.
 #[derive(Debug)]
 pub enum DriverEvent {
+    /// The node has lost its disk, and continues this run with the given incarnation, which exceeds
+    /// those that it used on the lost disk. If this event is sent, it is the first one.
+    IncarnationRaised(u64),
     /// Committed entries that are durable on this node, in order and without gaps.
     Apply {
         /// An entry with an empty payload is internal to Raft and only advances the applied index.

@@ -12,6 +12,7 @@ use crate::membership::bootstrap::{BootstrapDecision, BootstrapRecord, Bootstrap
 use crate::membership::voters::VoterSet;
 use crate::ports::Net;
 use crate::secret::ClusterSecret;
+use crate::storage::RejoinState;
 use crate::transport::{Links, PeerEvent};
 
 impl Driver {
@@ -86,6 +87,17 @@ impl Driver {
         Ok(())
     }
 
+    /// Prepares the metadata of a member that has lost its disk. The member may have voted and
+    /// acknowledged entries, so it recovers like one whose log was damaged (`node/rejoin.rs`).
+    fn resume_on_new_disk(&mut self, run: u32) {
+        if !is_injected(Canary::NewDiskSkipsRejoin) {
+            self.meta.rejoin = RejoinState::InProgress;
+        }
+        if !is_injected(Canary::NewDiskKeepsIncarnation) {
+            self.meta.incarnation = open::incarnation(run.into(), self.config.seed);
+        }
+    }
+
     /// Records the cluster durably, then announces it to the peers.
     async fn enter_cluster<N: Net>(
         &mut self,
@@ -103,6 +115,9 @@ impl Driver {
             self.meta.voter_set = VoterSet::from_membership(&initial_members);
         }
         self.start.membership = initial_members;
+        if let Some(run) = peer_list.first_run_on(self.meta.node_id, self.meta.storage_id) {
+            self.resume_on_new_disk(run);
+        }
         (self.meta.formation, self.meta.member_list) = (record.encode(), self.member_list.encode());
         if !self.config.secret.is_empty() {
             self.meta.secret = self.config.secret.clone();

@@ -126,19 +126,34 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             PeerStatus::Excluded { reason: ExclusionReason::Removed, voters, addresses } => {
                 return self.handle_removal_notice(peer, voters, addresses);
             }
-            PeerStatus::Excluded { .. } => {}
+            // One notice is enough, because a peer lists only disks whose registration is committed.
+            PeerStatus::Excluded { reason: ExclusionReason::Replaced, .. } => {
+                return self.fence(FenceReason::DiskReplaced);
+            }
+            PeerStatus::Excluded { reason: ExclusionReason::Unknown, .. } => {}
             PeerStatus::Forming(storage_id) => {
                 if let Some(pending) =
                     self.member_state.pending.take_if(|new_member| new_member.member.id == peer)
                 {
-                    let PendingMember { ticket, member: Member { id, host, port }, goal, .. } =
-                        pending;
-                    let info = MemberEntry { storage_id, host, port, goal };
+                    let PendingMember { ticket, member, goal, .. } = pending;
+                    let (id, info) = (member.id, MemberEntry::new(member, storage_id, goal));
                     self.step(Input::Change { ticket, change: MemberChange::Add { id, info } });
                 }
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the node may see a peer's rejoin request. A reply promises that this node
+    /// rejects the peer's previous disk, even after a restart, so the new disk must be in the local
+    /// log first. A node that is itself rejoining only takes note of the request.
+    pub(super) fn may_handle_rejoin_request(&self, peer: u64) -> bool {
+        let reported = &self.member_state.peer_list;
+        let is_listed_by_peer_only = reported.is_newer_than(&self.member_list)
+            && reported
+                .storage_of(peer)
+                .is_some_and(|id| self.member_list.has_other_disk(peer, id));
+        !is_listed_by_peer_only || self.node.is_rejoining()
     }
 
     /// Handles a peer that has not proven that it knows the cluster secret.
@@ -315,6 +330,9 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             self.save_meta(false)?;
             self.update_links();
             self.publish_members();
+            if self.member_list.has_other_disk(self.meta.node_id, self.meta.storage_id) {
+                return self.fence(FenceReason::DiskReplaced);
+            }
             if is_injected(Canary::ExitsBeforeRemovalConfirmed)
                 && self.member_list.is_removed(self.meta.node_id)
             {
@@ -378,10 +396,8 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             MembershipChange::Promote { id } => MemberChange::Promote { id },
             MembershipChange::Remove { id } => MemberChange::Remove { id },
             // Do not dial a former member. `Node` rejects the change with the proper error.
-            MembershipChange::Add { member: Member { id, host, port }, goal }
-                if self.member_list.is_removed(id) =>
-            {
-                MemberChange::Add { id, info: MemberEntry { storage_id: 0, host, port, goal } }
+            MembershipChange::Add { member, goal } if self.member_list.is_removed(member.id) => {
+                MemberChange::Add { id: member.id, info: MemberEntry::new(member, 0, goal) }
             }
             MembershipChange::Add { member, goal } => {
                 if let Some(earlier) = self.member_state.pending.take() {

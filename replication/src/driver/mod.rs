@@ -205,12 +205,17 @@ impl Driver {
         links.record_incarnations(self.incarnations.iter().copied());
         let is_new = self.meta.formation.is_empty();
         let member_state = MembershipState::new(&self.config, is_new);
+        let opened_incarnation = self.meta.incarnation;
         if is_new
             && !self.bootstrap_cluster(&mut links, &mut peer_events, requests, &status).await?
         {
             drop(self.log.send(LogRequest::Close).await);
             drop(event_sender.send(DriverEvent::Stopped).await);
             return Ok(());
+        }
+        if self.meta.incarnation != opened_incarnation {
+            // This fails only if the event loop has already stopped.
+            let _ = event_sender.send(DriverEvent::IncarnationRaised(self.meta.incarnation)).await;
         }
         let _ = status.set_wait_reason(""); // not worth a log line
         status.set_sync_latency(Arc::clone(&self.syncs));
@@ -392,7 +397,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
                 if let Some(report) = frame.checkpoint.and_then(StateDigest::report) {
                     self.step(Input::PeerState { from, report });
                 }
-                if frame.rejoin_incarnation > 0 {
+                if frame.rejoin_incarnation > 0 && self.may_handle_rejoin_request(from) {
                     self.step(Input::RejoinRequest { from, incarnation: frame.rejoin_incarnation });
                 }
                 if frame.match_index_query > 0 {
@@ -410,6 +415,9 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             }
             PeerEvent::Handshake { peer, incarnation, level } => {
                 self.step(Input::PeerLevel { peer, incarnation, level });
+            }
+            PeerEvent::EmptyDisk { peer, storage_id } => {
+                self.step(Input::EmptyDisk { peer, storage_id });
             }
             PeerEvent::Claimed { peer, claim, was_dialled } => {
                 return self.handle_claim(peer, &claim, was_dialled);

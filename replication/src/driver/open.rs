@@ -149,7 +149,7 @@ pub async fn open<D: Disk>(
     meta.fenced.take_if(|reason| is_fence_lifted(&config, *reason));
     let (is_new, kept) = (meta.incarnation == 0, is_injected(Canary::IncarnationReused));
     if is_new || !kept {
-        meta.incarnation = next_incarnation(meta.incarnation, config.seed);
+        meta.incarnation = incarnation((meta.incarnation >> 32) + 1, config.seed);
     }
     // Only a standalone node forms its cluster here. Peers may know a networked node from before it
     // lost its disk, so such a node must go through bootstrap.
@@ -265,10 +265,11 @@ pub(super) fn rejoin_info(meta: &NodeMeta) -> Option<KnownVoters> {
     (meta.rejoin != RejoinState::NotNeeded).then_some(KnownVoters { voter_set, prospective })
 }
 
-/// Returns the next incarnation. The upper half counts restarts. The lower half is random, so a
-/// node started from an older copy of its directory never reuses an incarnation.
-fn next_incarnation(last: u64, seed: u64) -> u64 {
-    (((last >> 32) + 1) << 32) | (seed & 0xFFFF_FFFF)
+/// Returns the incarnation of a run. The upper half is the run number, which counts restarts. The
+/// lower half is random, so a node started from an older copy of its directory never reuses an
+/// incarnation.
+pub(super) fn incarnation(run: u64, seed: u64) -> u64 {
+    (run << 32) | (seed & 0xFFFF_FFFF)
 }
 
 /// Whether the operator has overridden a split-brain fence with `--adopt-copy`.
@@ -341,7 +342,7 @@ pub(super) fn bootstrap_membership(
 }
 
 impl<D: Disk> RecoveredNode<D> {
-    /// Returns the incarnation of this run.
+    /// Returns the incarnation of this run, unless `DriverEvent::IncarnationRaised` replaces it.
     pub fn incarnation(&self) -> u64 {
         self.meta.incarnation
     }

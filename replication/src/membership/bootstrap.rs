@@ -5,19 +5,20 @@
 //! and then persists a record of the members and their storage ids. A node that receives this
 //! record and finds its own storage id in it joins with the same record. If the record lists a
 //! different storage id for its node id, the node's disk has been replaced since bootstrap. Such a
-//! node never forms a cluster and never votes.
+//! node never forms a cluster. It waits until the leader has registered its new disk
+//! (`node/empty_disks.rs`), and then joins.
 //!
 //! A peer's status counts only if the peer has proven that it knows the cluster secret, and if it
 //! has the same initial member list. If no secret is configured, the member with the lowest id
 //! generates one. It first waits until all other members have reported that they have the same list
 //! and no secret.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 
-use super::{Member, MemberList};
+use super::{LearnerGoal, Member, MemberList};
 use crate::secret::HOW_TO_PROVIDE;
 
 /// Part of the status message of a node that has lost its disk. `steadfast cluster status` looks
@@ -146,6 +147,16 @@ pub enum BootstrapDecision {
     Form(BootstrapRecord, MemberList),
 }
 
+/// Returns the message of a node that runs on a disk for which its cluster has registered a
+/// replacement.
+pub(crate) fn disk_replaced_message(node_id: u64) -> String {
+    format!(
+        "node {node_id} has run with an empty directory since it last used this one, and its \
+         cluster has registered that directory instead. The cluster has all acknowledged writes. \
+         Start the node with the newer directory, or with an empty one"
+    )
+}
+
 /// Returns the message that a removed node reports.
 pub(crate) fn removed_message(node_id: u64) -> String {
     format!(
@@ -232,7 +243,9 @@ impl Bootstrapper {
         let is_in_cluster = !matches!(status, PeerStatus::Forming(_));
         let counts = self.is_joining
             || self.members.contains(&peer)
-            || self.is_sole_initial_member() && is_in_cluster;
+            || self.is_sole_initial_member() && is_in_cluster
+            || matches!(&status, PeerStatus::Formed { member_list, .. }
+                if self.is_readmitted(member_list));
         if counts && peer != self.node_id {
             self.statuses.insert(peer, (status, false));
             self.quiet_periods = 0;
@@ -268,10 +281,12 @@ impl Bootstrapper {
     /// Returns the next step, based on the reports received so far.
     pub fn decision(&self) -> BootstrapDecision {
         // A report that this node is registered with another disk takes precedence, because it
-        // proves that the current disk never joined that cluster.
+        // proves that the current disk never joined that cluster. Only the registration of the
+        // current disk as a replacement is more recent.
         let weight = |status: &PeerStatus| match status {
             PeerStatus::Forming(_) | PeerStatus::OtherCluster => 0,
             PeerStatus::Excluded { reason: ExclusionReason::Unknown, .. } => 1,
+            PeerStatus::Formed { member_list, .. } if self.is_readmitted(member_list) => 4,
             PeerStatus::Formed { member_list, .. } if self.is_replaced(member_list) => 3,
             PeerStatus::Formed { .. } => 2,
             PeerStatus::Excluded { .. } => 3,
@@ -384,7 +399,53 @@ impl Bootstrapper {
 
     /// Returns whether the member list records a different disk for this node.
     fn is_replaced(&self, member_list: &MemberList) -> bool {
-        member_list.storage_of(self.node_id).is_some_and(|storage_id| storage_id != self.storage_id)
+        member_list.has_other_disk(self.node_id, self.storage_id)
+    }
+
+    /// Returns whether the member list records this node's disk as the replacement of a lost one.
+    fn is_readmitted(&self, member_list: &MemberList) -> bool {
+        member_list.first_run_on(self.node_id, self.storage_id).is_some()
+    }
+
+    /// Returns the voters that have lost their disks, including this node, if the other voters are
+    /// not a majority without them.
+    fn voters_lost_beyond_repair(&self) -> Option<BTreeSet<u64>> {
+        let voters: Vec<u64> = self.statuses.values().find_map(|(status, _)| match status {
+            PeerStatus::Excluded { voters, .. } if !voters.is_empty() => Some(voters.clone()),
+            PeerStatus::Formed { member_list, .. } => {
+                let voting = member_list.iter().filter(|(_, it)| it.goal != LearnerGoal::Learner);
+                Some(voting.map(|(id, _)| id).collect())
+            }
+            _ => None,
+        })?;
+        let is_empty = |id: &u64| {
+            *id == self.node_id
+                || matches!(self.statuses.get(id), Some((PeerStatus::Forming(_), _)))
+        };
+        let lost: BTreeSet<u64> = voters.iter().copied().filter(is_empty).collect();
+        (lost.len() * 2 >= voters.len()).then_some(lost)
+    }
+
+    /// Returns what a node that has lost its disk is waiting for, and what an operator can do.
+    fn lost_disk_advice(&self) -> String {
+        const RECOVER: &str = "stop all nodes, and either put the original data directories back \
+             or run `steadfast recover` on the directories that remain (docs/disaster-recovery.md)";
+        if !self.has_secret {
+            return format!(
+                "The node rejoins by itself once it has the cluster secret: {HOW_TO_PROVIDE}. You \
+                 can also replace it with a node that has a new id (steadfast cluster replace)"
+            );
+        }
+        match self.voters_lost_beyond_repair() {
+            Some(lost) => format!(
+                "The nodes {lost:?} are empty, and the other voters are not a majority, so the \
+                 cluster cannot repair itself: {RECOVER}"
+            ),
+            None => format!(
+                "The node rejoins as soon as a majority of the voters has registered its new disk. \
+                 If no majority is left, {RECOVER}"
+            ),
+        }
     }
 
     /// Decides whether to join the cluster that a peer belongs to.
@@ -444,9 +505,8 @@ impl Bootstrapper {
                 coverage::reached(Mark::WipedNodeRejected);
                 format!(
                     "node {peer} belongs to a cluster that lists this node {node_id} with another \
-                     disk: {LOST_DISK_MESSAGE}, so the node must not vote under its old id. \
-                     Restore the original data directory, or replace node {node_id} with a node \
-                     that has a new id (steadfast cluster replace)"
+                     disk: {LOST_DISK_MESSAGE}. {}",
+                    self.lost_disk_advice()
                 )
             }
             ExclusionReason::Unknown => format!(
@@ -594,8 +654,37 @@ mod tests {
         );
     }
 
+    /// A lagging peer still reports the lost disk.
     #[test]
-    fn wiped_node_never_forms_or_joins() {
+    fn wiped_node_joins_once_its_disk_is_registered() {
+        let record = BootstrapRecord { members: BTreeMap::from([(1, 11), (2, 22), (3, 33)]) };
+        let entry =
+            crate::membership::MemberEntry { storage_id: 999, first_run: 7, ..Default::default() };
+        let member_list = initial_list(&record).with_change(5, vec![(2, entry)], &[1, 2, 3]);
+        let registered =
+            PeerStatus::Formed { record: record.clone(), member_list: member_list.clone() };
+        for (lagging, current) in [(1, 3), (3, 1), (1, 4)] {
+            let mut two = Bootstrapper::new(2, 999, vec![1, 2, 3], false);
+            two.record_status(lagging, formed(&record));
+            assert_eq!(
+                two.record_status(current, registered.clone()),
+                BootstrapDecision::Form(record.clone(), member_list.clone())
+            );
+        }
+    }
+
+    #[test]
+    fn empty_majority_is_reported() {
+        let record = BootstrapRecord { members: BTreeMap::from([(1, 11), (2, 22), (3, 33)]) };
+        let mut two = Bootstrapper::new(2, 999, vec![1, 2, 3], false);
+        two.set_has_secret();
+        let says = |decision, part| matches!(decision, BootstrapDecision::Wait(text) if text.contains(part));
+        assert!(says(two.record_status(1, formed(&record)), "rejoins as soon as"));
+        assert!(says(two.record_status(3, PeerStatus::Forming(998)), "{2, 3} are empty"));
+    }
+
+    #[test]
+    fn wiped_node_never_forms_or_joins_by_itself() {
         let mut one = forming(1);
         one.record_status(2, PeerStatus::Forming(22));
         let BootstrapDecision::Form(record, _) = one.record_status(3, PeerStatus::Forming(33))

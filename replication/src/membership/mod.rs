@@ -6,7 +6,8 @@
 //! distinguished from one that has never started. The list's version is the index of the last
 //! committed change. Nodes exchange their lists at each handshake, so a node that has missed
 //! changes can accept new members before they appear in its log. The id of a removed node is never
-//! reused, because the votes and acknowledgements on its disk are lost.
+//! reused. A current member that has lost its disk keeps its id: a change registers its new disk
+//! (`node/empty_disks.rs`).
 
 pub mod bootstrap;
 mod change;
@@ -99,6 +100,16 @@ pub struct MemberEntry {
     pub port: u16,
     /// The member's future role, if it is a learner.
     pub goal: LearnerGoal,
+    /// If the disk has replaced a lost one, the run number with which the member resumes on it. The
+    /// run number is the upper half of an incarnation. 0 for the member's first disk.
+    pub first_run: u32,
+}
+
+impl MemberEntry {
+    /// Creates the entry of a new member at the address of `member`.
+    pub fn new(member: Member, storage_id: u128, goal: LearnerGoal) -> Self {
+        Self { storage_id, host: member.host, port: member.port, goal, first_run: 0 }
+    }
 }
 
 /// The member list: each member's disk and address, and the ids of former members.
@@ -122,7 +133,7 @@ impl MemberList {
             let reported_address =
                 || reported.members.get(&id).map(|known| (known.host.clone(), known.port));
             let (host, port) = named.or_else(reported_address).unwrap_or_default();
-            (id, MemberEntry { storage_id, host, port, goal: LearnerGoal::Voter })
+            (id, MemberEntry::new(Member { id, host, port }, storage_id, LearnerGoal::Voter))
         });
         Self { version: 0, members: info.collect(), removed: BTreeMap::new() }
     }
@@ -160,6 +171,17 @@ impl MemberList {
     /// Returns the storage id of a current member.
     pub fn storage_of(&self, id: u64) -> Option<u128> {
         self.members.get(&id).map(|info| info.storage_id)
+    }
+
+    /// Returns whether a current member is listed with a disk other than `storage_id`.
+    pub fn has_other_disk(&self, id: u64, storage_id: u128) -> bool {
+        self.storage_of(id).is_some_and(|listed| listed != storage_id)
+    }
+
+    /// Returns the member's first run number on this disk, if the disk has replaced a lost one.
+    pub fn first_run_on(&self, id: u64, storage_id: u128) -> Option<u32> {
+        let entry = self.get(id).filter(|entry| entry.storage_id == storage_id)?;
+        (entry.first_run > 0).then_some(entry.first_run)
     }
 
     /// Returns whether the node is a former member.
@@ -228,8 +250,8 @@ impl MemberList {
     }
 }
 
-/// Encodes the members that a change adds or updates: `count u32 · (id u64 · storage id u128 · goal
-/// u8 · replaced u64 · port u16 · host length u8 · host)*`.
+/// Encodes the members that a change adds or updates: `count u32 · (id u64 · storage id u128 · first
+/// run u32 · goal u8 · replaced u64 · port u16 · host length u8 · host)*`.
 pub fn encode_updates(updates: &[(u64, MemberEntry)]) -> Vec<u8> {
     let mut bytes = Vec::new();
     write_members(&mut bytes, updates.iter().map(|(id, info)| (*id, info)));
@@ -262,6 +284,7 @@ fn write_members<'a>(
         let host = host.get(..HOST_BYTES_MAX).unwrap_or(host);
         bytes.extend(id.to_le_bytes());
         bytes.extend(info.storage_id.to_le_bytes());
+        bytes.extend(info.first_run.to_le_bytes());
         bytes.push(goal);
         bytes.extend(replaced.to_le_bytes());
         bytes.extend(info.port.to_le_bytes());
@@ -274,7 +297,7 @@ fn read_members(reader: &mut ByteCursor<'_>) -> Option<Vec<(u64, MemberEntry)>> 
     let count = reader.u32().filter(|count| *count <= IDS_MAX)?;
     let mut members = Vec::new();
     for _ in 0..count {
-        let (id, storage_id) = (reader.u64()?, reader.u128()?);
+        let (id, storage_id, first_run) = (reader.u64()?, reader.u128()?, reader.u32()?);
         let goal = match (reader.u8()?, reader.u64()?) {
             (0, 0) => LearnerGoal::Voter,
             (1, 0) => LearnerGoal::Learner,
@@ -284,7 +307,7 @@ fn read_members(reader: &mut ByteCursor<'_>) -> Option<Vec<(u64, MemberEntry)>> 
         let port = u16::from_le_bytes(reader.take(2)?.try_into().ok()?);
         let length = usize::from(reader.u8()?);
         let host = String::from_utf8(reader.take(length)?.to_vec()).ok()?;
-        members.push((id, MemberEntry { storage_id, host, port, goal }));
+        members.push((id, MemberEntry { storage_id, host, port, goal, first_run }));
     }
     Some(members)
 }
@@ -294,7 +317,7 @@ mod tests {
     use super::*;
 
     fn info(storage_id: u128, goal: LearnerGoal) -> MemberEntry {
-        MemberEntry { storage_id, host: "a.b".to_owned(), port: 7000, goal }
+        MemberEntry { storage_id, host: "a.b".to_owned(), port: 7000, goal, first_run: 9 }
     }
 
     #[test]

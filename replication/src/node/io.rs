@@ -166,6 +166,14 @@ pub enum Input {
         /// The requested change.
         change: MemberChange,
     },
+    /// A node that has the cluster secret and an empty disk has answered at a member's address. The
+    /// transport repeats this input at each attempt to connect.
+    EmptyDisk {
+        /// The member.
+        peer: u64,
+        /// The id of the empty disk.
+        storage_id: u128,
+    },
     /// A peer has lost its log and requests the information that it needs to rejoin.
     RejoinRequest {
         /// The peer.

@@ -46,6 +46,9 @@ pub(super) struct ChangeTracker {
     /// For each responsive learner: the commit index that it must reach, and the tick at which the
     /// round started.
     catch_up_rounds: BTreeMap<u64, (u64, u64)>,
+    /// For each member that has answered this leader with an empty disk: the disk's storage id and
+    /// the tick of the last answer.
+    pub(super) empty_disks: BTreeMap<u64, (u128, u64)>,
     /// The target of the last leadership transfer that this node attempted in order to step down.
     transfer_target: u64,
     next_transfer_at: u64,
@@ -55,6 +58,7 @@ impl ChangeTracker {
     pub(super) fn clear_leader_state(&mut self) {
         self.last_response.clear();
         self.catch_up_rounds.clear();
+        self.empty_disks.clear();
     }
 }
 
@@ -309,13 +313,13 @@ impl Node {
     }
 
     /// Returns whether an unapplied change or a leadership transfer is in progress.
-    fn is_change_in_progress(&self) -> bool {
+    pub(super) fn is_change_in_progress(&self) -> bool {
         let raft = &self.raw.raft;
         raft.has_pending_conf() || raft.lead_transferee.is_some() || self.admitted.is_none()
     }
 
     /// Proposes a change. No other change may be in progress.
-    fn propose_change(
+    pub(super) fn propose_change(
         &mut self,
         changes: &[SingleChange],
         updates: &[(u64, MemberEntry)],

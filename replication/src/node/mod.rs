@@ -13,7 +13,7 @@
 //! * The cluster: `membership` adds and removes members, `transfer` transfers leadership, and
 //!   `level` raises the semantics level after an upgrade.
 //! * Failures: `digest_check` compares the replicas' states, `repair` replaces a diverged state,
-//!   and `rejoin` recovers from a lost log.
+//!   `rejoin` recovers from a lost log, and `empty_disks` readmits a member that has lost its disk.
 //! * Status: `status` answers the driver's queries.
 //! * Checks: `invariants` has the assertions; `marks` and `canaries` are used by the simulator.
 
@@ -22,6 +22,7 @@ mod compaction;
 mod config;
 pub(crate) mod dedup;
 mod digest_check;
+mod empty_disks;
 mod error;
 mod invariants;
 pub mod io;
@@ -307,6 +308,7 @@ impl Node {
             }
             Input::SnapshotSent { to, arrived } => self.on_snapshot_sent(to, arrived),
             Input::Change { ticket, change } => self.request_change(ticket, change),
+            Input::EmptyDisk { peer, storage_id } => self.on_empty_disk(peer, storage_id),
             Input::RejoinRequest { from, incarnation } => self.on_rejoin_request(from, incarnation),
             Input::RejoinReply { from, message } => self.on_rejoin_reply(from, &message),
             Input::RejoinPersisted => self.on_rejoin_persisted(),

@@ -267,8 +267,8 @@ impl Node {
             }
         };
         format!(
-            "the log of this node was damaged, and the node {status}; it does not vote until it \
-             has caught up"
+            "the log of this node was damaged or lost, and the node {status}; it does not vote \
+             until it has caught up"
         )
     }
 

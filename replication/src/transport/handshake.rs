@@ -11,10 +11,10 @@ use crate::membership::bootstrap::{BootstrapRecord, ExclusionReason, PeerStatus,
 use crate::membership::{Member, MemberList};
 
 /// The version of the peer protocol.
-pub const PROTOCOL: u32 = 9;
+pub const PROTOCOL: u32 = 10;
 /// The oldest protocol version that this release supports. The newer of two nodes is responsible
 /// for checking compatibility, so a higher version is never rejected.
-const PROTOCOL_OLDEST: u32 = 9;
+const PROTOCOL_OLDEST: u32 = 10;
 
 /// The dialer's handshake message.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -137,8 +137,8 @@ pub struct NodeIdentity {
     pub record: Option<BootstrapRecord>,
     /// The latest final member list, which is sent to peers. Empty before the cluster has formed.
     pub member_list: MemberList,
-    /// The newest member list received from a peer. It is used only to admit new members, never to
-    /// exclude one.
+    /// The newest member list received from a peer. It is used to admit new members and new disks,
+    /// never to exclude a member.
     pub peer_list: MemberList,
     /// The voters that are final in the local log.
     pub voters: Vec<u64>,
@@ -186,7 +186,7 @@ pub(super) enum HandshakeError {
          new, give it an empty directory and start it with --join"
     )]
     OtherCluster(u64),
-    #[error("node {0} has a different disk from the one it joined with")]
+    #[error("node {0} has a different disk from the one that the cluster has registered")]
     OtherDisk(u64),
     #[error("{text}", text = removed_message(*.0))]
     Removed(u64),
@@ -281,7 +281,8 @@ impl NodeIdentity {
             return None;
         }
         let storage = hello.storage();
-        if let Some(known) = self.storage_of(hello.from) {
+        let reported = MemberList::decode(&hello.member_list);
+        if let Some(known) = self.expected_storage(hello.from, reported.as_ref()) {
             return (storage != Some(known)).then_some(ExclusionReason::Replaced);
         }
         match self.member_list.former_storage_of(hello.from) {
@@ -319,11 +320,14 @@ impl NodeIdentity {
         let (start, last) = (hello.incarnation >> 32, known >> 32);
         let older =
             hello.incarnation < known || (start == last && hello.incarnation != known && last > 0);
-        if older && !is_injected(Canary::OlderCopyAccepted) {
+        let storage = hello.storage().ok_or(HandshakeError::NoStorageId)?;
+        // A member on a new disk learns its run number from the response.
+        let awaits_run_number =
+            hello.record.is_empty() && self.newest_list().first_run_on(peer, storage).is_some();
+        if older && !awaits_run_number && !is_injected(Canary::OlderCopyAccepted) {
             coverage::reached(Mark::OlderCopyRejected);
             return Err(HandshakeError::OlderCopy { peer, start, last });
         }
-        let storage = hello.storage().ok_or(HandshakeError::NoStorageId)?;
         if hello.record.is_empty() {
             return Ok(PeerStatus::Forming(storage));
         }
@@ -336,11 +340,7 @@ impl NodeIdentity {
         {
             return Err(HandshakeError::OtherCluster(peer));
         }
-        let is_new = self.record.is_none() || self.is_newer_list(&member_list);
-        let reported = || {
-            member_list.storage_of(peer).filter(|_| is_new && !self.member_list.is_removed(peer))
-        };
-        match self.storage_of(peer).or_else(reported) {
+        match self.expected_storage(peer, Some(&member_list)) {
             Some(known) if known == storage => Ok(PeerStatus::Formed { record, member_list }),
             Some(_) if is_injected(Canary::WipedNodeAccepted) => {
                 Ok(PeerStatus::Formed { record, member_list })
@@ -351,11 +351,25 @@ impl NodeIdentity {
         }
     }
 
-    /// Returns a member's storage id, from the local member list or else from a peer's.
+    /// Returns a member's storage id, from the newest known list that has one.
     pub fn storage_of(&self, id: u64) -> Option<u128> {
-        let reported =
-            || self.peer_list.storage_of(id).filter(|_| !self.member_list.is_removed(id));
-        self.member_list.storage_of(id).or_else(reported)
+        let newest = self.newest_list();
+        // A member stays accepted until its removal is in the local list.
+        let leaving =
+            || newest.former_storage_of(id).filter(|_| self.member_list.get(id).is_some());
+        newest.storage_of(id).or_else(leaving)
+    }
+
+    /// Like `storage_of`, but also considers the list that the peer has just reported.
+    fn expected_storage(&self, peer: u64, reported: Option<&MemberList>) -> Option<u128> {
+        let newer = reported.filter(|list| self.record.is_none() || self.is_newer_list(list));
+        let listed = newer.and_then(|list| list.storage_of(peer));
+        listed.filter(|_| !self.member_list.is_removed(peer)).or_else(|| self.storage_of(peer))
+    }
+
+    fn newest_list(&self) -> &MemberList {
+        let is_outdated = self.peer_list.is_newer_than(&self.member_list);
+        if is_outdated { &self.peer_list } else { &self.member_list }
     }
 
     /// Whether a peer's member list is newer than all known lists, as happens after this node was
@@ -459,6 +473,27 @@ mod tests {
         );
         let other = identity(2, Some(BootstrapRecord::single_node(2, 2)));
         assert!(matches!(other.check(&hello, 0), Err(HandshakeError::OtherCluster(1))));
+    }
+
+    /// A node that has missed the registration of a new disk learns of it from the handshake.
+    #[test]
+    fn newest_list_determines_a_members_disk() {
+        let pair = |id: u64| [&id.to_le_bytes()[..], &u128::from(id).to_le_bytes()].concat();
+        let record = BootstrapRecord::decode(&[pair(1), pair(2)].concat());
+        let (mut one, old) = (identity(1, record.clone()), identity(2, record));
+        let entry =
+            crate::membership::MemberEntry { storage_id: 77, first_run: 9, ..Default::default() };
+        let member_list = old.member_list.with_change(5, vec![(2, entry)], &[1, 2]);
+        let new = NodeIdentity { storage_id: 77, member_list: member_list.clone(), ..old.clone() };
+        let hello = |from: &NodeIdentity| from.hello(1, StreamPurpose::Messages);
+        assert!(one.check(&hello(&new), 0).is_ok() && one.exclusion(&hello(&new)).is_none());
+        one.peer_list = member_list;
+        assert!(matches!(one.check(&hello(&old), 0), Err(HandshakeError::OtherDisk(2))));
+        assert_eq!(one.exclusion(&hello(&old)), Some(ExclusionReason::Replaced));
+        // The log has incarnations of the lost disk, which are higher than those of an empty one.
+        let forming = NodeIdentity { record: None, ..new.clone() };
+        assert!(one.check(&hello(&forming), 8 << 32).is_ok());
+        assert!(matches!(one.check(&hello(&new), 8 << 32), Err(HandshakeError::OlderCopy { .. })));
     }
 
     /// A removal is reported only to a node that has the removed member's storage id, and never

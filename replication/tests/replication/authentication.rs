@@ -331,7 +331,7 @@ fn a_wiped_member_does_not_get_the_generated_secret() {
         drop(nodes.remove(0).stop().await);
         let wiped = start(&net, 1, "", MemoryDisk::default().with_storage_id(77)).await;
         wait_for("the node reports the reason", || {
-            wiped.status.wait_reason().contains("cluster replace")
+            wiped.status.wait_reason().contains("once it has the cluster secret")
         })
         .await;
         sleep(TIMEOUT * 4).await;

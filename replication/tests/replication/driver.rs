@@ -16,13 +16,13 @@ use crate::harness::{
     wait_until_equal,
 };
 
-async fn leader_of(nodes: &[RunningNode]) -> usize {
+pub(crate) async fn leader_of(nodes: &[RunningNode]) -> usize {
     wait_for("a leader is elected", || nodes.iter().any(RunningNode::is_leader)).await;
     nodes.iter().position(RunningNode::is_leader).expect("there should be a leader")
 }
 
 /// Asserts that all nodes apply every submitted proposal exactly once and in the same order.
-async fn assert_settled(nodes: &[RunningNode]) {
+pub(crate) async fn assert_settled(nodes: &[RunningNode]) {
     wait_for("all proposals are applied", || nodes.iter().all(RunningNode::has_applied_all)).await;
     wait_until_equal(nodes).await;
     let applied = nodes[0].machine().applied;
@@ -44,7 +44,7 @@ fn one_node_end_to_end() {
         for start in 1..=4 {
             let mut node =
                 RunningNode::start(&net, config(1, &[]), disk).await.expect("open should succeed");
-            assert_eq!(node.incarnation >> 32, start, "the incarnation should count restarts");
+            assert_eq!(node.incarnation() >> 32, start, "the incarnation should count restarts");
             wait_for("the node is registered", || node.is_registered()).await;
             assert!(node.status.sole_voter() && node.is_leader());
             assert_eq!(
@@ -213,8 +213,13 @@ fn an_unreadable_batch_is_not_logged() {
         let net = MemoryNet::new();
         let mut nodes = start_three(&net).await;
         for node in &mut nodes {
-            let op =
-                entry::encode_proposal(node.id, node.incarnation, 1, BatchPart::Whole, b"garbage");
+            let op = entry::encode_proposal(
+                node.id,
+                node.incarnation(),
+                1,
+                BatchPart::Whole,
+                b"garbage",
+            );
             node.send(DriverRequest::Proposal { sequence: 1, op: op.into() });
         }
         let logged = |node: &RunningNode| node.status.last_index();
@@ -404,48 +409,6 @@ fn formation_waits_for_all_members() {
         wait_for("the cluster forms", || nodes.iter().all(RunningNode::is_registered)).await;
         assert!(nodes.iter().all(|node| node.status.wait_reason().is_empty()));
         assert_settled(&nodes).await;
-    });
-}
-
-/// With two of three disks wiped, no node serves, and the wiped nodes report the reason. Restoring
-/// one disk restores the quorum, while the node that is still wiped keeps waiting.
-#[test]
-fn wiped_nodes_never_vote() {
-    run(async {
-        let net = MemoryNet::new();
-        let mut nodes = start_three(&net).await;
-        nodes[0].submit(10);
-        assert_settled(&nodes).await;
-        let mut disks = Vec::new();
-        for node in nodes {
-            disks.push(node.stop().await);
-        }
-        let one = start(&net, 1, disks.remove(0)).await;
-        let mut wiped_config = config(2, &NODE_IDS);
-        wiped_config.seed = 4711; // a different seed generates a different storage id
-        let two = RunningNode::start(&net, wiped_config, MemoryDisk::default())
-            .await
-            .expect("open should succeed");
-        let mut wiped_config = config(3, &NODE_IDS);
-        wiped_config.seed = 4712;
-        let three = RunningNode::start(&net, wiped_config, MemoryDisk::default())
-            .await
-            .expect("open should succeed");
-        for wiped in [&two, &three] {
-            wait_for("the node reports the reason", || {
-                wiped.status.wait_reason().contains("another disk")
-            })
-            .await;
-        }
-        sleep(Duration::from_secs(30)).await;
-        assert!(!one.is_leader() && !one.is_registered(), "one of three nodes is not a quorum");
-        assert_eq!((two.status.term(), three.status.term()), (0, 0));
-
-        drop(two.crash().await);
-        let two = start(&net, 2, disks.remove(0)).await;
-        wait_for("the two intact nodes serve", || one.is_registered() && two.is_registered()).await;
-        assert_eq!(two.machine().applied.len(), 1, "no write should be lost");
-        assert!(three.status.wait_reason().contains("another disk") && three.status.term() == 0);
     });
 }
 

@@ -419,6 +419,7 @@ impl TestStateMachine {
 /// The events that a node's event loop has observed.
 #[derive(Debug, Default)]
 pub struct ObservedEvents {
+    pub incarnation: u64,
     pub machine: TestStateMachine,
     pub restores: u64,
     pub read_indexes: Vec<(u64, u64)>,
@@ -429,7 +430,6 @@ pub struct ObservedEvents {
 /// A node whose driver, log writer and event loop run as local tasks.
 pub struct RunningNode {
     pub id: u64,
-    pub incarnation: u64,
     pub disk: MemoryDisk,
     pub status: Arc<Status>,
     pub observed: Rc<RefCell<ObservedEvents>>,
@@ -518,29 +518,32 @@ impl RunningNode {
         let incarnation = opened.incarnation();
         let (worker, writer, driver) = opened.into_parts();
         let status = Arc::new(Status::default());
-        let observed = Rc::new(RefCell::new(ObservedEvents::default()));
+        let observed = Rc::new(RefCell::new(ObservedEvents { incarnation, ..Default::default() }));
         let (requests, request_rx) = mpsc::channel(CHANNEL_MESSAGES_MAX);
         let (events, received) = mpsc::channel(CHANNEL_MESSAGES_MAX);
         let drive =
             driver.run(net.for_node(id), TestClock::new(), request_rx, events, Arc::clone(&status));
-        let run_event_loop =
-            serve((id, incarnation), Rc::clone(&observed), received, requests.clone());
+        let run_event_loop = serve(id, Rc::clone(&observed), received, requests.clone());
         let loops = [spawn_local(worker.run()), spawn_local(writer.run())];
         let tasks =
             loops.into_iter().chain([spawn_local(drive), spawn_local(run_event_loop)]).collect();
-        Ok(Self { id, incarnation, disk, status, observed, requests, next_sequence: 1, tasks })
+        Ok(Self { id, disk, status, observed, requests, next_sequence: 1, tasks })
+    }
+
+    pub fn incarnation(&self) -> u64 {
+        self.observed.borrow().incarnation
     }
 
     /// Submits the next proposal of this node's gateway.
     pub fn submit(&mut self, value_bytes: usize) {
         let mut batch = Vec::new();
-        let name = format!("{}:{}:{}", self.id, self.incarnation, self.next_sequence);
+        let name = format!("{}:{}:{}", self.id, self.incarnation(), self.next_sequence);
         let value = vec![b'x'; value_bytes];
         let argv: [&[u8]; 3] = [b"SET", name.as_bytes(), &value];
         entry::push_command(&mut batch, 1, UnixMillis(u64::MAX), 0, &argv);
         let proposal = entry::encode_proposal(
             self.id,
-            self.incarnation,
+            self.incarnation(),
             self.next_sequence,
             BatchPart::Whole,
             &batch,
@@ -563,13 +566,14 @@ impl RunningNode {
 
     pub fn is_registered(&self) -> bool {
         let observed = self.observed.borrow();
-        observed.machine.gateways.get(&self.id).is_some_and(|(inc, _)| *inc == self.incarnation)
+        observed.machine.gateways.get(&self.id).is_some_and(|(inc, _)| *inc == self.incarnation())
     }
 
     /// Returns whether this node has applied all of its own proposals.
     pub fn has_applied_all(&self) -> bool {
         let observed = self.observed.borrow();
-        observed.machine.gateways.get(&self.id) == Some(&(self.incarnation, self.next_sequence - 1))
+        observed.machine.gateways.get(&self.id)
+            == Some(&(self.incarnation(), self.next_sequence - 1))
     }
 
     /// Simulates a power cut and returns the disk, which keeps only synced data.
@@ -592,7 +596,7 @@ impl RunningNode {
 
 /// Stands in for the event loop: handles driver events and reports progress.
 async fn serve(
-    gateway: (u64, u64),
+    id: u64,
     observed: Rc<RefCell<ObservedEvents>>,
     mut events: mpsc::Receiver<DriverEvent>,
     requests: mpsc::Sender<DriverRequest>,
@@ -623,6 +627,7 @@ async fn serve(
                 assert_eq!(state.machine.index, index);
                 send(state.machine.restored());
             }
+            DriverEvent::IncarnationRaised(incarnation) => state.incarnation = incarnation,
             DriverEvent::Replayed => drop(send(state.machine.restored())),
             DriverEvent::ReadIndex { round, index } => state.read_indexes.push((round, index)),
             DriverEvent::TakeSnapshot { chunks } => {
@@ -635,7 +640,7 @@ async fn serve(
             DriverEvent::Fatal(error) => state.exit_result = Some(Err(error.to_string())),
             DriverEvent::Stopped => state.exit_result = Some(Ok(())),
         }
-        let known = state.machine.gateways.get(&gateway.0).filter(|(inc, _)| *inc == gateway.1);
+        let known = state.machine.gateways.get(&id).filter(|(inc, _)| *inc == state.incarnation);
         send(DriverRequest::Applied {
             index: state.machine.index,
             applied_sequence: known.map_or(0, |(_, applied_sequence)| *applied_sequence),

@@ -354,6 +354,7 @@ fn membership_change_is_published_only_when_durable() {
                 host: "two".to_owned(),
                 port: 2,
                 goal: LearnerGoal::Learner,
+                first_run: 0,
             };
             node.step(now, 0, Input::PeerLevel { peer: 2, incarnation: 1, level: 1 });
             node.step(

@@ -98,6 +98,7 @@ fn snapshots_taken(
                 host: "two".to_owned(),
                 port: 2,
                 goal: LearnerGoal::Learner,
+                first_run: 0,
             };
             let now = Duration::from_secs(1);
             node.step(now, 0, Input::PeerLevel { peer: 2, incarnation: 1, level: 1 });

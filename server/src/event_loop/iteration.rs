@@ -25,6 +25,9 @@ impl EventLoop {
             DriverEvent::Restore { .. } => {
                 unreachable!("the task that receives events reads snapshots itself")
             }
+            DriverEvent::IncarnationRaised(incarnation) => {
+                self.replica.raise_incarnation(incarnation);
+            }
             DriverEvent::Replayed => self.replica.report_restored(&self.front.env),
             DriverEvent::ReadIndex { round, index } => {
                 self.replica.finish_read_round(round, index);

@@ -138,6 +138,13 @@ impl Replica {
         self.raft.origin().incarnation
     }
 
+    /// Continues with the incarnation that the cluster has assigned after the loss of a disk.
+    pub(crate) fn raise_incarnation(&mut self, incarnation: u64) {
+        assert_eq!(self.proposals.last_sequence(), 0, "a node proposes only after it has joined");
+        self.raft.set_incarnation(incarnation);
+        self.observer.incarnation_raised(incarnation);
+    }
+
     /// Returns true if this node is the only voter.
     #[inline]
     pub(crate) fn is_sole_voter(&self) -> bool {

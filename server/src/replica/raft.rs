@@ -76,6 +76,10 @@ impl RaftHandle {
         self.origin
     }
 
+    pub(super) const fn set_incarnation(&mut self, incarnation: u64) {
+        self.origin.incarnation = incarnation;
+    }
+
     /// Sends a request immediately. Returns false if the driver is overloaded or has stopped. A
     /// stopped driver reports its own error.
     pub(super) fn try_send(&mut self, request: DriverRequest) -> bool {

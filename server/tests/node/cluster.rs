@@ -269,11 +269,7 @@ fn wiped_nodes_do_not_bootstrap_again() {
         Reply::Ok
     );
     for index in 1..3 {
-        cluster.nodes[index].kill();
-        for file in fs::read_dir(cluster.dirs[index].path()).expect("path exists") {
-            fs::remove_file(file.expect("path exists").path()).expect("path is a file");
-        }
-        cluster.nodes[index].restart();
+        wipe(&mut cluster, index);
     }
     for index in 1..3 {
         wait_for("the wiped node reports the problem", || {
@@ -287,6 +283,34 @@ fn wiped_nodes_do_not_bootstrap_again() {
     }
     // The node that kept its disk has no quorum and serves nothing, but still has its data.
     assert_ne!(cluster.nodes[0].info("raft_applied_index").as_deref(), Some("0"));
+}
+
+/// A node that has the cluster secret needs no operator after losing its disk.
+#[test]
+fn wiped_nodes_rejoin_under_their_ids() {
+    let secret = tempfile::NamedTempFile::new().expect("create file");
+    fs::write(secret.path(), "the secret of this test").expect("write file");
+    let path = secret.path().to_str().expect("the path is text");
+    let mut cluster = Cluster::start(&["--cluster-secret-file", path]);
+    for index in 0..3 {
+        let count = cluster.nodes[index].client().call(&["INCR", "count"]);
+        assert_eq!(count.expect("the node is ready"), Reply::Int(index as i64 + 1));
+        wipe(&mut cluster, index);
+        let node = &cluster.nodes[index];
+        drop(node.client());
+        wait_for("the node votes again", || (node.info("raft_rejoining")? == "0").then_some(()));
+    }
+    let count = cluster.nodes[2].client().call(&["INCR", "count"]);
+    assert_eq!(count.expect("the node is ready"), Reply::Int(4));
+}
+
+/// Restarts a node with an empty directory.
+fn wipe(cluster: &mut Cluster, index: usize) {
+    cluster.nodes[index].kill();
+    for file in fs::read_dir(cluster.dirs[index].path()).expect("path exists") {
+        fs::remove_file(file.expect("path exists").path()).expect("path is a file");
+    }
+    cluster.nodes[index].restart();
 }
 
 /// A member does not start from a copy of its directory unless `--adopt-copy` confirms that the

@@ -278,6 +278,27 @@ pub const ALL: &[CanarySpec] = &[
     )
     .found_in("wiped-disk", 10),
     CanarySpec::new(
+        "new-disk-skips-rejoin",
+        InjectedBug::Product(Canary::NewDiskSkipsRejoin),
+        "a member with a newly registered disk takes part in Raft as if it had lost nothing",
+        &["no-unexpected-exit", "progress", "one-log", "persistence", "one-leader"],
+    )
+    .found_in("empty-minority", 10),
+    CanarySpec::new(
+        "new-disk-keeps-incarnation",
+        InjectedBug::Product(Canary::NewDiskKeepsIncarnation),
+        "a member with a newly registered disk keeps the incarnation of a first start",
+        &["progress"],
+    )
+    .found_in("empty-minority", 10),
+    CanarySpec::new(
+        "new-disk-without-majority",
+        InjectedBug::Product(Canary::NewDiskWithoutMajority),
+        "a leader proposes a member's new disk although no majority responds",
+        &["no-unexpected-exit"],
+    )
+    .found_in("empty-majority", 20),
+    CanarySpec::new(
         "bootstrap-without-waiting",
         InjectedBug::Product(Canary::BootstrapWithoutWaiting),
         "a node configured as a single-node cluster bootstraps without waiting for an existing \

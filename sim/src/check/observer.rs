@@ -163,6 +163,10 @@ impl Observer for NodeObserver {
         record_event(&self.trace, Actor::Node(self.node), EventKind::Opened { incarnation });
     }
 
+    fn incarnation_raised(&self, incarnation: u64) {
+        self.opened(incarnation);
+    }
+
     fn payload_to_apply<'p>(&self, index: u64, payload: &'p [u8]) -> Cow<'p, [u8]> {
         let _untracked = heap::untracked();
         let now = turmoil::sim_elapsed().unwrap_or_default();

@@ -272,6 +272,12 @@ pub enum Fault {
         /// The affected node.
         node: Target,
     },
+    /// All nodes but one restart with empty disks. When the fault ends, they restart with their
+    /// original disks.
+    EmptyMajority {
+        /// The node that keeps its disk.
+        node: Target,
+    },
     /// The disk is backed up when the fault begins, and restored from that backup when it ends.
     RestoreBackup {
         /// The affected node.
@@ -356,6 +362,7 @@ impl Fault {
             | Self::DiskFull { node, .. }
             | Self::Corruption { node, .. }
             | Self::Wipe { node }
+            | Self::EmptyMajority { node }
             | Self::Diverge { node }
             | Self::RestoreBackup { node, .. }
             | Self::Streams { node, .. }
@@ -391,7 +398,7 @@ impl Fault {
             },
             Self::DiskFull { .. } => "disk-full",
             Self::Corruption { .. } => "corruption",
-            Self::Wipe { .. } => "wipe",
+            Self::Wipe { .. } | Self::EmptyMajority { .. } => "wipe",
             Self::RestoreBackup { .. } => "restore-backup",
             Self::Diverge { .. } => "diverge",
             Self::Streams { impairment, .. } => match impairment {
@@ -480,6 +487,7 @@ impl fmt::Display for Fault {
                 write!(f, "the disk of {node} is corrupted: {kind:?} in {files:?}")
             }
             Self::Wipe { node } => write!(f, "{node} gets an empty disk"),
+            Self::EmptyMajority { node } => write!(f, "all nodes but {node} run on empty disks"),
             Self::Diverge { node } => write!(f, "the state of {node} diverges"),
             Self::RestoreBackup { node, mode } => {
                 write!(f, "the disk of {node} is backed up and will be restored: {mode:?}")

@@ -132,6 +132,7 @@ fn min_class(fault: &Fault) -> FaultClass {
         | Fault::ClockRate { .. }
         | Fault::ClockFrozen { .. }
         | Fault::Suspend { .. } => FaultClass::WildClocks,
+        Fault::EmptyMajority { .. } => FaultClass::StorageCorruption,
         fault if tampers_with_disk(fault) => FaultClass::StorageCorruption,
         _ => FaultClass::BoundedClocks,
     }

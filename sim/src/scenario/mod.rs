@@ -19,6 +19,7 @@ mod clock_jump;
 mod connection_storms;
 mod corrupted;
 mod divergence;
+pub(crate) mod empty_disks;
 mod expiry_failover;
 mod fair_locks;
 mod feeds;
@@ -321,6 +322,16 @@ pub const ALL: &[Scenario] = &[
         name: "wiped-disk",
         description: "a node's disk is wiped while the other two depend on it",
         plan: corrupted::wiped_disk,
+    },
+    Scenario {
+        name: empty_disks::MINORITY,
+        description: "a minority loses its disks repeatedly, and rejoins while other nodes fail",
+        plan: empty_disks::minority,
+    },
+    Scenario {
+        name: empty_disks::MAJORITY,
+        description: "a majority runs on empty disks until its original disks return",
+        plan: empty_disks::majority,
     },
     Scenario {
         name: "divergence",

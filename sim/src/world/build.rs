@@ -38,7 +38,7 @@ use crate::ports::net::{
     CLIENT_PORT, NetworkConditions, NodeEnvironment, PEER_PORT, Tap, TurmoilNet,
 };
 use crate::ports::pause::Pausable;
-use crate::scenario::{NO_OPS, SWARM, interrupted_formation};
+use crate::scenario::{NO_OPS, SWARM, empty_disks, interrupted_formation};
 use crate::trace::{Actor, EventKind, SharedTrace, TracedMessage, record_event};
 use crate::workload::controller::ClientController;
 use crate::workload::{ClientProgress, SharedClientState, WorkloadClient};
@@ -215,11 +215,13 @@ fn node_config(id: u64, plan: &Plan) -> Config {
 }
 
 /// Returns the cluster secret. For odd seeds the secret is empty, and the nodes generate one
-/// themselves. There are two exceptions. Joining nodes need a configured secret. Low-numbered seeds
-/// with wiped disks also need one, because they are used to detect injected bugs that appear only
-/// after authentication.
-fn configured_secret(header: &PlanHeader) -> ClusterSecret {
+/// themselves. Joining nodes and the scenarios about empty disks need a configured secret.
+/// Low-numbered seeds with wiped disks also need one, because they are used to detect injected bugs
+/// that appear only after authentication.
+pub(super) fn configured_secret(header: &PlanHeader) -> ClusterSecret {
     let may_generate = header.spares == 0
+        && header.scenario != empty_disks::MAJORITY
+        && header.scenario != empty_disks::MINORITY
         && (header.corruptible.is_empty() || header.seed >= LOW_MEMORY_FIRST_SEED);
     if may_generate && (header.seed % 2 == 1 || header.scenario == interrupted_formation::NAME) {
         return ClusterSecret::default();

@@ -20,10 +20,14 @@ const CORRUPTION_MESSAGES: [&str; 4] = [
     // The snapshot was damaged after startup had verified it. The next startup detects the damage.
     "Restart this node: it verifies the file at startup",
 ];
-/// Exit messages that are expected after a disk was restored or replaced. The node itself, its
-/// peers or a leader may detect this.
-const REPLACED_DISK_MESSAGES: [&str; 3] =
-    ["this data directory is a copy", "its disk went back in time", LOST_WRITES_MESSAGE];
+/// Exit messages that are expected after a disk was restored. The node itself, its peers or a
+/// leader may detect this.
+const RESTORED_DISK_MESSAGES: [&str; 4] = [
+    "this data directory is a copy",
+    "its disk went back in time",
+    "has registered that directory instead",
+    LOST_WRITES_MESSAGE,
+];
 /// The exit message of a node that is no longer a member.
 pub(super) const REMOVED_MESSAGE: &str = "was removed from its cluster";
 /// The exit message for a full disk. A replaced disk may fill up before the node has reserved the
@@ -36,8 +40,10 @@ const LOST_WRITES_MESSAGE: &str = "Its disk has lost synced writes";
 pub(super) struct DiskDamage {
     /// Data on the disk was corrupted.
     pub(super) corrupted: bool,
-    /// The disk was wiped or restored from a backup.
-    pub(super) replaced: bool,
+    /// The disk was replaced with an empty one.
+    pub(super) wiped: bool,
+    /// The disk was restored from a backup.
+    pub(super) restored: bool,
 }
 
 impl DiskDamage {
@@ -46,9 +52,8 @@ impl DiskDamage {
     fn explains_exit(self, message: &str, lacks_reserve: bool) -> bool {
         let contains_any = |known: &[&str]| known.iter().any(|known| message.contains(known));
         self.corrupted && contains_any(&CORRUPTION_MESSAGES)
-            || self.replaced
-                && (contains_any(&REPLACED_DISK_MESSAGES)
-                    || lacks_reserve && contains_any(&[DISK_FULL_MESSAGE]))
+            || self.restored && contains_any(&RESTORED_DISK_MESSAGES)
+            || (self.wiped || self.restored) && lacks_reserve && contains_any(&[DISK_FULL_MESSAGE])
     }
 }
 
@@ -108,7 +113,7 @@ mod tests {
     #[test]
     fn damage_explains_only_matching_exit_messages() {
         let corrupted = DiskDamage { corrupted: true, ..DiskDamage::default() };
-        let replaced = DiskDamage { replaced: true, ..DiskDamage::default() };
+        let replaced = DiskDamage { restored: true, ..DiskDamage::default() };
         let message = "the disk of the data directory is full: write disk/meta: no";
         for (damage, lacks_reserve, expected) in
             [(replaced, true, true), (replaced, false, false), (corrupted, true, false)]

@@ -12,11 +12,25 @@ use crate::plan::{
     CutDirection, CutFrom, DiskError, Fault, InjectedBug, PlannedFault, PlannedMemberChange,
     Target, Trigger,
 };
-use crate::ports::disk::{IoTrigger, OpenFailure};
+use crate::ports::disk::{IoTrigger, OpenFailure, RestoreMode, SharedDiskImage};
 use crate::scenario::FORMED_MS;
 use crate::trace::{Actor, EventKind};
 use crate::workload::controller::ControllerRequest;
 use crate::workload::storm::Storm;
+
+/// The downtime of a node whose disk is exchanged.
+const RESTART_DELAY: Duration = Duration::from_millis(50);
+
+/// A copy of a node's disk that will replace that disk.
+pub(super) struct Backup {
+    due: Duration,
+    /// The node's position in `World::nodes`.
+    index: usize,
+    image: SharedDiskImage,
+    mode: RestoreMode,
+    /// Whether the copy has everything that the node has acknowledged.
+    is_current: bool,
+}
 
 impl World<'_> {
     /// Starts all faults that are due.
@@ -180,6 +194,7 @@ impl World<'_> {
                 self.nodes.get(index).into_iter().for_each(|node| node.next_release.set(*next));
                 Vec::new()
             }
+            Fault::EmptyMajority { .. } => return self.detach_other_disks(index, until),
             Fault::Corruption { .. } | Fault::Wipe { .. } | Fault::RestoreBackup { .. } => {
                 return self.damage_disk(index, planned, until);
             }
@@ -264,29 +279,51 @@ impl World<'_> {
                 }
             }
             Fault::RestoreBackup { mode, .. } => {
-                let backup = image.copy();
-                self.backups.push((until, index, backup, *mode));
+                let (image, mode) = (image.copy(), *mode);
+                self.backups.push(Backup { due: until, index, image, mode, is_current: false });
             }
-            _ => {
-                self.damaged.entry(id).or_default().replaced = true;
-                self.stop(index, until, StopKind::Kill);
-                image.lock().wipe();
-                self.recorder.observations.borrow_mut().forget_node(id);
-            }
+            _ => self.wipe_disk(index, until),
+        }
+    }
+
+    /// Kills a node and empties its disk. The node restarts at `until`.
+    fn wipe_disk(&mut self, index: usize, until: Duration) {
+        let Some(node) = self.nodes.get(index) else { return };
+        let (id, image) = (node.id, node.image.clone());
+        self.stop(index, until, StopKind::Kill);
+        self.damaged.entry(id).or_default().wiped = true;
+        image.lock().wipe();
+        self.recorder.observations.borrow_mut().forget_node(id);
+    }
+
+    /// Restarts all nodes except the one at `kept` with empty disks, and schedules the return of
+    /// their original disks.
+    fn detach_other_disks(&mut self, kept: usize, until: Duration) {
+        let restart = self.sim.elapsed() + RESTART_DELAY;
+        for index in (0..self.nodes.len()).filter(|index| *index != kept) {
+            self.stop(index, restart, StopKind::Kill);
+            let Some(image) = self.nodes.get(index).map(|node| node.image.copy()) else { return };
+            let mode = RestoreMode::RolledBack;
+            self.backups.push(Backup { due: until, index, image, mode, is_current: true });
+            self.wipe_disk(index, restart);
         }
     }
 
     /// Restores the backups that are due, and schedules a restart of their nodes.
     pub(super) fn restore_due_backups(&mut self, now: Duration) {
         let (due, rest): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.backups).into_iter().partition(|(when, ..)| *when <= now);
+            std::mem::take(&mut self.backups).into_iter().partition(|backup| backup.due <= now);
         self.backups = rest;
-        for (_, index, backup, mode) in due {
-            self.stop(index, now + Duration::from_millis(50), StopKind::Kill);
+        for Backup { index, image, mode, is_current, .. } in due {
+            self.stop(index, now + RESTART_DELAY, StopKind::Kill);
             let Some(node) = self.nodes.get(index) else { return };
             let id = node.id;
-            node.image.restore_from(&backup, mode);
-            self.damaged.entry(id).or_default().replaced = true;
+            node.image.restore_from(&image, mode);
+            if is_current {
+                self.damaged.remove(&id);
+            } else {
+                self.damaged.entry(id).or_default().restored = true;
+            }
             self.recorder.observations.borrow_mut().forget_node(id);
             self.event(Actor::Node(id), EventKind::Stopped("disk restored from a backup".into()));
         }

@@ -31,7 +31,7 @@ use crate::history::{Operation, SharedHistory};
 use crate::model::Model;
 use crate::plan::{Fault, InjectedBug, Plan, PlannedFault, UNLIMITED_HISTORY, WorkloadKind};
 use crate::ports::clock::SimClock;
-use crate::ports::disk::{RestoreMode, SharedDiskImage, SimDisk};
+use crate::ports::disk::{SharedDiskImage, SimDisk};
 use crate::ports::net::NetworkConditions;
 use crate::ports::pause::PauseSwitch;
 use crate::scenario;
@@ -135,8 +135,8 @@ struct World<'a> {
     changes_requested: u64,
     /// Nodes whose disks were corrupted or replaced.
     damaged: BTreeMap<u64, expected_exits::DiskDamage>,
-    /// Pending restores, as `(due time, node index, backup, restore mode)`.
-    backups: Vec<(Duration, usize, SharedDiskImage, RestoreMode)>,
+    /// Pending restores.
+    backups: Vec<faults::Backup>,
     fault_counters: FaultCounts,
     clock_history: ClockHistory,
 }
@@ -291,21 +291,20 @@ impl World<'_> {
         SimRng::new(self.plan.header.seed, format!("fault {number} n{node}"))
     }
 
-    /// Returns whether a node with a corrupted log can recover. Recovery needs at least three
-    /// voters, and replies from all other voters. A node with a wiped or restored disk never
-    /// recovers.
-    fn can_repair_corruption(&self) -> bool {
-        let is_replaced = self.damaged.values().any(|damage| damage.replaced);
-        self.members.len() > 2 && self.plan.header.abandoned.is_empty() && !is_replaced
+    /// Returns whether nodes with a corrupted log or an empty disk can recover. Recovery needs at
+    /// least three voters, and replies from all other voters. A node never recovers from a restored
+    /// disk, or from an empty one if it has lost a generated secret with it.
+    fn can_repair_damage(&self) -> bool {
+        let has_secret = !build::configured_secret(&self.plan.header).is_empty();
+        let is_permanent = self.damaged.values().any(|it| it.restored || it.wiped && !has_secret);
+        self.members.len() > 2 && self.plan.header.abandoned.is_empty() && !is_permanent
     }
 
     /// Returns the nodes that are not required to be healthy at the end.
     fn lost_nodes(&self) -> Vec<u64> {
         let is_lost = |id: &u64| {
-            let damage = self.damaged.get(id).copied().unwrap_or_default();
             let is_abandoned = self.plan.header.abandoned.contains(id);
-            damage.replaced
-                || damage.corrupted && !self.can_repair_corruption()
+            self.damaged.contains_key(id) && !self.can_repair_damage()
                 || is_abandoned
                 || !self.members.contains(id)
         };

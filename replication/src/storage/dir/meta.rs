@@ -77,6 +77,8 @@ pub enum RejoinState {
 pub enum FenceReason {
     /// A majority of voters reported that the node is no longer a member.
     Removed = 1,
+    /// The cluster has registered another disk for the node.
+    DiskReplaced = 2,
     /// The node served clients as a single-node cluster while the rest of its original cluster kept
     /// running without it.
     LeftBehind = 3,
@@ -135,6 +137,7 @@ impl NodeMeta {
         let fenced = match reader.u8()? {
             0 => None,
             1 => Some(FenceReason::Removed),
+            2 => Some(FenceReason::DiskReplaced),
             3 => Some(FenceReason::LeftBehind),
             _ => return None,
         };

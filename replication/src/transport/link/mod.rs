@@ -75,6 +75,14 @@ pub enum PeerEvent {
         /// The reported state.
         peer_state: PeerStatus,
     },
+    /// A node that has the cluster secret and an empty disk has answered at a member's address,
+    /// under that member's id.
+    EmptyDisk {
+        /// The member.
+        peer: u64,
+        /// The id of the empty disk.
+        storage_id: u128,
+    },
     /// A peer has failed to prove that it knows the cluster secret, or has a different `--cluster`
     /// list.
     Claimed {
@@ -442,6 +450,13 @@ async fn connect<N: Net>(
     shared.report_handshake(&remote).await?;
     let is_local_formed = !hello.record.is_empty();
     let formed = matches!(peer_state, PeerStatus::Formed { .. }) && is_local_formed;
+    // Only a dialled node is reported, so that a second process with a member's id cannot take over
+    // from another address.
+    if let PeerStatus::Forming(storage_id) = peer_state
+        && shared.joined_with_other_disk(peer.id, storage_id)
+    {
+        shared.emit(PeerEvent::EmptyDisk { peer: peer.id, storage_id }).await?;
+    }
     shared.report_hello(&remote, peer_state, true).await?;
     Ok(EstablishedStream { stream, formed, partial_snapshot: welcome.partial_snapshot })
 }
@@ -543,7 +558,8 @@ impl<N: Net> LinkContext<N> {
             Ok(PeerStatus::Forming(storage))
                 if self.joined_with_other_disk(hello.from, *storage) =>
             {
-                let text = "it has an empty or replaced disk and may not vote under its old id";
+                let text = "it has lost its disk, and a majority of the voters must register its \
+                     new one. If no majority is left, see docs/disaster-recovery.md";
                 self.log_rejection(hello.from, text);
             }
             Ok(_) => {}
@@ -562,7 +578,10 @@ impl<N: Net> LinkContext<N> {
             (self.admission.forms_with_others(), self.admission.lists(peer));
         // Do not reject a bootstrapping peer here. It needs a response so that both nodes can
         // report both lists.
-        if !is_formed && has_list && !is_listed && matches!(peer_state, PeerStatus::Formed { .. }) {
+        // After a membership change, a member that has lost its disk may have an outdated list.
+        let is_stranger = matches!(&peer_state, PeerStatus::Formed { member_list, .. }
+            if member_list.version() == 0 || member_list.get(identity.node_id).is_none());
+        if !is_formed && has_list && !is_listed && is_stranger {
             return Err(HandshakeError::NotListed(peer));
         }
         if let PeerStatus::Formed { member_list, .. } = &peer_state
@@ -601,8 +620,7 @@ impl<N: Net> LinkContext<N> {
 
     /// Whether this peer's id is registered with a different storage id.
     fn joined_with_other_disk(&self, peer: u64, storage: u128) -> bool {
-        let identity = self.identity.borrow();
-        identity.member_list.storage_of(peer).is_some_and(|joined| joined != storage)
+        self.identity.borrow().storage_of(peer).is_some_and(|joined| joined != storage)
     }
 
     /// Logs a rejected link once.

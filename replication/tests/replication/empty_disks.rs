@@ -1,0 +1,95 @@
+//! Tests of members that restart with an empty disk and the cluster secret.
+
+use std::time::Duration;
+
+use steadfast_replication::storage::memory::MemoryDisk;
+use tokio::time::sleep;
+
+use crate::driver::{assert_settled, leader_of};
+use crate::harness::{MemoryNet, NODE_IDS, RunningNode, config, run, start, start_three, wait_for};
+
+fn empty_disk(storage_id: u128) -> MemoryDisk {
+    MemoryDisk::default().with_storage_id(storage_id)
+}
+
+/// Restarts the node at position `at` on `disk`, and returns its previous disk.
+async fn exchange_disk(
+    net: &MemoryNet,
+    nodes: &mut Vec<RunningNode>,
+    at: usize,
+    disk: MemoryDisk,
+) -> MemoryDisk {
+    let node = nodes.remove(at);
+    let (id, previous) = (node.id, node.crash().await);
+    nodes.insert(at, start(net, id, disk).await);
+    previous
+}
+
+async fn wait_until_rejoined(node: &RunningNode) {
+    wait_for("the node has rejoined", || node.is_registered() && !node.status.is_rejoining()).await;
+}
+
+/// In the end no original disk is left, and every write is.
+#[test]
+fn every_member_can_lose_its_disk_in_turn() {
+    run(async {
+        let net = MemoryNet::new();
+        let mut nodes = start_three(&net).await;
+        for (round, at) in [0, 1, 2, 0].into_iter().enumerate() {
+            nodes[at].submit(10);
+            assert_settled(&nodes).await;
+            let before = nodes[at].incarnation();
+            exchange_disk(&net, &mut nodes, at, empty_disk(100 + round as u128)).await;
+            wait_until_rejoined(&nodes[at]).await;
+            assert!(nodes[at].incarnation() > before);
+            assert_eq!(nodes[at].machine().applied.len(), round + 1);
+        }
+    });
+}
+
+#[test]
+fn previous_disk_is_refused_once_the_new_one_is_registered() {
+    run(async {
+        let net = MemoryNet::new();
+        let mut nodes = start_three(&net).await;
+        assert_settled(&nodes).await;
+        let original = exchange_disk(&net, &mut nodes, 2, empty_disk(77)).await;
+        wait_until_rejoined(&nodes[2]).await;
+        let new = exchange_disk(&net, &mut nodes, 2, original).await;
+        wait_for("the node stops", || nodes[2].observed.borrow().exit_result.is_some()).await;
+        let original = nodes.remove(2).crash().await;
+        let refusal = RunningNode::start(&net, config(3, &NODE_IDS), original).await.err();
+        let message = refusal.expect("the directory should be fenced").to_string();
+        assert!(message.contains("has registered that directory instead"), "{message}");
+        nodes.push(start(&net, 3, new).await);
+        wait_until_rejoined(&nodes[2]).await;
+    });
+}
+
+/// The leader sees both empty disks before it loses its leadership. When one original disk returns,
+/// there is a majority again, and it readmits the other node.
+#[test]
+fn empty_majority_waits_for_an_original_disk() {
+    run(async {
+        let net = MemoryNet::new();
+        let mut nodes = start_three(&net).await;
+        nodes[0].submit(10);
+        assert_settled(&nodes).await;
+        let leader = leader_of(&nodes).await;
+        nodes.swap(0, leader);
+        let original = exchange_disk(&net, &mut nodes, 1, empty_disk(77)).await;
+        exchange_disk(&net, &mut nodes, 2, empty_disk(78)).await;
+        sleep(Duration::from_secs(30)).await;
+        assert!(!nodes[0].is_leader(), "one of three nodes is not a majority");
+        for node in &nodes[1..] {
+            let reason = node.status.wait_reason();
+            assert!(reason.contains("cannot repair itself"), "{reason}");
+            assert!(reason.contains("steadfast recover") && node.status.term() == 0);
+        }
+        exchange_disk(&net, &mut nodes, 1, original).await;
+        for node in &nodes {
+            wait_until_rejoined(node).await;
+            assert_eq!(node.machine().applied.len(), 1, "no write should be lost");
+        }
+    });
+}
