@@ -7,8 +7,8 @@ use steadfast_core::base::canary::Canary;
 
 use super::{
     COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk,
-    fair_locks, feeds, fields, history, memory, messages, once, queues, reliable_queues, settings,
-    snapshots, streams,
+    fair_locks, feeds, fields, history, lost_disk, memory, messages, once, queues, reliable_queues,
+    settings, snapshots, streams,
 };
 
 /// All injected bugs.
@@ -270,42 +270,11 @@ pub const ALL: &[CanarySpec] = &[
         &["persistence", "one-log", "durability", "no-unexpected-exit"],
     )
     .found_in("restored-copy", 10),
-    CanarySpec::new(
-        "wiped-node-accepted",
-        InjectedBug::Product(Canary::WipedNodeAccepted),
-        "a member with a wiped disk is accepted under its old identity",
-        &["one-log", "persistence", "durability", "one-leader"],
-    )
-    .found_in("wiped-disk", 10),
-    CanarySpec::new(
-        "new-disk-skips-rejoin",
-        InjectedBug::Product(Canary::NewDiskSkipsRejoin),
-        "a member with a newly registered disk takes part in Raft as if it had lost nothing",
-        &["no-unexpected-exit", "progress", "one-log", "persistence", "one-leader"],
-    )
-    .found_in("empty-minority", 10),
-    CanarySpec::new(
-        "new-disk-keeps-incarnation",
-        InjectedBug::Product(Canary::NewDiskKeepsIncarnation),
-        "a member with a newly registered disk keeps the incarnation of a first start",
-        &["progress"],
-    )
-    .found_in("empty-minority", 10),
-    CanarySpec::new(
-        "new-disk-without-majority",
-        InjectedBug::Product(Canary::NewDiskWithoutMajority),
-        "a leader proposes a member's new disk although no majority responds",
-        &["no-unexpected-exit"],
-    )
-    .found_in("empty-majority", 20),
-    CanarySpec::new(
-        "bootstrap-without-waiting",
-        InjectedBug::Product(Canary::BootstrapWithoutWaiting),
-        "a node configured as a single-node cluster bootstraps without waiting for an existing \
-         cluster to contact it",
-        &["one-log", "persistence", "durability", "one-leader", "stale-read"],
-    )
-    .found_in("wiped-initial-member", 10),
+    lost_disk::WIPED_NODE_ACCEPTED,
+    lost_disk::NEW_DISK_SKIPS_REJOIN,
+    lost_disk::NEW_DISK_KEEPS_INCARNATION,
+    lost_disk::NEW_DISK_WITHOUT_MAJORITY,
+    lost_disk::BOOTSTRAP_WITHOUT_WAITING,
     CanarySpec::new(
         "cluster-secret-not-stored",
         InjectedBug::Product(Canary::ClusterSecretNotStored),

@@ -18,6 +18,7 @@ mod fields;
 mod first_seeds;
 mod history;
 mod list;
+mod lost_disk;
 mod memory;
 mod messages;
 mod once;

@@ -579,9 +579,9 @@ impl<N: Net> LinkContext<N> {
         // Do not reject a bootstrapping peer here. It needs a response so that both nodes can
         // report both lists.
         // After a membership change, a member that has lost its disk may have an outdated list.
-        let is_stranger = matches!(&peer_state, PeerStatus::Formed { member_list, .. }
+        let is_unknown_peer = matches!(&peer_state, PeerStatus::Formed { member_list, .. }
             if member_list.version() == 0 || member_list.get(identity.node_id).is_none());
-        if !is_formed && has_list && !is_listed && is_stranger {
+        if !is_formed && has_list && !is_listed && is_unknown_peer {
             return Err(HandshakeError::NotListed(peer));
         }
         if let PeerStatus::Formed { member_list, .. } = &peer_state
