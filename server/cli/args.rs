@@ -12,6 +12,7 @@ use steadfast_server::config::{Directive, Effect, SECTIONS, Section};
 use crate::archive::ArchiveArgs;
 use crate::client::args::NodeArgs;
 use crate::cluster::args::ClusterArgs;
+use crate::dev::DevArgs;
 use crate::history::HistoryCommand;
 use crate::inspect::InspectTarget;
 use crate::migrate::args::{ExportArgs, ImportArgs, RestoreArgs};
@@ -101,6 +102,8 @@ pub(crate) enum Command {
     /// Run a node.
     #[command(disable_help_flag = true, disable_version_flag = true)]
     Server(ServerArgs),
+    /// Run a cluster on this machine, for development and demonstrations.
+    Dev(DevArgs),
     /// Show cluster status, transfer leadership, or change membership.
     Cluster(Box<ClusterArgs>),
     /// Import data from Redis files or from a running Redis server.

@@ -10,6 +10,7 @@ mod args;
 mod check;
 mod client;
 mod cluster;
+mod dev;
 mod entrypoint;
 mod history;
 mod inspect;
@@ -75,6 +76,7 @@ fn main() -> ExitCode {
         Command::Check { dir } => check::run(&dir),
         Command::Inspect(target) => inspect::run(&target),
         Command::Cluster(args) => cluster::run(&args),
+        Command::Dev(args) => dev::run(&args),
         Command::Import(args) => migrate::import(&args),
         Command::Backup(args) => redis_cli::backup(&args),
         Command::Restore(args) => migrate::restore(&args),

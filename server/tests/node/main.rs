@@ -13,6 +13,7 @@ mod clocks;
 mod cluster;
 mod command_info;
 mod databases;
+mod dev;
 mod diagnostics;
 mod discovery;
 mod divergence;

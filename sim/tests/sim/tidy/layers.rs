@@ -231,6 +231,7 @@ fn tools_import_only_from_lower_layers() {
             "archive",
             "check",
             "cluster",
+            "dev",
             "entrypoint",
             "history",
             "inspect",

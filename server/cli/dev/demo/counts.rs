@@ -1,0 +1,72 @@
+//! The results of the demo, which its threads update.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The results of the demo since it started.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::dev) struct DemoCounts {
+    /// The acknowledged increments of the counter.
+    pub(in crate::dev) counter_writes: u64,
+    /// The acknowledged acquisitions and releases of the lock.
+    pub(in crate::dev) lock_writes: u64,
+    /// The acknowledged pushes and pops of the queue.
+    pub(in crate::dev) queue_writes: u64,
+    /// The acknowledged writes whose effect was missing in a later reply.
+    pub(in crate::dev) lost: u64,
+    /// The wrong replies that no lost write explains, such as errors and writes that ran twice.
+    pub(in crate::dev) unexpected: u64,
+    /// A description of the latest loss or unexpected reply.
+    pub(in crate::dev) last_problem: Option<String>,
+}
+
+impl DemoCounts {
+    /// Returns the number of acknowledged writes of all workloads.
+    pub(in crate::dev) const fn acknowledged(&self) -> u64 {
+        self.counter_writes + self.lock_writes + self.queue_writes
+    }
+}
+
+impl fmt::Display for DemoCounts {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { counter_writes, lock_writes, queue_writes, lost, unexpected, .. } = self;
+        write!(out, "{} writes acknowledged ", self.acknowledged())?;
+        write!(out, "(counter {counter_writes}, lock {lock_writes}, queue {queue_writes}), ")?;
+        write!(out, "{lost} lost, {unexpected} unexpected replies")?;
+        self.last_problem.iter().try_for_each(|problem| write!(out, ". Last problem: {problem}"))
+    }
+}
+
+/// A shared handle to the counts.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Recorder(Arc<Mutex<DemoCounts>>);
+
+impl Recorder {
+    /// Adds one acknowledged write to the count that `select` returns.
+    pub(super) fn acknowledge(&self, select: fn(&mut DemoCounts) -> &mut u64) {
+        *select(&mut self.lock()) += 1;
+    }
+
+    /// Records that acknowledged writes were lost.
+    pub(super) fn report_loss(&self, writes: u64, problem: String) {
+        let mut counts = self.lock();
+        counts.lost += writes;
+        counts.last_problem = Some(problem);
+    }
+
+    /// Records a wrong reply that no lost write explains.
+    pub(super) fn report_unexpected(&self, problem: String) {
+        let mut counts = self.lock();
+        counts.unexpected += 1;
+        counts.last_problem = Some(problem);
+    }
+
+    /// Returns a copy of the counts.
+    pub(super) fn counts(&self) -> DemoCounts {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, DemoCounts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

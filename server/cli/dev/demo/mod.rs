@@ -1,0 +1,48 @@
+//! `steadfast dev --demo`: a small load that checks its own results. It is an ordinary client of
+//! the nodes, and does not know which of them are killed or paused.
+
+mod counts;
+mod session;
+mod workloads;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+use std::{io, thread};
+
+pub(super) use counts::DemoCounts;
+use counts::Recorder;
+
+/// The pause before a workload starts again after an unexpected reply.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+/// A handle to the running demo. Any thread may use it. The demo runs until the process ends.
+#[derive(Clone, Debug)]
+pub(super) struct Demo(Recorder);
+
+impl Demo {
+    /// Returns the flags that the nodes need for the demo.
+    pub(super) fn server_settings() -> Vec<String> {
+        vec!["--once-window".to_owned(), workloads::OUTAGE_MAX.as_secs().to_string()]
+    }
+
+    /// Starts a thread for each workload. `nodes` holds the client addresses of all nodes.
+    pub(super) fn start(nodes: &[SocketAddr]) -> io::Result<Self> {
+        let recorder = Recorder::default();
+        for workload in workloads::ALL {
+            let (nodes, recorder) = (nodes.to_vec(), recorder.clone());
+            thread::Builder::new().name("steadfast-demo".to_owned()).spawn(move || {
+                loop {
+                    let Err(problem) = workload(&nodes, &recorder);
+                    recorder.report_unexpected(problem);
+                    thread::sleep(RESTART_DELAY);
+                }
+            })?;
+        }
+        Ok(Self(recorder))
+    }
+
+    /// Returns the results so far.
+    pub(super) fn counts(&self) -> DemoCounts {
+        self.0.counts()
+    }
+}

@@ -1,0 +1,103 @@
+//! Chooses the ports of a local cluster. All ports follow from the first client port.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+
+use crate::client::io_error_message;
+
+/// The largest number of nodes.
+pub(super) const NODES_MAX: u16 = 9;
+/// The distance from a node's client port to its HTTP port, and from there to its peer port.
+const STRIDE: u16 = NODES_MAX + 1;
+/// The highest first port that leaves room for all other ports.
+pub(super) const FIRST_PORT_MAX: u16 = u16::MAX - 4 * STRIDE;
+/// The first ports that are tried, in this order, if the user gives none.
+const DEFAULT_FIRST_PORTS: [u16; 5] = [6379, 6479, 6579, 6679, 6779];
+
+/// A port on which the cluster cannot listen.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on port {port}: {}", io_error_message(.source))]
+pub(super) struct PortError {
+    port: u16,
+    source: io::Error,
+}
+
+/// The loopback addresses of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct NodeAddresses {
+    /// The address for Redis clients.
+    pub(super) client: SocketAddr,
+    /// The address of the node's HTTP server.
+    pub(super) http: SocketAddr,
+    /// The address for the other nodes.
+    pub(super) peer: SocketAddr,
+}
+
+/// The ports of a cluster. They were free when they were chosen.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ports {
+    first: u16,
+    nodes: u16,
+}
+
+impl Ports {
+    /// Returns the ports that begin at `first`, if all of them are free.
+    pub(super) fn starting_at(first: u16, nodes: u16) -> Result<Self, PortError> {
+        let ports = Self { first, nodes };
+        for address in ports.nodes().flat_map(|node| [node.client, node.http, node.peer]) {
+            TcpListener::bind(address)
+                .map_err(|source| PortError { port: address.port(), source })?;
+        }
+        Ok(ports)
+    }
+
+    /// Returns the first default ports that are free. If those do not begin at Redis's port, also
+    /// returns the reason.
+    pub(super) fn find_default(nodes: u16) -> Result<(Self, Option<PortError>), PortError> {
+        Self::find(DEFAULT_FIRST_PORTS[0], &DEFAULT_FIRST_PORTS[1..], nodes)
+    }
+
+    fn find(
+        preferred: u16,
+        others: &[u16],
+        nodes: u16,
+    ) -> Result<(Self, Option<PortError>), PortError> {
+        let error = match Self::starting_at(preferred, nodes) {
+            Ok(ports) => return Ok((ports, None)),
+            Err(error) => error,
+        };
+        match others.iter().find_map(|first| Self::starting_at(*first, nodes).ok()) {
+            Some(ports) => Ok((ports, Some(error))),
+            None => Err(error),
+        }
+    }
+
+    /// Returns the addresses of each node, in the order of the node IDs.
+    pub(super) fn nodes(self) -> impl Iterator<Item = NodeAddresses> {
+        let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        (self.first..self.first + self.nodes).map(move |port| NodeAddresses {
+            client: address(port),
+            http: address(port + STRIDE),
+            peer: address(port + 2 * STRIDE),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn taken_ports_are_skipped_and_reported() {
+        // No other test uses the ports from 32,000 to the start of the ephemeral range.
+        let mut firsts = (32_000..32_700).step_by(50);
+        let listen = |first| Some((first, TcpListener::bind(("127.0.0.1", first + 11)).ok()?));
+        let (taken, _listener) = firsts.find_map(listen).expect("a port is free");
+        let others: Vec<u16> = firsts.collect();
+
+        let (ports, reason) = Ports::find(taken, &others, 3).expect("other ports are free");
+        assert!(others.contains(&ports.first));
+        assert_eq!(reason.map(|error| error.port), Some(taken + 11));
+        assert!(Ports::find(taken, &[taken], 3).is_err());
+    }
+}

@@ -1,0 +1,261 @@
+//! Starts the nodes of a local cluster as child processes, and kills, pauses and restarts them on
+//! request. A node that exits stays down until it is restarted.
+
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{env, fmt, io};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::ports::{NodeAddresses, Ports};
+use super::process_group::ProcessGroup;
+
+/// Environment variables that are meant for another server. The nodes do not inherit them.
+const SERVER_VARIABLES: [&str; 5] = [
+    "NOTIFY_SOCKET",
+    "REDIS_PASSWORD",
+    "STEADFAST_CLUSTER_SECRET",
+    "STEADFAST_CLUSTER_SECRET_OLD",
+    "STEADFAST_SETTINGS",
+];
+
+/// The state of a node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NodeState {
+    /// The process runs. It may not serve clients yet.
+    Running,
+    /// The supervisor has paused the process.
+    Paused,
+    /// The process was killed, or has exited.
+    Stopped,
+}
+
+impl fmt::Display for NodeState {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.pad(match self {
+            Self::Running => "running",
+            Self::Paused => "paused",
+            Self::Stopped => "stopped",
+        })
+    }
+}
+
+/// A description of one node at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct NodeStatus {
+    /// The node ID. IDs begin at 1.
+    pub(super) id: u64,
+    /// The addresses, which stay the same across restarts.
+    pub(super) addresses: NodeAddresses,
+    /// The state of the process.
+    pub(super) state: NodeState,
+    /// The process ID, unless the node is stopped.
+    pub(super) pid: Option<u32>,
+}
+
+/// A change to a node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NodeAction {
+    /// Ends the process with SIGKILL.
+    Kill,
+    /// Pauses the process with SIGSTOP. Its connections stay open.
+    Pause,
+    /// Continues a paused process.
+    Resume,
+    /// Starts a new process on the node's data, after killing the old process if there is one.
+    Restart,
+}
+
+impl NodeAction {
+    /// Parses `kill`, `pause`, `resume` or `restart`.
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        match name {
+            "kill" => Some(Self::Kill),
+            "pause" => Some(Self::Pause),
+            "resume" => Some(Self::Resume),
+            "restart" => Some(Self::Restart),
+            _ => None,
+        }
+    }
+}
+
+/// The reason why the supervisor could not start the cluster or change a node.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SupervisorError {
+    #[error("there is no node {0}. Nothing was changed. Choose one of the listed nodes")]
+    UnknownNode(u64),
+    #[error("node {0} is stopped. Nothing was changed. Restart the node first")]
+    NodeStopped(u64),
+    #[error("the cluster is shutting down. Nothing was changed")]
+    ShutDown,
+    #[error("cannot signal node {0}: {1}. Nothing was changed")]
+    Signal(u64, #[source] io::Error),
+    #[error("cannot start node {0}: {1}")]
+    Spawn(u64, #[source] io::Error),
+    #[error("cannot start /bin/sh, which ends the nodes if this process is killed: {0}")]
+    Group(#[source] io::Error),
+}
+
+/// The processes of a local cluster. Any thread may call its methods.
+#[derive(Debug)]
+pub(super) struct Supervisor {
+    dir: PathBuf,
+    processes: Mutex<Processes>,
+}
+
+#[derive(Debug)]
+struct Processes {
+    nodes: Vec<NodeProcess>,
+    /// `None` after `shut_down`.
+    group: Option<ProcessGroup>,
+}
+
+impl Supervisor {
+    /// Starts one node for each address in `ports`, with data and logs in `dir`. Every node gets
+    /// the flags in `settings`. Does not wait until the nodes serve clients.
+    pub(super) fn start(
+        dir: &Path,
+        ports: Ports,
+        settings: &[String],
+    ) -> Result<Self, SupervisorError> {
+        let group = ProcessGroup::new().map_err(SupervisorError::Group)?;
+        let members = (1..).zip(ports.nodes()).map(|(id, node)| format!("{id}={}", node.peer));
+        let members = members.collect::<Vec<_>>().join(",");
+        let mut nodes = Vec::new();
+        for (id, addresses) in (1..).zip(ports.nodes()) {
+            let command = node_command(dir, id, addresses, &members, settings);
+            let command = command.map_err(|error| SupervisorError::Spawn(id, error))?;
+            let mut node = NodeProcess { id, addresses, command, child: None, is_paused: false };
+            node.restart(&group)?;
+            nodes.push(node);
+        }
+        let processes = Mutex::new(Processes { nodes, group: Some(group) });
+        Ok(Self { dir: dir.to_owned(), processes })
+    }
+
+    /// Returns the current status of all nodes, in the order of their IDs.
+    pub(super) fn nodes(&self) -> Vec<NodeStatus> {
+        self.lock().nodes.iter_mut().map(NodeProcess::status).collect()
+    }
+
+    /// Applies `action` to the node with the ID `id`. Killing a stopped node, pausing a paused node
+    /// and resuming a running node succeed without effect.
+    pub(super) fn control(&self, id: u64, action: NodeAction) -> Result<(), SupervisorError> {
+        let Processes { nodes, group } = &mut *self.lock();
+        let group = group.as_ref().ok_or(SupervisorError::ShutDown)?;
+        let node = nodes.iter_mut().find(|node| node.id == id);
+        let node = node.ok_or(SupervisorError::UnknownNode(id))?;
+        match action {
+            NodeAction::Kill => node.kill(),
+            NodeAction::Pause => node.set_paused(true),
+            NodeAction::Resume => node.set_paused(false),
+            NodeAction::Restart => node.restart(group),
+        }
+    }
+
+    /// Returns the last line of a node's log. After a failed start, that line is the error.
+    pub(super) fn last_log_line(&self, id: u64) -> Option<String> {
+        let log = fs::read(log_file(&self.dir, id)).ok()?;
+        String::from_utf8_lossy(&log).lines().next_back().map(str::to_owned)
+    }
+
+    /// Kills all nodes and waits for them to end. This loses no acknowledged write.
+    pub(super) fn shut_down(&self) {
+        let mut processes = self.lock();
+        processes.group = None;
+        for node in &mut processes.nodes {
+            let _ = node.kill(); // dropping the group has already sent SIGKILL
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Processes> {
+        self.processes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the data directory of a node in the cluster's directory `dir`.
+pub(super) fn data_directory(dir: &Path, id: u64) -> PathBuf {
+    dir.join(format!("node{id}"))
+}
+
+fn log_file(dir: &Path, id: u64) -> PathBuf {
+    dir.join(format!("node{id}.log"))
+}
+
+fn node_command(
+    dir: &Path,
+    id: u64,
+    addresses: NodeAddresses,
+    members: &str,
+    settings: &[String],
+) -> io::Result<Command> {
+    let log = File::options().create(true).append(true).open(log_file(dir, id))?;
+    let mut command = Command::new(env::current_exe()?);
+    command.arg0("steadfast").args(["server", "--node-id", &id.to_string(), "--cluster", members]);
+    command.args(["--port", &addresses.client.port().to_string()]);
+    command.args(["--metrics-port", &addresses.http.port().to_string()]);
+    command.arg("--dir").arg(data_directory(dir, id)).args(settings);
+    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+    for name in SERVER_VARIABLES {
+        command.env_remove(name);
+    }
+    Ok(command)
+}
+
+#[derive(Debug)]
+struct NodeProcess {
+    id: u64,
+    addresses: NodeAddresses,
+    command: Command,
+    /// `None` once the process has been waited for, because its ID may then belong to another one.
+    child: Option<Child>,
+    is_paused: bool,
+}
+
+impl NodeProcess {
+    /// Returns the process, unless it has ended.
+    fn live_child(&mut self) -> Option<&mut Child> {
+        self.child.take_if(|child| !matches!(child.try_wait(), Ok(None)));
+        self.child.as_mut()
+    }
+
+    fn status(&mut self) -> NodeStatus {
+        let pid = self.live_child().map(|child| child.id());
+        let state = match pid {
+            None => NodeState::Stopped,
+            Some(_) if self.is_paused => NodeState::Paused,
+            Some(_) => NodeState::Running,
+        };
+        NodeStatus { id: self.id, addresses: self.addresses, state, pid }
+    }
+
+    fn kill(&mut self) -> Result<(), SupervisorError> {
+        if let Some(child) = &mut self.child {
+            let ended = child.kill().and_then(|()| child.wait());
+            ended.map_err(|error| SupervisorError::Signal(self.id, error))?;
+        }
+        self.child = None;
+        Ok(())
+    }
+
+    fn set_paused(&mut self, is_paused: bool) -> Result<(), SupervisorError> {
+        let id = self.id;
+        let child = self.live_child().ok_or(SupervisorError::NodeStopped(id))?;
+        let signal = if is_paused { Signal::STOP } else { Signal::CONT };
+        kill_process(Pid::from_child(child), signal)
+            .map_err(|error| SupervisorError::Signal(id, error.into()))?;
+        self.is_paused = is_paused;
+        Ok(())
+    }
+
+    fn restart(&mut self, group: &ProcessGroup) -> Result<(), SupervisorError> {
+        self.kill()?;
+        let child = group.spawn(&mut self.command);
+        self.child = Some(child.map_err(|error| SupervisorError::Spawn(self.id, error))?);
+        self.is_paused = false;
+        Ok(())
+    }
+}
