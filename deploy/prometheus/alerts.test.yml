@@ -1,0 +1,117 @@
+# Run with `promtool test rules deploy/prometheus/alerts.test.yml`. The series have one sample per minute. In each test, no alert fires
+# after 8 minutes, and exactly one alert fires after 25 minutes.
+
+rule_files: [alerts.yml]
+
+tests:
+  - name: a failed scrape
+    interval: 1m
+    input_series:
+      - { series: 'up{job="redis", instance="a"}', values: 1x9 0x20 }
+    promql_expr_test:
+      - &quiet { expr: 'ALERTS{alertstate="firing"}', eval_time: 8m, exp_samples: [] }
+      - expr: &firing count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples: [{ labels: '{alertname="RedisDown"}', value: 1 }]
+  - name: a failed scrape in Kubernetes
+    interval: 1m
+    input_series:
+      - { series: 'up{job="cache-steadfast-headless", instance="a"}', values: 1x9 0x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisDown"}', value: 1 }] }
+  - name: a blocked event loop
+    interval: 1m
+    input_series:
+      - { series: 'redis_up{job="redis", instance="a"}', values: 1x9 0x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisDown"}', value: 1 }] }
+  - name: a node that does not serve
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_ready{job="redis", instance="a"}', values: 1x9 0x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisNotReady"}', value: 1 }] }
+  - name: no node knows a leader
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_raft_leader_known{job="redis", instance="a"}', values: 0x30 }
+      - { series: 'steadfast_raft_leader_known{job="redis", instance="b"}', values: 1x9 0x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisNoLeader"}', value: 1 }] }
+  - name: no node reaches a voter
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_raft_member_connected{job="redis", instance="a", id="3", voter="yes"}', values: 0x30 }
+      - { series: 'steadfast_raft_member_connected{job="redis", instance="b", id="3", voter="yes"}', values: 1x9 0x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisNodeLost"}', value: 1 }] }
+  - name: a rising term
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_raft_term{job="redis", instance="a"}', values: 1x5 2+1x24 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisFrequentElections"}', value: 1 }] }
+  - name: a divergence that was repaired
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_raft_divergences_total{job="redis", instance="a"}', values: 0x9 1x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisStateDiverged"}', value: 1 }] }
+  - name: a diverged node
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_raft_diverged{job="redis", instance="a"}', values: 0x9 1x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisStateDiverged"}', value: 1 }] }
+  - name: disputed data
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_raft_disputed{job="redis", instance="a"}', values: 0x9 1x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisStateDisputed"}', value: 1 }] }
+  - name: a full disk
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_disk_full{job="redis", instance="a"}', values: 0x9 1x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisDiskFull"}', value: 1 }] }
+  - name: slow syncs
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_fsync_duration_seconds_bucket{job="redis", instance="a", le="0.1"}', values: 0+100x9 900+50x20 }
+      - { series: 'steadfast_fsync_duration_seconds_bucket{job="redis", instance="a", le="0.25"}', values: 0+100x30 }
+      - { series: 'steadfast_fsync_duration_seconds_bucket{job="redis", instance="a", le="+Inf"}', values: 0+100x30 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisDiskSlow"}', value: 1 }] }
+  - name: unknown outcomes
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_requests_unknown_outcome_total{job="redis", instance="a"}', values: 4x9 5+1x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisUnknownOutcomes"}', value: 1 }] }
+  - name: a clock that is ahead
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_clock_offset_seconds{job="redis", instance="a"}', values: 1x9 -6x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisClockOffset"}', value: 1 }] }
+  - name: rejected requests
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_requests_rejected_oom_total{job="redis", instance="a"}', values: 4x9 5+1x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisOutOfMemory"}', value: 1 }] }

@@ -1,0 +1,71 @@
+# Prometheus alert rules for Steadfast. They assume one scrape job per cluster, whose name is `redis` or contains `steadfast`.
+
+groups:
+  - name: steadfast
+    rules:
+      - alert: RedisDown
+        expr: up{job=~"redis|.*steadfast.*"} == 0 or redis_up == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped, or its event loop is blocked"
+      - alert: RedisNotReady
+        expr: steadfast_ready == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not serve clients. Its /readyz states the reason"
+      - alert: RedisNoLeader
+        expr: max by (job) (steadfast_raft_leader_known) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Writes to {{ $labels.job }} fail because a majority of the nodes is unreachable"
+      - alert: RedisNodeLost
+        expr: max by (job, id) (steadfast_raft_member_connected{voter="yes"}) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Voter {{ $labels.id }} of {{ $labels.job }} is unreachable. Another failure may stop the cluster"
+      - alert: RedisFrequentElections
+        expr: changes(steadfast_raft_term[15m]) > 3
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has seen more than three elections in 15 minutes. Check the network and the disks"
+      - alert: RedisStateDiverged
+        expr: increase(steadfast_raft_divergences_total[1h]) > 0 or steadfast_raft_diverged == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The data of {{ $labels.instance }} differed from the cluster's. The node's log names the entry"
+      - alert: RedisStateDisputed
+        expr: steadfast_raft_disputed == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "Nodes with different data have stopped serving. Start or remove the missing voters"
+      - alert: RedisDiskFull
+        expr: steadfast_disk_full == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} rejects writes because a disk is full"
+      - alert: RedisDiskSlow
+        expr: histogram_quantile(0.99, rate(steadfast_fsync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "More than 1% of the disk syncs of {{ $labels.instance }} take over 100 ms"
+      - alert: RedisUnknownOutcomes
+        expr: increase(steadfast_requests_unknown_outcome_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has replied UNKNOWN. Those writes may or may not have been applied"
+      - alert: RedisClockOffset
+        expr: abs(steadfast_clock_offset_seconds) > 5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the cluster's time by more than five seconds"
+      - alert: RedisOutOfMemory
+        expr: increase(steadfast_requests_rejected_oom_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has rejected requests with OOM. Delete keys or raise the memory limit"
