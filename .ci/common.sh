@@ -16,9 +16,13 @@ build_release() {
 select_steps() {
   local name
   # shellcheck disable=SC2154
+  if [[ $* == --list ]]; then
+    echo "${steps[*]}"
+    exit
+  fi
   for name in "$@"; do
     if [[ " ${steps[*]} " != *" $name "* ]]; then
-      printf 'Usage: %s [STEP...]\nSteps: %s\n' "$0" "${steps[*]}" >&2
+      printf 'Usage: %s [--list | STEP...]\nSteps: %s\n' "$0" "${steps[*]}" >&2
       exit 2
     fi
   done
