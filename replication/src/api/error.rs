@@ -14,12 +14,13 @@ pub enum FatalError {
     /// The port for peers cannot be bound.
     #[error(
         "cannot listen for peers on {host}:{port}: {source}. Nothing was changed. Another server may be running there: \
-         stop it, or correct this node's entry in --cluster."
+         stop it, or correct this node's entry in --cluster. If the host in that entry does not \
+         resolve to a local address at startup, set --peer-bind to one."
     )]
     Listen {
-        /// The host in this node's entry of `--cluster`.
+        /// The value of `--peer-bind`, or else the host in this node's entry of `--cluster`.
         host: String,
-        /// The port in that entry.
+        /// The port in this node's entry of `--cluster`.
         port: u16,
         /// The I/O error.
         source: io::Error,

@@ -38,6 +38,7 @@ pub struct Status {
     history_bytes: AtomicU64,
     history_oldest_ms: AtomicU64,
     purged_ticket: AtomicU64,
+    awaited_voter: AtomicU64,
     saving: AtomicBool,
     /// Log time minus the local monotonic clock, in microseconds. It lets any thread compute log
     /// time.
@@ -111,6 +112,9 @@ impl Status {
         history_oldest_ms, set_history_oldest_ms;
         /// The ticket of the last completed `DriverRequest::PurgeHistory`; 0 if there is none.
         purged_ticket, set_purged_ticket;
+        /// A running voter that has not connected to this node since startup; 0 if there is none,
+        /// or if this node has stopped waiting for it.
+        awaited_voter, set_awaited_voter;
     }
 
     /// Returns the submit-to-commit latencies of this node's proposals.

@@ -13,12 +13,14 @@
 //! * `inputs` orders the driver's inputs, `outbound` orders the messages to the event loop, and
 //!   `wal_queue` orders the requests to the log writer.
 //! * `divergence`, `match_index` and `commit_latency` report the state's health, the members'
-//!   progress and the commit latency. `history` drives the retained history.
+//!   progress and the commit latency. `history` drives the retained history. `inbound` reports
+//!   voters that cannot reach this node after its start.
 
 mod bootstrap;
 mod commit_latency;
 mod divergence;
 mod history;
+mod inbound;
 mod inputs;
 mod match_index;
 mod members;
@@ -27,6 +29,7 @@ mod outbound;
 mod wal_queue;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,6 +81,8 @@ pub struct ReplicationConfig {
     /// for peers. After bootstrap, the log determines the membership, and this list only overrides
     /// addresses.
     pub members: Vec<Member>,
+    /// The address to listen on for peers. With `None`, it is this node's host in `members`.
+    pub peer_bind: Option<IpAddr>,
     /// Whether a node with an empty directory waits to be added to a cluster instead of
     /// bootstrapping one.
     pub joins: bool,
@@ -159,6 +164,9 @@ struct RunningDriver<N: Net, C: Clock> {
     status: Arc<Status>,
     commit_latency: CommitLatencyTracker,
     history: HistoryState,
+    /// The monotonic time until which this node waits for the voters to connect to it. `None` once
+    /// the wait is over.
+    inbound_deadline: Option<Duration>,
     /// Raft snapshot messages that are waiting for the snapshot file to be opened, keyed by
     /// recipient.
     snapshot_messages: BTreeMap<u64, RaftMessage>,
@@ -229,6 +237,7 @@ impl Driver {
             member_list: self.member_list,
             member_state,
             links,
+            inbound_deadline: Some(clock.monotonic() + inbound::WAIT_MAX),
             clock,
             log: WalQueue::new(self.log),
             outbound: EventQueue::new(event_sender),
@@ -313,14 +322,10 @@ impl Driver {
     ) -> Result<Links<N>, FatalError> {
         let local = self.config.members.iter().find(|member| member.id == self.meta.node_id);
         let mut listener = None;
-        if let Some(this_node) = local {
-            let bound = net.bind(&this_node.host, this_node.port).await;
-            let failed = |source| FatalError::Listen {
-                host: this_node.host.clone(),
-                port: this_node.port,
-                source,
-            };
-            listener = Some(bound.map_err(failed)?);
+        if let Some(Member { host, port, .. }) = local.cloned() {
+            let host = self.config.peer_bind.map_or(host, |address| address.to_string());
+            let bound = net.bind(&host, port).await;
+            listener = Some(bound.map_err(|source| FatalError::Listen { host, port, source })?);
         }
         let ReplicationConfig { members, joins, secret, .. } = &self.config;
         let random = self.random.fork();
@@ -607,6 +612,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
     fn finish_iteration(&mut self) -> Result<(), FatalError> {
         self.node.flush(self.clock.monotonic(), self.clock.wall_us());
         self.publish_rejoin();
+        self.publish_awaited_voter();
         self.update_divergence()?;
         self.commit_latency.committed(self.node.committed_sequence(), self.status.commit_latency());
         if self.publish() {

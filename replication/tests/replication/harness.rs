@@ -449,6 +449,7 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
     ReplicationConfig {
         node_id: id,
         members: members.iter().map(member).collect(),
+        peer_bind: None,
         joins: false,
         secret: secret(),
         announced: String::new(),

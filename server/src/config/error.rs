@@ -65,6 +65,11 @@ pub enum ValueError {
     #[error("`{0}` is not of the form id=host:port, with an id from 1 to 4294967295")]
     Member(String),
     #[error(
+        "cannot derive a node id from the host name `{0}`, which does not end in a hyphen and a \
+         number below 4294967295, as `redis-0` does. Rename the host, or give the id as a number"
+    )]
+    HostName(String),
+    #[error(
         "Error in user declaration '{0}': Duplicate user found. A user can only be defined once in config files"
     )]
     DuplicateUser(String),

@@ -1,4 +1,4 @@
-//! Settings for TLS, the Unix socket, the listen backlog and the source address of peer
+//! Settings for TLS, the Unix socket, the listen backlog and the local addresses of peer
 //! connections.
 
 use std::net::ToSocketAddrs;
@@ -11,6 +11,7 @@ use super::server::{
     PORT, SECONDS, accessors, directive, set_parsed, set_seconds, set_yes_no, yes_no,
 };
 use super::syntax::ValueSyntax;
+use super::value::expand_wildcard;
 
 pub(super) const FILE: ValueSyntax = ValueSyntax::Text("file");
 const AUTH_CLIENTS: &[&str] = &["no", "yes", "optional"];
@@ -188,6 +189,22 @@ pub(super) const SOCKETS: &[Directive] = &[
         Effect::Startup(accessors(
             |c| c.tcp_backlog.to_string(),
             |c, text| set_parsed(&mut c.tcp_backlog, text),
+        )),
+    ),
+    directive(
+        "peer-bind",
+        ValueSyntax::Text("address"),
+        "IP address to listen on for other nodes. `*` means all IPv4 addresses and `::*` all IPv6 \
+         addresses. The default is this node's host in `cluster`, which must then resolve to a \
+         local address at startup. The port is always the one in `cluster`",
+        Effect::Startup(accessors(
+            |c| c.peer_bind.map(|address| address.to_string()).unwrap_or_default(),
+            |c, text| {
+                let invalid = |_| ValueError::Invalid("argument must be one IP address, * or ::*");
+                let address = Some(expand_wildcard(text)).filter(|text| !text.is_empty());
+                c.peer_bind = address.map(str::parse).transpose().map_err(invalid)?;
+                Ok(())
+            },
         )),
     ),
     directive(

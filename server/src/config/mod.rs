@@ -19,6 +19,7 @@ mod fsync;
 mod ignored;
 pub(crate) mod limits;
 mod listeners;
+mod node_id;
 mod persistence;
 mod process;
 mod renaming;
@@ -66,7 +67,7 @@ pub use value::{address, parse_address, parse_cluster};
 
 use limits::{ClientsLimit, OutputLimits};
 use secret::Secret;
-use value::is_valid_host;
+use value::{expand_wildcard, is_valid_host};
 
 use crate::resp::RequestLimits;
 
@@ -93,6 +94,8 @@ pub struct Config {
     pub tcp_backlog: u32,
     /// The source address of peer connections. With `None`, the OS chooses it.
     pub bind_source_addr: Option<IpAddr>,
+    /// The address to listen on for peers. With `None`, it is this node's host in `members`.
+    pub peer_bind: Option<IpAddr>,
     /// TLS settings for client and peer connections.
     pub tls: TlsSettings,
     /// Data directory.
@@ -231,6 +234,7 @@ impl Default for Config {
             unixsocketperm: 0,
             tcp_backlog: 511,
             bind_source_addr: None,
+            peer_bind: None,
             tls: TlsSettings::default(),
             dir: "./data".to_owned(),
             persistence: Persistence::default(),
@@ -512,6 +516,7 @@ impl Config {
         ReplicationConfig {
             node_id: self.node_id,
             members: self.members.clone(),
+            peer_bind: self.peer_bind,
             joins: self.join,
             secret: self.cluster_secret.clone(),
             announced: self.announced(),
@@ -591,12 +596,7 @@ fn parse_bind_hosts(text: &str) -> impl Iterator<Item = (&str, bool)> {
             Some(host) => (host, true),
             None => (address, false),
         };
-        let host = match host {
-            "*" => "0.0.0.0",
-            "::*" => "::",
-            named => named,
-        };
-        (host, is_optional)
+        (expand_wildcard(host), is_optional)
     })
 }
 

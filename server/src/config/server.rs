@@ -11,7 +11,7 @@ use super::renaming::rename;
 use super::syntax::ValueSyntax;
 use super::users::user_line;
 use super::value::{is_valid_host, parse_cluster, parse_duration};
-use super::{Config, ImportMode, fsync};
+use super::{Config, ImportMode, fsync, node_id};
 
 pub(super) const PORT: ValueSyntax = ValueSyntax::Number(0, 65_535);
 pub(super) const SECONDS: ValueSyntax = ValueSyntax::Number(0, i32::MAX as i64);
@@ -326,12 +326,10 @@ pub(super) const DIAGNOSTICS: &[Directive] = &[
 pub(super) const CLUSTER: &[Directive] = &[
     directive(
         "node-id",
-        ValueSyntax::Number(1, u32::MAX as i64),
-        "this node's id in `cluster`",
-        Effect::Startup(accessors(
-            |c| c.node_id.to_string(),
-            |c, text| set_parsed(&mut c.node_id, text),
-        )),
+        ValueSyntax::Text("id or hostname"),
+        "this node's id in `cluster`. With the word `hostname`, the id is the number at the end \
+         of the host name plus one, so the pod `redis-0` of a StatefulSet is node 1",
+        Effect::Startup(accessors(|c| c.node_id.to_string(), node_id::set)),
     ),
     directive(
         "cluster",

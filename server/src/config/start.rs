@@ -203,6 +203,9 @@ mod tests {
             ("--replicaof redis 6379", "cannot replicate from Redis"),
             ("--tls-cluster yes", "needs --tls-cert-file"),
             ("--node-id 2", "--node-id needs --cluster"),
+            ("--node-id 0", "--node-id 0: argument must be a number from 1 to 4294967295, or"),
+            ("--node-id redis-0", "or the word `hostname`"),
+            ("--peer-bind redis-0", "--peer-bind redis-0: argument must be one IP address"),
             ("--cluster 1=a:1", "--cluster needs --node-id"),
             ("/nowhere/redis.conf", "cannot read the config file /nowhere/redis.conf"),
         ] {

@@ -31,6 +31,15 @@ pub fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
+/// Replaces Redis's `*` and `::*` with the unspecified IPv4 and IPv6 address.
+pub(super) fn expand_wildcard(host: &str) -> &str {
+    match host {
+        "*" => "0.0.0.0",
+        "::*" => "::",
+        named => named,
+    }
+}
+
 /// Parses `host:port` or `[host]:port`. Returns `None` if the text is malformed.
 pub fn parse_address(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':')?;

@@ -299,6 +299,13 @@ enum NotReady {
     Joining,
     #[error("this node is far behind and is installing a snapshot from another node")]
     Restoring,
+    #[error("this node is recovering its log from the other nodes and cannot vote yet")]
+    Rejoining,
+    #[error(
+        "node {0} is running but has not connected to this node yet: it may have an outdated \
+         address for this node"
+    )]
+    AwaitingVoter(u64),
 }
 
 /// Selects the format from the request's `Accept` header.

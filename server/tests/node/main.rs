@@ -2,6 +2,7 @@
 //! documentation and the launch script.
 
 mod acl;
+mod addresses;
 mod backpressure;
 mod backups;
 mod blocking;

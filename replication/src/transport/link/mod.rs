@@ -248,6 +248,11 @@ impl<N: Net> Links<N> {
         }
     }
 
+    /// Whether a peer has opened a message stream to this node since this node started.
+    pub fn was_dialled_by(&self, peer: u64) -> bool {
+        self.shared.newest_streams.borrow().contains_key(&peer)
+    }
+
     /// Queues a frame for a peer. Delivery is not guaranteed.
     pub fn send(&self, to: u64, frame: &PeerFrame) {
         if let Some(peer) = self.peers.get(&to) {

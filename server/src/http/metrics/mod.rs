@@ -78,9 +78,11 @@ fn report(node: NodeView<'_>) -> NodeReport {
     }
 }
 
-/// Checks whether a newly connected client would be able to read and write.
+/// Checks whether a newly connected client would be able to read and write, and whether this node
+/// could help to elect a leader. A rolling update stops the next node once this check passes.
 fn check_ready(node: NodeView<'_>) -> Result<(), NotReady> {
     let (lifecycle, waiting) = (&node.front.lifecycle, node.status().wait_reason());
+    let awaited_voter = node.status().awaited_voter();
     Err(match node.replica.health() {
         _ if lifecycle.is_closing() => NotReady::ShuttingDown,
         StateHealth::Diverged => NotReady::Diverged,
@@ -89,6 +91,8 @@ fn check_ready(node: NodeView<'_>) -> Result<(), NotReady> {
         _ if node.status().leader_id() == 0 => NotReady::NoLeader,
         _ if !lifecycle.is_serving() => NotReady::Joining,
         _ if node.replica.is_restoring() => NotReady::Restoring,
+        _ if node.status().is_rejoining() => NotReady::Rejoining,
+        _ if awaited_voter != 0 => NotReady::AwaitingVoter(awaited_voter),
         StateHealth::Healthy => return Ok(()),
     })
 }
