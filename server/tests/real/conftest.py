@@ -20,10 +20,12 @@ from harness.proxy import Proxy
 # Modules that are not listed here run in "base" only.
 ENVIRONMENTS = {
     "test_celery_latest.py": ["latest"],
+    "test_chart.py": ["kubernetes"],
     "test_client_cache.py": ["latest"],
     "test_document.py": ["base", "frameworks"],
     "test_frameworks.py": ["frameworks"],
     "test_job_queue_failover.py": ["latest"],
+    "test_kubernetes.py": ["kubernetes"],
     "test_other_libraries.py": ["latest"],
     "test_python_client.py": ["base", "latest"],
     "test_python_lock.py": ["base", "latest"],
@@ -97,9 +99,9 @@ def binary(pytestconfig):
 def require():
     """A function that fails the test unless the named programs are installed and, with `root=True`, the test runs as root."""
 
-    def check(*programs, root=False):
+    def check(*programs, root=False, group="clients"):
         if missing := [program for program in programs if not shutil.which(program)]:
-            pytest.fail(f"this test needs {', '.join(missing)}: run `.ci/install clients`")
+            pytest.fail(f"this test needs {', '.join(missing)}: run `.ci/install {group}`")
         if root and os.geteuid() != 0:
             pytest.fail("this test must run as root")
 

@@ -1,0 +1,8 @@
+apiVersion: v2
+name: steadfast
+description: A replicated Redis replacement that loses no acknowledged write
+type: application
+version: 0.1.0
+appVersion: 0.1.0
+kubeVersion: ">=1.27.0-0"
+keywords: [redis, raft, database]

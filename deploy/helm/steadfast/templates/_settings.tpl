@@ -1,0 +1,22 @@
+{{/*
+The entries of `config` as list items of a container's `args`. The server parses an argument that contains a space as a line of redis.conf.
+YAML reads `yes` and `no` as booleans, Helm would print a large number with an exponent, and the kubelet expands `$` unless it is doubled.
+*/}}
+{{- define "steadfast.settings" -}}
+{{- $managed := list "node-id" "cluster" "join" "peer-bind" "cluster-secret-file" "dir" "bind" "port" "protected-mode" "requirepass" -}}
+{{- $managed = concat $managed (list "metrics-port" "metrics-bind" "daemonize" "tls-port" "tls-cluster" "tls-auth-clients") -}}
+{{- $managed = concat $managed (list "tls-cert-file" "tls-key-file" "tls-ca-cert-file") -}}
+{{- range $name, $values := .Values.config }}
+{{- if has $name $managed }}
+{{- fail (printf "The chart controls the setting %s. Nothing was changed. Remove config.%s, and see values.yaml for alternatives." $name $name) }}
+{{- end }}
+{{- range $value := ternary $values (list $values) (kindIs "slice" $values) }}
+{{- if kindIs "bool" $value }}
+{{- $value = ternary "yes" "no" $value }}
+{{- else if not (kindIs "string" $value) }}
+{{- $value = int64 $value | toString }}
+{{- end }}
+- {{ printf "--%s %s" $name ($value | default "\"\"") | replace "$" "$$" | quote }}
+{{- end }}
+{{- end }}
+{{- end -}}

@@ -1,0 +1,19 @@
+{{- if .Values.serviceMonitor.enabled }}
+# Selects the headless Service, which also lists the pods that are not ready.
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "steadfast.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- merge (include "steadfast.labels" . | fromYaml) .Values.serviceMonitor.labels | toYaml | nindent 4 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "steadfast.selector" . | nindent 6 }}
+      app.kubernetes.io/component: headless
+  endpoints:
+    - port: http
+      path: /metrics
+      interval: {{ .Values.serviceMonitor.interval }}
+{{- end }}
