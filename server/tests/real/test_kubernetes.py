@@ -264,3 +264,30 @@ def test_enabling_tls_and_a_rolling_update_with_tls(installed, tmp_path):
     assert installed.connect().execute_command("AUTH", password)
     with load(installed), installed.replacing(PODS):
         api.deploy(tls=tls, podAnnotations={"restart": "1"})
+
+
+def test_lost_volumes(installed):
+    api, kubelet = installed.api, installed.kubelet
+
+    def volumes():
+        return {claim["spec"]["volumeName"] for claim in api.items(f"{CORE}/persistentvolumeclaims").values()}
+
+    def lose_volumes(*names):
+        api.kubectl("delete", "pvc", "--wait=false", *(f"data-{name}" for name in names))
+        api.kubectl("delete", "pod", "--wait=false", *names)
+
+    original = volumes()
+    with load(installed):
+        for name in PODS:
+            with installed.replacing([name]):
+                lose_volumes(name)
+            assert [node["state"] for node in installed.status(kubelet.pods[name])["nodes"]] == ["ok"] * len(PODS)
+    assert volumes().isdisjoint(original)
+
+    # Two empty nodes are a majority. They must not form an empty cluster.
+    old = installed.addresses()
+    lose_volumes(*PODS[:2])
+    installed.wait_until("both pods are replaced", lambda: all(installed.addresses().get(name, old[name]) != old[name] for name in PODS[:2]))
+    for name in PODS[:2]:
+        installed.wait_until(f"{name} points to recovery", lambda: "steadfast recover" in kubelet.pods[name].log())
+    installed.wait_until("no pod is ready", lambda: not api.endpoints(RELEASE))
