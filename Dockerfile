@@ -16,9 +16,10 @@ COPY core/lua/Cargo.toml core/lua/
 COPY replication/Cargo.toml replication/
 COPY server/Cargo.toml server/
 COPY server/bench/Cargo.toml server/bench/
+COPY server/console/Cargo.toml server/console/
 COPY sim/Cargo.toml sim/
 COPY fuzz/Cargo.toml fuzz/
-RUN for package in core core/generate core/lua replication server server/bench sim fuzz; do \
+RUN for package in core core/generate core/lua replication server server/bench server/console sim fuzz; do \
       mkdir $package/src && touch $package/src/lib.rs; done \
  && mkdir server/cli && echo 'fn main() {}' | tee server/cli/main.rs > sim/src/main.rs \
  && cargo static -p steadfast-server \

@@ -206,7 +206,7 @@ fn run_on(
     rdb_directory: RdbDirectory,
     initial_import: Option<InitialImport>,
 ) -> Result<(), Box<dyn Error>> {
-    let http_requests = http::open(&config)?;
+    let http_requests = http::open(&config, &credentials)?;
     let _pid_file = PidFile::write(&config.pidfile);
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
     let runtime = runtime.map_err(StartError::System)?;

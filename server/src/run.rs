@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::env::Env;
 use crate::errors::RunError;
 use crate::event_loop::{EventLoop, listeners, tasks};
-use crate::http::metrics::{self, ReportRequest};
+use crate::http::HttpRequests;
 use crate::import::{InitialImport, serve_initial_import};
 use crate::lifecycle::FatalError;
 use crate::os::spawn_thread;
@@ -54,7 +54,7 @@ pub struct NodeDependencies<N, P, D, C> {
     /// Where SAVE writes the RDB file; `None` in the simulator.
     pub rdb_directory: Option<RdbDirectory>,
     /// Requests from the metrics port (`http::open`), if it is enabled.
-    pub http_requests: Option<mpsc::Receiver<ReportRequest>>,
+    pub http_requests: Option<HttpRequests>,
 }
 
 /// Where the replication driver and the log writer run.
@@ -124,7 +124,7 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
     tasks::spawn(&mut tasks, &event_loop, event_receiver);
     listeners::spawn(&mut tasks, &event_loop, &net, bound_listeners);
     if let Some(requests) = http_requests {
-        tasks.spawn_local(metrics::serve_reports(Rc::clone(&event_loop), requests));
+        requests.spawn(&mut tasks, &event_loop);
     }
     tokio::select! {
         biased; // a fatal error must not be hidden by a shutdown that can no longer finish

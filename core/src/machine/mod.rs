@@ -15,6 +15,7 @@ mod eviction;
 pub mod inspect;
 mod internal_commands;
 mod jobs;
+pub mod key_usage;
 mod maintenance;
 mod min_replicas;
 mod no_op;

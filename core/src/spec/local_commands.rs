@@ -36,6 +36,7 @@ pub const LOCAL: &[(&str, &str)] = &[
     ("FENCEFLOOR", ""),
     ("HELLO", ""),
     ("INFO", ""),
+    ("INSPECT", "AWAITED EVENTS HELP KEY LAG SCAN"),
     ("LASTSAVE", ""),
     ("LATENCY", "DOCTOR GRAPH HELP HISTOGRAM HISTORY LATEST RESET"),
     ("LOLWUT", ""),

@@ -339,8 +339,18 @@ impl Waiters {
 
     /// Returns the keys of a database that have waiters.
     pub(crate) fn keys_of_db(&self, db: usize) -> Vec<Box<[u8]>> {
+        self.keys_in(db).map(Box::from).collect()
+    }
+
+    /// Iterates over the keys of a database that have waiters, in ascending order.
+    pub(crate) fn keys_in(&self, db: usize) -> impl Iterator<Item = &[u8]> {
         let entries = self.by_key.range((db, Box::default())..(db + 1, Box::default()));
-        entries.map(|((_, key), _)| key.clone()).collect()
+        entries.map(|((_, key), _)| &**key)
+    }
+
+    /// Returns the number of waiters on a key.
+    pub(crate) fn count_on(&self, db: usize, key: &[u8]) -> usize {
+        self.by_key.get(&(db, key.into())).map_or(0, BTreeSet::len)
     }
 
     /// Returns the keys that a node's clients are blocked on, in arrival order.

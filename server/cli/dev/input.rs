@@ -4,9 +4,10 @@ use std::io::{self, BufRead};
 
 use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
+use steadfast_console::{NodeAction, NodeState};
 
 use super::probe::is_leader;
-use super::supervisor::{NodeAction, NodeState, Supervisor};
+use super::supervisor::Supervisor;
 
 /// The description of the commands, for the user.
 pub(super) const HELP: &str =

@@ -1,8 +1,10 @@
 //! `steadfast dev`: runs a cluster of real processes on loopback until a signal stops it.
 //!
-//! `supervisor` owns the processes, `input` passes the user's commands to it, and `demo` is a load
-//! that checks its own results. This file starts these parts and prints their state.
+//! `supervisor` owns the processes, `input` passes the user's commands to it, `console` serves the
+//! web console, and `demo` is a load that checks its own results. This file starts these parts and
+//! prints their state.
 
+mod console;
 mod demo;
 mod input;
 mod ports;
@@ -19,12 +21,14 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use clap::{Args, value_parser};
+use steadfast_console::NodeState;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::LocalSet;
 use tokio::time::sleep;
 
 use demo::{Demo, DemoCounts};
 use ports::{FIRST_PORT_MAX, NODES_MAX, PortError, Ports};
-use supervisor::{NodeState, NodeStatus, Supervisor, SupervisorError, data_directory};
+use supervisor::{NodeStatus, Supervisor, SupervisorError, data_directory};
 
 /// How often the state of the nodes is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -78,7 +82,8 @@ enum DevError {
 /// Runs `steadfast dev` and returns its exit code, which is 1 if the demo has found a problem.
 pub(crate) fn run(args: &DevArgs) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match runtime.map_err(DevError::from).and_then(|runtime| runtime.block_on(run_cluster(args))) {
+    let run = |runtime| LocalSet::new().block_on(&runtime, run_cluster(args));
+    match runtime.map_err(DevError::from).and_then(run) {
         Ok(None) => ExitCode::SUCCESS,
         Ok(Some(counts)) => {
             print_counts(&counts);
@@ -115,7 +120,8 @@ async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
             let addresses: Vec<_> = nodes.iter().map(|node| node.addresses.client).collect();
             demo = Some(Demo::start(&addresses)?);
         }
-        print_cluster(&nodes, dir, args.dir.is_none());
+        console::start(ports.console(), Arc::clone(&supervisor), demo.clone()).await?;
+        print_cluster(&nodes, ports, dir, args.dir.is_none());
         let controlled = Arc::clone(&supervisor);
         thread::Builder::new().spawn(move || input::serve(&controlled))?;
         print_changes(&supervisor, nodes, demo.as_ref()).await
@@ -187,7 +193,7 @@ async fn wait_until_serving(supervisor: &Supervisor, dir: &Path) -> Result<(), D
     }
 }
 
-fn print_cluster(nodes: &[NodeStatus], dir: &Path, is_temporary: bool) {
+fn print_cluster(nodes: &[NodeStatus], ports: Ports, dir: &Path, is_temporary: bool) {
     print_line(format_args!("{:<6}{:<18}{:<24}pid", "node", "clients", "HTTP"));
     for NodeStatus { id, addresses, pid, .. } in nodes {
         let (client, http) = (addresses.client, format!("http://{}", addresses.http));
@@ -199,6 +205,7 @@ fn print_cluster(nodes: &[NodeStatus], dir: &Path, is_temporary: bool) {
         "Connect with:  steadfast cli -p {}",
         nodes[0].addresses.client.port()
     ));
+    print_line(format_args!("Web console:   http://{}", ports.console()));
     print_line(format_args!("\n{}\nThe cluster is ready. Press Ctrl-C to stop it.", input::HELP));
 }
 

@@ -44,7 +44,8 @@ impl Ports {
     /// Returns the ports that begin at `first`, if all of them are free.
     pub(super) fn starting_at(first: u16, nodes: u16) -> Result<Self, PortError> {
         let ports = Self { first, nodes };
-        for address in ports.nodes().flat_map(|node| [node.client, node.http, node.peer]) {
+        let of_nodes = ports.nodes().flat_map(|node| [node.client, node.http, node.peer]);
+        for address in of_nodes.chain([ports.console()]) {
             TcpListener::bind(address)
                 .map_err(|source| PortError { port: address.port(), source })?;
         }
@@ -70,6 +71,11 @@ impl Ports {
             Some(ports) => Ok((ports, Some(error))),
             None => Err(error),
         }
+    }
+
+    /// Returns the address of the web console that the supervising process serves.
+    pub(super) fn console(self) -> SocketAddr {
+        SocketAddr::from((Ipv4Addr::LOCALHOST, self.first + 3 * STRIDE))
     }
 
     /// Returns the addresses of each node, in the order of the node IDs.

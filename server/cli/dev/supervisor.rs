@@ -6,9 +6,10 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::{env, fmt, io};
+use std::{env, io};
 
 use rustix::process::{Pid, Signal, kill_process};
+use steadfast_console::{NodeAction, NodeState};
 
 use super::ports::{NodeAddresses, Ports};
 use super::process_group::ProcessGroup;
@@ -22,27 +23,6 @@ const SERVER_VARIABLES: [&str; 5] = [
     "STEADFAST_SETTINGS",
 ];
 
-/// The state of a node's process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NodeState {
-    /// The process runs. It may not serve clients yet.
-    Running,
-    /// The supervisor has paused the process.
-    Paused,
-    /// The process was killed, or has exited.
-    Stopped,
-}
-
-impl fmt::Display for NodeState {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.pad(match self {
-            Self::Running => "running",
-            Self::Paused => "paused",
-            Self::Stopped => "stopped",
-        })
-    }
-}
-
 /// A description of one node at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NodeStatus {
@@ -54,32 +34,6 @@ pub(super) struct NodeStatus {
     pub(super) state: NodeState,
     /// The process ID, unless the node is stopped.
     pub(super) pid: Option<u32>,
-}
-
-/// A change to a node's process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NodeAction {
-    /// Ends the process with SIGKILL.
-    Kill,
-    /// Pauses the process with SIGSTOP. Its connections stay open.
-    Pause,
-    /// Continues a paused process.
-    Resume,
-    /// Starts a new process on the node's data, after killing the old process if there is one.
-    Restart,
-}
-
-impl NodeAction {
-    /// Parses `kill`, `pause`, `resume` or `restart`.
-    pub(super) fn parse(name: &str) -> Option<Self> {
-        match name {
-            "kill" => Some(Self::Kill),
-            "pause" => Some(Self::Pause),
-            "resume" => Some(Self::Resume),
-            "restart" => Some(Self::Restart),
-            _ => None,
-        }
-    }
 }
 
 /// The reason why the supervisor could not start the cluster or change a node.

@@ -14,6 +14,7 @@ mod connection;
 mod context;
 mod debug;
 mod help;
+mod inspect;
 mod key_specs;
 mod memory;
 mod monitor;
@@ -106,6 +107,7 @@ pub const FAMILIES: &[CommandFamily<LocalHandler>] = &[
     command::FAMILY,
     memory::FAMILY,
     monitor::FAMILY,
+    inspect::FAMILY,
     acl::FAMILY,
     admin::FAMILY,
     replication::FAMILY,

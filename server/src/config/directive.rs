@@ -7,7 +7,7 @@ use steadfast_core::state::settings::Settings;
 use super::error::ValueError;
 use super::secret::Secret;
 use super::syntax::ValueSyntax;
-use super::{Config, ignored, listeners, persistence, process, server, server_mode};
+use super::{Config, console, ignored, listeners, persistence, process, server, server_mode};
 
 /// The definition of one setting.
 #[derive(Debug, Clone, Copy)]
@@ -71,7 +71,10 @@ pub const SECTIONS: &[Section] = &[
     Section { title: "Cluster", tables: &[server::CLUSTER] },
     Section { title: "Storage", tables: &[server::STORAGE, persistence::TABLE] },
     Section { title: "Data and eviction (shared by all nodes)", tables: &[server::REPLICATED] },
-    Section { title: "Logging and monitoring", tables: &[process::TABLE, server::DIAGNOSTICS] },
+    Section {
+        title: "Logging and monitoring",
+        tables: &[process::TABLE, console::TABLE, server::DIAGNOSTICS],
+    },
     Section { title: "Redis compatibility", tables: &[server_mode::TABLE, ignored::TABLE] },
 ];
 

@@ -12,6 +12,7 @@
 mod access;
 mod announce;
 mod cluster_secret;
+mod console;
 mod directive;
 mod error;
 mod file;
@@ -51,6 +52,7 @@ use steadfast_replication::storage::Fsync;
 use steadfast_replication::types::PROPOSAL_BYTES_MAX;
 
 pub use announce::AnnounceOverrides;
+pub use console::{ConsoleAccess, ConsoleSettings};
 pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, SECTIONS, Section, all as directives};
 pub use error::{ConfigError, TlsError, ValidationError, ValueError};
@@ -206,6 +208,8 @@ pub struct Config {
     pub metrics_port: u16,
     /// The addresses for `metrics_port`, in Redis's `bind` syntax.
     pub metrics_bind: String,
+    /// The settings of the web console on `metrics_port`.
+    pub console: ConsoleSettings,
     /// The config file that the node was started with.
     pub file: Option<String>,
     /// The values of ignored settings, kept for CONFIG GET. Some are passwords.
@@ -285,6 +289,7 @@ impl Default for Config {
             pidfile: String::new(),
             metrics_port: 0,
             metrics_bind: "127.0.0.1".to_owned(),
+            console: ConsoleSettings::default(),
             file: None,
             ignored_values: BTreeMap::new(),
             replicated: BTreeMap::new(),

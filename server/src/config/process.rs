@@ -114,8 +114,8 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "metrics-port",
         PORT,
-        "HTTP port for `/metrics`, `/healthz` and `/readyz`. Use 0 to disable it. The endpoint \
-         requires no password and exposes no secrets (docs/monitoring.md)",
+        "HTTP port for `/metrics`, `/healthz`, `/readyz` and the web console. Use 0 to disable it. \
+         The three paths require no password and expose no secrets (docs/monitoring.md)",
         Effect::Startup(Accessors {
             show: |c| c.metrics_port.to_string(),
             set: |c, text| set_parsed(&mut c.metrics_port, text),

@@ -127,7 +127,7 @@ impl EventLoop {
     }
 
     #[inline]
-    const fn config(&self) -> &Config {
+    pub(crate) const fn config(&self) -> &Config {
         self.front.env.config()
     }
 
@@ -145,7 +145,7 @@ impl EventLoop {
     ///
     /// # Errors
     /// Returns the error reply to send before closing the connection.
-    fn admit(&mut self, endpoints: Endpoints) -> Result<Rc<Client>, ReplyError> {
+    pub(crate) fn admit(&mut self, endpoints: Endpoints) -> Result<Rc<Client>, ReplyError> {
         let Frontend { env, lifecycle, clients, .. } = &self.front;
         let admission = Admission {
             config: env.config(),

@@ -116,6 +116,9 @@ impl EventLoop {
         stats.sample(&self.front.env, self.replica.machine().used_bytes(), now);
         let is_saving = self.replica.snapshots().is_encoding() || status.is_saving();
         stats.activity.saves.update(is_saving, status.last_save_ms(), now);
+        let events = &mut stats.activity.events;
+        events.observe_leader(status.leader_id(), status.term(), || self.front.env.wall_ms());
+        events.observe_snapshot(status.last_save_ms(), status.snapshot_index());
     }
 
     fn check_connections(&mut self, now: Duration) {

@@ -27,6 +27,7 @@ use crate::env::Env;
 use crate::errors;
 use crate::lifecycle::FatalError;
 use crate::ports::Observer;
+use crate::stats::events::Event;
 use crate::stats::{Activity, Counter, Counters, EXEC, FinishedCommand, RunningCommand};
 use crate::tracking::{DeferredTracking, InvalidationContext, Tracking};
 
@@ -111,6 +112,7 @@ impl Replica {
             #[cfg(feature = "canaries")]
             expire_by_local_clock(&mut self.machine, sink.cx.env);
             let (before, flushed) = (self.machine.last_stamp().time, self.machine.flushed_keys());
+            let flushall_count = self.machine.flushes();
             let applied = self.machine.apply(
                 index,
                 &self.observer.payload_to_apply(index, payload),
@@ -134,6 +136,9 @@ impl Replica {
             }
             if let Some(removed) = self.machine.flushed_keys().since(flushed) {
                 last_flush = Some(Checkpoint { index, digest: removed.digest });
+                let is_flushall = self.machine.flushes() != flushall_count;
+                let flush = Event::Flush { index, keys: removed.count, is_flushall };
+                sink.cx.activity.events.add(self.machine.last_stamp().wall_ms(), flush);
             }
         }
         self.raft.report_digests(checkpoints, last_flush);

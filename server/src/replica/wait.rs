@@ -93,6 +93,12 @@ impl DeferredCommands {
         self.waiters.iter().filter(|waiter| waiter.command.is_durability()).count()
     }
 
+    /// Returns each member's ID and the index up to which it had persisted the log, according to
+    /// the leader's last response.
+    pub(crate) fn match_indexes(&self) -> &[(u64, u64)] {
+        &self.match_indexes
+    }
+
     /// Stores the leader's response to a query.
     pub(crate) fn record_match_indexes(&mut self, query: u64, match_indexes: Vec<(u64, u64)>) {
         if query >= self.answered_query {

@@ -7,6 +7,7 @@
 pub(crate) mod acl_log;
 mod commands;
 mod counters;
+pub(crate) mod events;
 mod latency;
 mod monitor;
 mod rates;
@@ -31,6 +32,7 @@ pub(crate) use saves::SaveStats;
 pub(crate) use slowlog::Slowlog;
 
 use acl_log::AclLog;
+use events::EventLog;
 use script_log::ScriptLog;
 
 use crate::client::Client;
@@ -133,6 +135,8 @@ pub(crate) struct Activity {
     pub(crate) traffic: Rc<Traffic>,
     /// Snapshots.
     pub(crate) saves: SaveStats,
+    /// INSPECT EVENTS.
+    pub(crate) events: EventLog,
     /// Clients in MONITOR mode.
     monitors: Vec<Rc<Client>>,
     /// When the running command began, on the monotonic clock.
@@ -175,6 +179,7 @@ impl Activity {
             latency: LatencyMonitor::default(),
             traffic: Rc::default(),
             saves: SaveStats::default(),
+            events: EventLog::default(),
             monitors: Vec::new(),
             began: now,
             is_began_stale: false,

@@ -46,6 +46,7 @@ const NOTES: &[(&str, &str)] = &[
     ("FENCE", "Steadfast extension; see [Locks](guides/locks.md)."),
     ("FENCED", "Steadfast extension; see [Locks](guides/locks.md)."),
     ("FENCEFLOOR", "Steadfast extension; see [Locks](guides/locks.md)."),
+    ("INSPECT|EVENTS", "Steadfast extension; see [Web console](console.md#the-inspect-command)."),
     ("ONCE", "Steadfast extension; see [Safe retries](guides/retries.md)."),
     ("QUEUE|SET", "Steadfast extension; see [Reliable queues](guides/reliable-queues.md)."),
     ("RAFT|ADD", MEMBERSHIP_NOTE),

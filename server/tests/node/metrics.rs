@@ -148,7 +148,7 @@ fn healthy_node_reports_metrics_and_readiness() {
     assert!(open.head.contains("content-type: application/openmetrics-text"), "{}", open.head);
     check_exposition(&open.body, true);
 
-    assert_eq!(get(port, "/").status, 404);
+    assert_eq!(get(port, "/").status, 403, "the console does not know the host name");
     let head =
         send_request(port, "HEAD /readyz HTTP/1.1\r\nHost: x\r\n\r\n").expect("the node responds");
     assert_eq!((head.status, head.body.as_str()), (200, ""));

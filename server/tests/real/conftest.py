@@ -22,6 +22,7 @@ ENVIRONMENTS = {
     "test_celery_latest.py": ["latest"],
     "test_chart.py": ["kubernetes"],
     "test_client_cache.py": ["latest"],
+    "test_console.py": ["browser"],
     "test_document.py": ["base", "frameworks"],
     "test_frameworks.py": ["frameworks"],
     "test_job_queue_failover.py": ["latest"],

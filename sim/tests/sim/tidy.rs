@@ -47,12 +47,16 @@ fn rust_files() -> Vec<(PathBuf, String)> {
 /// nothing depends on `sim` or `fuzz`.
 #[test]
 fn dependencies_point_one_way() {
-    let allowed: [(&str, &[&str]); 7] = [
+    let allowed: [(&str, &[&str]); 8] = [
         ("core", &[]),
         ("core/generate", &["steadfast-core"]),
         ("core/lua", &["steadfast-core"]),
         ("replication", &["steadfast-core"]),
-        ("server", &["steadfast-core", "steadfast-lua", "steadfast-replication"]),
+        ("server/console", &[]),
+        (
+            "server",
+            &["steadfast-console", "steadfast-core", "steadfast-lua", "steadfast-replication"],
+        ),
         (
             "sim",
             &[

@@ -7,6 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::codec::{FieldReader, FieldWriter, key_in_db};
+use super::queue_rules::default_dead_letter_key;
 use super::{Row, TableId};
 use crate::base::reply::Reply;
 use crate::base::stamp::NEVER;
@@ -166,8 +167,8 @@ impl State {
         let row = self.delete_row(TableId::PendingJobs, row_key)?;
         let job = PendingJob::decode(&row)?;
         let rule = self.queue_rule(job.db, job.key);
-        let dead_letter = rule.and_then(|rule| rule.dead_letter);
-        let dead_letter = dead_letter.map_or_else(|| [job.key, b":dead"].concat(), <[u8]>::to_vec);
+        let dead_letter =
+            rule.map_or_else(|| default_dead_letter_key(job.key), |it| it.dead_letter_key(job.key));
         let has_retries = rule.is_none_or(|rule| job.deliveries <= rule.retries);
         let has_dead_letter_list = self.can_hold::<List>(job.db, &dead_letter);
         if self.can_hold::<List>(job.db, job.key) && (has_retries || !has_dead_letter_list) {

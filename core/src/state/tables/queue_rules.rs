@@ -22,11 +22,21 @@ pub(crate) struct QueueRule<'a> {
     pub(crate) dead_letter: Option<&'a [u8]>,
 }
 
+/// Returns the key of a queue's dead-letter list if no rule names another one.
+pub(super) fn default_dead_letter_key(queue: &[u8]) -> Vec<u8> {
+    [queue, b":dead"].concat()
+}
+
 impl<'a> QueueRule<'a> {
     fn decode(key: &'a [u8], value: &'a [u8]) -> Option<Self> {
         let ((db, pattern), mut fields) = (split_db(key)?, FieldReader::new(value));
         let (timeout_ms, retries) = (fields.number()?, fields.number()?);
         Some(Self { db, pattern, timeout_ms, retries, dead_letter: fields.bytes() })
+    }
+
+    /// Returns the key of the dead-letter list for the queue at `key`.
+    pub(crate) fn dead_letter_key(&self, key: &[u8]) -> Vec<u8> {
+        self.dead_letter.map_or_else(|| default_dead_letter_key(key), <[u8]>::to_vec)
     }
 
     /// Returns the command that defines the rule.

@@ -24,7 +24,7 @@ use crate::info::{self, NodeView};
 use crate::stats::Counter;
 
 /// A request from the HTTP thread for a report. It holds the channel for the response.
-pub struct ReportRequest(pub(super) oneshot::Sender<NodeReport>);
+pub(super) struct ReportRequest(pub(super) oneshot::Sender<NodeReport>);
 
 /// The state of the node, as reported by the event loop.
 pub(super) struct NodeReport {
@@ -50,7 +50,7 @@ pub(super) struct NodeReport {
 }
 
 /// Responds to report requests until the HTTP thread closes the channel.
-pub(crate) async fn serve_reports(
+pub(super) async fn serve_reports(
     event_loop: SharedEventLoop,
     mut requests: mpsc::Receiver<ReportRequest>,
 ) {

@@ -107,6 +107,11 @@ impl Credentials {
         Ok(Box::new(move || *lock(&loaded) = new))
     }
 
+    /// Returns the acceptor for client connections, or `None` if clients do not use TLS.
+    pub(crate) fn client_acceptor(&self) -> Option<TlsAcceptor> {
+        self.current().clients
+    }
+
     /// Returns the active TLS contexts.
     pub(in crate::os) fn current(&self) -> TlsContexts {
         lock(&self.loaded).tls.clone()

@@ -1,0 +1,64 @@
+// Keeps a page up to date: loads it again and changes only what differs, so that the focus, the
+// selection and the scroll position stay. The server renders all HTML, and the pages also work
+// without this script.
+"use strict";
+
+const content = document.querySelector("#content[data-refresh]");
+const updates = document.querySelector("#updates");
+const offline = document.querySelector("#offline");
+let isLeaving = false;
+
+function update(current, next) {
+  if (current.nodeName !== next.nodeName) {
+    current.replaceWith(next);
+  } else if (current.nodeType !== Node.ELEMENT_NODE) {
+    if (current.nodeValue !== next.nodeValue) current.nodeValue = next.nodeValue;
+  } else {
+    for (const name of current.getAttributeNames()) {
+      if (!next.hasAttribute(name)) current.removeAttribute(name);
+    }
+    for (const { name, value } of next.attributes) {
+      if (current.getAttribute(name) !== value) current.setAttribute(name, value);
+    }
+    const before = [...current.childNodes];
+    const after = [...next.childNodes];
+    after.forEach((child, index) => (before[index] ? update(before[index], child) : current.append(child)));
+    before.slice(after.length).forEach((child) => child.remove());
+  }
+}
+
+function account(page) {
+  return page.querySelector(".account input").value;
+}
+
+function refresh() {
+  if (document.hidden || !updates.checked || isLeaving) return schedule();
+  // Unlike fetch, XMLHttpRequest parses HTML without an exception to the content security policy.
+  const request = new XMLHttpRequest();
+  request.open("GET", location.href);
+  request.responseType = "document";
+  request.timeout = 6000;
+  request.onloadend = () => {
+    const next = request.response?.querySelector("#content");
+    if (next && account(request.response) === account(document)) {
+      update(content, next);
+    } else if (!isLeaving && (next || request.responseURL.endsWith("/login"))) {
+      return location.reload(); // the session has ended
+    }
+    offline.hidden = Boolean(next) || isLeaving;
+    content.classList.toggle("outdated", !offline.hidden);
+    schedule();
+  };
+  request.send();
+}
+
+function schedule() {
+  setTimeout(refresh, Number(content.dataset.refresh));
+}
+
+if (content) {
+  // A refresh would take the message that is meant for the page after the form.
+  addEventListener("submit", () => (isLeaving = true));
+  addEventListener("pageshow", () => (isLeaving = false));
+  schedule();
+}

@@ -1,0 +1,69 @@
+//! Why a page, or a part of one, cannot be shown.
+
+use axum::http::StatusCode;
+
+use crate::ports::ConnectError;
+
+/// The result of a step that builds a page.
+pub(crate) type Result<T> = std::result::Result<T, Failure>;
+
+/// A reason that the console shows in place of content.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    /// The node replied to a command with this error.
+    #[error("{0}")]
+    Reply(String),
+    /// The node does not allow this browser to connect.
+    #[error("{0}")]
+    Refused(String),
+    #[error("{0}")]
+    Unreachable(String),
+    #[error(
+        "The node did not reply in time. It may be running a long command, or waiting for a \
+         majority of the nodes."
+    )]
+    Timeout,
+    #[error("The node does not accept this user name and password, or the user is disabled.")]
+    Credentials,
+    #[error("The reply is too large for the console. Read it with a Redis client.")]
+    TooLarge,
+}
+
+impl Failure {
+    /// Whether the user's ACL rules forbid a command.
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(self, Self::Reply(text) if text.starts_with("NOPERM"))
+    }
+
+    pub(crate) fn title(&self) -> &'static str {
+        match self {
+            Self::Reply(_) if self.is_denied() => "No permission",
+            Self::Reply(text) if text.starts_with("LOADING") => "The node is not ready",
+            Self::Reply(text) if text.starts_with("ERR unknown command") => {
+                "A command is renamed or disabled"
+            }
+            Self::Reply(_) => "The node returned an error",
+            Self::Refused(_) => "Access refused",
+            Self::Unreachable(_) | Self::Timeout => "The node is unavailable",
+            Self::Credentials => "Login failed",
+            Self::TooLarge => "Too large to show",
+        }
+    }
+
+    pub(crate) fn status(&self) -> StatusCode {
+        match self {
+            Self::Refused(_) | Self::Credentials => StatusCode::FORBIDDEN,
+            _ if self.is_denied() => StatusCode::FORBIDDEN,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+}
+
+impl From<ConnectError> for Failure {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::Refused(text) => Self::Refused(text),
+            ConnectError::Unreachable(text) => Self::Unreachable(text),
+        }
+    }
+}

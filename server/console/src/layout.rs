@@ -1,0 +1,196 @@
+//! The frame around every page, and the elements that several pages share.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Redirect, Response};
+use maud::{DOCTYPE, Markup, html};
+
+use crate::failure::{Failure, Result};
+use crate::visit::{Reader, Visit};
+
+/// The path and the label of each entry in the navigation.
+const TABS: [(&str, &str); 5] = [
+    ("/", "Cluster"),
+    ("/keys", "Keys"),
+    ("/locks", "Locks and queues"),
+    ("/clients", "Clients"),
+    ("/history", "History"),
+];
+
+/// The fixed properties of a page.
+pub(crate) struct Page {
+    /// The path of the navigation entry that the page belongs to.
+    pub(crate) tab: &'static str,
+    pub(crate) title: &'static str,
+    /// How often the browser loads the content again, if it does.
+    pub(crate) refresh: Option<Duration>,
+}
+
+impl Page {
+    /// Builds the response. `controls` is not refreshed, so it can hold what the user is typing.
+    pub(crate) fn render(
+        &self,
+        visit: &Visit,
+        controls: &Markup,
+        content: Result<Markup>,
+    ) -> Response {
+        let (status, content) = match content {
+            Ok(content) => (StatusCode::OK, content),
+            Err(Failure::Credentials) => {
+                visit.access.console.sessions.remove(&visit.session.id);
+                return Redirect::to("/login").into_response();
+            }
+            Err(failure) => (failure.status(), html! { .card { (problem(&failure)) } }),
+        };
+        let notice = visit.session.state().notice.take();
+        let body = html! {
+            a.skip href="#main" { "Skip to content" }
+            (self.header(visit))
+            main #main {
+                .title {
+                    h1 { (self.title) }
+                    (controls)
+                    @if self.refresh.is_some() {
+                        label.toggle { input #updates type="checkbox" checked; "Live updates" }
+                    }
+                }
+                #offline .banner.bad role="alert" hidden {
+                    "The console does not respond, so this page is out of date. Trying again."
+                }
+                @match notice {
+                    Some(Ok(text)) => p.banner role="status" { (text) },
+                    Some(Err(text)) => p.banner.bad role="alert" { (text) },
+                    None => {}
+                }
+                #content data-refresh=[self.refresh.map(|it| it.as_millis())] { (content) }
+            }
+        };
+        (status, document(self.title, &body)).into_response()
+    }
+
+    fn header(&self, visit: &Visit) -> Markup {
+        html! {
+            header {
+                a.brand href="/" { (brand()) }
+                nav aria-label="Pages" {
+                    @for (path, label) in TABS {
+                        a href=(path) aria-current=[(path == self.tab).then_some("page")] { (label) }
+                    }
+                }
+                form.account method="post" action="/logout" {
+                    (form_token(visit))
+                    span.muted { "User " strong { bdi { (visit.session.user()) } } }
+                    @if visit.session.credentials.is_some() {
+                        button { "Log out" }
+                    } @else {
+                        a.button href="/login" { "Log in" }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn brand() -> Markup {
+    html! { img src="/icon.svg" alt="" width="24" height="24"; "Steadfast" }
+}
+
+fn document(title: &str, body: &Markup) -> Markup {
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title) " · Steadfast" }
+                link rel="icon" href="/icon.svg";
+                link rel="stylesheet" href="/console.css";
+                script src="/console.js" defer {}
+            }
+            body { (body) }
+        }
+    }
+}
+
+/// Builds a page without navigation, for a browser that has no session.
+pub(crate) fn dialog(status: StatusCode, title: &str, content: &Markup) -> Response {
+    let body = html! {
+        main.dialog { p.brand { (brand()) } .card { h1 { (title) } (content) } }
+    };
+    (status, document(title, &body)).into_response()
+}
+
+pub(crate) fn failure_dialog(failure: &Failure) -> Response {
+    let content = html! { p { (failure) } a.button href="/" { "Try again" } };
+    dialog(failure.status(), failure.title(), &content)
+}
+
+pub(crate) async fn not_found() -> Response {
+    let content = html! {
+        p { "Besides the console, a node serves /metrics, /healthz and /readyz." }
+        a.button href="/" { "Open the console" }
+    };
+    dialog(StatusCode::NOT_FOUND, "Page not found", &content)
+}
+
+/// The hidden field that shows that a form comes from the session's own pages.
+pub(crate) fn form_token(visit: &Visit) -> Markup {
+    html! { input type="hidden" name="token" value=(visit.session.form_token); }
+}
+
+pub(crate) fn problem(failure: &Failure) -> Markup {
+    html! { .empty.problem { strong { (failure.title()) } p { (failure) } } }
+}
+
+pub(crate) fn empty(title: &str, advice: &str) -> Markup {
+    html! { .empty { strong { (title) } p { (advice) } } }
+}
+
+/// A titled part of a page. A failure affects only this part.
+pub(crate) fn section(title: &str, note: &str, content: Result<Markup>) -> Markup {
+    html! {
+        section.card aria-label=(title) {
+            .heading { h2 { (title) } span.muted { (note) } }
+            (content.unwrap_or_else(|failure| problem(&failure)))
+        }
+    }
+}
+
+/// A table that scrolls sideways in a narrow window. A heading that begins with `>` belongs to a
+/// column of numbers.
+pub(crate) fn table(headings: &[&str], rows: &Markup) -> Markup {
+    html! {
+        .scroll tabindex="0" {
+            table {
+                thead { tr {
+                    @for heading in headings {
+                        th.number[heading.starts_with('>')] scope="col" {
+                            (heading.trim_start_matches('>'))
+                        }
+                    }
+                } }
+                tbody { (rows) }
+            }
+        }
+    }
+}
+
+/// A row of labelled values.
+pub(crate) fn summary(items: &[(&str, String)]) -> Markup {
+    html! {
+        dl.card.summary { @for (label, value) in items { div { dt { (label) } dd { (value) } } } }
+    }
+}
+
+/// Warns that the page shows a node's own copy of the data, if it does.
+pub(crate) fn staleness(reader: &Reader) -> Markup {
+    html! {
+        @if reader.is_stale {
+            p.banner.warn {
+                strong { "No leader. " }
+                "This page shows one node's copy of the data, which may be out of date."
+            }
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The web console. It is only a Redis client: each request opens a connection, logs in as the
+//! session's ACL user, and renders the replies as HTML. The caller supplies the connections
+//! ([`Connector`]) and serves the [`router`].
+//!
+//! `guard` rejects requests that another site may have caused, `sessions` remembers logins, `visit`
+//! connects a request to a node, and `pages` renders. See docs/console.md.
+
+mod charts;
+mod failure;
+mod guard;
+mod info;
+mod layout;
+mod pages;
+mod ports;
+mod resp;
+mod sessions;
+mod survey;
+mod text;
+mod visit;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::http::header::CONTENT_TYPE;
+use axum::middleware::from_fn_with_state;
+use axum::routing::{get, post};
+
+pub use ports::{
+    Browser, ConnectError, Connecting, Connector, DemoReport, NodeAction, NodeState, Stream,
+    Supervisor,
+};
+
+use pages::{clients, cluster, history, keys, locks, login, value};
+use visit::Console;
+
+/// The largest form that the console reads.
+const FORM_BYTES_MAX: usize = 8 << 10;
+
+/// Returns the routes of the console. Each request must carry a [`Browser`] extension. `hosts`
+/// lists the host names that browsers may use in addition to `localhost` and IP addresses,
+/// separated by spaces.
+pub fn router(connector: impl Connector, hosts: &str) -> Router {
+    let console = Arc::new(Console::new(connector));
+    let asset = |kind: &'static str, text: &'static str| {
+        get(move || async move { ([(CONTENT_TYPE, kind)], text) })
+    };
+    Router::new()
+        .route("/", get(cluster::show))
+        .route("/keys", get(keys::show))
+        .route("/key", get(value::show))
+        .route("/locks", get(locks::show))
+        .route("/clients", get(clients::show))
+        .route("/history", get(history::show))
+        .route("/transfer", post(cluster::transfer))
+        .route("/process", post(cluster::control))
+        .route("/logout", post(login::log_out))
+        .route_layer(from_fn_with_state(Arc::clone(&console), login::require_session))
+        .route("/login", get(login::show).post(login::log_in))
+        .route("/console.css", asset("text/css", include_str!("../assets/console.css")))
+        .route("/console.js", asset("text/javascript", include_str!("../assets/console.js")))
+        .route("/icon.svg", asset("image/svg+xml", include_str!("../assets/icon.svg")))
+        .fallback(layout::not_found)
+        .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
+        .layer(from_fn_with_state(Arc::<str>::from(hosts), guard::check))
+        .with_state(console)
+}

@@ -1,0 +1,136 @@
+//! The page of one node's clients and slow log. It does not refresh itself, because the cost of
+//! `CLIENT LIST` grows with the number of clients.
+
+use std::cmp::Reverse;
+
+use axum::Extension;
+use axum::extract::Query;
+use axum::response::Response;
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use crate::failure::Result;
+use crate::info::attribute;
+use crate::layout::{Page, empty, section, summary, table};
+use crate::resp::Value;
+use crate::text::{self, ago, binary, count, duration, shortened};
+use crate::visit::{Node, Visit};
+
+const PAGE: Page = Page { tab: "/clients", title: "Clients and slow log", refresh: None };
+/// With more clients than this, the page asks before it lists them.
+const UNCONFIRMED_CLIENTS_MAX: u64 = 2000;
+const SHOWN_CLIENTS_MAX: usize = 200;
+const SLOW_COMMANDS_MAX: &[u8] = b"50";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct ClientsQuery {
+    /// The node to ask, in a development cluster.
+    node: Option<u64>,
+    /// Whether to list the clients even if there are many.
+    all: bool,
+}
+
+pub(crate) async fn show(
+    Extension(visit): Extension<Visit>,
+    Query(query): Query<ClientsQuery>,
+) -> Response {
+    PAGE.render(&visit, &html! {}, content(&visit, &query).await)
+}
+
+async fn content(visit: &Visit, query: &ClientsQuery) -> Result<Markup> {
+    let mut reader = visit.open(query.node, 0).await?;
+    let info = reader.info.as_ref().ok();
+    let id = info.map(|info| info.node_id());
+    let connected = info.map_or(0, |info| info.number("connected_clients"));
+    let clients = if connected > UNCONFIRMED_CLIENTS_MAX && !query.all {
+        Ok(html! {
+            .empty {
+                strong { (count(connected)) " clients are connected" }
+                p { "Listing this many clients delays other commands for a moment." }
+                a.button href={ "/clients?all=true&node=" (id.unwrap_or(0)) } { "List them" }
+            }
+        })
+    } else {
+        client_table(&mut reader.node).await
+    };
+    let slow_log = reader.node.call(&[b"SLOWLOG", b"GET", SLOW_COMMANDS_MAX]).await;
+    let targets: Vec<u64> = visit.access.targets().into_iter().flatten().collect();
+    Ok(html! {
+        @if targets.len() > 1 {
+            nav.switcher aria-label="Nodes" {
+                @for target in targets {
+                    a.button href={ "/clients?node=" (target) }
+                        aria-current=[(id == Some(target)).then_some("true")] { "Node " (target) }
+                }
+            }
+        }
+        @if let Some(info) = info {
+            (summary(&[
+                ("Node", info.node_id().to_string()),
+                ("Connected", count(connected)),
+                ("Blocked", count(info.number("blocked_clients"))),
+                ("Subscribed", count(info.number("pubsub_clients"))),
+                ("Limit", count(info.number("maxclients"))),
+            ]))
+        }
+        (section("Slow log", "Newest first", slow_log.map(|log| slow_table(&log))))
+        (section("Clients", "Largest memory use first", clients))
+    })
+}
+
+async fn client_table(node: &mut Node) -> Result<Markup> {
+    let reply = node.call(&[b"CLIENT", b"LIST"]).await?;
+    let list = reply.text();
+    let number =
+        |client: &str, name: &str| attribute(client, ' ', name).parse::<u64>().unwrap_or(0);
+    let mut clients: Vec<&str> = list.lines().collect();
+    clients.sort_by_cached_key(|client| Reverse(number(client, "tot-mem")));
+    let rows = html! {
+        @for client in clients.iter().take(SHOWN_CLIENTS_MAX) {
+            @let field = |name| attribute(client, ' ', name);
+            @let short = |name| binary(&field(name).as_bytes()[..field(name).len().min(100)]);
+            tr {
+                td.index { (field("id")) }
+                td.index { (field("addr")) }
+                td.key { (short("name")) }
+                td { (short("user")) }
+                td {
+                    span.data { (field("cmd").replace('|', " ")) }
+                    @if field("flags").contains('b') { " " span.tag { "blocked" } }
+                }
+                @for name in ["age", "idle"] {
+                    td.number { @match number(client, name) { 0 => "0 s", it => (duration(it * 1000)), } }
+                }
+                td.number { (text::bytes(number(client, "tot-mem"))) }
+            }
+        }
+    };
+    Ok(html! {
+        (table(&["ID", "Address", "Name", "User", "Last command", ">Age", ">Idle", ">Memory"], &rows))
+        @if clients.len() > SHOWN_CLIENTS_MAX {
+            p.note { "Showing " (SHOWN_CLIENTS_MAX) " of " (count(clients.len() as u64)) " clients." }
+        }
+    })
+}
+
+fn slow_table(log: &Value) -> Markup {
+    if log.items().is_empty() {
+        return empty(
+            "No slow commands",
+            "Commands appear here if they exceed slowlog-log-slower-than.",
+        );
+    }
+    let rows = html! {
+        @for entry in log.items() {
+            @let [time, micros] = [1, 2].map(|index| entry.at(index).number().unwrap_or(0));
+            tr {
+                td.key { @for argument in entry.at(3).items() { (shortened(argument, 200)) " " } }
+                td.index { (entry.at(4).text()) }
+                td.number { (format!("{:.1} ms", micros as f64 / 1000.0)) }
+                td.number { (ago(time * 1000)) }
+            }
+        }
+    };
+    table(&["Command", "Client", ">Duration", ">When"], &rows)
+}

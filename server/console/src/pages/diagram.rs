@@ -1,0 +1,62 @@
+//! Draws the nodes on a circle, with a line from the leader to each other node. A node keeps its
+//! position, so an election is visible as a change of color and lines.
+
+use std::f64::consts::TAU;
+
+use maud::{Markup, html};
+
+use crate::survey::{Health, Member, Survey};
+
+/// Returns the label of a node's condition, and the style class for it.
+pub(super) const fn describe(health: Health) -> (&'static str, &'static str) {
+    match health {
+        Health::Healthy => ("Healthy", "good"),
+        Health::Loading => ("Catching up", "warn"),
+        Health::Diverged => ("Diverged", "bad"),
+        Health::Paused => ("Paused", "warn"),
+        Health::Stopped => ("Stopped", "bad"),
+        Health::Unreachable => ("Unreachable", "bad"),
+    }
+}
+
+pub(super) fn render(survey: &Survey) -> Markup {
+    let count = survey.members.len();
+    let position = |index: usize| {
+        let angle = TAU * index as f64 / count as f64;
+        let (radius, center_y): (f64, f64) = match count {
+            1 => (0.0, 115.0),
+            3 => (76.0, 134.0),
+            _ => (68.0, 115.0),
+        };
+        let (x, y) = (1.45 * radius * angle.sin(), radius * angle.cos());
+        ((160.0 + x).round(), (center_y - y).round())
+    };
+    let nodes: Vec<(&Member, (f64, f64))> =
+        survey.members.iter().zip((0..count).map(position)).collect();
+    let is_leader = |member: &Member| survey.leader.is_some_and(|(id, _)| id == member.id);
+    let leader = nodes.iter().find(|(member, _)| is_leader(member));
+    let size: i32 = if count > 5 { 17 } else { 26 };
+    html! {
+        // The table beside the diagram has the same information.
+        svg.diagram viewBox="0 0 320 230" aria-hidden="true" {
+            g {
+                @if let Some((_, (from_x, from_y))) = leader {
+                    @for (member, (x, y)) in nodes.iter().filter(|(it, _)| !is_leader(it)) {
+                        line.down[!member.health.is_up()] x1=(from_x) y1=(from_y) x2=(x) y2=(y) {}
+                    }
+                }
+            }
+            @for (member, (x, y)) in &nodes {
+                @let (condition, tone) = describe(member.health);
+                g class={ "node " (if is_leader(member) { "leader" } else { tone }) }
+                    transform={ "translate(" (x) " " (y) ")" } {
+                    circle r=(size) {}
+                    text.id y="6" { (member.id) }
+                    text y=(if *y < 115.0 { -size - 9 } else { size + 18 }) {
+                        (member.role.unwrap_or(condition))
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The History page: how far back a node can restore its data, and how to undo each flush. It only
+//! shows the commands, because a restore reads the node's files, which no Redis client may do.
+
+use std::time::Duration;
+
+use axum::Extension;
+use axum::response::Response;
+use maud::{Markup, html};
+
+use crate::failure::Result;
+use crate::info::Info;
+use crate::layout::{Page, empty, section, summary};
+use crate::resp::Value;
+use crate::text::{self, ago, date, plural};
+use crate::visit::Visit;
+
+const PAGE: Page =
+    Page { tab: "/history", title: "History", refresh: Some(Duration::from_secs(5)) };
+
+pub(crate) async fn show(Extension(visit): Extension<Visit>) -> Response {
+    PAGE.render(&visit, &html! {}, content(&visit).await)
+}
+
+async fn content(visit: &Visit) -> Result<Markup> {
+    let mut reader = visit.open(None, 0).await?;
+    let info = reader.info?;
+    if info.number("aof_enabled") == 0 {
+        let advice = "It runs without persistence, so it cannot restore past data.";
+        return Ok(html! { .card { (empty("This node keeps no history", advice)) } });
+    }
+    let setting = reader.node.call(&[b"CONFIG", b"GET", b"dir"]).await.unwrap_or(Value::Nil);
+    let dir = match setting.field("dir") {
+        Value::Nil => "DIR".to_owned(),
+        dir => shell_quote(&dir.text()),
+    };
+    let restore = format!("steadfast restore --dir {dir} --port {}", info.number("tcp_port"));
+    let events = reader.node.call(&[b"INSPECT", b"EVENTS"]).await;
+    let oldest = match info.number("history_oldest_time") {
+        0 => text::UNKNOWN.to_owned(),
+        seconds => date(seconds * 1000),
+    };
+    let other_points = html! {
+        .prose {
+            p {
+                "List the exact ranges, which can have gaps, and the flushes from before node "
+                (info.node_id()) " last started:"
+            }
+            (command(&format!("steadfast history list --dir {dir}")))
+            p { "Restore the keys that match a pattern as they were at an entry or a time:" }
+            (command(&format!("{restore} --to POINT --match 'PATTERN'")))
+        }
+    };
+    let machine = format!("Run the commands on the machine of node {}", info.node_id());
+    Ok(html! {
+        (summary(&[
+            ("Recoverable from", oldest),
+            ("Up to", format!("Now (entry {})", info.number("raft_applied_index"))),
+            ("History on disk", text::bytes(info.number("history_bytes") + info.number("log_bytes"))),
+        ]))
+        (section("Flushes", &machine, events.map(|events| flushes(&events, &info, &restore))))
+        (section("Other points in time", "", Ok(other_points)))
+    })
+}
+
+fn flushes(events: &Value, info: &Info, restore: &str) -> Markup {
+    let is_flush = |event: &&Value| event.field("event").bytes().starts_with(b"flush");
+    let flushes: Vec<&Value> = events.items().iter().filter(is_flush).collect();
+    if flushes.is_empty() {
+        return empty(
+            "No recent flushes",
+            "A FLUSHALL or FLUSHDB appears here with the command that undoes it.",
+        );
+    }
+    html! {
+        @for flush in flushes {
+            @let name = flush.field("event").text().to_uppercase();
+            @let [time, index, keys] =
+                ["time", "index", "keys"].map(|name| flush.field(name).number().unwrap_or(0));
+            .prose.flush {
+                p {
+                    strong { (name) " removed " (plural(keys, "key", "keys")) }
+                    span.muted { " at entry " (index) ", " (ago(time)) }
+                }
+                @if time.div_ceil(1000) < info.number("history_oldest_time") {
+                    p.muted { "This flush is older than the history, so this node cannot undo it." }
+                } @else {
+                    @let db = if name == "FLUSHDB" { " --db DB" } else { "" };
+                    (command(&format!("{restore} --to before-flush:{index} --missing-only{db}")))
+                    p.muted {
+                        "This restores the flushed keys and keeps later writes. "
+                        @if !db.is_empty() { "Replace DB with the number of the flushed database." }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn command(line: &str) -> Markup {
+    html! { pre.command { code { (line) } } }
+}
+
+fn shell_quote(text: &str) -> String {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}

@@ -1,0 +1,155 @@
+//! Logging in and out, and the check that a request has a session.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::extract::{Request, State};
+use axum::http::header::SET_COOKIE;
+use axum::http::{HeaderMap, Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::{Extension, Form};
+use maud::html;
+use serde::Deserialize;
+
+use crate::failure::Failure;
+use crate::guard::{authority, header};
+use crate::layout::{dialog, failure_dialog};
+use crate::ports::Browser;
+use crate::sessions::Credentials;
+use crate::visit::{Access, Console, Visit};
+
+/// The name and the attributes of the session cookie.
+struct Cookie {
+    /// Includes the port, because browsers share cookies between the ports of a host.
+    name: String,
+    is_secure: bool,
+}
+
+impl Cookie {
+    fn new(headers: &HeaderMap, browser: Browser) -> Self {
+        let port = authority(headers).and_then(|authority| authority.port_u16()).unwrap_or(0);
+        let has_tls_proxy = header(headers, "origin").is_some_and(|it| it.starts_with("https:"));
+        Self { name: format!("steadfast-{port}"), is_secure: browser.is_tls || has_tls_proxy }
+    }
+
+    fn read<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+        // Other programs on the same host may have set cookies that are not ASCII.
+        let cookies = headers.get("cookie")?.as_bytes().split(|byte| *byte == b';');
+        let mut cookies = cookies.filter_map(|cookie| str::from_utf8(cookie).ok());
+        cookies.find_map(|cookie| cookie.trim().strip_prefix(&self.name)?.strip_prefix('='))
+    }
+
+    fn attach(&self, id: &str, response: impl IntoResponse) -> Response {
+        let secure = if self.is_secure { "; Secure" } else { "" };
+        let cookie = format!("{}={id}; Path=/; HttpOnly; SameSite=Strict{secure}", self.name);
+        ([(SET_COOKIE, cookie)], response).into_response()
+    }
+}
+
+/// Adds a [`Visit`] to a request that has a session. Like a Redis client, a browser needs no login
+/// if the user `default` has no password.
+pub(crate) async fn require_session(
+    State(console): State<Arc<Console>>,
+    Extension(browser): Extension<Browser>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let (cookie, ip) = (Cookie::new(request.headers(), browser), browser.address.ip());
+    let access = Access::new(Arc::clone(&console), browser);
+    let id = cookie.read(request.headers());
+    if let Some(session) = id.and_then(|id| console.sessions.find(id, ip, Instant::now())) {
+        request.extensions_mut().insert(Visit { access, session });
+        return next.run(request).await;
+    }
+    if request.method() != Method::GET {
+        return Redirect::to("/login").into_response();
+    }
+    match access.check_login(None).await {
+        Ok(()) => {
+            let session = console.sessions.create(None, ip, Instant::now());
+            request.extensions_mut().insert(Visit { access, session: Arc::clone(&session) });
+            cookie.attach(&session.id, next.run(request).await)
+        }
+        Err(Failure::Credentials) => Redirect::to("/login").into_response(),
+        Err(failure) => failure_dialog(&failure),
+    }
+}
+
+/// Asks for a password only if the node would admit this browser, so that nobody sends one over a
+/// connection that should have used TLS.
+pub(crate) async fn show(
+    State(console): State<Arc<Console>>,
+    Extension(browser): Extension<Browser>,
+) -> Response {
+    match Access::new(console, browser).check_login(None).await {
+        Ok(()) | Err(Failure::Credentials) => form("default", None),
+        Err(failure) => failure_dialog(&failure),
+    }
+}
+
+#[derive(Deserialize)]
+pub(crate) struct LoginForm {
+    user: String,
+    password: String,
+}
+
+pub(crate) async fn log_in(
+    State(console): State<Arc<Console>>,
+    Extension(browser): Extension<Browser>,
+    headers: HeaderMap,
+    Form(LoginForm { user, password }): Form<LoginForm>,
+) -> Response {
+    let credentials = Credentials { user, password };
+    let access = Access::new(Arc::clone(&console), browser);
+    if let Err(failure) = access.check_login(Some(&credentials)).await {
+        return form(&credentials.user, Some(&failure));
+    }
+    let cookie = Cookie::new(&headers, browser);
+    if let Some(previous) = cookie.read(&headers) {
+        console.sessions.remove(previous);
+    }
+    let session = console.sessions.create(Some(credentials), browser.address.ip(), Instant::now());
+    cookie.attach(&session.id, Redirect::to("/"))
+}
+
+#[derive(Deserialize)]
+pub(crate) struct LogoutForm {
+    token: String,
+}
+
+pub(crate) async fn log_out(
+    Extension(visit): Extension<Visit>,
+    Form(LogoutForm { token }): Form<LogoutForm>,
+) -> Response {
+    if !visit.session.accepts_form(&token) {
+        return outdated_form();
+    }
+    visit.access.console.sessions.remove(&visit.session.id);
+    Redirect::to("/login").into_response()
+}
+
+/// The response to a form that lacks the session's token.
+pub(super) fn outdated_form() -> Response {
+    let text = "The form does not belong to this session. Nothing was changed.";
+    failure_dialog(&Failure::Refused(text.to_owned()))
+}
+
+fn form(user: &str, failure: Option<&Failure>) -> Response {
+    let content = html! {
+        p.muted { "Use an ACL user of this cluster. The console can do only what that user can." }
+        @if let Some(failure) = failure { p.banner.bad role="alert" { (failure) } }
+        form.login method="post" action="/login" {
+            label {
+                "User"
+                input name="user" value=(user) autocomplete="username" autocapitalize="none" required;
+            }
+            label {
+                "Password"
+                input name="password" type="password" autocomplete="current-password" autofocus;
+            }
+            button.primary { "Log in" }
+        }
+    };
+    dialog(failure.map_or(StatusCode::OK, Failure::status), "Log in", &content)
+}

@@ -1,0 +1,160 @@
+//! Searches the keys in short steps, so that other clients never wait long. One page examines a
+//! limited number of keys, however many the database has.
+
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use crate::failure::Result;
+use crate::resp::Value;
+use crate::text::{self, count, escape, unescape, url};
+use crate::visit::{Node, Reader};
+
+/// A page ends once it has this many keys. Its last step may add more.
+const PAGE_KEYS: u64 = 50;
+/// The most keys that one command examines.
+const STEP_KEYS_MAX: u64 = 1000;
+/// How much of a key's name a list shows.
+const NAME_BYTES_MAX: usize = 200;
+
+/// The parameters of a page that searches keys.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Search {
+    pub(super) db: u16,
+    pattern: String,
+    pub(super) cursor: u64,
+}
+
+/// The command that runs the steps of a search.
+#[derive(Clone, Copy)]
+pub(super) enum Scan {
+    AllKeys,
+    LocksAndQueues,
+}
+
+/// The result of a search for one page.
+pub(super) struct Found {
+    pub(super) keys: Vec<Value>,
+    /// The cursor of the next page, or 0 if there is none.
+    pub(super) next: u64,
+    examined: u64,
+}
+
+impl Search {
+    pub(super) fn is_filtered(&self) -> bool {
+        !self.pattern.is_empty()
+    }
+
+    /// Returns the only key that can match, if the pattern has no wildcards.
+    pub(super) fn exact_key(&self) -> Option<Vec<u8>> {
+        let key = unescape(&self.pattern);
+        (!key.is_empty() && !key.iter().any(|byte| b"*?[\\".contains(byte))).then_some(key)
+    }
+
+    /// Examines about `keys_max` keys, or fewer if the page is full before that.
+    pub(super) async fn run(&self, node: &mut Node, scan: Scan, keys_max: u64) -> Result<Found> {
+        let pattern = if self.is_filtered() { unescape(&self.pattern) } else { b"*".to_vec() };
+        let mut found = Found { keys: Vec::new(), next: self.cursor, examined: 0 };
+        loop {
+            // Examine as many keys as should fill the page at the rate of matches so far.
+            let matches = found.keys.len() as u64;
+            let step =
+                ((PAGE_KEYS - matches) * (found.examined + 1) / (matches + 1)).min(STEP_KEYS_MAX);
+            let (cursor, count) = (found.next.to_string(), step.to_string());
+            let (cursor, count) = (cursor.as_bytes(), count.as_bytes());
+            let argv: &[&[u8]] = match scan {
+                Scan::AllKeys => &[b"SCAN", cursor, b"MATCH", &pattern, b"COUNT", count],
+                Scan::LocksAndQueues => &[b"INSPECT", b"SCAN", cursor, &pattern, count],
+            };
+            let reply = node.call(argv).await?;
+            found.next = reply.at(0).text().parse().unwrap_or(0);
+            found.keys.extend_from_slice(reply.at(1).items());
+            found.examined += step;
+            if found.next == 0 || found.keys.len() as u64 >= PAGE_KEYS || found.examined >= keys_max
+            {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// Renders the search form. It offers the databases that have keys, if `reader` knows them.
+    pub(super) fn form(&self, path: &str, reader: Option<&Reader>) -> Markup {
+        let info = reader.and_then(|reader| reader.info.as_ref().ok());
+        let databases = info.map(|info| {
+            let mut databases = info.key_counts();
+            databases.entry(self.db.into()).or_insert(0);
+            databases
+        });
+        html! {
+            form.search role="search" action=(path) {
+                input type="search" name="pattern" value=(self.pattern) aria-label="Key pattern"
+                    placeholder="Pattern, such as user:*" spellcheck="false" autocapitalize="none";
+                @if let Some(databases) = databases {
+                    select name="db" aria-label="Database" {
+                        @for (db, keys) in databases {
+                            option value=(db) selected[db == u64::from(self.db)] {
+                                "db " (db) " (" (text::plural(keys, "key", "keys")) ")"
+                            }
+                        }
+                    }
+                } @else {
+                    input type="number" name="db" value=(self.db) min="0" aria-label="Database" required;
+                }
+                button.primary { "Search" }
+            }
+        }
+    }
+
+    pub(super) fn pager(&self, path: &str, found: &Found) -> Markup {
+        let db = self.db.to_string();
+        let link = |cursor: u64| {
+            url(path, &[("db", &db), ("pattern", &self.pattern), ("cursor", &cursor.to_string())])
+        };
+        let note = match found.next {
+            0 => "End of the search.".to_owned(),
+            _ => format!("Examined {} keys. The database has more.", count(found.examined)),
+        };
+        pager(
+            &note,
+            (self.cursor != 0).then(|| link(0)),
+            (found.next != 0).then(|| link(found.next)),
+        )
+    }
+}
+
+/// Renders the links to the first and the next page. Renders nothing if there is only one page.
+pub(super) fn pager(note: &str, first: Option<String>, next: Option<String>) -> Markup {
+    html! {
+        @if first.is_some() || next.is_some() {
+            nav.pager aria-label="Paging" {
+                span.muted { (note) }
+                @if let Some(first) = first { a.button href=(first) { "First page" } }
+                @if let Some(next) = next { a.button href=(next) rel="next" { "Next page" } }
+            }
+        }
+    }
+}
+
+/// Whether the console has the whole name of a key, so that it can send commands for the key.
+pub(super) fn is_complete(key: &Value) -> bool {
+    key.bytes().len() == key.length()
+}
+
+/// Returns the URL of the page that shows a key's value.
+pub(super) fn key_url(db: u16, key: &Value) -> String {
+    url("/key", &[("db", &db.to_string()), ("name", &escape(key.bytes()))])
+}
+
+/// Shows the name of a key as a link to its value.
+pub(super) fn key_link(db: u16, key: &Value) -> Markup {
+    let name = text::shortened(key, NAME_BYTES_MAX);
+    html! {
+        @if is_complete(key) {
+            a href=(key_url(db, key)) {
+                @if key.length() == 0 { em { "empty name" } } @else { (name) }
+            }
+        } @else {
+            (name)
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Connects one HTTP request to a node. Every request gets new connections, so a change to a user,
+//! to protected mode or to the node's ports applies to the next request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+
+use crate::failure::{Failure, Result};
+use crate::info::Info;
+use crate::ports::{Browser, ConnectError, Connector, NodeState, Supervisor};
+use crate::resp::{Connection, Value};
+use crate::sessions::{Credentials, Session, Sessions};
+
+/// The most connections that the console has open at once, for all browsers together.
+const CONNECTIONS_MAX: usize = 16;
+/// How long a request may wait for nodes. The HTTP server closes a connection after five seconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The state that all requests share.
+pub(crate) struct Console {
+    connector: Box<dyn Connector>,
+    pub(crate) sessions: Sessions,
+    connections: Arc<Semaphore>,
+}
+
+impl Console {
+    pub(crate) fn new(connector: impl Connector) -> Self {
+        let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        Self { connector: Box::new(connector), sessions: Sessions::default(), connections }
+    }
+}
+
+/// A request's access to the nodes, before it has a session.
+#[derive(Clone)]
+pub(crate) struct Access {
+    pub(crate) console: Arc<Console>,
+    pub(crate) browser: Browser,
+    deadline: Instant,
+}
+
+impl Access {
+    pub(crate) fn new(console: Arc<Console>, browser: Browser) -> Self {
+        Self { console, browser, deadline: Instant::now() + REQUEST_TIMEOUT }
+    }
+
+    pub(crate) fn supervisor(&self) -> Option<&dyn Supervisor> {
+        self.console.connector.supervisor()
+    }
+
+    /// Returns the nodes to which a connection may succeed, as [`Connector::connect`] names them.
+    pub(crate) fn targets(&self) -> Vec<Option<u64>> {
+        let Some(supervisor) = self.supervisor() else { return vec![None] };
+        let nodes = supervisor.nodes().into_iter();
+        nodes.filter(|(_, state)| *state == NodeState::Running).map(|(id, _)| Some(id)).collect()
+    }
+
+    /// Checks that a node admits this browser with these credentials.
+    pub(crate) async fn check_login(&self, credentials: Option<&Credentials>) -> Result<()> {
+        let mut result = Err(no_node());
+        for target in self.targets() {
+            result = self.connect(target, credentials).await.map(drop);
+            if matches!(result, Ok(()) | Err(Failure::Credentials)) {
+                break;
+            }
+        }
+        result
+    }
+
+    async fn connect(&self, target: Option<u64>, login: Option<&Credentials>) -> Result<Node> {
+        let permit = Arc::clone(&self.console.connections).try_acquire_owned().map_err(|_| {
+            Failure::Unreachable("The console is serving too many requests. Try again.".to_owned())
+        })?;
+        let connecting = self.console.connector.connect(target, self.browser);
+        let stream =
+            timeout_at(self.deadline, connecting).await.map_err(|_| Failure::Timeout)??;
+        let mut connection = Connection::new(stream, self.deadline);
+        // If AUTH fails, the connection may still act as `default`, so it must not be used.
+        if let Some(Credentials { user, password }) = login {
+            let reply = connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await;
+            reply.map_err(classify_login_failure)?;
+        }
+        let reply = connection.call(&[b"CLIENT", b"SETNAME", b"steadfast-console"]).await;
+        match reply.map_err(classify_login_failure) {
+            // The user may lack this command, which is not needed.
+            Ok(_) | Err(Failure::Reply(_)) => Ok(Node { connection, _permit: permit }),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+fn classify_login_failure(failure: Failure) -> Failure {
+    match failure {
+        Failure::Reply(text) if text.starts_with("NOAUTH") || text.starts_with("WRONGPASS") => {
+            Failure::Credentials
+        }
+        Failure::Reply(text) if text.starts_with("DENIED") => ConnectError::from_reply(text).into(),
+        other => other,
+    }
+}
+
+/// The failure when the supervisor has no running node.
+pub(crate) fn no_node() -> Failure {
+    Failure::Unreachable("No node is running. Restart one on the Cluster page.".to_owned())
+}
+
+/// A connection that is logged in as the session's user.
+pub(crate) struct Node {
+    connection: Connection,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Node {
+    /// Runs one command. An error reply is returned as [`Failure::Reply`].
+    pub(crate) async fn call(&mut self, argv: &[&[u8]]) -> Result<Value> {
+        self.connection.call(argv).await
+    }
+
+    pub(crate) async fn info(&mut self) -> Result<Info> {
+        Ok(Info::parse(&self.call(&[b"INFO"]).await?.text()))
+    }
+}
+
+/// A connection for a page that shows data, with the status of its node.
+pub(crate) struct Reader {
+    pub(crate) node: Node,
+    /// Fails if the user may not run `INFO`.
+    pub(crate) info: Result<Info>,
+    /// Whether the connection reads the node's own copy, because there is no leader.
+    pub(crate) is_stale: bool,
+}
+
+/// A request with a valid session.
+#[derive(Clone)]
+pub(crate) struct Visit {
+    pub(crate) access: Access,
+    pub(crate) session: Arc<Session>,
+}
+
+impl Visit {
+    pub(crate) async fn connect(&self, target: Option<u64>) -> Result<Node> {
+        self.access.connect(target, self.session.credentials.as_ref()).await
+    }
+
+    /// Connects to the node `preferred` if it is running, or else to the first node that has loaded
+    /// its data, and selects the database `db`.
+    pub(crate) async fn open(&self, preferred: Option<u64>, db: u16) -> Result<Reader> {
+        let mut targets = self.access.targets();
+        targets.sort_by_key(|target| *target != preferred);
+        let mut result = Err(no_node());
+        for target in targets {
+            result = self.open_at(target, db).await;
+            let is_loading =
+                |it: &Reader| it.info.as_ref().is_ok_and(|it| it.number("loading") > 0);
+            if result.as_ref().is_ok_and(|reader| !is_loading(reader)) {
+                break;
+            }
+        }
+        result
+    }
+
+    async fn open_at(&self, target: Option<u64>, db: u16) -> Result<Reader> {
+        let mut node = self.connect(target).await?;
+        let info = node.info().await;
+        let has_no_leader = info.as_ref().is_ok_and(|info| info.number("raft_leader_id") == 0);
+        let is_stale =
+            has_no_leader && node.call(&[b"CLIENT", b"CONSISTENCY", b"STALE"]).await.is_ok();
+        if db != 0 {
+            node.call(&[b"SELECT", db.to_string().as_bytes()]).await?;
+        }
+        Ok(Reader { node, info, is_stale })
+    }
+}

@@ -1,0 +1,166 @@
+//! `INSPECT`: what the web console shows and no Redis command reports. Each subcommand has a
+//! bounded cost, and reads this node's copy of the state without contacting the leader.
+
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::glob;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+};
+
+use super::LocalHandler::{self, Plain};
+use super::help::help;
+use super::{Context, LocalOutcome};
+use crate::client::session::Session;
+use crate::stats::events::Event;
+
+/// The most keys that one call visits or returns.
+const COUNT_MAX: u64 = 1000;
+/// Longer key names are left out of the lists, so that a reply stays small.
+const KEY_BYTES_MAX: usize = 1024;
+
+const INVALID_COUNT: ReplyError = ReplyError::from_static("ERR count must be between 1 and 1000");
+
+const AWAITED: CommandSpec<LocalHandler> = CommandSpec {
+    name: "INSPECT|AWAITED",
+    arity: Arity::Exactly(3),
+    keys: Keys::None,
+    flags: flags!(ADMIN | NO_MULTI),
+    categories: categories!(),
+    handler: Plain(|session, node, argv| awaited(session, node, argv).into()),
+    summary: "Lists the keys that have blocked clients or pending jobs, on any node.",
+    syntax: "count",
+    since: "0.1.0",
+    complexity: "O(N) for N returned keys and pending jobs",
+};
+
+pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
+    group: CommandGroup::Server,
+    commands: &[
+        AWAITED,
+        CommandSpec {
+            name: "INSPECT|EVENTS",
+            arity: Arity::Exactly(2),
+            handler: Plain(events),
+            summary: "Lists the recent elections, snapshots and flushes that this node has seen.",
+            syntax: "",
+            complexity: "O(1)",
+            ..AWAITED
+        },
+        help("INSPECT|HELP", "0.1.0"),
+        CommandSpec {
+            name: "INSPECT|KEY",
+            keys: Keys::at(2, KeyFlags::RO_ACCESS),
+            handler: Plain(key),
+            summary: "Reports a key's fencing token, waiters, pending jobs and dead-letter list.",
+            syntax: "key",
+            complexity: "O(N) for N pending jobs in all queues",
+            ..AWAITED
+        },
+        CommandSpec {
+            name: "INSPECT|LAG",
+            arity: Arity::Exactly(2),
+            handler: Plain(lag),
+            summary: "Reports how many entries each node lacked when the leader was last asked, and \
+                 asks the leader again.",
+            syntax: "",
+            complexity: "O(N) for N nodes",
+            ..AWAITED
+        },
+        CommandSpec {
+            name: "INSPECT|SCAN",
+            arity: Arity::Exactly(5),
+            handler: Plain(|session, node, argv| scan(session, node, argv).into()),
+            summary: "Iterates like SCAN, but returns only lock-like keys, lists and streams.",
+            syntax: "cursor pattern count",
+            complexity: "O(N) for N visited keys",
+            ..AWAITED
+        },
+    ],
+};
+
+fn awaited(
+    session: &Session,
+    node: &Context<'_>,
+    argv: &[&[u8]],
+) -> Result<Reply<'static>, ReplyError> {
+    Ok(key_names(node.machine().awaited_keys(session.db, count(argv[2])?)))
+}
+
+fn events(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let describe = |(wall_ms, event)| {
+        let (name, numbers) = match event {
+            Event::Leader { node, term } => ("leader", vec![("node", node), ("term", term)]),
+            Event::LeaderLost { node, term } => {
+                ("leader-lost", vec![("node", node), ("term", term)])
+            }
+            Event::Snapshot { index } => ("snapshot", vec![("index", index)]),
+            Event::Flush { index, keys, is_flushall } => (
+                if is_flushall { "flushall" } else { "flushdb" },
+                vec![("index", index), ("keys", keys)],
+            ),
+        };
+        let numbers = numbers.into_iter().map(|(name, number)| (name, integer(number)));
+        let common = [("event", Reply::bulk_owned(name)), ("time", integer(wall_ms))];
+        map(common.into_iter().chain(numbers))
+    };
+    let events = node.front.stats.activity.events.recent();
+    LocalOutcome::Reply(Reply::Array(events.into_iter().map(describe).collect()))
+}
+
+fn key(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let usage = node.machine().key_usage(session.db, argv[2]);
+    let now = node.replica.log_time(&node.front.env);
+    LocalOutcome::Reply(map([
+        ("type", Reply::bulk_owned(usage.type_name.map_or("none", |it| it.name()))),
+        ("ttl", usage.expires_at.map_or(Reply::Nil, |at| integer(at.0.saturating_sub(now.0)))),
+        ("token", usage.fencing_token.map_or(Reply::Nil, integer)),
+        ("waiters", integer(usage.waiters as u64)),
+        ("pending", integer(usage.pending_jobs as u64)),
+        ("deadletter", usage.dead_letter.map_or(Reply::Nil, Reply::bulk_owned)),
+    ]))
+}
+
+/// Only the leader knows how far each member is. Replying with its previous answer keeps this
+/// command from waiting when there is no leader.
+fn lag(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    node.replica.raft().query_match_indexes();
+    let indexes = node.waits.match_indexes();
+    let newest = indexes.iter().map(|(_, index)| *index).max().unwrap_or(0);
+    let lags = indexes.iter().map(|(id, index)| (integer(*id), integer(newest - index)));
+    LocalOutcome::Reply(Reply::Map(lags.collect()))
+}
+
+fn scan(
+    session: &Session,
+    node: &Context<'_>,
+    argv: &[&[u8]],
+) -> Result<Reply<'static>, ReplyError> {
+    let cursor = unsigned(argv[2]).ok_or(ReplyError::from_static("ERR invalid cursor"))?;
+    let (pattern, count) = (argv[3], count(argv[4])?);
+    glob::check(pattern)?;
+    let (next, keys) = node.machine().scan_locks_and_queues(session.db, cursor, count, pattern);
+    Ok(Reply::Array(vec![Reply::bulk_owned(next.to_string()), key_names(keys)]))
+}
+
+fn unsigned(argument: &[u8]) -> Option<u64> {
+    str::from_utf8(argument).ok()?.parse().ok()
+}
+
+fn count(argument: &[u8]) -> Result<usize, ReplyError> {
+    let count = unsigned(argument).filter(|count| (1..=COUNT_MAX).contains(count));
+    count.map(|count| count as usize).ok_or(INVALID_COUNT)
+}
+
+fn key_names(keys: Vec<&[u8]>) -> Reply<'static> {
+    let short = keys.into_iter().filter(|key| key.len() <= KEY_BYTES_MAX);
+    Reply::Array(short.map(Reply::bulk_owned).collect())
+}
+
+fn integer(number: u64) -> Reply<'static> {
+    Reply::Int(i64::try_from(number).unwrap_or(i64::MAX))
+}
+
+fn map(fields: impl IntoIterator<Item = (&'static str, Reply<'static>)>) -> Reply<'static> {
+    Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk_owned(name), value)).collect())
+}

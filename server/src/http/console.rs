@@ -1,0 +1,120 @@
+//! Connects the web console to this node. Each connection is an in-process stream that the event
+//! loop admits and serves like a Redis client at the browser's address, so the console needs no
+//! permissions of its own.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+
+use steadfast_console::{Browser, ConnectError, Connecting, Connector, Stream};
+use tokio::io::{DuplexStream, duplex};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_local;
+
+use crate::client::session::Endpoints;
+use crate::config::{Config, ConsoleAccess};
+use crate::event_loop::SharedEventLoop;
+use crate::event_loop::connection::serve_client;
+
+/// The buffer of an in-process stream, in each direction.
+const STREAM_BYTES: usize = 64 << 10;
+
+/// A request from the HTTP thread for a client connection.
+pub(super) struct ConnectionRequest {
+    browser: Browser,
+    response: oneshot::Sender<Result<DuplexStream, ConnectError>>,
+}
+
+/// Opens connections to the event loop of this process.
+pub(super) struct LocalConnector {
+    pub(super) access: ConsoleAccess,
+    pub(super) requests: mpsc::Sender<ConnectionRequest>,
+}
+
+impl Connector for LocalConnector {
+    fn connect(&self, _node: Option<u64>, browser: Browser) -> Connecting<'_> {
+        Box::pin(async move {
+            if self.access != ConsoleAccess::Yes && !browser.is_local() {
+                return Err(Refusal::NotLocal.into());
+            }
+            let unreachable = || {
+                ConnectError::Unreachable(
+                    "This node is starting, busy or shutting down.".to_owned(),
+                )
+            };
+            let (response, receiver) = oneshot::channel();
+            let sent = self.requests.try_send(ConnectionRequest { browser, response });
+            sent.map_err(|_| unreachable())?;
+            let stream = receiver.await.map_err(|_| unreachable())??;
+            Ok(Box::new(stream) as Box<dyn Stream>)
+        })
+    }
+}
+
+/// Why a browser may not use the console.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Refusal {
+    #[error(
+        "This node serves its console only to browsers on its own machine. Use a tunnel, or start \
+         the node with --console yes."
+    )]
+    NotLocal,
+    #[error("This node accepts only TLS clients. Open this address with https://.")]
+    NeedsTls,
+    #[error("This node has no port for this kind of connection. Check --port and --tls-port.")]
+    NoPort,
+    #[error(
+        "This node does not accept Redis clients at this IP address, so it does not serve its \
+         console here either. Check --bind."
+    )]
+    NotBound,
+}
+
+impl From<Refusal> for ConnectError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal.to_string())
+    }
+}
+
+/// Checks that a Redis client in the browser's position could connect to a port of this node.
+fn check_listeners(config: &Config, browser: Browser) -> Result<(), Refusal> {
+    let port = if browser.is_tls { config.tls.port } else { config.port };
+    match port {
+        0 if config.tls.port > 0 => Err(Refusal::NeedsTls),
+        0 => Err(Refusal::NoPort),
+        // A process on this machine can connect to any of its addresses.
+        _ if browser.is_local() || config.binds(browser.server.ip()) => Ok(()),
+        _ => Err(Refusal::NotBound),
+    }
+}
+
+/// Responds to connection requests until the HTTP thread closes the channel.
+pub(super) async fn serve_connections(
+    event_loop: SharedEventLoop,
+    mut requests: mpsc::Receiver<ConnectionRequest>,
+) {
+    while let Some(ConnectionRequest { browser, response }) = requests.recv().await {
+        // Skip requests that timed out while a long command was running.
+        if !response.is_closed() {
+            let _ = response.send(admit(&event_loop, browser));
+        }
+    }
+}
+
+fn admit(event_loop: &SharedEventLoop, browser: Browser) -> Result<DuplexStream, ConnectError> {
+    check_listeners(event_loop.borrow().config(), browser)?;
+    // Protected mode must not take a proxy on this machine for a local client.
+    let hides_origin = browser.address.ip().to_canonical().is_loopback() && !browser.is_local();
+    let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, browser.address.port()));
+    let endpoints = Endpoints {
+        client: if hides_origin { unknown } else { browser.address }.into(),
+        local: Some(browser.server.into()),
+        is_sentinel_port: false,
+        is_tls: browser.is_tls,
+    };
+    let admitted = event_loop.borrow_mut().admit(endpoints);
+    let client = admitted
+        .map_err(|error| ConnectError::from_reply(String::from_utf8_lossy(error.text()).into()))?;
+    let (console_end, node_end) = duplex(STREAM_BYTES);
+    drop(spawn_local(serve_client(Rc::clone(event_loop), node_end, client)));
+    Ok(console_end)
+}

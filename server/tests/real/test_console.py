@@ -1,0 +1,460 @@
+"""The web console, in Chromium and with plain HTTP requests that no browser would send."""
+
+import http.client
+import re
+import socket
+import ssl
+import subprocess
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import urlencode
+
+import pytest
+import redis
+from playwright.sync_api import expect, sync_playwright
+
+from harness.authority import Authority
+from harness.nodes import is_leader
+from harness.processes import free_port, wait_until
+from harness.resp import Client
+
+pytestmark = pytest.mark.browser
+expect.set_options(timeout=30_000)
+
+CHROMIUM = "/usr/bin/chromium"
+PAGES = ["/", "/keys", "/locks", "/clients", "/history"]
+SCRIPT = '"\'><img src=x onerror="window.injected=1"><script>window.injected=1</script>'
+# An address of the test's private network that is not a loopback address.
+REMOTE = "192.0.2.7"
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=CHROMIUM, args=["--host-resolver-rules=MAP *.example 127.0.0.1"])
+
+
+@pytest.fixture
+def page(browser):
+    """A page with its own cookies. The test fails if a script throws or the page violates its content security policy."""
+    context, problems = browser.new_context(), []
+    opened = context.new_page()
+    opened.on("pageerror", lambda error: problems.append(error))
+    opened.on("console", lambda message: re.search("Content Security Policy|Trusted", message.text) and problems.append(message.text))
+    yield opened
+    context.close()
+    assert not problems
+
+
+@pytest.fixture
+def start_console(start_node):
+    """A function that starts a node with an HTTP port. The node gets the attributes `http_port`, `url` and `client`."""
+
+    def start(*flags):
+        port = free_port()
+        node = start_node("--metrics-port", port, *flags)
+        node.http_port, node.url, node.client = port, f"http://127.0.0.1:{port}", redis.Redis(port=node.port)
+        return node
+
+    return start
+
+
+@pytest.fixture
+def console(start_console):
+    return start_console()
+
+
+@pytest.fixture
+def three_consoles(cluster):
+    """A cluster whose nodes have the attribute `url`."""
+    for node in cluster.nodes:
+        port = free_port()
+        node.kill()
+        node.start("--metrics-port", port).wait()
+        node.url = f"http://127.0.0.1:{port}"
+    return cluster
+
+
+@pytest.fixture
+def dev(processes, binary, tmp_path):
+    """A running `steadfast dev --demo`, with the attributes `url` and `port`."""
+    ports = [free_port()]
+    while len(ports) < 31 or ports[-31] != ports[-1] - 30:
+        ports.append(free_port())
+    process = processes.start([binary, "dev", "--demo", "--port", ports[-31], "--dir", tmp_path / "dev"], stdin=subprocess.DEVNULL)
+    process.url = wait_until("the URL is printed", lambda: re.search(r"Web console: +(\S+)\n", process.log.read_text()))[1]
+    process.port = ports[-31]
+    return process
+
+
+def request(port, path, form=None, headers=None, host="127.0.0.1", tls=None):
+    """Sends one request, and returns the response with its body in the attribute `text`."""
+    connection = http.client.HTTPSConnection(host, port, context=tls) if tls else http.client.HTTPConnection(host, port)
+    headers = {"Content-Type": "application/x-www-form-urlencoded", **(headers or {})}
+    connection.request("POST" if form else "GET", path, form and urlencode(form), headers)
+    response = connection.getresponse()
+    response.text = response.read().decode()
+    connection.close()
+    return response
+
+
+def log_in(page, url, user, password):
+    page.goto(f"{url}/login")
+    page.get_by_label("User").fill(user)
+    page.get_by_label("Password").fill(password)
+    page.keyboard.press("Enter")
+
+
+def cells(page, name):
+    """The cells of the table row whose heading is `name`."""
+    return page.get_by_role("row").filter(has=page.get_by_role("rowheader", name=name, exact=True)).get_by_role("cell")
+
+
+def shown_leader(page, other_than=None):
+    """Waits until the Cluster page names a leader, and returns its ID."""
+    pattern = re.compile(rf"Node (?!{other_than})(\d) is the leader")
+    expect(page.locator("#detail")).to_have_text(pattern)
+    return int(wait_until("a leader is shown", lambda: pattern.search(page.locator("#detail").inner_text()))[1])
+
+
+def test_every_page_works_on_an_empty_node_in_a_narrow_window(page, console):
+    requested = []
+    page.on("request", lambda sent: requested.append(sent.url))
+    page.set_viewport_size({"width": 360, "height": 700})
+    page.goto(console.url)
+    for tab, text in [("Keys", "This database is empty"), ("Locks and queues", "No locks"), ("Clients", "steadfast-console"),
+                      ("History", "No recent flushes"), ("Cluster", "Node 1 is the leader")]:
+        page.get_by_role("link", name=tab, exact=True).press("Enter")
+        expect(page.locator("#content")).to_contain_text(text)
+        assert page.evaluate("document.documentElement.scrollWidth") <= 360, tab
+    assert all(url.startswith(console.url) for url in requested)
+
+
+def test_charts_and_events_follow_the_node_and_keep_the_focus(page, console):
+    page.goto(console.url)
+    page.get_by_role("link", name="Keys").focus()
+    console.client.set("k", "v" * 3_000_000)
+    console.client.get("k")
+    console.client.bgrewriteaof()
+    expect(page.locator("figure", has_text="Memory")).to_contain_text(re.compile(r"peak \d\.\d MB"))
+    expect(page.locator("figure", has_text="Hit ratio")).to_contain_text("peak 100%")
+    expect(page.locator("figure", has_text="Write latency")).to_contain_text(re.compile(r"peak [\d.]+ ms"))
+    expect(page.locator(".events")).to_contain_text("Node 1 saved a snapshot")
+    expect(page.get_by_role("link", name="Keys")).to_be_focused()
+    console.kill()
+    expect(page.locator("#offline")).to_be_visible()
+
+
+def test_keys_of_every_type_are_listed_and_shown(page, console):
+    client = console.client
+    client.set("t:string", "hello", ex=5000)
+    client.rpush("t:list", *(f"element-{number}" for number in range(150)))
+    client.hset("t:hash", "color", "green")
+    client.sadd("t:set", "apple")
+    client.zadd("t:zset", {"ada": 1.5})
+    client.xadd("t:stream", {"sensor": "warm"})
+    for kind, text in [("string", "hello"), ("hash", "colorgreen"), ("set", "apple"), ("zset", "ada1.5"), ("stream", "sensor warm"),
+                       ("list", "element-99")]:
+        page.goto(f"{console.url}/keys")
+        expect(cells(page, f"t:{kind}")).to_have_text([kind, re.compile(r"\d K?B"), re.compile("1 h 2" if kind == "string" else "No expiry")])
+        page.get_by_role("link", name=f"t:{kind}").click()
+        expect(page.get_by_role("region", name="Value")).to_contain_text(text)
+    page.get_by_role("link", name="Next page").click()
+    expect(page.locator("tbody tr").first).to_have_text("100element-100")
+
+
+def test_paging_finds_each_match_once(page, console):
+    console.client.mset({f"{prefix}:{number}": 1 for prefix in ("user", "other") for number in range(130)})
+    page.goto(f"{console.url}/keys")
+    page.get_by_label("Key pattern").fill("user:*")
+    with page.expect_navigation():
+        page.keyboard.press("Enter")
+    pages = [page.get_by_role("rowheader").all_inner_texts()]
+    while page.get_by_role("link", name="Next page").count():
+        with page.expect_navigation():
+            page.get_by_role("link", name="Next page").click()
+        pages.append(page.get_by_role("rowheader").all_inner_texts())
+    assert len(pages) > 1 and sorted(sum(pages, [])) == sorted(f"user:{number}" for number in range(130))
+
+
+def test_pages_read_a_bounded_part_of_large_data(console):
+    client = console.client
+    for batch in range(15):
+        client.mset({f"key:{batch}:{number}": 1 for number in range(10_000)})
+    client.set("string", b"x" * 20_000_000)
+    client.rpush("huge", b"x" * 20_000_000)
+    client.rpush("large", *[b"x" * 200_000] * 100)
+    for path, text in [("/keys?pattern=absent*", "Examined 100,"), ("/locks", "Examined 20,"), ("/key?name=string", "20,000,000"),
+                       ("/key?name=huge", "Too large to show"), ("/key?name=large", "(195.3 KB)")]:
+        client.config_resetstat()
+        response = request(console.http_port, path)
+        assert text in response.text and len(response.text) < 50_000, path
+        assert client.info("stats")["total_net_output_bytes"] < 300_000, path
+
+
+def test_hostile_names_and_values_are_shown_as_text(page, console):
+    client, binary = console.client, b"\xff\x00\\x41&name=%2e#\xe2\x80\xae"
+    client.config_set("slowlog-log-slower-than", 0)
+    client.client_setname(SCRIPT.replace(" ", "/"))
+    client.set(SCRIPT, SCRIPT, nx=True, ex=600)
+    client.hset(binary, SCRIPT, b"\x80" + SCRIPT.encode())
+    client.xgroup_create("stream", SCRIPT, mkstream=True)
+    client.set("n" * 100_000, 1)
+    visits = [("/locks", None), ("/clients", None), ("/keys", "onerror"), ("/keys", r"\xff\x00\x41&name=%2e#\xe2\x80\xae")]
+    for path, link in visits:
+        page.goto(console.url + path)
+        if link:
+            page.get_by_role("link", name=link).click()
+            expect(page.get_by_role("region", name="Value")).to_contain_text(SCRIPT)
+        expect(page.locator("#content")).to_contain_text(SCRIPT)
+        assert page.locator("main img, main script").count() == 0 and page.evaluate("window.injected") is None
+    response = page.goto(f"{console.url}/keys?{urlencode({'pattern': SCRIPT})}")
+    expect(page.get_by_label("Key pattern")).to_have_value(SCRIPT)
+    policy = response.headers["content-security-policy"]
+    assert "default-src 'none'" in policy and "frame-ancestors 'none'" in policy and "unsafe" not in policy
+
+
+def test_locks_queues_and_consumer_groups(page, console):
+    client, waiter, idle_worker, busy_worker = console.client, *(Client(console.port) for _ in range(3))
+    token = client.execute_command("BSETNX", "lock:fair", "worker-a", 7_000_000, 0)
+    waiter.send("BSETNX", "lock:fair", "worker-b", "1000", "0")
+    client.set("lock:plain", "worker-c", nx=True, ex=7000)
+    client.set("cached", "no lock", ex=7000)
+    client.execute_command("QUEUE SET", "jobs:*")
+    client.rpush("jobs:mail", "a", "b", "c", "d")
+    client.rpush("jobs:mail:dead", "x", "y")
+    busy_worker.call("BLPOP", "jobs:mail", "0")
+    idle_worker.send("BLPOP", "jobs:empty", "0")
+    client.xgroup_create("orders", "billing", mkstream=True)
+    for _ in range(5):
+        client.xadd("orders", {"n": 1})
+    client.xreadgroup("billing", "one", {"orders": ">"}, count=2)
+    page.goto(f"{console.url}/locks")
+    expect(cells(page, "lock:fair")).to_have_text(["worker-a", str(token), re.compile("1 h 5"), "1"])
+    expect(cells(page, "jobs:mail")).to_have_text(["3", "0", "1", "2"])
+    expect(cells(page, "jobs:empty")).to_have_text(["0", "1", "0", "0"])
+    expect(cells(page, "orders")).to_have_text(["billing", "3", "1", "0", "2"])
+    expect(page.get_by_role("rowheader")).to_have_text(["lock:fair", "lock:plain", "jobs:empty", "jobs:mail", "orders"])
+    client.delete("lock:plain")
+    expect(cells(page, "lock:plain")).to_have_count(0)
+
+
+def test_inspect_rejects_bad_arguments(console):
+    for arguments, error in [("SCAN x * 1", "invalid cursor"), ("SCAN 0 * 1001", "count must"), ("AWAITED 0", "count must")]:
+        with pytest.raises(redis.ResponseError, match=error):
+            console.client.execute_command("INSPECT", *arguments.split())
+
+
+def test_the_shown_command_undoes_a_flush(page, console, binary):
+    console.client.mset({"a": 1, "b": 2})
+    console.client.flushall()
+    page.goto(f"{console.url}/history")
+    flush = page.locator(".flush")
+    expect(flush).to_contain_text("FLUSHALL removed 2 keys")
+    subprocess.run([binary, *flush.locator("code").inner_text().split()[1:]], check=True)
+    assert console.client.mget("a", "b") == [b"1", b"2"]
+
+
+def test_login_logout_and_a_revoked_password(page, console):
+    node = console
+    node.client.config_set("requirepass", "first")
+    node.client = redis.Redis(port=node.port, password="first")
+    for path in [*PAGES, "/key?name=k"]:
+        assert request(node.http_port, path).getheader("Location") == "/login"
+    log_in(page, node.url, "default", "wrong")
+    expect(page.get_by_role("alert")).to_contain_text("does not accept")
+    assert node.client.acl_log()[0]["reason"] == "auth"
+    log_in(page, node.url, "default", "first")
+    expect(page.locator("#status")).to_have_text("Healthy")
+    (cookie,) = page.context.cookies()
+    assert cookie["httpOnly"] and cookie["sameSite"] == "Strict"
+    stolen = {"Cookie": f"{cookie['name']}={cookie['value']}"}
+    assert request(node.http_port, "/", headers=stolen).status == 200
+    page.get_by_role("button", name="Log out").click()
+    expect(page.get_by_label("Password")).to_be_visible()
+    assert request(node.http_port, "/", headers=stolen).status == 303
+
+    log_in(page, node.url, "default", "first")
+    expect(page.locator("#status")).to_have_text("Healthy")
+    node.client.config_set("requirepass", "second")
+    expect(page.get_by_label("Password")).to_be_visible()
+
+
+def test_a_user_sees_only_what_the_acl_allows(page, console):
+    client = console.client
+    client.set("app:lock", "visible-value", nx=True, ex=600)
+    client.set("secret", "hidden-value", nx=True, ex=600)
+    client.execute_command("ACL SETUSER", "app", "on", ">pw", "%R~app:*", "+@read", "+inspect")
+    log_in(page, console.url, "app", "pw")
+    expect(page.locator("#content")).to_contain_text("No permission")
+    for path, text in [("/keys", "No permission"), ("/key?name=secret", "NOPERM"), ("/key?name=app:lock", "visible-value"),
+                       ("/locks", "1 key that this user may not read"), ("/clients", "NOPERM"), ("/history", "NOPERM")]:
+        page.goto(console.url + path)
+        expect(page.locator("#content")).to_contain_text(text)
+        assert "hidden-value" not in page.content()
+    # `default` has no password here, so a session that went on after a failed AUTH would see everything.
+    client.acl_deluser("app")
+    page.goto(f"{console.url}/key?name=secret")
+    expect(page.get_by_label("Password")).to_be_visible()
+
+
+def test_the_documented_viewer_sees_every_page(page, console, pytestconfig):
+    guide = (pytestconfig.rootpath / "../../../docs/console.md").read_text()
+    console.client.execute_command(*re.search(r"^ACL SETUSER viewer.*", guide, re.MULTILINE)[0].split())
+    console.client.rpush("list", "element")
+    log_in(page, console.url, "viewer", "PASSWORD")
+    expect(page.locator(".account")).to_contain_text("viewer")
+    for path in [*PAGES, "/key?name=list"]:
+        assert page.goto(console.url + path).ok and "No permission" not in page.content(), path
+
+
+def test_a_renamed_command_is_not_available(start_console):
+    node = start_console("--rename-command", "SCAN", "hidden-scan")
+    node.client.set("a-key", 1)
+    text = request(node.http_port, "/keys").text
+    assert "renamed or disabled" in text and "a-key" not in text and "hidden-scan" not in text
+
+
+def test_other_sites_cannot_use_a_session(page, console):
+    page.goto(console.url)
+    token = page.locator("[name=token]").first.input_value()
+    (cookie,) = page.context.cookies()
+    attack = f'<form method="post" action="{console.url}/logout"><input name="token" value="{token}"><button>Go</button></form>'
+
+    class Attacker(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.wfile.write(f"HTTP/1.0 200 OK\r\nContent-Type: text/html\r\n\r\n{attack}".encode())
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Attacker) as site:
+        threading.Thread(target=site.serve_forever, daemon=True).start()
+        # The second origin differs only in its port, so the browser sends the cookie.
+        for host in ("evil.example", "127.0.0.1"):
+            page.goto(f"http://{host}:{site.server_port}")
+            page.get_by_role("button").click()
+            expect(page.locator("body")).to_contain_text("did not come from the console's own pages")
+        site.shutdown()
+    assert page.goto(f"http://rebound.example:{console.http_port}/keys").status == 403
+
+    session = {"Cookie": f"{cookie['name']}={cookie['value']}"}
+    for path in ("/logout", "/transfer", "/process"):
+        form = {"token": "guessed", "node": 1, "action": "kill"}
+        assert request(console.http_port, path, form, {**session, "Origin": console.url}).status == 403
+        assert request(console.http_port, path, {**form, "token": token}, session).status == 403
+    assert request(console.http_port, "/keys", headers={"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "image"}).status == 403
+    assert token in request(console.http_port, "/", headers=session).text, "the session has survived"
+
+
+@pytest.mark.parametrize(
+    "flags, status, text",
+    [
+        (["--bind", "*", "--protected-mode", "no"], 403, "--console yes"),
+        (["--console", "yes", "--protected-mode", "no"], 403, "--bind"),
+        (["--console", "yes", "--bind", "*"], 403, "DENIED"),
+        (["--console", "no", "--bind", "*", "--protected-mode", "no"], 404, "not found"),
+        (["--console", "yes", "--bind", "*", "--protected-mode", "no"], 200, "a-key"),
+    ],
+)
+def test_another_machine_gets_no_more_than_from_the_redis_port(private_host, start_console, flags, status, text):
+    subprocess.run(["ip", "address", "add", REMOTE, "dev", "lo"], check=True)
+    node = start_console("--metrics-bind", "*", *flags)
+    node.client.set("a-key", 1)
+    response = request(node.http_port, "/keys", host=REMOTE)
+    assert response.status == status and text in response.text
+    assert request(node.http_port, "/metrics", host=REMOTE).status == 200
+
+
+def test_a_local_proxy_does_not_bypass_protected_mode(start_console):
+    node = start_console("--console", "yes", "--console-hosts", "cache.example")
+    for headers in ({"X-Forwarded-For": REMOTE}, {"Host": "cache.example"}):
+        assert "DENIED" in request(node.http_port, "/keys", headers=headers).text
+    node.client.config_set("protected-mode", "no")
+    assert request(node.http_port, "/keys", headers={"Host": "cache.example"}).status == 200
+
+
+def test_a_tls_only_node_requires_tls_and_a_client_certificate(start_console, tmp_path):
+    authority = Authority(tmp_path, "console")
+    node = start_console("--tls-port", free_port(), "--tls-cert-file", authority.server.certificate, "--tls-key-file", authority.server.key,
+                         "--tls-ca-cert-file", authority.ca.certificate)
+    node.client.config_set("port", 0)
+    for path in ("/keys", "/login"):
+        response = request(node.http_port, path)
+        assert response.status == 403 and "https://" in response.text
+    assert request(node.http_port, "/readyz").status == 200
+    tls = ssl.create_default_context(cafile=authority.ca.certificate)
+    with pytest.raises(OSError):
+        request(node.http_port, "/keys", tls=tls)
+    tls.load_cert_chain(*authority.client)
+    response = request(node.http_port, "/keys", tls=tls)
+    assert response.status == 200 and "Secure" in response.getheader("Set-Cookie")
+
+
+def test_unfinished_forms_do_not_keep_health_checks_out(console):
+    host = f"127.0.0.1:{console.http_port}"
+    head = (f"POST /login HTTP/1.1\r\nHost: {host}\r\nOrigin: http://{host}\r\nExpect: 100-continue\r\n"
+            "Content-Type: application/x-www-form-urlencoded\r\nContent-Length: 100\r\n\r\n")
+    stalled = []
+    for _ in range(600):
+        stalled.append(socket.create_connection(("127.0.0.1", console.http_port)))
+        stalled[-1].sendall(head.encode())
+        assert b"100 Continue" in stalled[-1].recv(100)
+    assert request(console.http_port, "/healthz").status == 200
+    for connection in stalled:
+        connection.close()
+
+
+def test_a_node_shows_a_transfer_the_leaders_death_and_the_loss_of_the_quorum(page, three_consoles):
+    first, (second, watched) = three_consoles.leader(), three_consoles.followers()
+    second_id = three_consoles.nodes.index(second) + 1
+    redis.Redis(port=watched.port).set("a-key", 1)
+    page.goto(first.url)
+    page.get_by_role("button", name=f"Make leader: node {second_id}").click()
+    wait_until("leadership has moved", lambda: is_leader(second.port))
+
+    page.goto(watched.url)
+    expect(cells(page, f"Node {second_id}")).to_have_text(["Leader", "Healthy", re.compile(r"\d"), "0", "Make leader"])
+    second.kill()
+    leader = shown_leader(page, other_than=second_id)
+    expect(page.locator("#status")).to_have_text("Degraded")
+    expect(page.locator(f"#node-{second_id}")).to_contain_text("Unreachable")
+    expect(page.locator(".events li").first).to_contain_text(f"Node {leader} was elected leader")
+
+    first.kill()
+    expect(page.locator("#status")).to_have_text("No quorum")
+    wait_until("the node knows no leader", lambda: Client(watched.port).info("raft_leader_id") == "0")
+    page.goto(f"{watched.url}/keys")
+    expect(page.locator("#content")).to_contain_text(re.compile("may be out of date.*a-key"))
+
+
+def test_killing_the_leader_from_the_page_loses_no_write(page, dev):
+    def acknowledged():
+        return int(page.locator("#acknowledged").inner_text().replace(",", ""))
+
+    page.goto(dev.url)
+    expect(page.locator("#status")).to_have_text("Healthy")
+    expect(page.locator("#acknowledged")).not_to_have_text("0")
+    killed = shown_leader(page)
+    page.get_by_role("button", name=f"Kill node {killed}").click()
+    leader = shown_leader(page, other_than=killed)
+    expect(page.locator(f"#node-{killed}")).to_contain_text("Stopped")
+    expect(page.locator(".events")).to_contain_text(f"Node {leader} was elected leader")
+    before = acknowledged()
+    wait_until("the demo writes again", lambda: acknowledged() > before + 100)
+    expect(page.locator("#lost")).to_have_text("0")
+
+    page.get_by_role("button", name=f"Pause node {leader}").click()
+    expect(page.locator("#status")).to_have_text("No quorum")
+    page.get_by_role("button", name=f"Resume node {leader}").click()
+    page.get_by_role("button", name=f"Restart node {killed}").click()
+    expect(page.locator("#status")).to_have_text("Healthy")
+    expect(page.locator("#lost")).to_have_text("0")
+    redis.Redis(port=dev.port).decrby("demo:counter", 7)
+    expect(page.locator("#lost")).to_have_text("7")
+
+
+def test_only_a_user_who_may_shut_down_controls_processes(page, dev):
+    redis.Redis(port=dev.port).execute_command("ACL SETUSER", "watcher", "on", ">pw", "+@all", "-shutdown")
+    log_in(page, dev.url, "watcher", "pw")
+    expect(page.get_by_role("button", name="Kill node 1")).to_be_disabled()
+    form = {"token": page.locator("[name=token]").first.input_value(), "node": "1", "action": "kill"}
+    page.request.post(f"{dev.url}/process", form=form, headers={"Origin": dev.url})
+    assert redis.Redis(port=dev.port).ping()
