@@ -30,6 +30,9 @@ services:
       --cluster 1=redis-1:7000,2=redis-2:7000,3=redis-3:7000
       --maxmemory 256mb
       --maxmemory-policy allkeys-lru
+      --metrics-port 9121 --metrics-bind * --console yes
+    ports: # the web console, for development; reachable only from this machine
+      - "127.0.0.1:9121:9121"
     volumes:
       - redis_data_1:/data
   redis-2:
@@ -40,6 +43,9 @@ services:
       --cluster 1=redis-1:7000,2=redis-2:7000,3=redis-3:7000
       --maxmemory 256mb
       --maxmemory-policy allkeys-lru
+      --metrics-port 9121 --metrics-bind * --console yes
+    ports: # the web console, for development; reachable only from this machine
+      - "127.0.0.1:9122:9121"
     volumes:
       - redis_data_2:/data
   redis-3:
@@ -50,6 +56,9 @@ services:
       --cluster 1=redis-1:7000,2=redis-2:7000,3=redis-3:7000
       --maxmemory 256mb
       --maxmemory-policy allkeys-lru
+      --metrics-port 9121 --metrics-bind * --console yes
+    ports: # the web console, for development; reachable only from this machine
+      - "127.0.0.1:9123:9121"
     volumes:
       - redis_data_3:/data
 

@@ -13,12 +13,14 @@ services:
       --maxmemory-policy allkeys-lru
       --save 900 1
       --save 300 10
+      --metrics-port 9121 --metrics-bind * --console yes
     # To require a password, put REDIS_PASSWORD=... into .env.redis and uncomment the next two lines.
     # The server, the health check and redis-cli in the container all read this variable.
     # env_file:
     #   - .env.redis
     ports: # for development; reachable only from this machine
       - "127.0.0.1:6379:6379"
+      - "127.0.0.1:9121:9121" # the web console
     volumes:
       - redis_data:/data
     networks:

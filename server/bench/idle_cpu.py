@@ -13,6 +13,7 @@ def main():
     options = parser.parse_args()
     with Processes() as processes:
         nodes = {"single node": Node(processes, options.steadfast).start().wait()}
+        nodes["single node with an HTTP port"] = Node(processes, options.steadfast, ["--metrics-port", common.free_port()]).start().wait()
         cluster = Cluster(processes, options.steadfast)
         cluster.leader()
         nodes |= {f"node {node_id} of 3": node for node_id, node in enumerate(cluster.nodes, start=1)}

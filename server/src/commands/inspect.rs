@@ -127,7 +127,9 @@ fn lag(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     node.replica.raft().query_match_indexes();
     let indexes = node.waits.match_indexes();
     let newest = indexes.iter().map(|(_, index)| *index).max().unwrap_or(0);
-    let lags = indexes.iter().map(|(id, index)| (integer(*id), integer(newest - index)));
+    // A new leader assumes index 0 for every member that has not responded to it yet.
+    let known = indexes.iter().filter(|(_, index)| *index > 0);
+    let lags = known.map(|(id, index)| (integer(*id), integer(newest - index)));
     LocalOutcome::Reply(Reply::Map(lags.collect()))
 }
 

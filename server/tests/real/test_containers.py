@@ -13,6 +13,7 @@ import subprocess
 import textwrap
 import threading
 import tomllib
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -228,6 +229,18 @@ def test_documented_connection_and_troubleshooting_commands():
     assert "one durable node" in shell("./launchpad.sh logs redis")
 
 
+def console_page(port):
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/") as response:
+        return response.read().decode()
+
+
+def test_published_console_follows_the_password():
+    run_local()
+    assert "Healthy" in console_page(9121)
+    redis_cli("config set requirepass secret")
+    assert 'type="password"' in console_page(9121)
+
+
 def test_container_runs_as_redis_user_with_memory_limit():
     run_local()
     assert shell(f"docker exec {CONTAINER} sh -c 'id -u; id -g; id -un'").split() == ["999", "1000", "redis"]
@@ -342,6 +355,8 @@ def test_rolling_upgrade_of_three_nodes_loses_no_write():
     assert len(containers) == 3
     for container in containers:
         wait_until_healthy(container)
+    for node in (1, 2, 3):
+        assert f"Node {node}, last minute" in console_page(9120 + node)
 
     def addresses():
         return [inspect(".NetworkSettings.Networks", container)["ai-launchpad_backend"]["IPAddress"] for container in containers]
