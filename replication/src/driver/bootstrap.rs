@@ -55,7 +55,10 @@ impl Driver {
                     Some(_) => {}
                 },
                 event = peer_events.recv() => match event {
-                    Some(PeerEvent::State { peer, peer_state }) => drop(bootstrapper.record_status(peer, peer_state)),
+                    Some(
+                        PeerEvent::State { peer, peer_state }
+                        | PeerEvent::ExcludedWhileForming { peer, peer_state },
+                    ) => drop(bootstrapper.record_status(peer, peer_state)),
                     Some(PeerEvent::Claimed { peer, claim, .. }) => bootstrapper.record_claim(peer, claim),
                     // Keep the first secret, because a peer may already have formed the cluster
                     // with it.

@@ -126,7 +126,8 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             PeerStatus::Excluded { reason: ExclusionReason::Removed, voters, addresses } => {
                 return self.handle_removal_notice(peer, voters, addresses);
             }
-            // One notice is enough, because a peer lists only disks whose registration is committed.
+            // One notice is enough. The peer has seen this node's member list and has a newer one,
+            // and a list has only disks whose registration is committed.
             PeerStatus::Excluded { reason: ExclusionReason::Replaced, .. } => {
                 return self.fence(FenceReason::DiskReplaced);
             }

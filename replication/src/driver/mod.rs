@@ -427,7 +427,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             PeerEvent::Claimed { peer, claim, was_dialled } => {
                 return self.handle_claim(peer, &claim, was_dialled);
             }
-            PeerEvent::SecretReceived(_) => {}
+            PeerEvent::SecretReceived(_) | PeerEvent::ExcludedWhileForming { .. } => {}
             PeerEvent::Up { peer } => {
                 self.status.set_connected(peer, true);
                 return self.store_configured_secret();

@@ -93,3 +93,28 @@ fn empty_majority_waits_for_an_original_disk() {
         }
     });
 }
+
+/// Node 5 misses the registration, and rejects the new disk while node 4 is saving its metadata.
+#[test]
+fn peer_that_missed_the_registration_does_not_fence_the_new_disk() {
+    const IDS: [u64; 5] = [1, 2, 3, 4, 5];
+    run(async {
+        let (net, mut nodes) = (MemoryNet::new(), Vec::new());
+        let start = async |id, disk| {
+            RunningNode::start(&net, config(id, &IDS), disk).await.expect("open should succeed")
+        };
+        for id in IDS {
+            nodes.push(start(id, empty_disk(id.into())).await);
+        }
+        wait_for("all nodes serve", || nodes.iter().all(RunningNode::is_registered)).await;
+        (1..=3).for_each(|id| net.cut(id, 5));
+        drop(nodes.remove(3).crash().await);
+        let slow_disk = empty_disk(77);
+        slow_disk.set_sync_time(Duration::from_secs(1));
+        let node = start(4, slow_disk).await;
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(node.observed.borrow().exit_result, None);
+        net.heal();
+        wait_until_rejoined(&node).await;
+    });
+}

@@ -75,6 +75,14 @@ pub enum PeerEvent {
         /// The reported state.
         peer_state: PeerStatus,
     },
+    /// A peer has excluded this node in response to a hello that was sent before this node belonged
+    /// to a cluster. Such a hello has no member list, so a peer that lags behind may be wrong.
+    ExcludedWhileForming {
+        /// The peer.
+        peer: u64,
+        /// The reported exclusion.
+        peer_state: PeerStatus,
+    },
     /// A node that has the cluster secret and an empty disk has answered at a member's address,
     /// under that member's id.
     EmptyDisk {
@@ -441,8 +449,14 @@ async fn connect<N: Net>(
     if remote.from != peer.id {
         return Err(invalid("a different node responded at this address"));
     }
+    let is_local_formed = !hello.record.is_empty();
     if let Some(peer_state) = excluded {
-        shared.emit(PeerEvent::State { peer: peer.id, peer_state }).await?;
+        let event = if is_local_formed {
+            PeerEvent::State { peer: peer.id, peer_state }
+        } else {
+            PeerEvent::ExcludedWhileForming { peer: peer.id, peer_state }
+        };
+        shared.emit(event).await?;
         return Err(invalid("the peer's cluster excludes this node"));
     }
     if !welcome.rejection.is_empty() {
@@ -453,7 +467,6 @@ async fn connect<N: Net>(
         invalid("the peer's identity was rejected")
     })?;
     shared.report_handshake(&remote).await?;
-    let is_local_formed = !hello.record.is_empty();
     let formed = matches!(peer_state, PeerStatus::Formed { .. }) && is_local_formed;
     // Only a dialled node is reported, so that a second process with a member's id cannot take over
     // from another address.
