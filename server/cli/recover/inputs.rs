@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use steadfast_core::base::stamp::Stamp;
+use steadfast_replication::membership::MemberList;
 use steadfast_replication::storage::Salvage;
 use steadfast_server::os::FileDisk;
 
@@ -15,6 +16,8 @@ use crate::replay;
 pub(super) struct InputDir<'a> {
     pub(super) dir: &'a Path,
     pub(super) log: Salvage<FileDisk>,
+    /// Whether another input shows that the node has since rejoined with a different disk.
+    is_replaced: bool,
 }
 
 impl InputDir<'_> {
@@ -22,10 +25,11 @@ impl InputDir<'_> {
         self.log.meta().map(|meta| meta.node_id)
     }
 
-    /// Returns whether the node was removed from the cluster, or its state had diverged and was
-    /// never repaired.
+    /// Returns whether the node was removed from the cluster or has moved to another disk, or its
+    /// state had diverged and was never repaired.
     fn is_excluded(&self) -> bool {
-        self.has_diverged() || self.log.meta().is_some_and(|meta| meta.fenced.is_some())
+        let is_fenced = self.log.meta().is_some_and(|meta| meta.fenced.is_some());
+        self.has_diverged() || self.is_replaced || is_fenced
     }
 
     /// Returns whether the node's state had diverged, in which case its snapshots may be incorrect.
@@ -54,9 +58,10 @@ impl<'a> InputDirs<'a> {
                 return Err(RecoverError::DuplicateInput(dir.clone()));
             }
             replay::check_import_finished(dir)?;
-            all.push(InputDir { dir, log: replay::open(dir)? });
+            all.push(InputDir { dir, log: replay::open(dir)?, is_replaced: false });
         }
         check_same_cluster(&all)?;
+        mark_replaced_disks(&mut all);
         let best = |only_reliable: bool| {
             let candidates = all.iter().enumerate().rev();
             let candidates = candidates.filter(|(_, input)| input.is_reliable() || !only_reliable);
@@ -95,6 +100,10 @@ impl<'a> InputDirs<'a> {
             if input.has_diverged() {
                 println!(
                     "  The state of this node had diverged from the others, so its data may be wrong."
+                );
+            } else if input.is_replaced {
+                println!(
+                    "  This node later rejoined with another disk. This one lacks its later writes."
                 );
             } else if input.is_excluded() {
                 println!("  This node had been excluded from its cluster.");
@@ -162,12 +171,24 @@ impl<'a> InputDirs<'a> {
     }
 }
 
-/// Returns the nodes whose directories are all reliable. If a node's newer directory is damaged, an
-/// intact backup does not make that node reliable.
+/// Marks the directories that the newest member list among the inputs no longer has. Such a directory
+/// does not know that it was replaced, unless its node was started on it again.
+fn mark_replaced_disks(all: &mut [InputDir<'_>]) {
+    let lists = all.iter().filter_map(|input| MemberList::decode(&input.log.meta()?.member_list));
+    let Some(newest) = lists.max_by_key(MemberList::version) else { return };
+    for input in all {
+        let meta = input.log.meta();
+        input.is_replaced = meta.is_some_and(|it| newest.has_other_disk(it.node_id, it.storage_id));
+    }
+}
+
+/// Returns the nodes whose current disks are all reliable. If a node's newer directory is damaged,
+/// an intact backup does not make that node reliable.
 fn reliable_nodes(all: &[InputDir<'_>]) -> BTreeSet<u64> {
+    let current = || all.iter().filter(|input| !input.is_replaced);
     let has_unreliable_dir =
-        |node| all.iter().any(|it| it.node() == Some(node) && !it.is_reliable());
-    all.iter().filter_map(InputDir::node).filter(|node| !has_unreliable_dir(*node)).collect()
+        |node| current().any(|it| it.node() == Some(node) && !it.is_reliable());
+    current().filter_map(InputDir::node).filter(|node| !has_unreliable_dir(*node)).collect()
 }
 
 /// Returns whether the reliable nodes form a majority of the voters as of the end of this log. If

@@ -167,6 +167,33 @@ fn a_killed_cluster_loses_no_acknowledged_write() {
     check(&node);
 }
 
+/// The node may have acknowledged later writes on its new disk.
+#[test]
+fn a_replaced_disk_does_not_count_toward_the_majority() {
+    let secret = tempfile::NamedTempFile::new().expect("the file is created");
+    fs::write(secret.path(), "the secret of this test").expect("the file is writable");
+    let mut cluster = Cluster::start(&["--cluster-secret-file", path_str(secret.path())]);
+    write(&mut cluster.nodes[0].client(), &["SET key old"]);
+    cluster.nodes[0].kill();
+    let replaced = TempDir::new();
+    for path in files(cluster.dirs[0].path()).into_keys() {
+        let moved = replaced.path().join(path.file_name().expect("the path names a file"));
+        fs::rename(path, moved).expect("both directories are on one file system");
+    }
+    cluster.nodes[0].restart();
+    write(&mut cluster.nodes[0].client(), &["SET key new"]);
+    let has_rejoined = || (cluster.nodes[0].info("raft_rejoining")? == "0").then_some(());
+    wait_for("the node votes again", has_rejoined);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+
+    let dirs = &cluster.dirs;
+    Recovery::run(&[&replaced, &dirs[1]], &[])
+        .assert_reports("later rejoined with another disk")
+        .fails_with("not a majority of the voters");
+    let recovery = Recovery::run(&[&replaced, &dirs[0], &dirs[1]], &[]);
+    assert_eq!(recovery.query_recovered("GET key"), "new");
+}
+
 /// Returns the directory of a cleanly stopped node. The node wrote `a` and `b` with a SAVE after
 /// each, and then wrote `key0` to `key29` across several segments.
 fn stopped_node() -> TempDir {
