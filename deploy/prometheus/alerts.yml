@@ -14,7 +14,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not serve clients. Its /readyz states the reason"
+          summary: "{{ $labels.instance }} is not ready. Its /readyz states the reason"
       - alert: RedisNoLeader
         expr: max by (job) (steadfast_raft_leader_known) == 0
         for: 30s

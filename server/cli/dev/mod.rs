@@ -70,7 +70,7 @@ enum DevError {
     )]
     NodeCount(usize),
     #[error(
-        "node {id} has exited during startup, so all nodes were stopped. Its log ends with: {line}"
+        "node {id} exited during startup, so all nodes were stopped. Its log ends with: {line}"
     )]
     NodeExited { id: u64, line: String },
     #[error(transparent)]

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::{DOCTYPE, Markup, html};
 
 use crate::failure::{Failure, Result};
-use crate::visit::{Reader, Visit};
+use crate::page_request::{DataConnection, PageRequest};
 
 /// The path and the label of each entry in the navigation.
 const TABS: [(&str, &str); 5] = [
@@ -31,22 +31,22 @@ impl Page {
     /// Builds the response. `controls` is not refreshed, so it can hold what the user is typing.
     pub(crate) fn render(
         &self,
-        visit: &Visit,
+        request: &PageRequest,
         controls: &Markup,
         content: Result<Markup>,
     ) -> Response {
         let (status, content) = match content {
             Ok(content) => (StatusCode::OK, content),
             Err(Failure::Credentials) => {
-                visit.access.console.sessions.remove(&visit.session.id);
+                request.access.console.sessions.remove(&request.session.id);
                 return Redirect::to("/login").into_response();
             }
             Err(failure) => (failure.status(), html! { .card { (problem(&failure)) } }),
         };
-        let notice = visit.session.state().notice.take();
+        let notice = request.session.state().notice.take();
         let body = html! {
             a.skip href="#main" { "Skip to content" }
-            (self.header(visit))
+            (self.header(request))
             main #main {
                 .title {
                     h1 { (self.title) }
@@ -69,7 +69,7 @@ impl Page {
         (status, document(self.title, &body)).into_response()
     }
 
-    fn header(&self, visit: &Visit) -> Markup {
+    fn header(&self, request: &PageRequest) -> Markup {
         html! {
             header {
                 a.brand href="/" { (brand()) }
@@ -79,9 +79,9 @@ impl Page {
                     }
                 }
                 form.account method="post" action="/logout" {
-                    (form_token(visit))
-                    span.muted { "User " strong { bdi { (visit.session.user()) } } }
-                    @if visit.session.credentials.is_some() {
+                    (form_token(request))
+                    span.muted { "User " strong { bdi { (request.session.user()) } } }
+                    @if request.session.credentials.is_some() {
                         button { "Log out" }
                     } @else {
                         a.button href="/login" { "Log in" }
@@ -135,8 +135,8 @@ pub(crate) async fn not_found() -> Response {
 }
 
 /// The hidden field that shows that a form comes from the session's own pages.
-pub(crate) fn form_token(visit: &Visit) -> Markup {
-    html! { input type="hidden" name="token" value=(visit.session.form_token); }
+pub(crate) fn form_token(request: &PageRequest) -> Markup {
+    html! { input type="hidden" name="token" value=(request.session.form_token); }
 }
 
 pub(crate) fn problem(failure: &Failure) -> Markup {
@@ -184,7 +184,7 @@ pub(crate) fn summary(items: &[(&str, String)]) -> Markup {
 }
 
 /// Warns that the page shows a node's own copy of the data, if it does.
-pub(crate) fn staleness(reader: &Reader) -> Markup {
+pub(crate) fn staleness(reader: &DataConnection) -> Markup {
     html! {
         @if reader.is_stale {
             p.banner.warn {

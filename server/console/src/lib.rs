@@ -2,21 +2,21 @@
 //! session's ACL user, and renders the replies as HTML. The caller supplies the connections
 //! ([`Connector`]) and serves the [`router`].
 //!
-//! `guard` rejects requests that another site may have caused, `sessions` remembers logins, `visit`
-//! connects a request to a node, and `pages` renders. See docs/console.md.
+//! `guard` rejects requests that another site may have caused, `sessions` remembers logins,
+//! `page_request` connects a request to a node, and `pages` renders. See docs/console.md.
 
 mod charts;
+mod cluster_status;
 mod failure;
 mod guard;
 mod info;
 mod layout;
+mod page_request;
 mod pages;
 mod ports;
 mod resp;
 mod sessions;
-mod survey;
 mod text;
-mod visit;
 
 use std::sync::Arc;
 
@@ -31,8 +31,8 @@ pub use ports::{
     Supervisor,
 };
 
+use page_request::Console;
 use pages::{clients, cluster, history, keys, locks, login, value};
-use visit::Console;
 
 /// The largest form that the console reads.
 const FORM_BYTES_MAX: usize = 8 << 10;

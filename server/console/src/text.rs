@@ -129,12 +129,22 @@ pub(crate) fn escape(key: &[u8]) -> String {
 
 /// Replaces each `\xNN` with its byte.
 pub(crate) fn unescape(text: &str) -> Vec<u8> {
+    unescape_with_prefix(text, b"")
+}
+
+/// Replaces each `\xNN` with a pattern that matches only that byte, even if it is a wildcard.
+pub(crate) fn unescape_pattern(text: &str) -> Vec<u8> {
+    unescape_with_prefix(text, b"\\")
+}
+
+fn unescape_with_prefix(text: &str, prefix: &[u8]) -> Vec<u8> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
     let (mut rest, mut bytes) = (text.as_bytes(), Vec::new());
     while let [first, others @ ..] = rest {
         if let [b'\\', b'x', high, low, others @ ..] = rest
             && let Some((high, low)) = digit(high).zip(digit(low))
         {
+            bytes.extend(prefix);
             bytes.push(high << 4 | low);
             rest = others;
         } else {

@@ -1,6 +1,7 @@
 //! `INSPECT`: what the web console shows and no Redis command reports. Each subcommand has a
-//! bounded cost, and reads this node's copy of the state without contacting the leader.
+//! bounded cost, and reads this node's copy of the state without waiting for the leader.
 
+use steadfast_core::acl::{AclRequest, DEFAULT};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
@@ -34,6 +35,16 @@ const AWAITED: CommandSpec<LocalHandler> = CommandSpec {
     complexity: "O(N) for N returned keys and pending jobs",
 };
 
+const KEY: CommandSpec<LocalHandler> = CommandSpec {
+    name: "INSPECT|KEY",
+    keys: Keys::at(2, KeyFlags::RO_ACCESS),
+    handler: Plain(key),
+    summary: "Reports a key's fencing token, waiters, pending jobs and dead-letter list.",
+    syntax: "key",
+    complexity: "O(N) for N pending jobs in all queues",
+    ..AWAITED
+};
+
 pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     group: CommandGroup::Server,
     commands: &[
@@ -48,15 +59,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             ..AWAITED
         },
         help("INSPECT|HELP", "0.1.0"),
-        CommandSpec {
-            name: "INSPECT|KEY",
-            keys: Keys::at(2, KeyFlags::RO_ACCESS),
-            handler: Plain(key),
-            summary: "Reports a key's fencing token, waiters, pending jobs and dead-letter list.",
-            syntax: "key",
-            complexity: "O(N) for N pending jobs in all queues",
-            ..AWAITED
-        },
+        KEY,
         CommandSpec {
             name: "INSPECT|LAG",
             arity: Arity::Exactly(2),
@@ -84,7 +87,7 @@ fn awaited(
     node: &Context<'_>,
     argv: &[&[u8]],
 ) -> Result<Reply<'static>, ReplyError> {
-    Ok(key_names(node.machine().awaited_keys(session.db, count(argv[2])?)))
+    Ok(key_names(session, node, node.machine().awaited_keys(session.db, count(argv[2])?)))
 }
 
 fn events(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -142,7 +145,7 @@ fn scan(
     let (pattern, count) = (argv[3], count(argv[4])?);
     glob::check(pattern)?;
     let (next, keys) = node.machine().scan_locks_and_queues(session.db, cursor, count, pattern);
-    Ok(Reply::Array(vec![Reply::bulk_owned(next.to_string()), key_names(keys)]))
+    Ok(Reply::Array(vec![Reply::bulk_owned(next.to_string()), key_names(session, node, keys)]))
 }
 
 fn unsigned(argument: &[u8]) -> Option<u64> {
@@ -154,9 +157,17 @@ fn count(argument: &[u8]) -> Result<usize, ReplyError> {
     count.map(|count| count as usize).ok_or(INVALID_COUNT)
 }
 
-fn key_names(keys: Vec<&[u8]>) -> Reply<'static> {
-    let short = keys.into_iter().filter(|key| key.len() <= KEY_BYTES_MAX);
-    Reply::Array(short.map(Reply::bulk_owned).collect())
+/// Leaves out the keys that the user may not inspect. Otherwise an open console would be denied each
+/// of them at every refresh, and would push all other entries out of `ACL LOG`.
+fn key_names(session: &Session, node: &Context<'_>, keys: Vec<&[u8]>) -> Reply<'static> {
+    let user = node.machine().users().get(session.user.as_deref().unwrap_or(DEFAULT));
+    let may_inspect = |key: &[u8]| {
+        user.is_some_and(|user| {
+            user.check(&AclRequest::new(&KEY, &[b"INSPECT", b"KEY", key])).is_ok()
+        })
+    };
+    let listed = keys.into_iter().filter(|key| key.len() <= KEY_BYTES_MAX && may_inspect(key));
+    Reply::Array(listed.map(Reply::bulk_owned).collect())
 }
 
 fn integer(number: u64) -> Reply<'static> {

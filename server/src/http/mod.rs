@@ -51,7 +51,7 @@ pub enum HttpError {
     #[error(transparent)]
     Bind(#[from] RunError),
     /// The HTTP thread cannot be started.
-    #[error("cannot start the metrics server: {0}")]
+    #[error("cannot start the HTTP server: {0}")]
     Thread(#[from] std::io::Error),
 }
 

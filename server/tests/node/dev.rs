@@ -205,7 +205,7 @@ fn a_directory_keeps_the_data_for_the_next_run() {
     let (port, _reservation) = reserve_ports();
     let port = port.to_string();
     let error = startup_error(&["dev", "--dir", &dir, "--port", &port]);
-    assert!(error.contains("has exited during startup") && error.contains(&dir), "{error}");
+    assert!(error.contains("exited during startup") && error.contains(&dir), "{error}");
     assert_eq!(first.stop(Signal::INT), Some(0));
     let error = startup_error(&["dev", "--dir", &dir, "--port", &port, "--nodes", "5"]);
     assert!(error.contains("Pass --nodes 3"), "{error}");

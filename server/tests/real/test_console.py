@@ -267,7 +267,7 @@ def test_login_logout_and_a_revoked_password(page, console):
     log_in(page, node.url, "default", "first")
     expect(page.locator("#status")).to_have_text("Healthy")
     (cookie,) = page.context.cookies()
-    assert cookie["httpOnly"] and cookie["sameSite"] == "Strict"
+    assert cookie["httpOnly"] and cookie["sameSite"] == "Lax"
     stolen = {"Cookie": f"{cookie['name']}={cookie['value']}"}
     assert request(node.http_port, "/", headers=stolen).status == 200
     page.get_by_role("button", name="Log out").click()
@@ -288,10 +288,13 @@ def test_a_user_sees_only_what_the_acl_allows(page, console):
     log_in(page, console.url, "app", "pw")
     expect(page.locator("#content")).to_contain_text("No permission")
     for path, text in [("/keys", "No permission"), ("/key?name=secret", "NOPERM"), ("/key?name=app:lock", "visible-value"),
-                       ("/locks", "1 key that this user may not read"), ("/clients", "NOPERM"), ("/history", "NOPERM")]:
+                       ("/locks", "app:lock"), ("/clients", "NOPERM"), ("/history", "NOPERM")]:
         page.goto(console.url + path)
         expect(page.locator("#content")).to_contain_text(text)
         assert "hidden-value" not in page.content()
+    client.acl_log_reset()
+    page.goto(f"{console.url}/locks")
+    assert "secret" not in page.content() and not [entry for entry in client.acl_log() if entry["reason"] == "key"]
     # `default` has no password here, so a session that went on after a failed AUTH would see everything.
     client.acl_deluser("app")
     page.goto(f"{console.url}/key?name=secret")
@@ -313,6 +316,17 @@ def test_a_renamed_command_is_not_available(start_console):
     node.client.set("a-key", 1)
     text = request(node.http_port, "/keys").text
     assert "renamed or disabled" in text and "a-key" not in text and "hidden-scan" not in text
+
+
+def test_login_is_required_without_the_client_command(start_console):
+    node = start_console("--rename-command", "CLIENT", "hidden-client", "--requirepass", "pw")
+    assert request(node.http_port, "/").getheader("Location") == "/login"
+
+
+def test_an_escaped_wildcard_matches_only_itself(console):
+    console.client.mset({"a*b": 1, "a-wildcard-b": 1})
+    text = request(console.http_port, "/keys?" + urlencode({"pattern": r"a\x2a?"})).text
+    assert "a*b" in text and "a-wildcard-b" not in text
 
 
 def test_other_sites_cannot_use_a_session(page, console):
@@ -416,7 +430,7 @@ def test_a_node_shows_a_transfer_the_leaders_death_and_the_loss_of_the_quorum(pa
     leader = shown_leader(page, other_than=second_id)
     expect(page.locator("#status")).to_have_text("Degraded")
     expect(page.locator(f"#node-{second_id}")).to_contain_text("Unreachable")
-    expect(page.locator(".events li").first).to_contain_text(f"Node {leader} was elected leader")
+    expect(page.locator(".events li").first).to_contain_text(f"Node {leader} leads term")
 
     first.kill()
     expect(page.locator("#status")).to_have_text("No quorum")
@@ -436,7 +450,7 @@ def test_killing_the_leader_from_the_page_loses_no_write(page, dev):
     page.get_by_role("button", name=f"Kill node {killed}").click()
     leader = shown_leader(page, other_than=killed)
     expect(page.locator(f"#node-{killed}")).to_contain_text("Stopped")
-    expect(page.locator(".events")).to_contain_text(f"Node {leader} was elected leader")
+    expect(page.locator(".events")).to_contain_text(f"Node {leader} leads term")
     before = acknowledged()
     wait_until("the demo writes again", lambda: acknowledged() > before + 100)
     expect(page.locator("#lost")).to_have_text("0")

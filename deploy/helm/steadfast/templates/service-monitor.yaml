@@ -16,4 +16,8 @@ spec:
     - port: http
       path: /metrics
       interval: {{ .Values.serviceMonitor.interval }}
+      # The alert rules and the dashboard need one job for each cluster, whose name contains `steadfast`.
+      relabelings:
+        - targetLabel: job
+          replacement: steadfast/{{ .Release.Namespace }}/{{ include "steadfast.name" . }}
 {{- end }}

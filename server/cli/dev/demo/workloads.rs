@@ -57,7 +57,7 @@ fn counter(nodes: &[SocketAddr], recorder: &Recorder) -> Result<Infallible, Stri
 }
 
 /// Passes a lock between two clients on different nodes. While one client holds the lock, the other
-/// must wait in vain. Each holder must get a higher fencing token.
+/// must time out. Each holder must get a higher fencing token.
 fn lock(nodes: &[SocketAddr], recorder: &Recorder) -> Result<Infallible, String> {
     let (mut holder, mut waiter) = (Session::new(nodes, 1), Session::new(nodes, 2));
     let ttl = OUTAGE_MAX.as_millis().to_string();

@@ -12,9 +12,9 @@ use serde::Deserialize;
 use crate::failure::Result;
 use crate::info::attribute;
 use crate::layout::{Page, empty, section, summary, table};
+use crate::page_request::{NodeConnection, PageRequest};
 use crate::resp::Value;
-use crate::text::{self, ago, binary, count, duration, shortened};
-use crate::visit::{Node, Visit};
+use crate::text::{self, UNKNOWN, ago, binary, count, duration, shortened};
 
 const PAGE: Page = Page { tab: "/clients", title: "Clients and slow log", refresh: None };
 /// With more clients than this, the page asks before it lists them.
@@ -32,22 +32,25 @@ pub(crate) struct ClientsQuery {
 }
 
 pub(crate) async fn show(
-    Extension(visit): Extension<Visit>,
+    Extension(request): Extension<PageRequest>,
     Query(query): Query<ClientsQuery>,
 ) -> Response {
-    PAGE.render(&visit, &html! {}, content(&visit, &query).await)
+    PAGE.render(&request, &html! {}, content(&request, &query).await)
 }
 
-async fn content(visit: &Visit, query: &ClientsQuery) -> Result<Markup> {
-    let mut reader = visit.open(query.node, 0).await?;
+async fn content(request: &PageRequest, query: &ClientsQuery) -> Result<Markup> {
+    let mut reader = request.open(query.node, 0).await?;
     let info = reader.info.as_ref().ok();
     let id = info.map(|info| info.node_id());
-    let connected = info.map_or(0, |info| info.number("connected_clients"));
-    let clients = if connected > UNCONFIRMED_CLIENTS_MAX && !query.all {
+    let connected = info.map(|info| info.number("connected_clients"));
+    let clients = if connected.is_none_or(|it| it > UNCONFIRMED_CLIENTS_MAX) && !query.all {
         Ok(html! {
             .empty {
-                strong { (count(connected)) " clients are connected" }
-                p { "Listing this many clients delays other commands for a moment." }
+                strong {
+                    @if let Some(connected) = connected { (count(connected)) " clients are connected" }
+                    @else { "The number of clients is unknown" }
+                }
+                p { "Listing many clients delays other commands for a moment." }
                 a.button href={ "/clients?all=true&node=" (id.unwrap_or(0)) } { "List them" }
             }
         })
@@ -55,7 +58,7 @@ async fn content(visit: &Visit, query: &ClientsQuery) -> Result<Markup> {
         client_table(&mut reader.node).await
     };
     let slow_log = reader.node.call(&[b"SLOWLOG", b"GET", SLOW_COMMANDS_MAX]).await;
-    let targets: Vec<u64> = visit.access.targets().into_iter().flatten().collect();
+    let targets: Vec<u64> = request.access.targets().into_iter().flatten().collect();
     Ok(html! {
         @if targets.len() > 1 {
             nav.switcher aria-label="Nodes" {
@@ -68,7 +71,7 @@ async fn content(visit: &Visit, query: &ClientsQuery) -> Result<Markup> {
         @if let Some(info) = info {
             (summary(&[
                 ("Node", info.node_id().to_string()),
-                ("Connected", count(connected)),
+                ("Connected", connected.map_or_else(|| UNKNOWN.to_owned(), count)),
                 ("Blocked", count(info.number("blocked_clients"))),
                 ("Subscribed", count(info.number("pubsub_clients"))),
                 ("Limit", count(info.number("maxclients"))),
@@ -79,7 +82,7 @@ async fn content(visit: &Visit, query: &ClientsQuery) -> Result<Markup> {
     })
 }
 
-async fn client_table(node: &mut Node) -> Result<Markup> {
+async fn client_table(node: &mut NodeConnection) -> Result<Markup> {
     let reply = node.call(&[b"CLIENT", b"LIST"]).await?;
     let list = reply.text();
     let number =

@@ -9,22 +9,22 @@ use serde::Deserialize;
 
 use super::diagram::{self, describe};
 use super::login::outdated_form;
+use crate::cluster_status::{ClusterStatus, Event, Health, Member};
 use crate::failure::{Failure, Result};
 use crate::layout::{Page, empty, form_token, section, table};
+use crate::page_request::PageRequest;
 use crate::ports::{DemoReport, NodeAction};
-use crate::survey::{Event, Health, Member, Survey};
 use crate::text::{UNKNOWN, ago, count, plural};
-use crate::visit::Visit;
 
 const PAGE: Page = Page { tab: "/", title: "Cluster", refresh: Some(Duration::from_secs(1)) };
 const EVENTS_MAX: usize = 10;
 
-pub(crate) async fn show(Extension(visit): Extension<Visit>) -> Response {
-    if visit.access.supervisor().is_some() {
-        update_may_control(&visit).await;
+pub(crate) async fn show(Extension(request): Extension<PageRequest>) -> Response {
+    if request.access.supervisor().is_some() {
+        update_may_control(&request).await;
     }
-    let content = Survey::take(&visit).await.map(|survey| content(&visit, survey));
-    PAGE.render(&visit, &html! {}, content)
+    let content = ClusterStatus::take(&request).await.map(|cluster| content(&request, cluster));
+    PAGE.render(&request, &html! {}, content)
 }
 
 #[derive(Deserialize)]
@@ -34,17 +34,17 @@ pub(crate) struct TransferForm {
 }
 
 pub(crate) async fn transfer(
-    Extension(visit): Extension<Visit>,
+    Extension(request): Extension<PageRequest>,
     Form(TransferForm { token, node }): Form<TransferForm>,
 ) -> Response {
-    if !visit.session.accepts_form(&token) {
+    if !request.session.accepts_form(&token) {
         return outdated_form();
     }
-    let notice = match request_transfer(&visit, node).await {
+    let notice = match request_transfer(&request, node).await {
         Ok(()) => Ok(format!("The leader was asked to transfer leadership to node {node}.")),
         Err(failure) => Err(format!("The transfer was not confirmed: {failure}")),
     };
-    visit.session.state().notice = Some(notice);
+    request.session.state().notice = Some(notice);
     Redirect::to("/").into_response()
 }
 
@@ -56,84 +56,85 @@ pub(crate) struct ControlForm {
 }
 
 pub(crate) async fn control(
-    Extension(visit): Extension<Visit>,
+    Extension(request): Extension<PageRequest>,
     Form(ControlForm { token, node, action }): Form<ControlForm>,
 ) -> Response {
-    if !visit.session.accepts_form(&token) {
+    if !request.session.accepts_form(&token) {
         return outdated_form();
     }
-    let result = match visit.access.supervisor() {
+    let result = match request.access.supervisor() {
         None => Err("only `steadfast dev` controls processes. Nothing was changed".to_owned()),
-        Some(supervisor) if update_may_control(&visit).await => supervisor.control(node, action),
+        Some(supervisor) if update_may_control(&request).await => supervisor.control(node, action),
         Some(_) => Err("the user may not run SHUTDOWN. Nothing was changed".to_owned()),
     };
-    visit.session.state().notice = result.err().map(|it| Err(format!("The action failed: {it}.")));
+    request.session.state().notice =
+        result.err().map(|it| Err(format!("The action failed: {it}.")));
     Redirect::to("/").into_response()
 }
 
-async fn request_transfer(visit: &Visit, to: u64) -> Result<()> {
-    let target = match visit.access.supervisor() {
+async fn request_transfer(request: &PageRequest, to: u64) -> Result<()> {
+    let target = match request.access.supervisor() {
         None => None,
         Some(_) => {
             let no_leader = || Failure::Unreachable("The cluster has no leader.".to_owned());
-            Some(Survey::take(visit).await?.leader.ok_or_else(no_leader)?.0)
+            Some(ClusterStatus::take(request).await?.leader.ok_or_else(no_leader)?.0)
         }
     };
-    let mut leader = visit.connect(target).await?;
+    let mut leader = request.connect(target).await?;
     leader.call(&[b"RAFT", b"TRANSFER", to.to_string().as_bytes()]).await.map(drop)
 }
 
 /// Returns whether the user may stop and start processes, which requires the permission for
 /// `SHUTDOWN`. If no node can answer, the last answer applies, so that the user can restart one.
-async fn update_may_control(visit: &Visit) -> bool {
-    let user = visit.session.user().as_bytes();
-    for target in visit.access.targets() {
-        let reply = match visit.connect(target).await {
+async fn update_may_control(request: &PageRequest) -> bool {
+    let user = request.session.user().as_bytes();
+    for target in request.access.targets() {
+        let reply = match request.connect(target).await {
             Ok(mut node) => node.call(&[b"ACL", b"DRYRUN", user, b"SHUTDOWN"]).await,
             Err(failure) => Err(failure),
         };
-        visit.session.state().may_control = match reply {
+        request.session.state().may_control = match reply {
             Ok(reply) => reply.bytes() == b"OK",
             Err(failure) if failure.is_denied() || matches!(failure, Failure::Credentials) => false,
             Err(_) => continue,
         };
         break;
     }
-    visit.session.state().may_control
+    request.session.state().may_control
 }
 
-fn content(visit: &Visit, mut survey: Survey) -> Markup {
-    let (now, mut state) = (Instant::now(), visit.session.state());
+fn content(request: &PageRequest, mut cluster: ClusterStatus) -> Markup {
+    let (now, mut state) = (Instant::now(), request.session.state());
     // A node reports the lag from the time of the previous request, which may be long ago.
-    if !state.timeline.is_current(now) || survey.leader.is_none() {
-        survey.members.iter_mut().for_each(|member| member.lag = None);
+    if !state.timeline.is_current(now) || cluster.leader.is_none() {
+        cluster.members.iter_mut().for_each(|member| member.lag = None);
     }
-    state.timeline.record(&survey.infos(), survey.leader.map(|(_, term)| term), now);
+    state.timeline.record(&cluster.infos(), cluster.leader.map(|(_, term)| term), now);
     let (charts, may_control) = (state.timeline.render(), state.may_control);
     drop(state);
-    let supervisor = visit.access.supervisor();
-    let scope = match survey.infos().first() {
+    let supervisor = request.access.supervisor();
+    let scope = match cluster.infos().first() {
         Some(info) if supervisor.is_none() => format!("Node {}", info.node_id()),
         _ => "All nodes".to_owned(),
     };
-    let events = survey.events().map(|events| event_list(&events));
+    let events = cluster.events().map(|events| event_list(&events));
     html! {
-        (overview(&survey, supervisor.and_then(|supervisor| supervisor.demo())))
+        (overview(&cluster, supervisor.and_then(|supervisor| supervisor.demo())))
         section.card.topology aria-label="Nodes" {
-            (diagram::render(&survey))
-            (node_table(visit, &survey, may_control))
+            (diagram::render(&cluster))
+            (node_table(request, &cluster, may_control))
         }
         (section("Activity", &format!("{scope}, last minute. A dashed line marks an election."), Ok(charts)))
         (section("Recent events", "", events))
     }
 }
 
-fn overview(survey: &Survey, demo: Option<DemoReport>) -> Markup {
-    let total = survey.members.len();
-    let up = survey.members.iter().filter(|member| member.health.is_up()).count();
-    let is_healthy = survey.members.iter().all(|member| member.health == Health::Healthy);
-    let (tone, status, detail) = match survey.leader {
-        _ if !survey.has_quorum() => {
+fn overview(cluster: &ClusterStatus, demo: Option<DemoReport>) -> Markup {
+    let total = cluster.members.len();
+    let up = cluster.members.iter().filter(|member| member.health.is_up()).count();
+    let is_healthy = cluster.members.iter().all(|member| member.health == Health::Healthy);
+    let (tone, status, detail) = match cluster.leader {
+        _ if !cluster.has_quorum() => {
             ("bad", "No quorum", "Reads and writes fail until a majority is back.".to_owned())
         }
         None => ("warn", "Electing a leader", "Commands wait for the election.".to_owned()),
@@ -143,7 +144,7 @@ fn overview(survey: &Survey, demo: Option<DemoReport>) -> Markup {
             (tone, status, format!("Node {id} is the leader in term {term}."))
         }
     };
-    let keys = survey.infos().first().map(|info| count(info.key_counts().values().sum()));
+    let keys = cluster.infos().first().map(|info| count(info.key_counts().values().sum()));
     html! {
         dl.card.summary {
             div.wide {
@@ -169,14 +170,14 @@ fn overview(survey: &Survey, demo: Option<DemoReport>) -> Markup {
     }
 }
 
-fn node_table(visit: &Visit, survey: &Survey, may_control: bool) -> Markup {
-    let leader = survey.leader.map(|(id, _)| id);
-    let reaches_leader = survey.infos().iter().any(|info| Some(info.node_id()) == leader);
-    let is_supervised = visit.access.supervisor().is_some();
-    let own_id = survey.infos().first().map(|info| info.node_id()).filter(|_| !is_supervised);
+fn node_table(request: &PageRequest, cluster: &ClusterStatus, may_control: bool) -> Markup {
+    let leader = cluster.leader.map(|(id, _)| id);
+    let reaches_leader = cluster.infos().iter().any(|info| Some(info.node_id()) == leader);
+    let is_supervised = request.access.supervisor().is_some();
+    let own_id = cluster.infos().first().map(|info| info.node_id()).filter(|_| !is_supervised);
     let optional = |number: Option<u64>| number.map_or_else(|| UNKNOWN.to_owned(), count);
     let rows = html! {
-        @for member in &survey.members {
+        @for member in &cluster.members {
             @let (condition, tone) = describe(member.health);
             @let may_lead = reaches_leader && leader != Some(member.id) && member.is_voter
                 && member.health == Health::Healthy;
@@ -191,7 +192,7 @@ fn node_table(visit: &Visit, survey: &Survey, may_control: bool) -> Markup {
                 td.number data-label="Lag" title="Committed entries that the node lacks" {
                     (optional(member.lag))
                 }
-                td { (actions(visit, member, may_lead, is_supervised.then_some(may_control))) }
+                td { (actions(request, member, may_lead, is_supervised.then_some(may_control))) }
             }
         }
     };
@@ -207,12 +208,17 @@ fn node_table(visit: &Visit, survey: &Survey, may_control: bool) -> Markup {
 
 /// The buttons of one node. They keep their positions, so that an update does not move one away
 /// from the pointer. `may_control` is `None` without a supervisor.
-fn actions(visit: &Visit, member: &Member, may_lead: bool, may_control: Option<bool>) -> Markup {
+fn actions(
+    request: &PageRequest,
+    member: &Member,
+    may_lead: bool,
+    may_control: Option<bool>,
+) -> Markup {
     let (id, is_stopped) = (member.id, member.health == Health::Stopped);
     let pause = if member.health == Health::Paused { "Resume" } else { "Pause" };
     html! {
         form.actions method="post" action="/process" {
-            (form_token(visit))
+            (form_token(request))
             input type="hidden" name="node" value=(id);
             button formaction="/transfer" disabled[!may_lead]
                 aria-label={ "Make leader: node " (id) } { "Make leader" }
@@ -239,9 +245,11 @@ fn event_list(events: &[Event]) -> Markup {
                     .map(|name| fields.field(name).number().unwrap_or(0));
                 li {
                     @match &*fields.field("event").text() {
-                        "leader" => span.state.good { "Node " (node) " was elected leader in term " (term) },
+                        "leader" => span.state.good {
+                            "Node " (node) " leads term " (term) ", first seen by node " (reporter)
+                        },
                         "leader-lost" => span.state.bad {
-                            "Node " (node) ", the leader of term " (term) ", was lost or stepped down"
+                            "Node " (reporter) " no longer sees node " (node) " as the leader of term " (term)
                         },
                         "snapshot" => span.state {
                             "Node " (reporter) " saved a snapshot at entry " (index)

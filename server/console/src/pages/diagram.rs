@@ -5,7 +5,7 @@ use std::f64::consts::TAU;
 
 use maud::{Markup, html};
 
-use crate::survey::{Health, Member, Survey};
+use crate::cluster_status::{ClusterStatus, Health, Member};
 
 /// Returns the label of a node's condition, and the style class for it.
 pub(super) const fn describe(health: Health) -> (&'static str, &'static str) {
@@ -19,8 +19,8 @@ pub(super) const fn describe(health: Health) -> (&'static str, &'static str) {
     }
 }
 
-pub(super) fn render(survey: &Survey) -> Markup {
-    let count = survey.members.len();
+pub(super) fn render(cluster: &ClusterStatus) -> Markup {
+    let count = cluster.members.len();
     let position = |index: usize| {
         let angle = TAU * index as f64 / count as f64;
         let (radius, center_y): (f64, f64) = match count {
@@ -32,8 +32,8 @@ pub(super) fn render(survey: &Survey) -> Markup {
         ((160.0 + x).round(), (center_y - y).round())
     };
     let nodes: Vec<(&Member, (f64, f64))> =
-        survey.members.iter().zip((0..count).map(position)).collect();
-    let is_leader = |member: &Member| survey.leader.is_some_and(|(id, _)| id == member.id);
+        cluster.members.iter().zip((0..count).map(position)).collect();
+    let is_leader = |member: &Member| cluster.leader.is_some_and(|(id, _)| id == member.id);
     let leader = nodes.iter().find(|(member, _)| is_leader(member));
     let size: i32 = if count > 5 { 17 } else { 26 };
     html! {

@@ -10,19 +10,19 @@ use maud::{Markup, html};
 use crate::failure::Result;
 use crate::info::Info;
 use crate::layout::{Page, empty, section, summary};
+use crate::page_request::PageRequest;
 use crate::resp::Value;
 use crate::text::{self, ago, date, plural};
-use crate::visit::Visit;
 
 const PAGE: Page =
     Page { tab: "/history", title: "History", refresh: Some(Duration::from_secs(5)) };
 
-pub(crate) async fn show(Extension(visit): Extension<Visit>) -> Response {
-    PAGE.render(&visit, &html! {}, content(&visit).await)
+pub(crate) async fn show(Extension(request): Extension<PageRequest>) -> Response {
+    PAGE.render(&request, &html! {}, content(&request).await)
 }
 
-async fn content(visit: &Visit) -> Result<Markup> {
-    let mut reader = visit.open(None, 0).await?;
+async fn content(request: &PageRequest) -> Result<Markup> {
+    let mut reader = request.open(None, 0).await?;
     let info = reader.info?;
     if info.number("aof_enabled") == 0 {
         let advice = "It runs without persistence, so it cannot restore past data.";
@@ -50,7 +50,10 @@ async fn content(visit: &Visit) -> Result<Markup> {
             (command(&format!("{restore} --to POINT --match 'PATTERN'")))
         }
     };
-    let machine = format!("Run the commands on the machine of node {}", info.node_id());
+    let machine = format!(
+        "Run the commands on the machine of node {}, with the login and TLS flags that its clients need",
+        info.node_id()
+    );
     Ok(html! {
         (summary(&[
             ("Recoverable from", oldest),

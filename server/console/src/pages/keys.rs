@@ -8,22 +8,22 @@ use maud::{Markup, html};
 use super::search::{Scan, Search, is_complete, key_link};
 use crate::failure::{Failure, Result};
 use crate::layout::{Page, empty, staleness, table};
+use crate::page_request::{DataConnection, NodeConnection, PageRequest};
 use crate::resp::Value;
 use crate::text::{self, UNKNOWN};
-use crate::visit::{Node, Reader, Visit};
 
 const PAGE: Page = Page { tab: "/keys", title: "Keys", refresh: None };
 /// The most keys that one request examines.
 const EXAMINED_KEYS_MAX: u64 = 100_000;
 
 pub(crate) async fn show(
-    Extension(visit): Extension<Visit>,
+    Extension(request): Extension<PageRequest>,
     Query(search): Query<Search>,
 ) -> Response {
-    let reader = visit.open(None, search.db).await;
+    let reader = request.open(None, search.db).await;
     let form = search.form(PAGE.tab, reader.as_ref().ok());
     let content = async { content(reader?, &search).await }.await;
-    PAGE.render(&visit, &form, content)
+    PAGE.render(&request, &form, content)
 }
 
 /// The properties that every key has.
@@ -37,7 +37,7 @@ pub(super) struct KeySummary {
 }
 
 impl KeySummary {
-    pub(super) async fn read(node: &mut Node, key: &[u8]) -> Result<Self> {
+    pub(super) async fn read(node: &mut NodeConnection, key: &[u8]) -> Result<Self> {
         let kind = node.call(&[b"TYPE", key]).await?.text().into_owned();
         let bytes = node.call(&[b"MEMORY", b"USAGE", key]).await.ok().and_then(|it| it.number());
         let ttl = match node.call(&[b"PTTL", key]).await {
@@ -53,7 +53,7 @@ impl KeySummary {
     }
 }
 
-async fn content(mut reader: Reader, search: &Search) -> Result<Markup> {
+async fn content(mut reader: DataConnection, search: &Search) -> Result<Markup> {
     let (mut keys, pager, has_more) = if let Some(key) = search.exact_key() {
         let length = key.len();
         (vec![Value::Text(key, length)], html! {}, false)

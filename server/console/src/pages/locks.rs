@@ -1,7 +1,7 @@
 //! The page of locks, queues and consumer groups. Keys that clients are waiting for are found
 //! directly. All others are found by a search, because the node keeps no index of them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Extension;
@@ -12,9 +12,9 @@ use maud::{Markup, html};
 use super::search::{Scan, Search, key_link, key_url};
 use crate::failure::Result;
 use crate::layout::{Page, empty, section, staleness, table};
+use crate::page_request::{DataConnection, NodeConnection, PageRequest};
 use crate::resp::Value;
-use crate::text::{UNKNOWN, binary, count, duration, plural, shortened};
-use crate::visit::{Node, Reader, Visit};
+use crate::text::{UNKNOWN, binary, count, duration, shortened};
 
 const PAGE: Page =
     Page { tab: "/locks", title: "Locks and queues", refresh: Some(Duration::from_secs(2)) };
@@ -28,13 +28,13 @@ const GROUPS_MAX: usize = 20;
 const HOLDER_LAST_BYTE: &[u8] = b"63";
 
 pub(crate) async fn show(
-    Extension(visit): Extension<Visit>,
+    Extension(request): Extension<PageRequest>,
     Query(search): Query<Search>,
 ) -> Response {
-    let reader = visit.open(None, search.db).await;
+    let reader = request.open(None, search.db).await;
     let form = search.form(PAGE.tab, reader.as_ref().ok());
     let content = async { content(reader?, &search).await }.await;
-    PAGE.render(&visit, &form, content)
+    PAGE.render(&request, &form, content)
 }
 
 /// The table rows of the page.
@@ -45,8 +45,9 @@ struct Rows {
     groups: Vec<Markup>,
 }
 
-async fn content(mut reader: Reader, search: &Search) -> Result<Markup> {
+async fn content(mut reader: DataConnection, search: &Search) -> Result<Markup> {
     let node = &mut reader.node;
+    node.avoid_touching_keys().await;
     let mut found = search.run(node, Scan::LocksAndQueues, EXAMINED_KEYS_MAX).await?;
     let mut keys = std::mem::take(&mut found.keys);
     if search.cursor == 0 && !search.is_filtered() {
@@ -54,16 +55,16 @@ async fn content(mut reader: Reader, search: &Search) -> Result<Markup> {
             node.call(&[b"INSPECT", b"AWAITED", AWAITED_KEYS_MAX]).await?.items(),
         );
     }
-    let (mut usages, mut denied) = (BTreeMap::new(), BTreeSet::new());
+    let mut usages = BTreeMap::new();
     for key in &keys {
-        match node.call(&[b"INSPECT", b"KEY", key.bytes()]).await {
-            Ok(usage) => drop(usages.insert(key.bytes(), (key, usage))),
-            Err(failure) if failure.is_denied() => drop(denied.insert(key.bytes())),
-            Err(failure) => return Err(failure),
-        }
+        usages.insert(key.bytes(), (key, node.call(&[b"INSPECT", b"KEY", key.bytes()]).await?));
     }
-    // A dead-letter list appears in the row of its queue.
-    let dead_letters: Vec<&Value> = usages.values().map(|(_, it)| it.field("deadletter")).collect();
+    // A dead-letter list appears in the row of its queue. If it matches its own rule, it may be its
+    // own dead-letter list.
+    let dead_letters: Vec<&Value> = usages
+        .values()
+        .filter_map(|(key, usage)| Some(usage.field("deadletter")).filter(|list| list != key))
+        .collect();
     let mut rows = Rows::default();
     for (key, usage) in usages.values() {
         if !dead_letters.contains(key) {
@@ -82,9 +83,6 @@ async fn content(mut reader: Reader, search: &Search) -> Result<Markup> {
     let groups = ["Stream", "Group", ">Depth", ">Consumers", ">Waiting workers", ">Pending jobs"];
     Ok(html! {
         (staleness(&reader))
-        @if !denied.is_empty() {
-            p.banner { "Not shown: " (plural(denied.len() as u64, "key", "keys")) " that this user may not read." }
-        }
         (section("Locks", "Keys taken with BSETNX, or with SET NX and a TTL", list(
             &locks, &rows.locks, "No locks", "A lock appears here while a client holds it.",
         )))
@@ -101,7 +99,7 @@ async fn content(mut reader: Reader, search: &Search) -> Result<Markup> {
 impl Rows {
     /// Adds the rows for one key. `usage` is its reply to `INSPECT KEY`. A value is shown as unknown
     /// if its command fails, because the user may lack the command or the key may have changed.
-    async fn add(&mut self, node: &mut Node, db: u16, key: &Value, usage: &Value) {
+    async fn add(&mut self, node: &mut NodeConnection, db: u16, key: &Value, usage: &Value) {
         let name = html! { th.key scope="row" { (key_link(db, key)) } };
         let (kind, waiters) = (usage.field("type").text(), number(usage.field("waiters")));
         match &*kind {

@@ -15,9 +15,9 @@ use serde::Deserialize;
 use crate::failure::Failure;
 use crate::guard::{authority, header};
 use crate::layout::{dialog, failure_dialog};
+use crate::page_request::{Console, NodeAccess, PageRequest};
 use crate::ports::Browser;
 use crate::sessions::Credentials;
-use crate::visit::{Access, Console, Visit};
 
 /// The name and the attributes of the session cookie.
 struct Cookie {
@@ -42,12 +42,12 @@ impl Cookie {
 
     fn attach(&self, id: &str, response: impl IntoResponse) -> Response {
         let secure = if self.is_secure { "; Secure" } else { "" };
-        let cookie = format!("{}={id}; Path=/; HttpOnly; SameSite=Strict{secure}", self.name);
+        let cookie = format!("{}={id}; Path=/; HttpOnly; SameSite=Lax{secure}", self.name);
         ([(SET_COOKIE, cookie)], response).into_response()
     }
 }
 
-/// Adds a [`Visit`] to a request that has a session. Like a Redis client, a browser needs no login
+/// Adds a [`PageRequest`] to a request that has a session. Like a Redis client, a browser needs no login
 /// if the user `default` has no password.
 pub(crate) async fn require_session(
     State(console): State<Arc<Console>>,
@@ -56,10 +56,10 @@ pub(crate) async fn require_session(
     next: Next,
 ) -> Response {
     let (cookie, ip) = (Cookie::new(request.headers(), browser), browser.address.ip());
-    let access = Access::new(Arc::clone(&console), browser);
+    let access = NodeAccess::new(Arc::clone(&console), browser);
     let id = cookie.read(request.headers());
     if let Some(session) = id.and_then(|id| console.sessions.find(id, ip, Instant::now())) {
-        request.extensions_mut().insert(Visit { access, session });
+        request.extensions_mut().insert(PageRequest { access, session });
         return next.run(request).await;
     }
     if request.method() != Method::GET {
@@ -68,7 +68,7 @@ pub(crate) async fn require_session(
     match access.check_login(None).await {
         Ok(()) => {
             let session = console.sessions.create(None, ip, Instant::now());
-            request.extensions_mut().insert(Visit { access, session: Arc::clone(&session) });
+            request.extensions_mut().insert(PageRequest { access, session: Arc::clone(&session) });
             cookie.attach(&session.id, next.run(request).await)
         }
         Err(Failure::Credentials) => Redirect::to("/login").into_response(),
@@ -82,7 +82,7 @@ pub(crate) async fn show(
     State(console): State<Arc<Console>>,
     Extension(browser): Extension<Browser>,
 ) -> Response {
-    match Access::new(console, browser).check_login(None).await {
+    match NodeAccess::new(console, browser).check_login(None).await {
         Ok(()) | Err(Failure::Credentials) => form("default", None),
         Err(failure) => failure_dialog(&failure),
     }
@@ -101,7 +101,7 @@ pub(crate) async fn log_in(
     Form(LoginForm { user, password }): Form<LoginForm>,
 ) -> Response {
     let credentials = Credentials { user, password };
-    let access = Access::new(Arc::clone(&console), browser);
+    let access = NodeAccess::new(Arc::clone(&console), browser);
     if let Err(failure) = access.check_login(Some(&credentials)).await {
         return form(&credentials.user, Some(&failure));
     }
@@ -119,13 +119,13 @@ pub(crate) struct LogoutForm {
 }
 
 pub(crate) async fn log_out(
-    Extension(visit): Extension<Visit>,
+    Extension(request): Extension<PageRequest>,
     Form(LogoutForm { token }): Form<LogoutForm>,
 ) -> Response {
-    if !visit.session.accepts_form(&token) {
+    if !request.session.accepts_form(&token) {
         return outdated_form();
     }
-    visit.access.console.sessions.remove(&visit.session.id);
+    request.access.console.sessions.remove(&request.session.id);
     Redirect::to("/login").into_response()
 }
 

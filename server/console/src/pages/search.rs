@@ -5,9 +5,9 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use crate::failure::Result;
+use crate::page_request::{DataConnection, NodeConnection};
 use crate::resp::Value;
-use crate::text::{self, count, escape, unescape, url};
-use crate::visit::{Node, Reader};
+use crate::text::{self, count, escape, unescape, unescape_pattern, url};
 
 /// A page ends once it has this many keys. Its last step may add more.
 const PAGE_KEYS: u64 = 50;
@@ -52,8 +52,14 @@ impl Search {
     }
 
     /// Examines about `keys_max` keys, or fewer if the page is full before that.
-    pub(super) async fn run(&self, node: &mut Node, scan: Scan, keys_max: u64) -> Result<Found> {
-        let pattern = if self.is_filtered() { unescape(&self.pattern) } else { b"*".to_vec() };
+    pub(super) async fn run(
+        &self,
+        node: &mut NodeConnection,
+        scan: Scan,
+        keys_max: u64,
+    ) -> Result<Found> {
+        let pattern =
+            if self.is_filtered() { unescape_pattern(&self.pattern) } else { b"*".to_vec() };
         let mut found = Found { keys: Vec::new(), next: self.cursor, examined: 0 };
         loop {
             // Examine as many keys as should fill the page at the rate of matches so far.
@@ -78,7 +84,7 @@ impl Search {
     }
 
     /// Renders the search form. It offers the databases that have keys, if `reader` knows them.
-    pub(super) fn form(&self, path: &str, reader: Option<&Reader>) -> Markup {
+    pub(super) fn form(&self, path: &str, reader: Option<&DataConnection>) -> Markup {
         let info = reader.and_then(|reader| reader.info.as_ref().ok());
         let databases = info.map(|info| {
             let mut databases = info.key_counts();

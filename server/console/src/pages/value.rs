@@ -11,9 +11,9 @@ use super::keys::KeySummary;
 use super::search::pager;
 use crate::failure::{Failure, Result};
 use crate::layout::{Page, empty, section, staleness, summary, table};
+use crate::page_request::{NodeConnection, PageRequest};
 use crate::resp::Value;
 use crate::text::{self, binary, binary_block, count, shortened, unescape, url};
-use crate::visit::{Node, Visit};
 
 const PAGE: Page = Page { tab: "/keys", title: "Key", refresh: None };
 /// How much of a string one page shows.
@@ -40,20 +40,19 @@ pub(crate) struct KeyQuery {
 type Part = (Markup, Option<String>);
 
 pub(crate) async fn show(
-    Extension(visit): Extension<Visit>,
+    Extension(request): Extension<PageRequest>,
     Query(query): Query<KeyQuery>,
 ) -> Response {
     let key = unescape(&query.name);
     let back = url("/keys", &[("db", &query.db.to_string())]);
     let title = html! { p.key-name { (binary(&key)) } a.button href=(back) { "All keys" } };
-    PAGE.render(&visit, &title, content(&visit, &query, &key).await)
+    PAGE.render(&request, &title, content(&request, &query, &key).await)
 }
 
-async fn content(visit: &Visit, query: &KeyQuery, key: &[u8]) -> Result<Markup> {
-    let mut reader = visit.open(None, query.db).await?;
+async fn content(request: &PageRequest, query: &KeyQuery, key: &[u8]) -> Result<Markup> {
+    let mut reader = request.open(None, query.db).await?;
     let (warning, node) = (staleness(&reader), &mut reader.node);
-    // Looking at a key should not protect it from eviction. The user may lack this command.
-    let _ = node.call(&[b"CLIENT", b"NO-TOUCH", b"ON"]).await;
+    node.avoid_touching_keys().await;
     let key_summary = KeySummary::read(node, key).await?;
     let (length_command, unit) = match key_summary.kind.as_str() {
         "string" => ("STRLEN", "Bytes"),
@@ -87,7 +86,7 @@ async fn content(visit: &Visit, query: &KeyQuery, key: &[u8]) -> Result<Markup> 
 }
 
 async fn read_part(
-    node: &mut Node,
+    node: &mut NodeConnection,
     key: &[u8],
     summary: &KeySummary,
     length: u64,
@@ -102,7 +101,7 @@ async fn read_part(
     let average = summary.bytes.map_or(COLLECTION_BYTES / 10, |bytes| bytes / length.max(1));
     if average > AVERAGE_ELEMENT_BYTES_MAX {
         let advice = format!(
-            "The elements have {} on average. Read them with a Redis client.",
+            "The elements average {}. Read them with a Redis client.",
             text::bytes(average)
         );
         return Ok((empty(Failure::TooLarge.title(), &advice), None));
@@ -137,7 +136,7 @@ async fn read_part(
 
 /// Reads `count` bytes or elements from `offset`, of a value that has `length` of them.
 async fn read_range(
-    node: &mut Node,
+    node: &mut NodeConnection,
     command: &[u8],
     key: &[u8],
     (offset, count): (u64, u64),
@@ -151,7 +150,7 @@ async fn read_range(
 }
 
 async fn read_scan(
-    node: &mut Node,
+    node: &mut NodeConnection,
     command: &[u8],
     key: &[u8],
     from: &str,
@@ -164,7 +163,12 @@ async fn read_scan(
 }
 
 /// Reads the newest entries, or those before the ID `from`.
-async fn read_stream(node: &mut Node, key: &[u8], from: &str, count: u64) -> Result<Part> {
+async fn read_stream(
+    node: &mut NodeConnection,
+    key: &[u8],
+    from: &str,
+    count: u64,
+) -> Result<Part> {
     let (end, limit) = (if from.is_empty() { "+" } else { from }, (count + 1).to_string());
     let reply =
         node.call(&[b"XREVRANGE", key, end.as_bytes(), b"-", b"COUNT", limit.as_bytes()]).await?;

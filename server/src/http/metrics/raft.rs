@@ -173,7 +173,7 @@ pub(in crate::http) fn add_report(families: &mut MetricFamilies, report: &NodeRe
     for (name, help, value) in [
         (
             "steadfast_ready",
-            "Whether this node is serving clients, as reported by /readyz",
+            "Whether this node is ready, as reported by /readyz",
             flag(report.ready.is_ok()),
         ),
         (

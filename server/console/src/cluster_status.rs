@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::failure::{Failure, Result};
 use crate::info::{Info, attribute};
+use crate::page_request::PageRequest;
 use crate::ports::NodeState;
 use crate::resp::Value;
-use crate::visit::Visit;
 
 /// The replies of one node.
 struct Report {
@@ -52,27 +52,27 @@ pub(crate) struct Event {
 }
 
 /// The cluster, as far as the reachable nodes know it.
-pub(crate) struct Survey {
+pub(crate) struct ClusterStatus {
     reports: Vec<Report>,
     pub(crate) members: Vec<Member>,
     /// The ID and the term of the leader, if it is up.
     pub(crate) leader: Option<(u64, u64)>,
 }
 
-impl Survey {
+impl ClusterStatus {
     /// Fails if the node does not reply. In a development cluster, the supervisor still knows the
     /// nodes, so this fails only if the user has no access.
-    pub(crate) async fn take(visit: &Visit) -> Result<Self> {
+    pub(crate) async fn take(request: &PageRequest) -> Result<Self> {
         let mut reports = Vec::new();
-        for target in visit.access.targets() {
-            match report(visit, target).await {
+        for target in request.access.targets() {
+            match report(request, target).await {
                 Ok(report) => reports.push(report),
                 Err(Failure::Unreachable(_) | Failure::Timeout) if target.is_some() => {}
                 Err(Failure::Reply(text)) if target.is_some() && text.starts_with("LOADING") => {}
                 Err(failure) => return Err(failure),
             }
         }
-        let processes = visit.access.supervisor().map(|supervisor| supervisor.nodes());
+        let processes = request.access.supervisor().map(|supervisor| supervisor.nodes());
         Ok(Self::combine(reports, processes.unwrap_or_default().into_iter().collect()))
     }
 
@@ -151,8 +151,8 @@ impl Survey {
     }
 }
 
-async fn report(visit: &Visit, target: Option<u64>) -> Result<Report> {
-    let mut node = visit.connect(target).await?;
+async fn report(request: &PageRequest, target: Option<u64>) -> Result<Report> {
+    let mut node = request.connect(target).await?;
     let info = node.info().await?;
     let lag = node.call(&[b"INSPECT", b"LAG"]).await;
     Ok(Report { info, lag, events: node.call(&[b"INSPECT", b"EVENTS"]).await })

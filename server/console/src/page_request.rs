@@ -34,13 +34,13 @@ impl Console {
 
 /// A request's access to the nodes, before it has a session.
 #[derive(Clone)]
-pub(crate) struct Access {
+pub(crate) struct NodeAccess {
     pub(crate) console: Arc<Console>,
     pub(crate) browser: Browser,
     deadline: Instant,
 }
 
-impl Access {
+impl NodeAccess {
     pub(crate) fn new(console: Arc<Console>, browser: Browser) -> Self {
         Self { console, browser, deadline: Instant::now() + REQUEST_TIMEOUT }
     }
@@ -68,7 +68,11 @@ impl Access {
         result
     }
 
-    async fn connect(&self, target: Option<u64>, login: Option<&Credentials>) -> Result<Node> {
+    async fn connect(
+        &self,
+        target: Option<u64>,
+        login: Option<&Credentials>,
+    ) -> Result<NodeConnection> {
         let permit = Arc::clone(&self.console.connections).try_acquire_owned().map_err(|_| {
             Failure::Unreachable("The console is serving too many requests. Try again.".to_owned())
         })?;
@@ -81,10 +85,14 @@ impl Access {
             let reply = connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await;
             reply.map_err(classify_login_failure)?;
         }
-        let reply = connection.call(&[b"CLIENT", b"SETNAME", b"steadfast-console"]).await;
+        let mut reply = connection.call(&[b"CLIENT", b"SETNAME", b"steadfast-console"]).await;
+        // The error for a renamed command does not tell whether the node requires a password.
+        if matches!(&reply, Err(Failure::Reply(text)) if text.starts_with("ERR unknown command")) {
+            reply = connection.call(&[b"PING"]).await;
+        }
         match reply.map_err(classify_login_failure) {
             // The user may lack this command, which is not needed.
-            Ok(_) | Err(Failure::Reply(_)) => Ok(Node { connection, _permit: permit }),
+            Ok(_) | Err(Failure::Reply(_)) => Ok(NodeConnection { connection, _permit: permit }),
             Err(failure) => Err(failure),
         }
     }
@@ -102,19 +110,27 @@ fn classify_login_failure(failure: Failure) -> Failure {
 
 /// The failure when the supervisor has no running node.
 pub(crate) fn no_node() -> Failure {
-    Failure::Unreachable("No node is running. Restart one on the Cluster page.".to_owned())
+    Failure::Unreachable(
+        "No node is running. Type `restart 1` in the terminal of `steadfast dev`.".to_owned(),
+    )
 }
 
 /// A connection that is logged in as the session's user.
-pub(crate) struct Node {
+pub(crate) struct NodeConnection {
     connection: Connection,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Node {
+impl NodeConnection {
     /// Runs one command. An error reply is returned as [`Failure::Reply`].
     pub(crate) async fn call(&mut self, argv: &[&[u8]]) -> Result<Value> {
         self.connection.call(argv).await
+    }
+
+    /// Keeps the following reads from protecting their keys against eviction.
+    pub(crate) async fn avoid_touching_keys(&mut self) {
+        // The user may lack this command, and pages work without it.
+        let _ = self.call(&[b"CLIENT", b"NO-TOUCH", b"ON"]).await;
     }
 
     pub(crate) async fn info(&mut self) -> Result<Info> {
@@ -123,8 +139,8 @@ impl Node {
 }
 
 /// A connection for a page that shows data, with the status of its node.
-pub(crate) struct Reader {
-    pub(crate) node: Node,
+pub(crate) struct DataConnection {
+    pub(crate) node: NodeConnection,
     /// Fails if the user may not run `INFO`.
     pub(crate) info: Result<Info>,
     /// Whether the connection reads the node's own copy, because there is no leader.
@@ -133,26 +149,26 @@ pub(crate) struct Reader {
 
 /// A request with a valid session.
 #[derive(Clone)]
-pub(crate) struct Visit {
-    pub(crate) access: Access,
+pub(crate) struct PageRequest {
+    pub(crate) access: NodeAccess,
     pub(crate) session: Arc<Session>,
 }
 
-impl Visit {
-    pub(crate) async fn connect(&self, target: Option<u64>) -> Result<Node> {
+impl PageRequest {
+    pub(crate) async fn connect(&self, target: Option<u64>) -> Result<NodeConnection> {
         self.access.connect(target, self.session.credentials.as_ref()).await
     }
 
     /// Connects to the node `preferred` if it is running, or else to the first node that has loaded
     /// its data, and selects the database `db`.
-    pub(crate) async fn open(&self, preferred: Option<u64>, db: u16) -> Result<Reader> {
+    pub(crate) async fn open(&self, preferred: Option<u64>, db: u16) -> Result<DataConnection> {
         let mut targets = self.access.targets();
         targets.sort_by_key(|target| *target != preferred);
         let mut result = Err(no_node());
         for target in targets {
             result = self.open_at(target, db).await;
             let is_loading =
-                |it: &Reader| it.info.as_ref().is_ok_and(|it| it.number("loading") > 0);
+                |it: &DataConnection| it.info.as_ref().is_ok_and(|it| it.number("loading") > 0);
             if result.as_ref().is_ok_and(|reader| !is_loading(reader)) {
                 break;
             }
@@ -160,7 +176,7 @@ impl Visit {
         result
     }
 
-    async fn open_at(&self, target: Option<u64>, db: u16) -> Result<Reader> {
+    async fn open_at(&self, target: Option<u64>, db: u16) -> Result<DataConnection> {
         let mut node = self.connect(target).await?;
         let info = node.info().await;
         let has_no_leader = info.as_ref().is_ok_and(|info| info.number("raft_leader_id") == 0);
@@ -169,6 +185,6 @@ impl Visit {
         if db != 0 {
             node.call(&[b"SELECT", db.to_string().as_bytes()]).await?;
         }
-        Ok(Reader { node, info, is_stale })
+        Ok(DataConnection { node, info, is_stale })
     }
 }
