@@ -30,6 +30,7 @@ mod help_texts;
 mod history;
 mod info;
 mod input;
+mod inspect;
 mod launchpad;
 mod leadership;
 mod limits;
