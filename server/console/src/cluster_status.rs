@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::failure::{Failure, Result};
 use crate::info::{Info, attribute};
 use crate::page_request::PageRequest;
-use crate::ports::NodeState;
+use crate::ports::{NodeState, Supervisor};
 use crate::resp::Value;
 
 /// The replies of one node.
@@ -72,11 +72,11 @@ impl ClusterStatus {
                 Err(failure) => return Err(failure),
             }
         }
-        let processes = request.access.supervisor().map(|supervisor| supervisor.nodes());
-        Ok(Self::combine(reports, processes.unwrap_or_default().into_iter().collect()))
+        let processes = request.access.supervisor().map(Supervisor::nodes);
+        Ok(Self::combine(reports, &processes.unwrap_or_default().into_iter().collect()))
     }
 
-    fn combine(mut reports: Vec<Report>, processes: BTreeMap<u64, NodeState>) -> Self {
+    fn combine(mut reports: Vec<Report>, processes: &BTreeMap<u64, NodeState>) -> Self {
         // The first report is from the node that knows the most.
         reports.sort_by_key(|Report { info, .. }| {
             Reverse((info.number("raft_term"), info.text("raft_role") == "leader"))
@@ -108,7 +108,7 @@ impl ClusterStatus {
                 role: health.is_up().then_some(role),
                 term: own
                     .map(|info| info.number("raft_term"))
-                    .or((id == leader_id).then_some(term)),
+                    .or_else(|| (id == leader_id).then_some(term)),
                 lag: lag.and_then(|[_, lag]| lag.number()),
             }
         };

@@ -1,5 +1,6 @@
 """The web console, in Chromium and with plain HTTP requests that no browser would send."""
 
+import contextlib
 import http.client
 import re
 import socket
@@ -319,7 +320,9 @@ def test_a_renamed_command_is_not_available(start_console):
 
 
 def test_login_is_required_without_the_client_command(start_console):
-    node = start_console("--rename-command", "CLIENT", "hidden-client", "--requirepass", "pw")
+    node = start_console("--rename-command", "CLIENT", "hidden-client")
+    with contextlib.closing(Client(node.port)) as client:
+        assert client.call("CONFIG", "SET", "requirepass", "pw") == "+OK"
     assert request(node.http_port, "/").getheader("Location") == "/login"
 
 

@@ -143,11 +143,8 @@ impl World<'_> {
         let effects: Vec<ActiveFault> = match &planned.fault {
             Fault::Kill { .. } => return self.stop(index, until, StopKind::Kill),
             Fault::Shutdown { .. } => {
-                return self.request_shutdown(
-                    index,
-                    now,
-                    Duration::from_millis(planned.duration_ms),
-                );
+                let downtime = Duration::from_millis(planned.duration_ms);
+                return self.request_shutdown(index, now, downtime);
             }
             Fault::PowerCut { silent, .. } => {
                 return self.stop(index, until, StopKind::PowerCut { number, silent: *silent });

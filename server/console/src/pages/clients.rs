@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use crate::failure::Result;
-use crate::info::attribute;
+use crate::info::{Info, attribute};
 use crate::layout::{Page, empty, section, summary, table};
 use crate::page_request::{NodeConnection, PageRequest};
 use crate::resp::Value;
@@ -41,7 +41,7 @@ pub(crate) async fn show(
 async fn content(request: &PageRequest, query: &ClientsQuery) -> Result<Markup> {
     let mut reader = request.open(query.node, 0).await?;
     let info = reader.info.as_ref().ok();
-    let id = info.map(|info| info.node_id());
+    let id = info.map(Info::node_id);
     let connected = info.map(|info| info.number("connected_clients"));
     let clients = if connected.is_none_or(|it| it > UNCONFIRMED_CLIENTS_MAX) && !query.all {
         Ok(html! {

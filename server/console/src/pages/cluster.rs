@@ -13,7 +13,7 @@ use crate::cluster_status::{ClusterStatus, Event, Health, Member};
 use crate::failure::{Failure, Result};
 use crate::layout::{Page, empty, form_token, section, table};
 use crate::page_request::PageRequest;
-use crate::ports::{DemoReport, NodeAction};
+use crate::ports::{DemoReport, NodeAction, Supervisor};
 use crate::text::{UNKNOWN, ago, count, plural};
 
 const PAGE: Page = Page { tab: "/", title: "Cluster", refresh: Some(Duration::from_secs(1)) };
@@ -73,12 +73,11 @@ pub(crate) async fn control(
 }
 
 async fn request_transfer(request: &PageRequest, to: u64) -> Result<()> {
-    let target = match request.access.supervisor() {
-        None => None,
-        Some(_) => {
-            let no_leader = || Failure::Unreachable("The cluster has no leader.".to_owned());
-            Some(ClusterStatus::take(request).await?.leader.ok_or_else(no_leader)?.0)
-        }
+    let target = if request.access.supervisor().is_some() {
+        let no_leader = || Failure::Unreachable("The cluster has no leader.".to_owned());
+        Some(ClusterStatus::take(request).await?.leader.ok_or_else(no_leader)?.0)
+    } else {
+        None
     };
     let mut leader = request.connect(target).await?;
     leader.call(&[b"RAFT", b"TRANSFER", to.to_string().as_bytes()]).await.map(drop)
@@ -119,7 +118,7 @@ fn content(request: &PageRequest, mut cluster: ClusterStatus) -> Markup {
     };
     let events = cluster.events().map(|events| event_list(&events));
     html! {
-        (overview(&cluster, supervisor.and_then(|supervisor| supervisor.demo())))
+        (overview(&cluster, supervisor.and_then(Supervisor::demo)))
         section.card.topology aria-label="Nodes" {
             (diagram::render(&cluster))
             (node_table(request, &cluster, may_control))
