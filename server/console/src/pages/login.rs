@@ -76,8 +76,8 @@ pub(crate) async fn require_session(
     }
 }
 
-/// Asks for a password only if the node would admit this browser, so that nobody sends one over a
-/// connection that should have used TLS.
+/// Asks for a password only if the node would admit this browser, so that the browser never sends
+/// one over a connection that should have used TLS.
 pub(crate) async fn show(
     State(console): State<Arc<Console>>,
     Extension(browser): Extension<Browser>,
