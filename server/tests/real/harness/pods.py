@@ -58,6 +58,10 @@ def _expand(argument, variables):
     return re.sub(r"\$\$|\$\((\w+)\)", lambda match: variables.get(match[1], match[0]) if match[1] else "$", argument)
 
 
+def _only_child(pid):
+    return int(Path(f"/proc/{pid}/task/{pid}/children").read_text())
+
+
 class Pod:
     """A running pod with one container.
 
@@ -74,7 +78,10 @@ class Pod:
         variables = {variable["name"]: self._value(variable["valueFrom"]) for variable in self.container["env"]}
         self._environment |= variables
         self._connect()
-        sandbox = ["bwrap", "--die-with-parent", "--unshare-pid", "--as-pid-1", "--unshare-uts", "--hostname", self.name]
+        # bubblewrap drops its capabilities, so its death cannot kill a child that runs as another user. As the first process of an outer
+        # PID namespace, it takes the whole pod with it.
+        sandbox = ["unshare", "--pid", "--mount-proc", "--kill-child"]
+        sandbox += ["bwrap", "--unshare-pid", "--as-pid-1", "--unshare-uts", "--hostname", self.name]
         sandbox += [*self._image_mounts(binary), *self._volume_mounts(claims), "--chdir", "/data"]
         if self.container["securityContext"]["readOnlyRootFilesystem"]:
             sandbox += ["--remount-ro", "/"]
@@ -125,11 +132,11 @@ class Pod:
         context = self.spec["securityContext"]
         user = [f"--reuid={context['runAsUser']}", f"--regid={context['runAsGroup']}", f"--groups={context['fsGroup']}"]
         environment = [f"{name}={value}" for name, value in self._environment.items()]
-        return ["setpriv", *user, "--no-new-privs", "--bounding-set=-all", "--pdeathsig=KILL", "env", "-i", *environment, *command]
+        return ["setpriv", *user, "--no-new-privs", "--bounding-set=-all", "env", "-i", *environment, *command]
 
     def _pid(self):
         """Returns the host's ID for the container's first process."""
-        return int(Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text())
+        return _only_child(_only_child(self.process.pid))
 
     def log(self):
         """Returns the output of the container."""

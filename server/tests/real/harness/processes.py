@@ -1,9 +1,7 @@
 """Child processes, loopback ports and polling."""
 
-import contextlib
 import os
 import shutil
-import signal
 import socket
 import subprocess
 import tempfile
@@ -54,13 +52,6 @@ def answers(port):
         return False
 
 
-def _kill_children(pid):
-    """A sandbox that has dropped its capabilities cannot kill a child that runs as another user, so that child would outlive it."""
-    with contextlib.suppress(OSError):  # the processes may exit at any time
-        for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
-            os.kill(int(child), signal.SIGKILL)
-
-
 class Processes:
     """A context manager that starts child processes and kills all of them on exit.
 
@@ -90,8 +81,6 @@ class Processes:
 
     def __exit__(self, *_):
         for process in self._started:
-            if process.poll() is None:
-                _kill_children(process.pid)
             process.kill()
             process.wait()
         if self._owns_directory:
