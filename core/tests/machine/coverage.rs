@@ -241,6 +241,10 @@ fn without_names(text: &str) -> String {
     parts.join("'")
 }
 
+/// The source files of ONCE, QUEUE and FEED. Redis lacks these commands, so they are not generated.
+const OWN_COMMAND_FILES: [&str; 4] =
+    ["machine/once.rs", "list/queue.rs", "stream/feed.rs", "options/definition.rs"];
+
 /// Returns the expected errors from the source code, each cut off at its first placeholder, escape
 /// or quote.
 fn source_error_texts() -> BTreeSet<String> {
@@ -252,6 +256,9 @@ fn source_error_texts() -> BTreeSet<String> {
             let path: PathBuf = entry.path();
             if path.is_dir() {
                 directories.push(path);
+                continue;
+            }
+            if OWN_COMMAND_FILES.iter().any(|file| path.ends_with(file)) {
                 continue;
             }
             let text = fs::read_to_string(&path).expect("failed to read a source file");
