@@ -105,9 +105,9 @@ def format_latency(result):
     return "p50 {p50:.3f}, p99 {p99:.3f}, p99.9 {p999:.3f}, max {max:.3f} ms".format(**result)
 
 
-def redis_benchmark(port, *flags):
+def redis_benchmark(port, *flags, core=None):
     """Runs redis-benchmark for one command and returns the requests per second."""
-    argv = ["redis-benchmark", "-p", str(port), "-q", *map(str, flags)]
+    argv = pinned(["redis-benchmark", "-p", port, "-q", *flags], core)
     output = subprocess.run(argv, check=True, capture_output=True, text=True).stdout
     return float(re.findall(r"([\d.]+) requests per second", output)[-1])
 
