@@ -426,14 +426,33 @@ impl Node {
             _ => {}
         }
         let before = self.raw.raft.state;
+        let only_commits = self.only_advances_commit(&message);
         marks::before_message(&message, before);
         // An error means that the message does not apply to this node's state (for example, it is
         // from a removed peer). The message is dropped.
         if let Err(error) = self.raw.step(message) {
             tracing::debug!("dropped a Raft message: {error}");
         }
+        if only_commits {
+            let is_acknowledgement = |response: &mut eraftpb::Message| {
+                response.get_msg_type() == MessageType::MsgAppendResponse && !response.reject
+            };
+            self.raw.raft.msgs.pop_if(is_acknowledgement);
+        }
         marks::after_message(before, &self.raw.raft);
         self.inject_old_term_commit();
+    }
+
+    /// Returns whether the message is an append from the current leader that has no entries and
+    /// announces a new commit index. Its acknowledgement would only wake the leader, and Raft
+    /// tolerates the loss of any message. If the leader has missed an earlier acknowledgement, it
+    /// repeats the append after the next heartbeat, and the commit index is then no longer new.
+    fn only_advances_commit(&self, message: &eraftpb::Message) -> bool {
+        let raft = &self.raw.raft;
+        message.get_msg_type() == MessageType::MsgAppend
+            && (message.from, message.term) == (raft.leader_id, raft.term)
+            && message.entries.is_empty()
+            && message.commit.min(message.index) > raft.raft_log.committed
     }
 
     /// Returns whether a message of this type can be processed in the node's current state.

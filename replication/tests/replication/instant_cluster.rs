@@ -329,3 +329,45 @@ fn transfer_succeeds_at_every_tick_of_an_election_timeout() {
         assert_eq!(cluster.node(target).role(), Role::Leader, "after {delay} ticks");
     }
 }
+
+/// A leader that has missed an acknowledgement repeats its append, and must then get a response.
+#[test]
+fn follower_acknowledges_an_empty_append_unless_it_advances_the_commit_index() {
+    let (mut cluster, leader) = InstantCluster::new();
+    let [follower, _] = InstantCluster::others(leader);
+    let (term, last) = (cluster.node(leader).term(), cluster.node(leader).last_index());
+    let node = cluster.nodes.get_mut(&follower).expect("node should exist");
+    let mut responses_to = |index, commit, entries: &[RaftEntry]| {
+        let message = RaftMessage {
+            msg_type: raft::eraftpb::MessageType::MsgAppend as i32,
+            from: leader,
+            to: follower,
+            term,
+            index,
+            log_term: term,
+            commit,
+            entries: entries.to_vec(),
+            ..RaftMessage::default()
+        };
+        let (mut input, mut responses) = (Some(Input::Peer { message, time_sample: None }), vec![]);
+        while let Some(next) = input.take() {
+            node.step(cluster.now, 1000, next);
+            node.flush(cluster.now, 1000);
+            while let Some(output) = node.poll() {
+                match output {
+                    Output::Persist { number, .. } => input = Some(Input::Persisted { number }),
+                    Output::Send { message, .. } => responses.push((message.index, message.reject)),
+                    _ => {}
+                }
+            }
+        }
+        responses
+    };
+    let next = last + 1;
+    let entry = RaftEntry { index: next, term, ..RaftEntry::default() };
+    assert_eq!(responses_to(last, last, &[entry]), [(next, false)]);
+    assert_eq!(responses_to(next, next, &[]), [], "only the commit index is new");
+    assert_eq!(responses_to(next, next, &[]), [(next, false)], "the leader repeats the append");
+    assert_eq!(responses_to(next + 1, next + 1, &[]), [(next + 1, true)], "an entry is missing");
+    assert_eq!(node.commit_index(), next);
+}

@@ -62,6 +62,7 @@ impl EventLoop {
     fn tick(&mut self) {
         let Self { front, replica, .. } = self;
         let now = front.env.now();
+        replica.raft().send_applied();
         replica.update_health(front);
         let waited = replica.check_progress(now);
         if replica.is_stalled(&front.env) {

@@ -6,7 +6,7 @@ use crate::errors::RunError;
 
 /// Starts a thread that runs one future to completion. Returns when the thread's runtime has been
 /// built.
-pub(crate) fn spawn_thread<F: Future<Output = ()>>(
+pub(crate) fn spawn_thread<F: Future<Output = ()> + 'static>(
     name: &'static str,
     work: impl FnOnce() -> F + Send + 'static,
 ) -> Result<(), RunError> {
@@ -19,7 +19,10 @@ pub(crate) fn spawn_thread<F: Future<Output = ()>>(
             Err(error) => return drop(sender.send(error)),
         };
         drop(sender);
-        runtime.block_on(work());
+        // A wake-up of the future passed to `block_on` costs system calls, even if it comes from
+        // the same thread. A task is only queued. The panic hook reports a panic of the task.
+        let _context = runtime.enter();
+        drop(runtime.block_on(runtime.spawn_local(work())));
     };
     std::thread::Builder::new().name(name.to_owned()).spawn(run).map_err(failed)?;
     receiver.recv().map_or(Ok(()), |error| Err(failed(error)))

@@ -107,6 +107,7 @@ impl Replica {
         let (mut checkpoints, mut last_flush) = (Vec::new(), None);
         for &CommittedEntry { index, term, ref payload, .. } in entries {
             self.observer.applying(index);
+            self.raft.count_applied(payload.len());
             (sink.index, sink.first_batch_at) = (index, None);
             let (started, expired) = (sink.now, self.machine.expired());
             #[cfg(feature = "canaries")]

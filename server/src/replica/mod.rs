@@ -184,10 +184,10 @@ impl Replica {
         self.local_gateway().map_or(0, |gateway| gateway.last_applied)
     }
 
-    /// Reports the applied index and sequence number to the Raft driver.
+    /// Reports the applied index and sequence number to the Raft driver, by the next timer tick.
     pub(crate) fn report_applied(&mut self) {
         let (index, gateway) = (self.machine.applied_index(), self.local_gateway());
-        self.raft.send(DriverRequest::Applied {
+        self.raft.defer_applied(DriverRequest::Applied {
             index,
             applied_sequence: gateway.map_or(0, |registration| registration.last_applied),
             registered: gateway.is_some(),

@@ -1,6 +1,10 @@
 //! The event loop's end of the channel to the Raft driver. Control requests, such as snapshots and
 //! leadership transfers, are coalesced and sent once per flush, because clients can repeat them
 //! indefinitely and the channel is bounded.
+//!
+//! The applied index is sent with the next request or at the next timer tick, so that a small write
+//! does not wake the driver once more. The driver needs it only to free memory and to send the next
+//! entries or proposals of a large backlog.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -17,6 +21,8 @@ use crate::env::Env;
 
 /// Maximum number of membership changes sent per flush. The rest wait for the next flush.
 const CHANGES_MAX: usize = 32;
+/// The applied index is sent immediately once this many bytes of entries are unreported.
+const UNREPORTED_BYTES_MAX: usize = 16 << 10;
 
 /// The connection to the Raft driver.
 pub(crate) struct RaftHandle {
@@ -24,6 +30,10 @@ pub(crate) struct RaftHandle {
     origin: Origin,
     requests: mpsc::Sender<DriverRequest>,
     queued: ControlRequests,
+    /// The latest `DriverRequest::Applied`, if it has not been sent yet.
+    applied: Option<DriverRequest>,
+    /// The size of the entries that were applied since the applied index was last sent.
+    unreported_bytes: usize,
     /// The ID of the last query for the members' match indexes.
     last_query: u64,
     /// Set if a request was lost because the channel was full. The node must then stop.
@@ -61,6 +71,8 @@ impl RaftHandle {
             origin,
             requests,
             queued: ControlRequests::default(),
+            applied: None,
+            unreported_bytes: 0,
             last_query: 0,
             is_overloaded: false,
             flush: env.flush_requested(),
@@ -83,6 +95,11 @@ impl RaftHandle {
     /// Sends a request immediately. Returns false if the driver is overloaded or has stopped. A
     /// stopped driver reports its own error.
     pub(super) fn try_send(&mut self, request: DriverRequest) -> bool {
+        self.send_applied();
+        self.push(request)
+    }
+
+    fn push(&mut self, request: DriverRequest) -> bool {
         if self.is_overloaded {
             return false; // the driver must not see a gap in the requests
         }
@@ -97,6 +114,27 @@ impl RaftHandle {
     /// Sends a request immediately, unless the node is about to stop.
     pub(super) fn send(&mut self, request: DriverRequest) {
         self.try_send(request);
+    }
+
+    /// Counts an applied entry of this size in bytes.
+    pub(super) const fn count_applied(&mut self, bytes: usize) {
+        self.unreported_bytes += bytes;
+    }
+
+    /// Replaces the deferred `DriverRequest::Applied`. Sends it if many bytes are unreported.
+    pub(super) fn defer_applied(&mut self, applied: DriverRequest) {
+        self.applied = Some(applied);
+        if self.unreported_bytes >= UNREPORTED_BYTES_MAX {
+            self.send_applied();
+        }
+    }
+
+    /// Sends the deferred `DriverRequest::Applied`, if there is one.
+    pub(crate) fn send_applied(&mut self) {
+        if let Some(applied) = self.applied.take() {
+            self.unreported_bytes = 0;
+            self.push(applied);
+        }
     }
 
     /// Returns true if a request was lost because the driver could not keep up. The next flush then
@@ -224,5 +262,38 @@ mod tests {
         assert!(!raft.try_send(DriverRequest::Tick) && raft.is_overloaded());
         assert!(receiver.try_recv().is_ok());
         assert!(!raft.try_send(DriverRequest::Tick) && receiver.try_recv().is_err());
+    }
+
+    #[test]
+    fn applied_index_waits_for_the_next_request_or_a_large_entry() {
+        let env = Env::new(Config::default(), SystemClock, Rc::new(()));
+        let (sender, mut receiver) = mpsc::channel(8);
+        let mut raft =
+            RaftHandle::new(&env, Arc::default(), sender, Origin { node: 1, incarnation: 1 });
+        let apply = |raft: &mut RaftHandle, index, bytes| {
+            raft.count_applied(bytes);
+            raft.defer_applied(DriverRequest::Applied {
+                index,
+                applied_sequence: 0,
+                registered: true,
+            });
+        };
+        let mut drain = || {
+            let describe = |request| match request {
+                DriverRequest::Applied { index, .. } => index.to_string(),
+                other => format!("{other:?}"),
+            };
+            std::iter::from_fn(|| receiver.try_recv().ok().map(describe)).collect::<Vec<_>>()
+        };
+        apply(&mut raft, 1, 100);
+        apply(&mut raft, 2, 100);
+        assert_eq!(drain(), [""; 0]);
+        raft.send(DriverRequest::Tick);
+        assert_eq!(drain(), ["2", "Tick"]);
+        apply(&mut raft, 3, UNREPORTED_BYTES_MAX - 1);
+        assert_eq!(drain(), [""; 0]);
+        apply(&mut raft, 4, 1);
+        raft.send_applied();
+        assert_eq!(drain(), ["4"]);
     }
 }
