@@ -3,7 +3,7 @@
 
 use steadfast_core::base::canary::{Canary, is_injected};
 use tokio::sync::mpsc;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::{Driver, PEER_REPORT_TTL, members, open};
 use crate::api::{DriverRequest, FatalError, Status};
@@ -29,6 +29,7 @@ impl Driver {
         let mut bootstrapper = Bootstrapper::new(node_id, self.meta.storage_id, members, joins);
         let mut ticker = interval(PEER_REPORT_TTL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut listens_until = Some(Instant::now() + self.config.listen_time);
         loop {
             if self.has_secret() {
                 bootstrapper.set_has_secret();
@@ -68,6 +69,10 @@ impl Driver {
                     _ => {}
                 },
                 _ = ticker.tick() => drop(bootstrapper.end_period()),
+                Some(()) = async { sleep_until(listens_until?).await; Some(()) } => {
+                    listens_until = None;
+                    bootstrapper.end_listening();
+                }
             }
         }
     }

@@ -86,6 +86,8 @@ pub struct ReplicationConfig {
     /// Whether a node with an empty directory waits to be added to a cluster instead of
     /// bootstrapping one.
     pub joins: bool,
+    /// How long a node with an empty directory listens for an existing cluster before it forms one.
+    pub listen_time: Duration,
     /// The configured cluster secret. If it is empty, the node uses the stored one, which is
     /// generated when the cluster forms.
     pub secret: ClusterSecret,

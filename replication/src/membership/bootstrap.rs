@@ -8,12 +8,16 @@
 //! node never forms a cluster. It waits until the leader has registered its new disk
 //! (`node/empty_disks.rs`), and then joins.
 //!
+//! The cluster may have grown before all of its initial members lost their disks. A node therefore
+//! listens for the other members before it forms a cluster, and does not form one if it hears them.
+//!
 //! A peer's status counts only if the peer has proven that it knows the cluster secret, and if it
 //! has the same initial member list. If no secret is configured, the member with the lowest id
 //! generates one. It first waits until all other members have reported that they have the same list
 //! and no secret.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::{replace, take};
 
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
@@ -181,17 +185,14 @@ pub struct Bootstrapper {
     /// Each peer's last claim, and whether it was received in the previous period.
     claims: BTreeMap<u64, (PeerClaim, bool)>,
     has_secret: bool,
-    /// The number of consecutive periods that began with no peer status or claim on record.
-    quiet_periods: u32,
+    /// Whether the members of an existing cluster have had time to connect to this node.
+    has_listened: bool,
 }
 
 /// Once this many claims are stored, claims from nodes outside the member list are dropped. The
 /// limit is needed because an unauthenticated peer can claim any id.
 const CLAIMS_MAX: usize = 64;
 const LISTS_THIS_NODE: PeerClaim = PeerClaim::InCluster { lists_this_node: true };
-
-/// The first period may be partial, so two are needed to guarantee one full period of silence.
-const QUIET_PERIODS: u32 = 2;
 
 impl Bootstrapper {
     /// Creates the bootstrap state. `members` holds the ids of the initial members, including this
@@ -208,13 +209,18 @@ impl Bootstrapper {
             statuses,
             claims,
             has_secret: false,
-            quiet_periods: 0,
+            has_listened: is_injected(Canary::BootstrapWithoutWaiting),
         }
     }
 
     /// Records that this node has a secret, either configured or generated.
     pub fn set_has_secret(&mut self) {
         self.has_secret = true;
+    }
+
+    /// Records that the members of an existing cluster would have connected to this node by now.
+    pub fn end_listening(&mut self) {
+        self.has_listened = true;
     }
 
     /// Returns whether this node must generate the cluster secret: it has the lowest id, and all
@@ -233,7 +239,6 @@ impl Bootstrapper {
         let has_capacity = self.claims.len() < CLAIMS_MAX || self.claims.contains_key(&peer);
         if peer != self.node_id && (has_capacity || self.members.contains(&peer)) {
             self.claims.insert(peer, (claim, false));
-            self.quiet_periods = 0;
         }
     }
 
@@ -241,14 +246,8 @@ impl Bootstrapper {
     pub fn record_status(&mut self, peer: u64, status: PeerStatus) -> BootstrapDecision {
         self.claims.remove(&peer);
         let is_in_cluster = !matches!(status, PeerStatus::Forming(_));
-        let counts = self.is_joining
-            || self.members.contains(&peer)
-            || self.is_sole_initial_member() && is_in_cluster
-            || matches!(&status, PeerStatus::Formed { member_list, .. }
-                if self.is_readmitted(member_list));
-        if counts && peer != self.node_id {
+        if (is_in_cluster || !self.is_unlisted(peer)) && peer != self.node_id {
             self.statuses.insert(peer, (status, false));
-            self.quiet_periods = 0;
         }
         self.decision()
     }
@@ -256,26 +255,20 @@ impl Bootstrapper {
     /// Ends a period and drops reports that were not renewed during it. Such reports are stale: the
     /// peer may since have formed a cluster or lost its disk.
     pub fn end_period(&mut self) -> BootstrapDecision {
-        // If this node is the only initial member, reports that block its bootstrap never expire,
-        // because the peers may be unreachable only briefly. An operator has to intervene.
-        if !self.is_sole_initial_member() {
-            self.statuses.retain(|_, (_, old)| !std::mem::replace(old, true));
-        }
-        let is_sole_initial_member = self.is_sole_initial_member();
-        self.claims.retain(|_, (claim, old)| {
-            is_sole_initial_member && *claim == LISTS_THIS_NODE || !std::mem::replace(old, true)
+        // A report that an unlisted node knows this one never expires, because that node may be
+        // unreachable only briefly. If its cluster is obsolete, an operator restarts this node.
+        let (mut statuses, mut claims) = (take(&mut self.statuses), take(&mut self.claims));
+        statuses.retain(|peer, (_, old)| self.is_unlisted(*peer) || !replace(old, true));
+        claims.retain(|peer, (claim, old)| {
+            self.is_unlisted(*peer) && *claim == LISTS_THIS_NODE || !replace(old, true)
         });
-        if self.statuses.is_empty() && self.claims.is_empty() {
-            self.quiet_periods = self.quiet_periods.saturating_add(1);
-        }
+        (self.statuses, self.claims) = (statuses, claims);
         self.decision()
     }
 
-    /// Returns whether this node is the only initial member, and so can form the cluster without
-    /// peers. The cluster may nevertheless exist already: it may have grown before this node lost
-    /// its disk. In that case the other members will connect to this node.
-    fn is_sole_initial_member(&self) -> bool {
-        !self.is_joining && self.members == [self.node_id]
+    /// Returns whether this node would form a cluster without `peer`.
+    fn is_unlisted(&self, peer: u64) -> bool {
+        !self.is_joining && !self.members.contains(&peer)
     }
 
     /// Returns the next step, based on the reports received so far.
@@ -323,15 +316,6 @@ impl Bootstrapper {
 
     /// Forms the cluster if all initial members have reported that they are forming.
     fn form_with_all(&self) -> BootstrapDecision {
-        let has_listened =
-            self.quiet_periods >= QUIET_PERIODS || is_injected(Canary::BootstrapWithoutWaiting);
-        if self.is_sole_initial_member() && !has_listened {
-            let listens = "this node has an empty disk, so it listens briefly for an existing cluster \
-                 before it forms a new one";
-            return BootstrapDecision::Wait(
-                self.secret_problem().unwrap_or_else(|| listens.to_owned()),
-            );
-        }
         let mut members = BTreeMap::from([(self.node_id, self.storage_id)]);
         for (peer, (status, _)) in &self.statuses {
             if let PeerStatus::Forming(storage_id) = status {
@@ -342,7 +326,14 @@ impl Bootstrapper {
         if members.len() == self.members.len()
             || majority && is_injected(Canary::BootstrapByMajority)
         {
-            return BootstrapDecision::Form(BootstrapRecord { members }, MemberList::default());
+            if self.has_listened && !self.claims.keys().any(|peer| self.is_unlisted(*peer)) {
+                return BootstrapDecision::Form(BootstrapRecord { members }, MemberList::default());
+            }
+            let listens = "this node has an empty disk, so it listens briefly for an existing \
+                 cluster before it forms a new one";
+            return BootstrapDecision::Wait(
+                self.secret_problem().unwrap_or_else(|| listens.to_owned()),
+            );
         }
         let is_missing = |id: &&u64| !members.contains_key(id) && !self.claims.contains_key(id);
         let missing: Vec<String> =
@@ -526,7 +517,9 @@ mod tests {
     use super::*;
 
     fn forming(node: u64) -> Bootstrapper {
-        Bootstrapper::new(node, u128::from(node) * 11, vec![1, 2, 3], false)
+        let mut bootstrapper = Bootstrapper::new(node, u128::from(node) * 11, vec![1, 2, 3], false);
+        bootstrapper.end_listening();
+        bootstrapper
     }
 
     fn initial_list(record: &BootstrapRecord) -> MemberList {
@@ -574,19 +567,27 @@ mod tests {
         );
     }
 
-    /// A sole initial member forms a cluster after a period of silence. If a peer reports that the
-    /// node is registered with a different disk, the node waits indefinitely.
+    /// All initial members are empty, and node 4, which was added later, still knows them.
     #[test]
-    fn sole_initial_member_listens_before_forming() {
-        let mut one = Bootstrapper::new(1, 11, vec![1], false);
-        assert!(matches!(one.end_period(), BootstrapDecision::Wait(_)));
-        assert!(matches!(one.clone().end_period(), BootstrapDecision::Form(..)));
+    fn initial_members_listen_for_later_members_before_forming() {
         let record = BootstrapRecord { members: BTreeMap::from([(1, 99)]) };
-        one.record_status(2, formed(&record));
-        for _ in 0..9 {
-            assert!(
-                matches!(one.end_period(), BootstrapDecision::Wait(text) if text.contains("another disk"))
-            );
+        for (members, has_secret) in [(vec![1], true), (vec![1, 2], true), (vec![1, 2], false)] {
+            let mut one = Bootstrapper::new(1, 11, members, false);
+            let report = |one: &mut Bootstrapper| one.record_status(2, PeerStatus::Forming(22));
+            assert!(matches!(report(&mut one), BootstrapDecision::Wait(_)));
+            one.end_listening();
+            assert!(matches!(one.decision(), BootstrapDecision::Form(..)));
+            if has_secret {
+                one.record_status(4, formed(&record));
+            } else {
+                one.record_claim(4, LISTS_THIS_NODE);
+            }
+            for _ in 0..9 {
+                one.end_period();
+                assert!(
+                    matches!(report(&mut one), BootstrapDecision::Wait(text) if text.contains("another disk"))
+                );
+            }
         }
     }
 
@@ -642,6 +643,7 @@ mod tests {
     #[test]
     fn initial_member_lists_must_match() {
         let mut one = Bootstrapper::new(1, 11, vec![2, 1], false);
+        one.end_listening();
         let BootstrapDecision::Form(record, _) = one.record_status(2, PeerStatus::Forming(22))
         else {
             panic!("both nodes have the same list")

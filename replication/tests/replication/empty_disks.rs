@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use steadfast_replication::driver::ReplicationConfig;
+use steadfast_replication::membership::LearnerGoal;
 use steadfast_replication::storage::memory::MemoryDisk;
 use tokio::time::sleep;
 
 use crate::driver::{assert_settled, leader_of};
 use crate::harness::{MemoryNet, NODE_IDS, RunningNode, config, run, start, start_three, wait_for};
+use crate::members::{add, is_voter};
 
 fn empty_disk(storage_id: u128) -> MemoryDisk {
     MemoryDisk::default().with_storage_id(storage_id)
@@ -90,6 +93,36 @@ fn empty_majority_waits_for_an_original_disk() {
         for node in &nodes {
             wait_until_rejoined(node).await;
             assert_eq!(node.machine().applied.len(), 1, "no write should be lost");
+        }
+    });
+}
+
+/// Nodes 1 and 2 have formed the cluster, and their `--cluster` lists still name only each other.
+#[test]
+fn empty_initial_members_of_a_grown_cluster_do_not_form_another_one() {
+    run(async {
+        let net = MemoryNet::new();
+        let start = async |id, storage_id| {
+            let members: &[u64] = if id <= 2 { &[1, 2] } else { &[id] };
+            let config = ReplicationConfig { joins: id > 2, ..config(id, members) };
+            let node = RunningNode::start(&net, config, empty_disk(storage_id)).await;
+            node.expect("open should succeed")
+        };
+        let mut nodes = vec![start(1, 1).await, start(2, 2).await];
+        assert_settled(&nodes).await;
+        let leader = leader_of(&nodes).await;
+        nodes.push(start(3, 3).await);
+        add(&nodes[leader], 3, LearnerGoal::Voter);
+        wait_for("node 3 is a voter", || is_voter(&nodes[2], 3)).await;
+        for node in nodes.drain(..2) {
+            node.crash().await;
+        }
+        sleep(Duration::from_secs(5)).await; // node 3 now redials at its longest interval
+        let empty = [start(1, 11).await, start(2, 12).await];
+        sleep(Duration::from_secs(30)).await;
+        for node in &empty {
+            let reason = node.status.wait_reason();
+            assert!(reason.contains("cannot repair itself") && node.status.term() == 0, "{reason}");
         }
     });
 }

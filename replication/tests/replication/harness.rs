@@ -469,6 +469,7 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
         snapshot_log_grows: false,
         tail_bytes: 4096,
         held_bytes: u64::MAX,
+        listen_time: Duration::from_secs(2),
         tick: Duration::from_millis(50),
         election_ticks: 14,
         heartbeat_ticks: 2,

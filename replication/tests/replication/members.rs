@@ -35,7 +35,7 @@ pub(crate) async fn start_joining(net: &MemoryNet, id: u64) -> RunningNode {
     RunningNode::start(net, joins, MemoryDisk::default()).await.expect("open should succeed")
 }
 
-fn is_voter(node: &RunningNode, id: u64) -> bool {
+pub(crate) fn is_voter(node: &RunningNode, id: u64) -> bool {
     node.status.members().iter().any(|member| member.id == id && member.is_voter)
 }
 

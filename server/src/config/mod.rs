@@ -216,6 +216,9 @@ pub struct Config {
     pub ignored_values: BTreeMap<&'static str, Secret>,
     /// The replicated settings specified by this node's flags and files.
     pub replicated: BTreeMap<&'static str, String>,
+    /// How long an empty node listens for an existing cluster before it forms one. Members redial
+    /// at least every 1.8 seconds. There is no flag for it; the simulator shortens it.
+    pub listen_time: Duration,
     /// The duration of a Raft tick.
     pub tick: Duration,
     /// Whether the leader serves reads without a quorum round trip while its lease is valid.
@@ -293,6 +296,7 @@ impl Default for Config {
             file: None,
             ignored_values: BTreeMap::new(),
             replicated: BTreeMap::new(),
+            listen_time: Duration::from_secs(2),
             tick: Duration::from_millis(50),
             lease_reads: true,
             scrub_pause: Duration::from_secs(600),
@@ -531,6 +535,7 @@ impl Config {
             adopt_copy: self.adopt_copy,
             tail_bytes: snapshot_log_bytes / 4,
             held_bytes: self.held_log_bytes(),
+            listen_time: self.listen_time,
             tick: self.tick,
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: HEARTBEAT_TICKS,

@@ -39,8 +39,7 @@ pub(super) const NEW_DISK_WITHOUT_MAJORITY: CanarySpec = CanarySpec::new(
 pub(super) const BOOTSTRAP_WITHOUT_WAITING: CanarySpec = CanarySpec::new(
     "bootstrap-without-waiting",
     InjectedBug::Product(Canary::BootstrapWithoutWaiting),
-    "a node configured as a single-node cluster bootstraps without waiting for an existing \
-     cluster to contact it",
+    "an empty node bootstraps without waiting for an existing cluster to contact it",
     &["one-log", "persistence", "durability", "one-leader", "stale-read"],
 )
 .found_in("wiped-initial-member", 10);

@@ -191,6 +191,11 @@ fn node_config(id: u64, plan: &Plan) -> Config {
             _ => (1..=initial_members).map(member).collect(),
         },
         join: id > initial_members,
+        // The wait would take a quarter of a run, and matters only if the cluster can grow.
+        listen_time: match initial_members {
+            1 | 2 if header.spares > 0 => Config::default().listen_time,
+            _ => Duration::ZERO,
+        },
         cluster_secret: configured_secret(header),
         segment_bytes: header.segment_bytes,
         persistence: Persistence::default().with_history(header.history_limits(id)),
