@@ -262,7 +262,7 @@ impl State {
             let revision = state.touch();
             state.local.stats.count_changes(keys as u64 - 1);
             let old = Box::new(state.replicated.keyspace.flush(db, revision));
-            state.local.stats.add_flushed(&old);
+            state.local.stats.add_flushed(db, &old);
             state.local.lazy_free.record_allocation(DATABASE_FREE_COST, 0);
             let is_repeated = old.flushed_at() > state.pending.committed_revision;
             state.pending.undo.push(Undo::Flushed { db, old, is_repeated });

@@ -135,7 +135,7 @@ impl State {
             Undo::Moved { from, to } => self.move_value(to, from),
             Undo::Renamed { db, key, was_listed } => drop(pending.moved.set(db, &key, was_listed)),
             Undo::Flushed { db, old, .. } => {
-                local.stats.undo_flushed(&old);
+                local.stats.undo_flushed(db, &old);
                 keyspace.undo_flush(db, *old);
             }
             Undo::Swapped { one, other, swapped_at } => {

@@ -9,6 +9,7 @@ use std::fmt;
 use serde::Serialize;
 use steadfast_core::entry::Request;
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::state::local::stats::FlushedKeys;
 use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_server::history::format_time;
 
@@ -46,12 +47,22 @@ pub(super) struct Change {
     /// `None` for an expiry or an eviction, and for a blocked command from before the replay.
     #[serde(flatten)]
     author: Option<Author>,
+    /// The database that the request has flushed, if it has flushed exactly one.
+    #[serde(skip)]
+    flushed_db: Option<u64>,
 }
 
 impl Change {
-    /// Returns whether the request has a FLUSHDB command.
-    pub(super) fn is_flushdb(&self) -> bool {
-        self.author.as_ref().is_some_and(|it| it.command.to_uppercase().contains("FLUSHDB"))
+    /// Returns the flag that limits a restore to the database of a FLUSHDB, with a leading space.
+    /// It is empty for other requests.
+    pub(super) fn db_flag(&self) -> String {
+        let is_flushdb =
+            self.author.as_ref().is_some_and(|it| it.command.to_uppercase().contains("FLUSHDB"));
+        match self.flushed_db {
+            _ if !is_flushdb => String::new(),
+            Some(db) => format!(" --db {db}"),
+            None => " --db DB".to_owned(),
+        }
     }
 }
 
@@ -69,7 +80,7 @@ impl fmt::Display for Change {
 struct Observed {
     /// `None` if the key is missing.
     revision: Option<u64>,
-    flushed_keys: u64,
+    flushed_keys: FlushedKeys,
     evicted_keys: u64,
 }
 
@@ -80,7 +91,7 @@ impl Observed {
             Subject::Flushes => None,
         };
         let evicted_keys = state.statistics().evicted_keys;
-        Self { revision, flushed_keys: state.flushed_keys().count, evicted_keys }
+        Self { revision, flushed_keys: state.flushed_keys(), evicted_keys }
     }
 }
 
@@ -97,8 +108,8 @@ pub(super) struct ChangeRecorder<'a> {
     blocked: BTreeMap<(u64, u32, u64), Author>,
     /// The client whose blocked request has just run again, and whether it changed the subject.
     unblocked: Option<(u64, bool)>,
-    /// The changes in the current entry.
-    changes: Vec<(String, Option<Author>)>,
+    /// The event, the author and the flushed database of each change in the current entry.
+    changes: Vec<(String, Option<Author>, Option<u64>)>,
 }
 
 impl<'a> ChangeRecorder<'a> {
@@ -121,9 +132,9 @@ impl<'a> ChangeRecorder<'a> {
 
     /// Returns the changes in the entry that has just been applied to `state`.
     pub(super) fn finish_entry(&mut self, state: &StateMachine) -> Vec<Change> {
-        let change = |(event, author)| {
+        let change = |(event, author, flushed_db)| {
             let time = format_time(state.last_stamp().wall_ms());
-            Change { entry: state.applied_index(), time, event, author }
+            Change { entry: state.applied_index(), time, event, author, flushed_db }
         };
         self.changes.drain(..).map(change).collect()
     }
@@ -151,7 +162,8 @@ impl Sink for ChangeRecorder<'_> {
     fn keys_touched(&mut self, client: Option<u64>, _: &TrackedKeys, state: &StateMachine) {
         let now = Observed::of(self.subject, state);
         let before = std::mem::replace(&mut self.before, now);
-        let flushed = now.flushed_keys - before.flushed_keys;
+        let removed = now.flushed_keys.since(before.flushed_keys).unwrap_or_default();
+        let flushed = removed.count;
         let by_request = self.running.as_ref().filter(|_| client.is_some());
         let is_internal = by_request.is_none_or(|author| author.client == 0);
         let event = match (before.revision, now.revision) {
@@ -160,7 +172,7 @@ impl Sink for ChangeRecorder<'_> {
             }
             (before, now) if before == now => None,
             (_, None) if is_internal && now.evicted_keys > before.evicted_keys => {
-                self.changes.push(("evicted".to_owned(), None));
+                self.changes.push(("evicted".to_owned(), None, None));
                 return;
             }
             (_, None) if client.is_none() => Some("expired".to_owned()),
@@ -170,7 +182,7 @@ impl Sink for ChangeRecorder<'_> {
             (Some(_), Some(_)) => Some("changed".to_owned()),
         };
         self.unblocked = client.filter(|_| by_request.is_none()).map(|it| (it, event.is_some()));
-        self.changes.extend(event.map(|event| (event, by_request.cloned())));
+        self.changes.extend(event.map(|event| (event, by_request.cloned(), removed.database())));
     }
 
     fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {

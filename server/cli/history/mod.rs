@@ -83,7 +83,7 @@ fn list(history: &History<'_, FileDisk>) -> Result<(), Box<dyn Error>> {
             return print(&format!("flush: {change}; only an entry's first flush can be undone"));
         }
         let point = Point::BeforeFlushAt(change.entry);
-        let db = if change.is_flushdb() { " --db DB" } else { "" };
+        let db = change.db_flag();
         print(&format!("flush: {change}; undo with --to {point} --missing-only{db}"))
     })?;
     Ok(if last_entry.is_none() { print("no flush") } else { Ok(()) }?)

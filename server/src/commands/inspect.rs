@@ -98,9 +98,12 @@ fn events(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome 
                 ("leader-lost", vec![("node", node), ("term", term)])
             }
             Event::Snapshot { index } => ("snapshot", vec![("index", index)]),
-            Event::Flush { index, keys, is_flushall } => (
+            Event::Flush { index, keys, db, is_flushall } => (
                 if is_flushall { "flushall" } else { "flushdb" },
-                vec![("index", index), ("keys", keys)],
+                [("index", index), ("keys", keys)]
+                    .into_iter()
+                    .chain(db.map(|db| ("db", db)))
+                    .collect(),
             ),
         };
         let numbers = numbers.into_iter().map(|(name, number)| (name, integer(number)));

@@ -107,11 +107,16 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         }
     }
 
-    /// Waits until the node has finished loading, in case it has only just started.
+    /// Waits until the node has finished loading, in case it has only just started. Fails if the
+    /// node requires a login.
     pub async fn wait_until_serving(&mut self) -> Result<(), ImportError> {
-        while let Reply::Error(error) = self.query(&[b"PING"]).await?
-            && error.text().starts_with(b"LOADING")
-        {
+        while let Reply::Error(error) = self.query(&[b"PING"]).await? {
+            if error.text().starts_with(b"NOAUTH") {
+                return Err(ImportError::NoPassword);
+            }
+            if !error.text().starts_with(b"LOADING") {
+                break;
+            }
             sleep(RETRY_DELAY).await;
         }
         Ok(())

@@ -37,6 +37,11 @@ pub enum ImportError {
     ConnectionLost(#[source] io::Error),
     #[error("the target node sent an invalid reply")]
     Protocol,
+    #[error(
+        "the target node requires a password (NOAUTH). Nothing was changed. Pass it with -a, or \
+         set REDIS_PASSWORD"
+    )]
+    NoPassword,
     #[error("the target node refused {command}: {error}")]
     Refused { command: String, error: String },
     #[error(

@@ -138,7 +138,12 @@ impl Replica {
             if let Some(removed) = self.machine.flushed_keys().since(flushed) {
                 last_flush = Some(Checkpoint { index, digest: removed.digest });
                 let is_flushall = self.machine.flushes() != flushall_count;
-                let flush = Event::Flush { index, keys: removed.count, is_flushall };
+                let flush = Event::Flush {
+                    index,
+                    keys: removed.count,
+                    db: removed.database(),
+                    is_flushall,
+                };
                 sink.cx.activity.events.add(self.machine.last_stamp().wall_ms(), flush);
             }
         }

@@ -15,8 +15,9 @@ pub(crate) enum Event {
     LeaderLost { node: u64, term: u64 },
     /// A snapshot of the state at a log index became durable on this node.
     Snapshot { index: u64 },
-    /// A log entry removed keys with FLUSHALL, or otherwise with FLUSHDB.
-    Flush { index: u64, keys: u64, is_flushall: bool },
+    /// A log entry removed keys with FLUSHALL, or otherwise with FLUSHDB. `db` is their database,
+    /// if they were all in one.
+    Flush { index: u64, keys: u64, db: Option<u64>, is_flushall: bool },
 }
 
 /// The most recent events, each with its Unix time in milliseconds.
@@ -90,7 +91,7 @@ mod tests {
     #[test]
     fn snapshots_do_not_displace_a_flush() {
         let (mut log, flush) =
-            (EventLog::default(), Event::Flush { index: 7, keys: 2, is_flushall: true });
+            (EventLog::default(), Event::Flush { index: 7, keys: 2, db: None, is_flushall: true });
         log.add(0, flush);
         (0..1000).for_each(|at| log.observe_snapshot(at, at));
         assert_eq!((log.recent().len(), log.recent().pop()), (EVENTS_MAX + 1, Some((0, flush))));

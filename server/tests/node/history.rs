@@ -125,6 +125,21 @@ fn flush_is_undone_after_saves_and_a_restart() {
 }
 
 #[test]
+fn list_names_the_flushed_database_and_restore_asks_for_the_password() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET other 1, SELECT 2, SET key 1, FLUSHDB, CONFIG SET requirepass secret");
+    let list = run(&format!("history list --dir {}", setup.dir())).0;
+    let (_, flags) = list.split_once("undo with --to ").expect("the flush is listed");
+    assert!(flags.ends_with(" --db 2"), "{list}");
+    let error = error_of(&setup.restore_line(flags));
+    assert!(
+        error.contains("requires a password") && error.contains("Nothing was changed"),
+        "{error}"
+    );
+    assert_eq!(setup.restore(&format!("{flags} -a secret")), "restored 1 key");
+}
+
+#[test]
 fn writes_in_the_entry_of_the_flush_are_restored() {
     let mut setup = Setup::new(&[]);
     // One write to the socket becomes one entry.

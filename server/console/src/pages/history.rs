@@ -51,8 +51,9 @@ async fn content(request: &PageRequest) -> Result<Markup> {
         }
     };
     let machine = format!(
-        "Run the commands on the machine of node {}, with the login and TLS flags that its clients need",
-        info.node_id()
+        "Run the commands on the machine of node {}, with the login and TLS flags that its clients need{}",
+        info.node_id(),
+        if dir == "DIR" { ". Replace DIR with its data directory" } else { "" }
     );
     Ok(html! {
         (summary(&[
@@ -87,11 +88,15 @@ fn flushes(events: &Value, info: &Info, restore: &str) -> Markup {
                 @if time.div_ceil(1000) < info.number("history_oldest_time") {
                     p.muted { "This flush is older than the history, so this node cannot undo it." }
                 } @else {
-                    @let db = if name == "FLUSHDB" { " --db DB" } else { "" };
+                    @let db = match flush.field("db").number() {
+                        _ if name != "FLUSHDB" => String::new(),
+                        Some(db) => format!(" --db {db}"),
+                        None => " --db DB".to_owned(),
+                    };
                     (command(&format!("{restore} --to before-flush:{index} --missing-only{db}")))
                     p.muted {
                         "This restores the flushed keys and keeps later writes. "
-                        @if !db.is_empty() { "Replace DB with the number of the flushed database." }
+                        @if db.ends_with("DB") { "Run it for each flushed database, in place of DB." }
                     }
                 }
             }
