@@ -1,11 +1,11 @@
 //! Connects one HTTP request to a node. Every request gets new connections, so a change to a user,
 //! to protected mode or to the node's ports applies to the next request.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::failure::{Failure, Result};
 use crate::info::Info;
@@ -17,6 +17,9 @@ use crate::sessions::{Credentials, Session, Sessions};
 const CONNECTIONS_MAX: usize = 16;
 /// How long a request may wait for nodes. The HTTP server closes a connection after five seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long one of several local nodes may take to accept a login. A node that hangs must leave
+/// time to ask the others.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state that all requests share.
 pub(crate) struct Console {
@@ -38,11 +41,22 @@ pub(crate) struct NodeAccess {
     pub(crate) console: Arc<Console>,
     pub(crate) browser: Browser,
     deadline: Instant,
+    /// The nodes that have exceeded `LOGIN_TIMEOUT` during this request.
+    silent: Arc<Mutex<Vec<u64>>>,
 }
 
 impl NodeAccess {
     pub(crate) fn new(console: Arc<Console>, browser: Browser) -> Self {
-        Self { console, browser, deadline: Instant::now() + REQUEST_TIMEOUT }
+        Self {
+            console,
+            browser,
+            deadline: Instant::now() + REQUEST_TIMEOUT,
+            silent: Arc::default(),
+        }
+    }
+
+    fn silent(&self) -> MutexGuard<'_, Vec<u64>> {
+        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn supervisor(&self) -> Option<&dyn Supervisor> {
@@ -73,6 +87,21 @@ impl NodeAccess {
         target: Option<u64>,
         login: Option<&Credentials>,
     ) -> Result<NodeConnection> {
+        let Some(id) = target else { return self.log_in(target, login).await };
+        if self.silent().contains(&id) {
+            return Err(Failure::Timeout);
+        }
+        timeout(LOGIN_TIMEOUT, self.log_in(target, login)).await.unwrap_or_else(|_| {
+            self.silent().push(id);
+            Err(Failure::Timeout)
+        })
+    }
+
+    async fn log_in(
+        &self,
+        target: Option<u64>,
+        login: Option<&Credentials>,
+    ) -> Result<NodeConnection> {
         let permit = Arc::clone(&self.console.connections).try_acquire_owned().map_err(|_| {
             Failure::Unreachable("The console is serving too many requests. Try again.".to_owned())
         })?;
@@ -99,11 +128,17 @@ impl NodeAccess {
 }
 
 fn classify_login_failure(failure: Failure) -> Failure {
+    const AUTH_RENAMED: &str = "ERR unknown command 'AUTH'";
     match failure {
         Failure::Reply(text) if text.starts_with("NOAUTH") || text.starts_with("WRONGPASS") => {
             Failure::Credentials
         }
         Failure::Reply(text) if text.starts_with("DENIED") => ConnectError::from_reply(text).into(),
+        Failure::Reply(text) if text.starts_with("ERR max number") => Failure::Unreachable(text),
+        // The rest of this error repeats the password.
+        Failure::Reply(text) if text.starts_with(AUTH_RENAMED) => {
+            Failure::Reply(AUTH_RENAMED.to_owned())
+        }
         other => other,
     }
 }

@@ -2,7 +2,9 @@
 
 import contextlib
 import http.client
+import os
 import re
+import signal
 import socket
 import ssl
 import subprocess
@@ -246,14 +248,16 @@ def test_inspect_rejects_bad_arguments(console):
             console.client.execute_command("INSPECT", *arguments.split())
 
 
-def test_the_shown_command_undoes_a_flush(page, console, binary):
-    console.client.mset({"a": 1, "b": 2})
-    console.client.flushall()
+@pytest.mark.parametrize("command", ["FLUSHALL", "FLUSHDB"])
+def test_the_shown_command_undoes_a_flush(page, console, binary, command):
+    client = redis.Redis(port=console.port, db=2)
+    client.mset({"a": 1, "b": 2})
+    client.execute_command(command)
     page.goto(f"{console.url}/history")
     flush = page.locator(".flush")
-    expect(flush).to_contain_text("FLUSHALL removed 2 keys")
+    expect(flush).to_contain_text(f"{command} removed 2 keys")
     subprocess.run([binary, *flush.locator("code").inner_text().split()[1:]], check=True)
-    assert console.client.mget("a", "b") == [b"1", b"2"]
+    assert client.mget("a", "b") == [b"1", b"2"]
 
 
 def test_login_logout_and_a_revoked_password(page, console):
@@ -317,6 +321,19 @@ def test_a_renamed_command_is_not_available(start_console):
     node.client.set("a-key", 1)
     text = request(node.http_port, "/keys").text
     assert "renamed or disabled" in text and "a-key" not in text and "hidden-scan" not in text
+
+
+def test_a_forbidden_command_is_not_shown_as_missing_data(page, console):
+    console.client.xgroup_create("stream", "group", mkstream=True)
+    console.client.execute_command("ACL SETUSER", "default", "-xinfo")
+    page.goto(f"{console.url}/locks")
+    expect(cells(page, "stream")).to_have_text(["No permission"])
+
+
+def test_a_failed_login_does_not_show_the_password(page, start_console):
+    log_in(page, start_console("--rename-command", "AUTH", "hidden-auth").url, "default", "my-password")
+    expect(page.locator("body")).to_contain_text("unknown command")
+    assert "my-password" not in page.content()
 
 
 def test_login_is_required_without_the_client_command(start_console):
@@ -475,3 +492,24 @@ def test_only_a_user_who_may_shut_down_controls_processes(page, dev):
     form = {"token": page.locator("[name=token]").first.input_value(), "node": "1", "action": "kill"}
     page.request.post(f"{dev.url}/process", form=form, headers={"Origin": dev.url})
     assert redis.Redis(port=dev.port).ping()
+
+
+def test_a_deleted_user_cannot_control_processes_by_using_up_connections(page, dev):
+    clients = [redis.Redis(port=dev.port + offset, single_connection_client=True) for offset in range(3)]
+    clients[0].execute_command("ACL SETUSER", "operator", "on", ">pw", "+@all")
+    log_in(page, dev.url, "operator", "pw")
+    expect(page.get_by_role("button", name="Kill node 1")).to_be_enabled()
+    form = {"token": page.locator("[name=token]").first.input_value(), "node": "1", "action": "kill"}
+    page.goto("about:blank")  # a refresh would end the session
+    clients[0].acl_deluser("operator")
+    for client in clients:
+        client.config_set("maxclients", 1)
+    page.request.post(f"{dev.url}/process", form=form, headers={"Origin": dev.url})
+    assert clients[0].ping()
+
+
+def test_one_hung_node_does_not_hide_the_others(page, dev):
+    os.kill(redis.Redis(port=dev.port).info()["process_id"], signal.SIGSTOP)
+    page.goto(dev.url)
+    expect(page.locator("#status")).to_have_text("Degraded")
+    assert page.goto(f"{dev.url}/keys").ok

@@ -65,7 +65,10 @@ pub(crate) async fn control(
     let result = match request.access.supervisor() {
         None => Err("only `steadfast dev` controls processes. Nothing was changed".to_owned()),
         Some(supervisor) if update_may_control(&request).await => supervisor.control(node, action),
-        Some(_) => Err("the user may not run SHUTDOWN. Nothing was changed".to_owned()),
+        Some(_) => {
+            Err("no node has confirmed that the user may run SHUTDOWN. Nothing was changed"
+                .to_owned())
+        }
     };
     request.session.state().notice =
         result.err().map(|it| Err(format!("The action failed: {it}.")));
@@ -84,22 +87,28 @@ async fn request_transfer(request: &PageRequest, to: u64) -> Result<()> {
 }
 
 /// Returns whether the user may stop and start processes, which requires the permission for
-/// `SHUTDOWN`. If no node can answer, the last answer applies, so that the user can restart one.
+/// `SHUTDOWN`. If every node is stopped, paused or loading, the last answer applies, so that the
+/// user can restart one. It does not apply after other failures, which the user could provoke.
 async fn update_may_control(request: &PageRequest) -> bool {
-    let user = request.session.user().as_bytes();
+    let (user, mut has_failed) = (request.session.user().as_bytes(), false);
     for target in request.access.targets() {
         let reply = match request.connect(target).await {
             Ok(mut node) => node.call(&[b"ACL", b"DRYRUN", user, b"SHUTDOWN"]).await,
             Err(failure) => Err(failure),
         };
-        request.session.state().may_control = match reply {
+        let may_control = match reply {
             Ok(reply) => reply.bytes() == b"OK",
             Err(failure) if failure.is_denied() || matches!(failure, Failure::Credentials) => false,
-            Err(_) => continue,
+            Err(Failure::Reply(text)) if text.starts_with("LOADING") => continue,
+            Err(_) => {
+                has_failed = true;
+                continue;
+            }
         };
-        break;
+        request.session.state().may_control = may_control;
+        return may_control;
     }
-    request.session.state().may_control
+    !has_failed && request.session.state().may_control
 }
 
 fn content(request: &PageRequest, mut cluster: ClusterStatus) -> Markup {
@@ -245,7 +254,7 @@ fn event_list(events: &[Event]) -> Markup {
                 li {
                     @match &*fields.field("event").text() {
                         "leader" => span.state.good {
-                            "Node " (node) " leads term " (term) ", first seen by node " (reporter)
+                            "Node " (node) " leads term " (term)
                         },
                         "leader-lost" => span.state.bad {
                             "Node " (reporter) " no longer sees node " (node) " as the leader of term " (term)

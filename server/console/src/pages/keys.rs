@@ -92,7 +92,7 @@ async fn content(mut reader: DataConnection, search: &Search) -> Result<Markup> 
             } @else if has_more {
                 (empty("No match so far", "Continue the search on the next page."))
             } @else if search.is_filtered() || search.cursor != 0 {
-                (empty("No matching keys", "In a pattern, * matches any text and \\xNN is one byte."))
+                (empty("No matching keys", "A pattern must match the whole name, as in *user*. \\xNN is one byte."))
             } @else {
                 (empty("This database is empty", "Keys appear here when a client writes them."))
             }

@@ -118,7 +118,7 @@ impl Rows {
             "none" if ["waiters", "pending"].map(|it| usage.field(it).number()) == [Some(0); 2] => {
             }
             "list" | "none" => {
-                let depth = node.call(&[b"LLEN", key.bytes()]).await.unwrap_or(Value::Nil);
+                let depth = node.call(&[b"LLEN", key.bytes()]).await;
                 let dead_letter = usage.field("deadletter");
                 let dead = match dead_letter {
                     Value::Nil => None,
@@ -127,7 +127,12 @@ impl Rows {
                     }
                 };
                 self.queues.push(html! { tr {
-                    (name) (number(&depth)) (waiters) (number(usage.field("pending")))
+                    (name)
+                    @match &depth {
+                        Ok(depth) => (number(depth)),
+                        Err(failure) => td.number.muted title=(failure) { (failure.title()) },
+                    }
+                    (waiters) (number(usage.field("pending")))
                     td.number {
                         @match dead {
                             None => (UNKNOWN),
@@ -139,6 +144,11 @@ impl Rows {
             }
             "stream" => {
                 let groups = node.call(&[b"XINFO", b"GROUPS", key.bytes()]).await;
+                if let Err(failure) = &groups {
+                    self.groups.push(html! { tr {
+                        (name) td.muted colspan="5" title=(failure) { (failure.title()) }
+                    } });
+                }
                 for group in groups.iter().flat_map(Value::items).take(GROUPS_MAX) {
                     self.groups.push(html! { tr {
                         (name)
