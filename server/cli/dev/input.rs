@@ -35,7 +35,8 @@ fn execute(supervisor: &Supervisor, line: &str) -> Result<(), String> {
     };
     let id = match node {
         "leader" => find_leader(supervisor).ok_or(
-            "no running node is the leader. Nothing was changed. Try again, or give an ID.",
+            "no running node reports that it is the leader. Nothing was changed. Try again, or \
+             give an ID if the nodes require a password.",
         )?,
         id => id.parse().map_err(|_| invalid())?,
     };

@@ -22,13 +22,15 @@ use std::{fs, thread};
 
 use clap::{Args, value_parser};
 use steadfast_console::NodeState;
+use steadfast_server::os::fill_entropy;
+use steadfast_server::private_files::create_private_file;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::LocalSet;
 use tokio::time::sleep;
 
 use demo::{Demo, DemoCounts};
 use ports::{FIRST_PORT_MAX, NODES_MAX, PortError, Ports};
-use supervisor::{NodeStatus, Supervisor, SupervisorError, data_directory};
+use supervisor::{NodeStatus, Supervisor, SupervisorError, data_directory, log_file, secret_file};
 
 /// How often the state of the nodes is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -110,6 +112,7 @@ async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
             created.map_err(|source| DevError::Directory { dir: std::env::temp_dir(), source })?;
         temporary.path()
     };
+    create_secret(&secret_file(dir))?;
     let settings = if args.demo { Demo::server_settings() } else { Vec::new() };
     let supervisor = Arc::new(Supervisor::start(dir, ports, &settings)?);
     let mut demo = None;
@@ -165,11 +168,24 @@ fn choose_ports(args: &DevArgs) -> Result<Ports, PortError> {
 /// Creates the directory, or checks that it holds a cluster of the requested size.
 fn prepare_directory(dir: &Path, nodes: u16) -> Result<(), DevError> {
     fs::create_dir_all(dir).map_err(|source| DevError::Directory { dir: dir.into(), source })?;
-    let highest_id = (1..=NODES_MAX).rfind(|id| data_directory(dir, u64::from(*id)).exists());
+    // A node whose data directory was deleted is still a member.
+    let has_run = |id| data_directory(dir, id).exists() || log_file(dir, id).exists();
+    let highest_id = (1..=NODES_MAX).rfind(|id| has_run(u64::from(*id)));
     match highest_id {
         Some(existing) if existing != nodes => Err(DevError::NodeCount(existing.into())),
         _ => Ok(()),
     }
+}
+
+/// Stores a cluster secret outside the data directories, so that a node can rejoin after its
+/// directory was deleted.
+fn create_secret(file: &Path) -> io::Result<()> {
+    if fs::metadata(file).is_ok_and(|existing| existing.len() > 0) {
+        return Ok(());
+    }
+    let mut random = [0; 16];
+    fill_entropy(&mut random)?;
+    writeln!(create_private_file(file)?, "{:032x}", u128::from_le_bytes(random))
 }
 
 async fn wait_until_serving(supervisor: &Supervisor, dir: &Path) -> Result<(), DevError> {
@@ -180,13 +196,15 @@ async fn wait_until_serving(supervisor: &Supervisor, dir: &Path) -> Result<(), D
             let line = supervisor.last_log_line(node.id).unwrap_or_default();
             return Err(DevError::NodeExited { id: node.id, line });
         }
-        if nodes.iter().all(|node| probe::is_serving(node.addresses.client)) {
+        let Some(late) = nodes.iter().find(|node| !probe::is_serving(node.addresses.client)) else {
             return Ok(());
-        }
+        };
         if hint_time.take_if(|time| *time <= Instant::now()).is_some() {
             eprintln!(
-                "steadfast: still waiting for the nodes. Their logs are in {}.",
-                dir.display()
+                "steadfast: still waiting for node {}. Its log in {} ends with: {}",
+                late.id,
+                dir.display(),
+                supervisor.last_log_line(late.id).unwrap_or_default()
             );
         }
         sleep(POLL_INTERVAL).await;

@@ -135,7 +135,13 @@ pub(super) fn data_directory(dir: &Path, id: u64) -> PathBuf {
     dir.join(format!("node{id}"))
 }
 
-fn log_file(dir: &Path, id: u64) -> PathBuf {
+/// Returns the file in the cluster's directory `dir` that holds the cluster secret.
+pub(super) fn secret_file(dir: &Path) -> PathBuf {
+    dir.join("cluster-secret")
+}
+
+/// Returns the log file of a node in the cluster's directory `dir`.
+pub(super) fn log_file(dir: &Path, id: u64) -> PathBuf {
     dir.join(format!("node{id}.log"))
 }
 
@@ -151,6 +157,7 @@ fn node_command(
     command.arg0("steadfast").args(["server", "--node-id", &id.to_string(), "--cluster", members]);
     command.args(["--port", &addresses.client.port().to_string()]);
     command.args(["--metrics-port", &addresses.http.port().to_string()]);
+    command.arg("--cluster-secret-file").arg(secret_file(dir));
     command.arg("--dir").arg(data_directory(dir, id)).args(settings);
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     for name in SERVER_VARIABLES {

@@ -210,6 +210,7 @@ fn a_directory_keeps_the_data_for_the_next_run() {
     let error = startup_error(&["dev", "--dir", &dir, "--port", &port, "--nodes", "5"]);
     assert!(error.contains("Pass --nodes 3"), "{error}");
 
+    fs::remove_dir_all(Path::new(&dir).join("node3")).expect("remove directory"); // it rejoins
     let second = Dev::start(&["--dir", &dir]); // on other ports, because `first` holds its block
     assert_eq!(query(&mut second.client(3), "GET kept"), "yes");
 }
