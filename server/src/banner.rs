@@ -4,7 +4,7 @@
 use steadfast_core::commands::REDIS_VERSION;
 use steadfast_replication::storage::Fsync;
 
-use crate::config::Config;
+use crate::config::{Config, ConsoleAccess};
 
 /// Logs the startup summary and any configuration warnings.
 pub(crate) fn log_banner(config: &Config) {
@@ -38,7 +38,12 @@ fn summary_lines(config: &Config) -> [String; 3] {
     let metrics_endpoint = match config.metrics_port {
         0 => String::new(),
         port => {
-            format!("; metrics and health checks over HTTP on {}, port {port}", config.metrics_bind)
+            let console =
+                if config.console.access == ConsoleAccess::No { "" } else { "web console, " };
+            format!(
+                "; {console}metrics and health checks over HTTP on {}, port {port}",
+                config.metrics_bind
+            )
         }
     };
     [

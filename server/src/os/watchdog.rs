@@ -57,6 +57,8 @@ impl StopSignals {
 /// Starts the watchdog for the node whose data directory is `dir`. Resolves when SIGTERM or SIGINT
 /// arrives.
 pub async fn stop_signal(dir: PathBuf) {
+    // Like Redis, ignore SIGHUP. The handler stays installed after its listener is dropped.
+    drop(signal(SignalKind::hangup()));
     // Create both listeners together, because a signal that only the watchdog received would not
     // stop the node.
     let (Ok(mut signals), Ok(watched)) = (StopSignals::listen(), StopSignals::listen()) else {

@@ -92,12 +92,14 @@ fn kill_node_under_load(rounds: u32) {
 }
 
 /// SIGTERM and `SHUTDOWN` both finish the requests in flight, sync the log, and exit with code 0.
+/// SIGHUP is ignored.
 #[test]
 fn graceful_shutdown_exits_with_zero() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &[]);
     let mut client = node.client();
     assert_eq!(client.call(&["SET", "k", "v"]).expect("the node is ready"), Reply::Ok);
+    node.signal("HUP");
     node.signal("TERM");
     assert_eq!(node.exit_code(), Some(0));
     node.restart();
