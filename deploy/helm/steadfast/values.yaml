@@ -19,8 +19,10 @@ fullnameOverride: ""
 # The DNS suffix of the Kubernetes cluster.
 clusterDomain: cluster.local
 
-# Server settings by name (docs/configuration.md), with values as in redis.conf. A list repeats the setting. For example:
+# Server settings by name (docs/configuration.md), with values as in redis.conf. A list repeats the setting, so write several words of
+# one value as one string. For example:
 #   maxmemory-policy: allkeys-lru
+#   console-hosts: one.example.com two.example.com
 #   rename-command: ['FLUSHALL ""', 'FLUSHDB ""']
 config: {}
 
