@@ -232,6 +232,13 @@ impl Bootstrapper {
             && !others.is_empty()
             && others.iter().all(awaits)
             && self.list_mismatch().is_none()
+            && !self.is_claimed()
+    }
+
+    /// Returns whether an unlisted node claims to belong to a cluster that has this node's id.
+    fn is_claimed(&self) -> bool {
+        let mut claims = self.claims.iter();
+        claims.any(|(peer, (claim, _))| self.is_unlisted(*peer) && *claim == LISTS_THIS_NODE)
     }
 
     /// Records a peer's unverified claim.
@@ -245,6 +252,7 @@ impl Bootstrapper {
     /// Records a peer's status and returns the next step.
     pub fn record_status(&mut self, peer: u64, status: PeerStatus) -> BootstrapDecision {
         self.claims.remove(&peer);
+        self.statuses.remove(&peer);
         let is_in_cluster = !matches!(status, PeerStatus::Forming(_));
         if (is_in_cluster || !self.is_unlisted(peer)) && peer != self.node_id {
             self.statuses.insert(peer, (status, false));
@@ -286,6 +294,12 @@ impl Bootstrapper {
         };
         let first = self.statuses.iter().max_by_key(|(_, (status, _))| weight(status));
         match first {
+            // The peer has formed a second cluster, because the first one has not reached it.
+            Some((_, (PeerStatus::Formed { member_list, .. }, _)))
+                if member_list.version() == 0 && self.is_claimed() =>
+            {
+                return BootstrapDecision::Wait(self.secret_problem().unwrap_or_default());
+            }
             Some((peer, (PeerStatus::Formed { record, member_list }, _))) => {
                 return self.join(*peer, record, member_list);
             }
@@ -326,7 +340,8 @@ impl Bootstrapper {
         if members.len() == self.members.len()
             || majority && is_injected(Canary::BootstrapByMajority)
         {
-            if self.has_listened && !self.claims.keys().any(|peer| self.is_unlisted(*peer)) {
+            let is_alone_with_claims = self.members.len() == 1 && !self.claims.is_empty();
+            if self.has_listened && !self.is_claimed() && !is_alone_with_claims {
                 return BootstrapDecision::Form(BootstrapRecord { members }, MemberList::default());
             }
             let listens = "this node has an empty disk, so it listens briefly for an existing \
@@ -589,6 +604,18 @@ mod tests {
                 );
             }
         }
+    }
+
+    /// Node 4 reaches only node 1, so node 2 forms a cluster.
+    #[test]
+    fn node_that_has_heard_its_old_cluster_does_not_join_a_new_one() {
+        let mut one = Bootstrapper::new(1, 11, vec![1, 2], false);
+        one.record_claim(2, PeerClaim::AwaitsSecret);
+        assert!(one.should_generate_secret());
+        one.record_claim(4, LISTS_THIS_NODE);
+        assert!(!one.should_generate_secret());
+        let record = BootstrapRecord { members: BTreeMap::from([(1, 11), (2, 22)]) };
+        assert!(matches!(one.record_status(2, formed(&record)), BootstrapDecision::Wait(_)));
     }
 
     #[test]

@@ -3,8 +3,7 @@
 //! indefinitely and the channel is bounded.
 //!
 //! The applied index is sent with the next request or at the next timer tick, so that a small write
-//! does not wake the driver once more. The driver needs it only to free memory and to send the next
-//! entries or proposals of a large backlog.
+//! does not wake the driver once more. Only a large backlog needs it sooner.
 
 use std::collections::VecDeque;
 use std::rc::Rc;

@@ -191,7 +191,8 @@ fn node_config(id: u64, plan: &Plan) -> Config {
             _ => (1..=initial_members).map(member).collect(),
         },
         join: id > initial_members,
-        // The wait would take a quarter of a run, and matters only if the cluster can grow.
+        // The wait would take a quarter of a run. Only runs with fewer than three initial members
+        // can lose the disks of all of them.
         listen_time: match initial_members {
             1 | 2 if header.spares > 0 => Config::default().listen_time,
             _ => Duration::ZERO,
