@@ -36,7 +36,7 @@ fn execute(supervisor: &Supervisor, line: &str) -> Result<(), String> {
     let id = match node {
         "leader" => find_leader(supervisor).ok_or(
             "no running node reports that it is the leader. Nothing was changed. Try again, or \
-             give an ID if the nodes require a password.",
+             give an ID. An ID is required if the nodes have a password.",
         )?,
         id => id.parse().map_err(|_| invalid())?,
     };

@@ -169,7 +169,8 @@ fn choose_ports(args: &DevArgs) -> Result<Ports, PortError> {
 fn prepare_directory(dir: &Path, nodes: u16) -> Result<(), DevError> {
     fs::create_dir_all(dir).map_err(|source| DevError::Directory { dir: dir.into(), source })?;
     // A node whose data directory was deleted is still a member.
-    let has_run = |id| data_directory(dir, id).exists() || log_file(dir, id).exists();
+    let has_data = (1..=NODES_MAX).any(|id| data_directory(dir, id.into()).exists());
+    let has_run = |id| data_directory(dir, id).exists() || has_data && log_file(dir, id).exists();
     let highest_id = (1..=NODES_MAX).rfind(|id| has_run(u64::from(*id)));
     match highest_id {
         Some(existing) if existing != nodes => Err(DevError::NodeCount(existing.into())),

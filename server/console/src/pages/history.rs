@@ -96,7 +96,7 @@ fn flushes(events: &Value, info: &Info, restore: &str) -> Markup {
                     (command(&format!("{restore} --to before-flush:{index} --missing-only{db}")))
                     p.muted {
                         "This restores the flushed keys and keeps later writes. "
-                        @if db.ends_with("DB") { "Run it for each flushed database, in place of DB." }
+                        @if db.ends_with("DB") { "Run it once for each flushed database, and replace DB with its number." }
                     }
                 }
             }
