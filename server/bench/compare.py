@@ -123,11 +123,13 @@ DATA_SETS = {
 Pair = collections.namedtuple("Pair", "steadfast peer")
 
 
-def start_pair(options, processes, fsync=None):
-    """Starts both servers with this appendfsync policy. Without a policy, neither server syncs and the peer has no log."""
+def start_pair(options, processes, fsync=None, peer=None):
+    """Starts both servers with this appendfsync policy. Without a policy, neither server syncs and the peer has no log.
+
+    `peer` is the path of the other server, and defaults to `options.peer`."""
     log = ["--appendonly", "yes", "--appendfsync", fsync, "--auto-aof-rewrite-percentage", 0] if fsync else ["--appendonly", "no"]
     steadfast = Node(processes, options.steadfast, ["--appendfsync", fsync or "no"])
-    return Pair(steadfast.start().wait(), RedisServer(processes, log, options.peer).start().wait())
+    return Pair(steadfast.start().wait(), RedisServer(processes, log, peer or options.peer).start().wait())
 
 
 def start_null_server(options, processes, syncs):

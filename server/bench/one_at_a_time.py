@@ -21,7 +21,7 @@ from pathlib import Path
 
 import common
 import compare
-from common import GET, LOAD_CORE, SET, Client, Cluster, Node, Processes, RedisServer, cpu_seconds
+from common import GET, LOAD_CORE, SET, Client, Cluster, Node, Processes, cpu_seconds
 from compare import alternate, summary
 
 PIPELINED = {"INCR": ["INCR", "counter:__rand_int__"], "LPUSH": ["LPUSH", "list", "x" * 64]}
@@ -44,13 +44,8 @@ def start_node(options, processes, fsync):
     return Node(processes, options.steadfast, ["--appendfsync", fsync]).start().wait()
 
 
-def start_peer(processes, program):
-    flags = ["--appendonly", "yes", "--appendfsync", "everysec", "--auto-aof-rewrite-percentage", 0]
-    return RedisServer(processes, flags, program).start().wait()
-
-
 def single(options, processes):
-    pair = start_node(options, processes, "everysec"), start_peer(processes, options.valkey)
+    pair = compare.start_pair(options, processes, "everysec", options.valkey)
     for server in pair:
         compare.fill(options, server, options.keys)
     results = alternate(options.rounds, pair, lambda server: send(options, server, SET, [server]))
@@ -83,7 +78,7 @@ def large(options, processes):
 
 
 def pipelined(options, processes):
-    pair, requests = (start_node(options, processes, "everysec"), start_peer(processes, options.redis)), 5 * options.units
+    pair, requests = compare.start_pair(options, processes, "everysec", options.redis), 5 * options.units
 
     def measure(server, command):
         Client(server.port).call("FLUSHALL")
