@@ -187,7 +187,7 @@ def test_pages_read_a_bounded_part_of_large_data(console):
     client.set("string", b"x" * 20_000_000)
     client.rpush("huge", b"x" * 20_000_000)
     client.rpush("large", *[b"x" * 200_000] * 100)
-    for path, text in [("/keys?pattern=absent*", "Examined 100,"), ("/locks", "Examined 20,"), ("/key?name=string", "20,000,000"),
+    for path, text in [("/keys?pattern=absent*", "Examined 50,"), ("/locks", "Examined 20,"), ("/key?name=string", "20,000,000"),
                        ("/key?name=huge", "Too large to show"), ("/key?name=large", "(195.3 KB)")]:
         client.config_resetstat()
         response = request(console.http_port, path)

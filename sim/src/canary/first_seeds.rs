@@ -17,7 +17,7 @@ const FIRST_SEEDS: &[(&str, u64)] = &[
     ("stale-samples-trusted", 27),
     ("read-before-applied", 17),
     ("rejected-counts-as-logged", 203),
-    ("removed-leader-stays", 330),
+    ("removed-leader-stays", 244),
     ("serves-too-early", 24),
     ("subscribers-kept", 93),
     ("vote-after-start", 51),

@@ -20,8 +20,10 @@ pub struct FlushedKeys {
     pub count: u64,
     /// The sum of the digests of the flushed databases.
     pub digest: u128,
-    /// How many databases were flushed, and the sum of their numbers.
-    databases: (u64, u64),
+    /// How many databases were flushed.
+    database_count: u64,
+    /// The sum of the numbers of the flushed databases.
+    database_sum: u64,
 }
 
 impl FlushedKeys {
@@ -31,17 +33,15 @@ impl FlushedKeys {
         (self.count != earlier.count).then(|| Self {
             count: self.count - earlier.count,
             digest: self.digest.wrapping_sub(earlier.digest),
-            databases: (
-                self.databases.0 - earlier.databases.0,
-                self.databases.1 - earlier.databases.1,
-            ),
+            database_count: self.database_count - earlier.database_count,
+            database_sum: self.database_sum - earlier.database_sum,
         })
     }
 
     /// Returns the number of the database that held the keys, if one flush of one database has
     /// removed them all.
     pub fn database(self) -> Option<u64> {
-        (self.databases.0 == 1).then_some(self.databases.1)
+        (self.database_count == 1).then_some(self.database_sum)
     }
 }
 
@@ -90,15 +90,15 @@ impl KeyspaceStats {
     }
 
     pub(in crate::state) fn add_flushed(&mut self, db: usize, database: &Database) {
-        self.flushed.databases.0 += 1;
-        self.flushed.databases.1 += db as u64;
+        self.flushed.database_count += 1;
+        self.flushed.database_sum += db as u64;
         self.flushed.count += database.key_count() as u64;
         self.flushed.digest = self.flushed.digest.wrapping_add(database.digest());
     }
 
     pub(in crate::state) fn undo_flushed(&mut self, db: usize, database: &Database) {
-        self.flushed.databases.0 -= 1;
-        self.flushed.databases.1 -= db as u64;
+        self.flushed.database_count -= 1;
+        self.flushed.database_sum -= db as u64;
         self.flushed.count -= database.key_count() as u64;
         self.flushed.digest = self.flushed.digest.wrapping_sub(database.digest());
     }

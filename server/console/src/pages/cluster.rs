@@ -20,10 +20,9 @@ const PAGE: Page = Page { tab: "/", title: "Cluster", refresh: Some(Duration::fr
 const EVENTS_MAX: usize = 10;
 
 pub(crate) async fn show(Extension(request): Extension<PageRequest>) -> Response {
-    if request.access.supervisor().is_some() {
-        update_may_control(&request).await;
-    }
-    let content = ClusterStatus::take(&request).await.map(|cluster| content(&request, cluster));
+    let may_control = request.access.supervisor().is_some() && update_may_control(&request).await;
+    let cluster = ClusterStatus::take(&request).await;
+    let content = cluster.map(|cluster| content(&request, cluster, may_control));
     PAGE.render(&request, &html! {}, content)
 }
 
@@ -111,14 +110,14 @@ async fn update_may_control(request: &PageRequest) -> bool {
     !has_failed && request.session.state().may_control
 }
 
-fn content(request: &PageRequest, mut cluster: ClusterStatus) -> Markup {
+fn content(request: &PageRequest, mut cluster: ClusterStatus, may_control: bool) -> Markup {
     let (now, mut state) = (Instant::now(), request.session.state());
     // A node reports the lag from the time of the previous request, which may be long ago.
     if !state.timeline.is_current(now) || cluster.leader.is_none() {
         cluster.members.iter_mut().for_each(|member| member.lag = None);
     }
     state.timeline.record(&cluster.infos(), cluster.leader.map(|(_, term)| term), now);
-    let (charts, may_control) = (state.timeline.render(), state.may_control);
+    let charts = state.timeline.render();
     drop(state);
     let supervisor = request.access.supervisor();
     let scope = match cluster.infos().first() {

@@ -14,7 +14,7 @@ use crate::text::{self, UNKNOWN};
 
 const PAGE: Page = Page { tab: "/keys", title: "Keys", refresh: None };
 /// The most keys that one request examines.
-const EXAMINED_KEYS_MAX: u64 = 100_000;
+const EXAMINED_KEYS_MAX: u64 = 50_000;
 
 pub(crate) async fn show(
     Extension(request): Extension<PageRequest>,

@@ -1,5 +1,7 @@
-//! Searches the keys in short steps, so that other clients never wait long. One page examines a
-//! limited number of keys, however many the database has.
+//! Searches the keys in short steps with a pause after each, so that other clients never wait long.
+//! One page examines a limited number of keys, however many the database has.
+
+use std::time::Duration;
 
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -12,7 +14,10 @@ use crate::text::{self, count, escape, unescape, unescape_pattern, url};
 /// A page ends once it has this many keys. Its last step may add more.
 const PAGE_KEYS: u64 = 50;
 /// The most keys that one command examines.
-const STEP_KEYS_MAX: u64 = 1000;
+const STEP_KEYS_MAX: u64 = 200;
+/// Without a pause, the console's thread and the event loop wake each other continuously. If they
+/// share a core, clients then wait for many steps.
+const PAUSE: Duration = Duration::from_millis(1);
 /// How much of a key's name a list shows.
 const NAME_BYTES_MAX: usize = 200;
 
@@ -80,6 +85,7 @@ impl Search {
             {
                 return Ok(found);
             }
+            tokio::time::sleep(PAUSE).await;
         }
     }
 
