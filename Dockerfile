@@ -27,7 +27,9 @@ RUN for package in core core/generate core/lua replication server server/bench s
 
 WORKDIR /src
 COPY . .
-RUN cargo static -p steadfast-server && target/*/dist/steadfast --version | grep steadfast
+# A release is optimized with the profile that .ci/profile has recorded.
+RUN if [ -f .cargo/release.profdata ]; then export CARGO_BUILD_RUSTFLAGS=-Cprofile-use=/src/.cargo/release.profdata; fi \
+ && cargo static -p steadfast-server && target/*/dist/steadfast --version | grep steadfast
 
 # The image contains the executable under three names, BusyBox (for `sh -c` in commands, `grep` in health checks and `docker exec`), the CA
 # certificates for `redis-cli --tls`, and the users of the official image.

@@ -14,7 +14,33 @@ jobs:
     with:
       script: run
 
+  profile:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    # The version of Rust must be that of the Dockerfile.
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+          micromamba-binary-path: /usr/local/bin/micromamba
+      - run: .ci/profile
+      - uses: actions/upload-artifact@v4
+        with:
+          name: profile-${{ matrix.runner }}
+          path: .cargo/release.profdata
+          include-hidden-files: true
+          if-no-files-found: error
+          retention-days: 7
+
   build:
+    needs: profile
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -24,6 +50,10 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: profile-${{ matrix.runner }}
+          path: .cargo
       - run: .ci/release build "$GITHUB_REF_NAME" target/release-files
       - uses: actions/upload-artifact@v4
         with:

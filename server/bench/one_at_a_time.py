@@ -8,7 +8,7 @@ All servers run on one core, and the load runs on another. Suites:
     large         pipelined SET with ten million keys, compared with a hundred thousand, over whole snapshot cycles
     pipelined     INCR and LPUSH from redis-benchmark, compared with Redis; both sync their log every second
     steps         system calls and context switches per request, for each thread (needs perf; runs only if named)
-    instructions  user-space instructions per request on one node (needs Valgrind and strace; runs only if named)
+    instructions  user-space instructions per request on one node, in total and for each step (needs Valgrind and strace; runs only if named)
 
 The first four suites print results in the format of compare.py. The counts of the last two do not depend on other load."""
 
@@ -17,6 +17,7 @@ import os
 import re
 import signal
 import subprocess
+import tempfile
 from pathlib import Path
 
 import common
@@ -40,6 +41,13 @@ def send(options, target, command, servers, requests=None):
     return result | {"cpu": 1e6 * (cpu_seconds(*servers) - before) / requests}
 
 
+def report(options, label, results, metric):
+    """Prints one comparison, and keeps its ratios for the chart."""
+    unit, digits = {"cpu": ("CPU us", 2), "rate": ("per second", 0)}[metric]
+    print(f"{f'{label}, {unit}:':46} {summary(results, metric, digits)}", flush=True)
+    options.ratios[metric][label] = [first[metric] / second[metric] for first, second in results]
+
+
 def start_node(options, processes, fsync):
     return Node(processes, options.steadfast, ["--appendfsync", fsync]).start().wait()
 
@@ -49,8 +57,8 @@ def single(options, processes):
     for server in pair:
         compare.fill(options, server, options.keys)
     results = alternate(options.rounds, pair, lambda server: send(options, server, SET, [server]))
-    print(f"SET, Steadfast to Valkey, CPU us:      {summary(results, 'cpu')}")
-    print(f"SET, Steadfast to Valkey, per second:  {summary(results, 'rate', 0)}")
+    report(options, "SET, Steadfast to Valkey", results, "cpu")
+    report(options, "SET, Steadfast to Valkey", results, "rate")
 
 
 def cluster(options, processes):
@@ -60,9 +68,9 @@ def cluster(options, processes):
         compare.fill(options, server, options.keys)
     groups = ((leader, three.nodes), (one, [one]))
     results = alternate(options.rounds, groups, lambda group: send(options, group[0], SET, group[1], options.requests // 4))
-    print(f"SET, three nodes to one, CPU us:       {summary(results, 'cpu')}")
+    report(options, "SET, three nodes to one", results, "cpu")
     results = alternate(options.rounds, (follower, leader), lambda node: send(options, node, GET, three.nodes))
-    print(f"GET, follower to leader, per second:   {summary(results, 'rate', 0)}")
+    report(options, "GET, follower to leader", results, "rate")
     assert three.leader() is leader, "the leader changed during the measurement: run it again"
 
 
@@ -72,9 +80,9 @@ def large(options, processes):
         node = start_node(options, processes, "no")
         compare.fill(options, node, keys, value_bytes=32)
         compare.wait_for_snapshot(node)
-        means.append(compare.snapshot_cycle_mean(options, node, keys))
+        means.append({"cpu": compare.snapshot_cycle_mean(options, node, keys)})
         node.kill()
-    print(f"SET 50x16, many keys to few, CPU us:   {means[0]:.2f} to {means[1]:.2f}, {means[0] / means[1]:.2f}")
+    report(options, "Pipelined SET, many keys to few", [means], "cpu")
 
 
 def pipelined(options, processes):
@@ -88,7 +96,7 @@ def pipelined(options, processes):
 
     for name, command in PIPELINED.items():
         results = alternate(options.rounds, pair, lambda server: measure(server, command))
-        print(f"{name + ', Steadfast to Redis, CPU us:':38} {summary(results, 'cpu')}")
+        report(options, f"Pipelined {name}, Steadfast to Redis", results, "cpu")
 
 
 def count_events(options, target, command, servers):
@@ -122,14 +130,22 @@ def steps(options, processes):
 def instructions(options, processes):
     def count(command, requests):
         node = Node(processes, options.steadfast, ["--appendfsync", "everysec"])
-        node.argv[:0] = [*WITHOUT_PRCTL, "valgrind", "--tool=callgrind", f"--callgrind-out-file={os.devnull}"]
-        send(options, node.start().wait(), command, [], requests)
-        os.kill(int(Client(node.port).info("process_id")), signal.SIGTERM)
-        node.process.wait()
-        return int(re.search(r"Collected : (\d+)", node.log())[1])
+        with tempfile.NamedTemporaryFile() as profile:
+            node.argv[:0] = [*WITHOUT_PRCTL, "valgrind", "--tool=callgrind", f"--callgrind-out-file={profile.name}"]
+            send(options, node.start().wait(), command, [], requests)
+            os.kill(int(Client(node.port).info("process_id")), signal.SIGTERM)
+            node.process.wait()
+            argv = ["callgrind_annotate", "--inclusive=yes", "--threshold=100", "--auto=no", profile.name]
+            listing = subprocess.run(argv, check=True, capture_output=True, text=True).stdout
+        rows = re.findall(r"^ *([\d,]+) \([ \d.]+%\) +(?:\?\?\?:)?(.+?)(?: \[/.*\])?$", listing, re.MULTILINE)
+        return collections.Counter({function: int(number.replace(",", "")) for number, function in reversed(rows)})
 
     for command in (GET, SET):
-        print(f"{command.split()[0]}: {(count(command, options.requests + 1) - count(command, 1)) // options.requests} instructions")
+        functions = count(command, options.requests + 1) - count(command, 1)
+        print(f"{command.split()[0]}: {functions['PROGRAM TOTALS'] // options.requests} instructions. With the functions that they call:")
+        own = [(function, number) for function, number in functions.most_common() if re.match("<?steadfast_", function)]
+        for function, number in own[:20]:
+            print(f"  {number // options.requests:6} {function[:130]}")
 
 
 DEFAULT_SUITES = {"single": single, "cluster": cluster, "large": large, "pipelined": pipelined}
@@ -144,12 +160,18 @@ def main():
     common.add_count(parser, "--units", 100_000, "pipelined requests per measurement; five times as many from redis-benchmark")
     common.add_count(parser, "--keys", 100_000, "size of the key space")
     common.add_count(parser, "--bytes", 64, "value size")
+    parser.add_argument("--chart", action="store_true", help="draw docs/images/one-at-a-time.svg; needs the libraries in requirements.txt")
     options = parser.parse_args()
+    options.ratios = collections.defaultdict(dict)
     if unknown := set(options.suites) - set(SUITES):
         parser.error(f"unknown suite: {', '.join(sorted(unknown))}")
     for suite in options.suites or DEFAULT_SUITES:
         with Processes(common.SERVER_CORE) as processes:
             SUITES[suite](options, processes)
+    if options.chart:
+        import readme_charts
+
+        readme_charts.draw_one_at_a_time(options.ratios["cpu"], options.ratios["rate"])
 
 
 if __name__ == "__main__":

@@ -30,6 +30,7 @@ WORKLOADS = [
     ("SET, 1 client", "always", "SET", 1, 1),
     ("SET, 50 clients, sync every second", "everysec", "SET", 50, 1),
 ]
+plt.rcParams.update({"axes.spines.top": False, "axes.spines.right": False, "svg.hashsalt": "steadfast"})
 
 
 def measure_failover(options):
@@ -82,8 +83,8 @@ def measure_throughput(options, fsync, name, connections, pipeline):
     return [steadfast["rate"] / peer["rate"] for steadfast, peer in results]
 
 
-def draw_throughput(ratios, peer_name):
-    figure, axes = plt.subplots(figsize=(8, 3.4))
+def draw_ratios(axes, ratios):
+    """Draws one bar per label: the median of its ratios, with the confidence interval."""
     medians = [statistics.median(rounds) for rounds in ratios.values()]
     intervals = [compare.confidence_interval(rounds) for rounds in ratios.values()]
     errors = list(zip(*((median - low, high - median) for median, (low, high) in zip(medians, intervals))))
@@ -91,9 +92,24 @@ def draw_throughput(ratios, peer_name):
     axes.bar_label(bars, [f"{median:.2f}" for median in medians], label_type="center", color="white")
     axes.axvline(1, color=GREY, linestyle="--")
     axes.invert_yaxis()
+
+
+def draw_throughput(ratios, peer_name):
+    figure, axes = plt.subplots(figsize=(8, 3.4))
+    draw_ratios(axes, ratios)
     figure.suptitle(f"Throughput of one node relative to {peer_name} (higher is better)")
     axes.set_xlabel("Median ratio with its 95% confidence interval")
     save(figure, "performance.svg")
+
+
+def draw_one_at_a_time(cpu_ratios, rate_ratios):
+    """Draws the results of one_at_a_time.py."""
+    figure, (cpu, rate) = plt.subplots(2, figsize=(8, 4), height_ratios=(len(cpu_ratios), len(rate_ratios)))
+    draw_ratios(cpu, cpu_ratios)
+    draw_ratios(rate, rate_ratios)
+    cpu.set_title("Ratio of CPU time per request (lower is better)", loc="left")
+    rate.set_title("Ratio of requests per second (higher is better)", loc="left")
+    save(figure, "one-at-a-time.svg")
 
 
 def server_name(program):
@@ -115,7 +131,6 @@ def main():
     common.add_count(parser, "--keys", 100_000, "number of keys")
     common.add_count(parser, "--bytes", 64, "length of a value")
     options = parser.parse_args()
-    plt.rcParams.update({"axes.spines.top": False, "axes.spines.right": False, "svg.hashsalt": "steadfast"})
     draw_failover([measure_failover(options) for _ in range(options.rounds)])
     ratios = {label: measure_throughput(options, *workload) for label, *workload in WORKLOADS}
     for label, rounds in ratios.items():
