@@ -18,4 +18,5 @@ pub mod state;
 pub mod txn;
 
 mod keyspace;
+mod search;
 mod types;

@@ -2,10 +2,12 @@
 //! `tests/replay.rs` runs them on stable Rust. Each target panics if a decoder violates an
 //! invariant.
 
+mod documents;
 mod peers;
 
 use std::collections::BTreeMap;
 
+pub use documents::{json_document, json_path, search_query};
 pub use peers::peer_handshake;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, BatchPart};

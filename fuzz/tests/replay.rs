@@ -85,3 +85,21 @@ fn snapshot_decode() {
 fn peer_handshake() {
     replay("peer_handshake", steadfast_fuzz::peer_handshake);
 }
+
+/// A JSON text cannot make a command panic, and a stored document is printed the same way again.
+#[test]
+fn json_document() {
+    replay("json_document", steadfast_fuzz::json_document);
+}
+
+/// A JSON path cannot make a command panic or damage a document.
+#[test]
+fn json_path() {
+    replay("json_path", steadfast_fuzz::json_path);
+}
+
+/// A query or an expression cannot make a search panic.
+#[test]
+fn search_query() {
+    replay("search_query", steadfast_fuzz::search_query);
+}

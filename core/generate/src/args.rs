@@ -10,7 +10,7 @@ use steadfast_core::txn::Handler;
 use crate::grammar::Slot;
 use crate::keys::KeyClass;
 use crate::payload::payload;
-use crate::{Argv, DATABASES, GeneratorRng, functions, lua, streams};
+use crate::{Argv, DATABASES, GeneratorRng, documents, functions, lua, streams};
 
 /// The Unix time, in seconds, that absolute deadlines are based on.
 const EPOCH_SECONDS: i64 = 1_700_000_000;
@@ -139,7 +139,9 @@ pub(crate) fn fill(
                 generator.sort_pattern(last_option == "BY", is_alpha)
             }
             Slot::Value("ttl") if is_absolute => generator.value("unix-time-milliseconds"),
-            Slot::Value(token) => generator.value(token),
+            Slot::Value(token) => generator
+                .document_value(token, last_option)
+                .unwrap_or_else(|| generator.value(token)),
         });
         if let Slot::Option(token) = slot {
             last_option = token;
@@ -192,6 +194,15 @@ fn adjust_slots(rng: &mut GeneratorRng<'_>, name: &str, slots: &mut Vec<Slot>) {
 }
 
 impl ArgGenerator<'_, '_> {
+    /// Generates an argument that is specific to the JSON and search commands.
+    fn document_value(&mut self, token: &str, last_option: &str) -> Option<Vec<u8>> {
+        match TABLE.group_of(self.name)? {
+            CommandGroup::Json => documents::json_placeholder(self.rng, token),
+            CommandGroup::Search => documents::search_placeholder(self.rng, token, last_option),
+            _ => None,
+        }
+    }
+
     fn value(&mut self, token: &'static str) -> Vec<u8> {
         if TABLE.group_of(self.name) == Some(CommandGroup::Stream)
             && let Some(arg) = streams::placeholder(

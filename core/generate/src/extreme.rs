@@ -52,6 +52,11 @@ pub fn large_data(elements: usize, bytes: usize) -> Vec<Argv> {
         parse(&format!("GEOADD zset:long 13 38 {a} 14 38 {b}")),
         parse(&format!("XADD stream:long 1 f {a}")),
         many("XADD stream:long 2", &|_| "f 1".to_owned()),
+        parse(&format!(
+            r#"JSON.SET json:many $ {{"a":[{}0],"n":1}}"#,
+            r#"{"a":[1]},"#.repeat(elements / 4)
+        )),
+        parse(&format!(r#"JSON.SET json:long $ {{"a":["{a}"],"s":"{b}"}}"#)),
     ];
     commands.extend((1..=elements / 4).map(|id| parse(&format!("XADD stream:many {id} f v"))));
     for stream in ["stream:many", "stream:long"] {
@@ -134,7 +139,8 @@ fn key_type_for(rng: &mut GeneratorRng<'_>, spec: &CommandSpec<Handler>) -> &'st
         Some(CommandGroup::Set) => "set",
         Some(CommandGroup::SortedSet | CommandGroup::Geo) => "zset",
         Some(CommandGroup::Stream) => "stream",
-        _ => rng.choose(&["string", "list", "hash", "set", "zset", "stream"]),
+        Some(CommandGroup::Json) => "json",
+        _ => rng.choose(&["string", "list", "hash", "set", "zset", "stream", "json"]),
     }
 }
 

@@ -8,6 +8,7 @@
 //! This crate is only for tests and the simulator. Shipped code must not depend on it.
 
 mod args;
+mod documents;
 mod extreme;
 mod functions;
 mod grammar;

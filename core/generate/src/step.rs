@@ -120,7 +120,7 @@ fn weight(name: &str) -> usize {
         "OBJECT|ENCODING" | "XNACK" | "ZINCRBY" => 90,
         "XADD" => 250,
         "HEXPIRE" | "HPEXPIRE" | "HSET" | "SADD" | "ZADD" | "RPUSH" | "LPUSH" | "SET" | "EVAL"
-        | "FUNCTION|LOAD" => 120,
+        | "FUNCTION|LOAD" | "JSON.SET" | "FT.CREATE" => 120,
         _ => 30,
     }
 }

@@ -62,6 +62,10 @@ impl<'a> ToLua<'a> {
             | Reply::Decimal(bytes)
             | Reply::Verbatim(bytes)
             | Reply::VerbatimAs(_, bytes) => self.string(bytes),
+            Reply::ByProtocol(both) => {
+                let [for_resp2, for_resp3] = *both;
+                self.value(if resp3 { for_resp3 } else { for_resp2 })
+            }
             Reply::Set(members) if resp3 => tagged(
                 "set",
                 self.map(members.into_iter().map(|element| (element, Reply::Bool(true)))),

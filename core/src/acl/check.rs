@@ -111,7 +111,7 @@ impl<'a> AclRequest<'a> {
     ) -> Result<(), DenialReason> {
         let Some(reason) = self.reads_by_pattern() else { return Ok(()) };
         let reads_all = |selector: &Selector| {
-            selector.reads_all_keys() && self.check_selector(selector).is_ok()
+            selector.allows_prefix(b"", KeyAccess::READ) && self.check_selector(selector).is_ok()
         };
         if selectors.any(reads_all) { Ok(()) } else { Err(reason) }
     }

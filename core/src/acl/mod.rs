@@ -9,6 +9,7 @@
 //! Both checks read the command's table entry through [`AclRequest`].
 
 mod check;
+mod key_permissions;
 mod part;
 mod reports;
 mod selector;
@@ -20,12 +21,14 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 pub use check::{AclRequest, DenialReason};
+pub(crate) use key_permissions::KeyPermissions;
 pub use part::AclPart;
 pub(crate) use reports::AclCaller;
 pub use reports::{AclContext, Denial, UserChange};
 pub use user::{PasswordHash, RuleError, User, hash_password, hex};
 
 use crate::base::xxh3::xxh3_128;
+use crate::entry::Principal;
 use crate::spec::Table;
 
 /// The user that a connection runs as until it authenticates as another user.
@@ -99,6 +102,18 @@ impl Users {
     /// Returns the user with this name.
     pub fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.all.get(name)
+    }
+
+    /// Returns a copy of a user's name that lives as long as `self`. The name of a deleted user
+    /// becomes the empty name, which no user has.
+    #[inline]
+    pub(crate) fn stored_name(&self, name: &[u8]) -> &[u8] {
+        const INTERNAL: &[u8] = Principal::INTERNAL.user;
+        match name {
+            DEFAULT => DEFAULT,
+            INTERNAL => INTERNAL,
+            _ => self.all.get_key_value(name).map_or(b"", |(stored, _)| stored),
+        }
     }
 
     /// Returns the `default` user.

@@ -232,11 +232,14 @@ impl Selector {
         self.all_keys || self.keys.iter().any(is_match)
     }
 
-    /// Whether all keys may be read.
-    pub(super) fn reads_all_keys(&self) -> bool {
-        let is_all =
-            |entry: &KeyPattern| entry.access.contains(KeyAccess::READ) && *entry.pattern == *b"*";
-        self.all_keys || self.keys.iter().any(is_all)
+    /// Returns whether a single pattern of the form `literal*` allows all keys with a prefix.
+    pub(super) fn allows_prefix(&self, prefix: &[u8], access: KeyAccess) -> bool {
+        let covers = |entry: &KeyPattern| {
+            let is_literal = |start: &&[u8]| !start.iter().any(|byte| b"*?[\\".contains(byte));
+            let start = entry.pattern.strip_suffix(b"*").filter(is_literal);
+            entry.access.contains(access) && start.is_some_and(|start| prefix.starts_with(start))
+        };
+        self.all_keys || self.keys.iter().any(covers)
     }
 
     /// Returns whether a channel is allowed. A subscription pattern is allowed only if it is

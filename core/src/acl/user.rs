@@ -233,7 +233,7 @@ impl User {
         self.root.is_unrestricted()
     }
 
-    fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
+    pub(super) fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
         core::iter::once(&self.root).chain(&self.selectors)
     }
 

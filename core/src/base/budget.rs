@@ -37,6 +37,8 @@ pub(crate) struct Budget {
     reserved: Cell<u64>,
     /// The total that the first failed reservation would have reached, or 0 if none has failed.
     needed: Cell<u64>,
+    /// Whether the request has failed because it took too much work rather than too much memory.
+    is_out_of_time: Cell<bool>,
     /// The highest total at the end of a command.
     peak: Cell<u64>,
 }
@@ -51,7 +53,15 @@ impl Default for Budget {
     fn default() -> Self {
         let zero = || Cell::new(0);
         let (limit, shared_limit) = (Cell::new(u64::MAX), Cell::new(u64::MAX));
-        Self { limit, shared_limit, held: zero(), reserved: zero(), needed: zero(), peak: zero() }
+        Self {
+            limit,
+            shared_limit,
+            held: zero(),
+            reserved: zero(),
+            needed: zero(),
+            is_out_of_time: Cell::new(false),
+            peak: zero(),
+        }
     }
 }
 
@@ -71,6 +81,7 @@ impl Budget {
         self.held.set(held);
         self.reserved.set(0);
         self.needed.set(0);
+        self.is_out_of_time.set(false);
         self.peak.set(held);
     }
 
@@ -87,6 +98,7 @@ impl Budget {
         self.held.set(saved.held.get());
         self.reserved.set(saved.reserved.get());
         self.needed.set(saved.needed.get());
+        self.is_out_of_time.set(saved.is_out_of_time.get());
         self.peak.set(saved.peak.get().max(inner_peak));
     }
 
@@ -130,6 +142,14 @@ impl Budget {
         self.peak.set(self.peak());
         let reserved = self.reserved.get().checked_sub(bytes as u64);
         self.reserved.set(reserved.expect("only reserved bytes are released"));
+    }
+
+    /// Runs `operation`, and then releases the bytes that it has reserved.
+    pub(crate) fn temporarily<T>(&self, operation: impl FnOnce() -> T) -> T {
+        let before = self.reserved.get();
+        let outcome = operation();
+        self.release((self.reserved.get() - before) as usize);
+        outcome
     }
 
     /// Reserves `bytes` until the command ends, and returns whether they fit.
@@ -204,6 +224,18 @@ impl Budget {
     /// Copies the bytes that a reply borrows. Returns nil if the copies do not fit.
     pub(crate) fn to_owned_reply(&self, reply: Reply<'_>) -> Reply<'static> {
         if self.try_reserve(reply.borrowed_bytes()) { reply.into_owned() } else { Reply::Nil }
+    }
+
+    /// Fails the request like a reservation that can never fit, because it takes too much work.
+    pub(crate) fn run_out_of_time(&self) {
+        if !self.is_exceeded() {
+            self.needed.set(u64::MAX);
+            self.is_out_of_time.set(true);
+        }
+    }
+
+    pub(crate) const fn is_out_of_time(&self) -> bool {
+        self.is_out_of_time.get()
     }
 
     /// Whether a reservation of this request has failed.

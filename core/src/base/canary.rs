@@ -356,6 +356,12 @@ pub enum Canary {
     /// Feeds do not record the expiry of keys.
     FeedLacksExpiry,
 
+    // ---- search ----
+    /// The search indexes are not updated when a key or a hash field expires.
+    IndexMissesExpiry,
+    /// The search indexes are not updated after a rollback.
+    IndexMissesRollback,
+
     // ---- connections ----
     /// A submitted command whose outcome is unknown is reported as not applied.
     SubmittedWriteRejected,

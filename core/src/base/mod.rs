@@ -2,10 +2,10 @@
 //! the state.
 //!
 //! * Command results: `reply`, `error`.
-//! * Request limits: `budget` (memory), `cost` (work). Both are counted, never measured, so all
-//!   replicas agree.
+//! * Request limits: `budget` (memory), `cost` (work), `meter` (both). They are counted, never
+//!   measured, so all replicas agree.
 //! * Time and randomness, which come only from log entries: `stamp`, `rng`.
-//! * Redis-compatible parsing and formatting: `number`, `quoting`, `glob`.
+//! * Redis-compatible parsing and formatting: `number`, `quoting`, `glob`, `cursor`.
 //! * Hashing and memory access: `key_hash`, `xxh3`, `prefetch`.
 //! * Hooks for the simulator: `canary` (injected bugs), `coverage`.
 
@@ -13,9 +13,11 @@ pub mod budget;
 pub mod canary;
 pub mod cost;
 pub mod coverage;
+pub(crate) mod cursor;
 pub mod error;
 pub mod glob;
 pub mod key_hash;
+pub(crate) mod meter;
 pub mod number;
 pub mod prefetch;
 pub mod quoting;

@@ -2,6 +2,7 @@
 //! tests use them directly.
 
 use alloc::borrow::Cow;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::budget::{ALLOCATION_BYTES, REPLY_BYTES};
@@ -50,6 +51,8 @@ pub enum Reply<'a> {
     BigNumber(Cow<'a, [u8]>),
     /// A preformatted double; a bulk string in RESP2. Never contains a line break.
     Decimal(Cow<'a, [u8]>),
+    /// A reply for RESP2 and a reply for RESP3, if their structure differs.
+    ByProtocol(Box<[Self; 2]>),
     /// An error.
     Error(ReplyError),
 }
@@ -85,6 +88,7 @@ impl<'a> Reply<'a> {
             Self::VerbatimAs(format, text) => Reply::VerbatimAs(format, to_owned(text)),
             Self::BigNumber(digits) => Reply::BigNumber(to_owned(digits)),
             Self::Decimal(digits) => Reply::Decimal(to_owned(digits)),
+            Self::ByProtocol(both) => Reply::ByProtocol(Box::new(both.map(Self::into_owned))),
             Self::Error(error) => Reply::Error(error),
         }
     }
@@ -127,8 +131,14 @@ impl<'a> Reply<'a> {
             Self::Map(pairs) | Self::Pairs(pairs) | Self::Sections(pairs) => {
                 pairs.iter().map(|(key, value)| nested(key) + nested(value)).sum()
             }
+            Self::ByProtocol(both) => both.iter().map(nested).sum(),
             _ => 0,
         }
+    }
+
+    /// A reply whose structure depends on the client's protocol.
+    pub fn by_protocol(resp2: Self, resp3: Self) -> Self {
+        Self::ByProtocol(Box::new([resp2, resp3]))
     }
 
     /// A borrowed bulk string.

@@ -178,11 +178,9 @@ fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point> {
 
 /// Parses a distance unit and returns its length in metres.
 fn unit(arg: &[u8]) -> Result<f64> {
-    let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
-    let unit = units.into_iter().find(|(name, _)| arg.eq_ignore_ascii_case(name.as_bytes()));
     let unsupported =
         ReplyError::from_static("ERR unsupported unit provided. please use M, KM, FT, MI");
-    unit.map(|(_, metres)| metres).ok_or(unsupported)
+    crate::types::geo::meters_per_unit(arg).ok_or(unsupported)
 }
 
 fn member_point(zset: Option<ZsetRef<'_>>, member: &[u8]) -> Option<Point> {

@@ -2,8 +2,8 @@
 
 use super::server::in_script;
 use super::{
-    bitmap, connection, generic, geo, hash, hyperloglog, list, pubsub, scripting, server, set,
-    stream, string, zset,
+    bitmap, connection, generic, geo, hash, hyperloglog, json, list, pubsub, scripting, search,
+    server, set, stream, string, zset,
 };
 use crate::base::error::Result;
 use crate::spec::{CommandFamily, CommandSpec, Table};
@@ -24,6 +24,7 @@ pub const FAMILIES: &[CommandFamily<Handler>] = &[
     hash::ttl::FAMILY,
     hyperloglog::FAMILY,
     string::increx::FAMILY,
+    json::FAMILY,
     server::FAMILY,
     list::FAMILY,
     list::blocking::FAMILY,
@@ -33,6 +34,7 @@ pub const FAMILIES: &[CommandFamily<Handler>] = &[
     generic::object::FAMILY,
     pubsub::FAMILY,
     scripting::FAMILY,
+    search::FAMILY,
     set::FAMILY,
     generic::sort::FAMILY,
     stream::FAMILY,

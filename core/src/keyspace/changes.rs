@@ -4,6 +4,7 @@
 
 use alloc::vec::Vec;
 
+use super::changed_keys::KeyChange;
 use super::database::MemoryUsage;
 use super::expiry_index::{ExpiryEntry, ExpiryIndex};
 use super::slot::{Removal, SlotMut};
@@ -60,11 +61,13 @@ impl Keyspace {
         database.count(slot, true);
         self.add_contribution(location, WHOLE, 0, work);
         self.update_tables(location);
+        self.note_change(location, KeyChange::Value);
         location
     }
 
     /// Removes an item. The last item of the slot takes its position.
     pub(crate) fn remove(&mut self, location: Location) -> Item {
+        self.note_change(location, KeyChange::Value);
         let digest = self.subtract_contribution(location, WHOLE);
         let database = &mut self.databases[location.db];
         database.add_to_digest(location.slot, digest.wrapping_neg());
@@ -78,12 +81,15 @@ impl Keyspace {
             database.assert_counters();
         }
         self.update_tables(location);
+        self.note_change(location, KeyChange::Metadata); // the item that has filled the gap
         item
     }
 
     /// The exact inverse of [`Self::remove`] and [`Self::record_deletion`].
     pub(crate) fn undo_remove(&mut self, removal: Removal, work: &Work) -> Location {
         let Removal { db, slot, position, deleted_at, item } = removal;
+        // the item that moves back to the end of the slot
+        self.note_change(Location { db, slot, position }, KeyChange::Metadata);
         let database = &mut self.databases[db];
         database.set_deleted_at(slot, deleted_at);
         database.copy_for_snapshot(slot, Some(position));
@@ -92,6 +98,7 @@ impl Keyspace {
         let location = Location { db, slot, position };
         self.add_contribution(location, WHOLE, 0, work);
         self.update_tables(location);
+        self.note_change(location, KeyChange::Value);
         location
     }
 
@@ -100,6 +107,7 @@ impl Keyspace {
         let digest = self.replace_contribution(location, record.as_ref(), work);
         let old = self.slot_mut(location).replace(location.position, record);
         self.finish_change(location, digest);
+        self.note_change(location, KeyChange::Value);
         old
     }
 
@@ -116,6 +124,7 @@ impl Keyspace {
         let digest = self.replace_contribution(location, record, work);
         let old = self.slot_mut(location).replace_with_string(location.position, record);
         self.finish_change(location, digest);
+        self.note_change(location, KeyChange::Value);
         old
     }
 
@@ -133,6 +142,7 @@ impl Keyspace {
         self.slot_mut(location)
             .set_metadata(location.position, (expires_at, changed, fencing_token));
         self.add_contribution(location, (0, 0), digest, work);
+        self.note_change(location, KeyChange::Metadata);
     }
 
     /// Truncates or zero-pads a string to `length`, writes `bytes` at `offset`, and sets the
@@ -189,6 +199,7 @@ impl Keyspace {
         self.usage.resize_item(before.used_bytes, after.used_bytes);
         database.deadlines.update_fields(&old, &new);
         self.finish_change(location, after.digest.wrapping_sub(before.digest));
+        self.note_change(location, KeyChange::Value);
     }
 
     /// Empties a database at `revision`, and returns its contents.

@@ -13,6 +13,7 @@
 //! each key's LRU word, the prefetch cache, and the copies for a snapshot in progress (`cow.rs`).
 
 mod arena;
+pub(crate) mod changed_keys;
 mod changes;
 pub(crate) mod cow;
 mod database;
@@ -32,6 +33,7 @@ use core::cell::{Cell, RefCell};
 pub(crate) use database::Database;
 pub(crate) use databases::{Databases, is_charged};
 
+use changed_keys::ChangedKeys;
 use database::MemoryUsage;
 use expiry_index::ExpiryEntry;
 use locks::LockUsage;
@@ -62,6 +64,7 @@ pub(crate) struct Keyspace {
     flushed: Vec<Database>,
     /// A reusable buffer for computing digest terms.
     scratch: Vec<u8>,
+    changed: ChangedKeys,
     prefetched: RefCell<PrefetchCache>,
     /// An item that a lookup could not decode.
     unreadable: Cell<Option<Location>>,

@@ -19,6 +19,11 @@ use crate::base::error::{ReplyError, Result};
 use crate::entry::RequestBody;
 use crate::state::{MemoryLimits, Savepoint};
 
+const TOO_MUCH_INDEXING: ReplyError = ReplyError::from_static(
+    "ERR updating the search indexes exceeds the limit of about two seconds of work; the request was \
+     not applied. Write less at once, or drop some of the indexes that cover these keys",
+);
+
 /// The state may always grow by this many bytes between two snapshot steps, no matter how much
 /// memory the snapshot retains. The snapshot's memory usage is overestimated for collections,
 /// because they share most of their memory with the live state.
@@ -218,12 +223,14 @@ impl StateMachine {
     ) -> Result<()> {
         let MemoryLimits { stored, stored_max, total_max } = attempt.limits;
         let (needed, grown) = (self.state.budget().needed(), self.state.stored_bytes());
+        let is_out_of_time = self.state.budget().is_out_of_time();
         self.state.rewind(attempt.start);
         self.state.commit();
         self.state.local.script_report.clear();
         self.deliveries.truncate(attempt.deliveries);
         self.deferred.clear();
         let (shortfall, available) = match needed {
+            Some(_) if is_out_of_time => return Err(TOO_MUCH_INDEXING),
             Some(needed) if needed <= total_max => {
                 self.release_local_memory(needed, sink);
                 return Ok(());

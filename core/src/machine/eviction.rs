@@ -124,6 +124,7 @@ impl StateMachine {
         }
         self.statistics.evicted_keys += 1;
         self.state.remove(location);
+        self.state.update_indexes_without_limit();
         self.state.notify(location.db, EventClass::Evicted, "evicted", key);
     }
 
@@ -154,7 +155,7 @@ impl StateMachine {
         let Some(capacity) = self.state.gateways.min_capacity().filter(|_| self.evicts()) else {
             return 0;
         };
-        self.stored_bytes().saturating_sub(capacity / 2).min(self.state.keyspace.charged_bytes())
+        self.stored_bytes().saturating_sub(capacity / 2).min(self.state.charged_bytes())
     }
 
     /// Estimated bytes of the whole state: keys and values, slot tables, scripts, functions, users,
@@ -178,7 +179,7 @@ impl StateMachine {
     /// average key size.
     pub(super) fn can_evict_in_time(&self, bytes: u64) -> bool {
         let keys = self.state.keyspace.key_count();
-        let average = self.state.keyspace.charged_bytes() / (keys as u64).max(1);
+        let average = self.state.charged_bytes() / (keys as u64).max(1);
         bytes <= self.evicted_keys_max().saturating_mul(average)
     }
 
@@ -211,10 +212,11 @@ impl StateMachine {
             };
             (misses, keys_left) = (0, keys_left - 1);
             let key = self.state.keyspace.item(location).key.to_vec();
-            let before = self.state.keyspace.charged_bytes();
+            let before = self.state.charged_bytes();
             self.evict_key(location, &key);
-            // Measured before the commit, which may append the event to a feed.
-            freed += before - self.state.keyspace.charged_bytes();
+            // Measured before the commit, which may append the event to a feed. The charge can rise
+            // if another key moves into the part of its slot that a backfill has already indexed.
+            freed += before.saturating_sub(self.state.charged_bytes());
             self.state.commit();
             self.report_touched(None, sink);
             self.gather_deliveries(sink);

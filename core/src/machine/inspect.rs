@@ -258,8 +258,8 @@ impl StateMachine {
         self.state.keyspace.frozen_bytes()
     }
 
-    /// A deterministic estimate of the memory used by keys and values, in bytes.
+    /// A deterministic estimate of the memory used by keys, values and search indexes, in bytes.
     pub fn used_bytes(&self) -> u64 {
-        self.state.keyspace.used_bytes()
+        self.state.used_bytes()
     }
 }

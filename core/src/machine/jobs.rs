@@ -1,5 +1,5 @@
-//! Takes pending jobs away from clients that are gone or too slow, and deletes the rows of system
-//! tables that have expired.
+//! Takes pending jobs away from clients that are gone or too slow, and handles the other rows of
+//! system tables that are due.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -44,7 +44,8 @@ impl StateMachine {
         self.gather_deliveries(sink);
     }
 
-    /// Returns the jobs whose timeout has passed, and deletes expired sessions and delivery counts.
+    /// Returns the jobs whose timeout has passed, deletes expired sessions and delivery counts, and
+    /// continues the backfills of search indexes.
     #[inline(never)]
     pub(super) fn expire_rows(&mut self, sink: &mut dyn Sink) {
         let due = |machine: &Self, table| -> Vec<Arc<[u8]>> {
@@ -55,6 +56,7 @@ impl StateMachine {
             due(self, table).iter().for_each(|key| drop(self.state.delete_row(table, key)));
         }
         self.state.commit();
+        self.state.continue_backfills();
         let mut jobs = due(self, TableId::PendingJobs);
         sort_for_return(&mut jobs);
         jobs.iter().for_each(|job| self.return_job(job, sink));

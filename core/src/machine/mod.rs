@@ -500,9 +500,16 @@ impl StateMachine {
         self.state.keyspace.prefetch(PrefetchIntent::Read, keys);
     }
 
-    /// Serves a read-only command. `clock` is the node's estimate of log time.
-    pub fn read<'a>(
+    /// Serves a read-only command with all permissions. `clock` is the node's estimate of log time.
+    pub fn read(&self, db: usize, argv: &[&[u8]], clock: UnixMillis, seed: u64) -> ReadOutcome<'_> {
+        self.read_as(Principal::INTERNAL.user, db, argv, clock, seed)
+    }
+
+    /// Like [`Self::read`], for the client of an ACL user. The caller must have checked that the
+    /// user may run the command. A search finds only the keys that the user may read.
+    pub fn read_as<'a>(
         &'a self,
+        user: &[u8],
         db: usize,
         argv: &[&[u8]],
         clock: UnixMillis,
@@ -516,22 +523,23 @@ impl StateMachine {
             let text = "ERR internal error: a write was sent to a reader";
             return ReadOutcome::Reply(Reply::Error(ReplyError::from_static(text)));
         };
-        self.read_with(read, db, argv, clock, seed)
+        self.read_with(read, user, db, argv, clock, seed)
     }
 
-    /// Like [`Self::read`], for a command that is already resolved. `argv` must satisfy the
+    /// Like [`Self::read_as`], for a command that is already resolved. `argv` must satisfy the
     /// handler's arity.
     #[inline]
     pub fn read_with<'a>(
         &'a self,
         handler: ReadHandler,
+        user: &[u8],
         db: usize,
         argv: &[&[u8]],
         clock: UnixMillis,
         seed: u64,
     ) -> ReadOutcome<'a> {
         let lookups = self.lookups();
-        let view = self.view(db, clock, seed);
+        let view = self.view(db, clock, seed).with_user(self.state.users.stored_name(user));
         let budget = view.budget();
         budget.start(0, self.read_bytes_max.get());
         self.charged_from.set(0);

@@ -5,12 +5,13 @@
 //! * `read` accepts everything that Redis up to 7.4 writes. Its input is untrusted, so it must
 //!   never panic or allocate memory based on a declared length alone.
 //! * `write` produces output that Redis 7.0 can read, except for hashes with field deadlines, which
-//!   need 7.4. `parts` and `deferred` write a large value in chunks.
+//!   need 7.4, and JSON documents (`json`). `parts` and `deferred` write a large value in chunks.
 //! * `stream`, `listpack`, `ziplist`, `lzf` and `crc64` implement the nested encodings, and
 //!   `libraries` the payload of FUNCTION DUMP.
 
 mod crc64;
 mod deferred;
+mod json;
 pub(crate) mod libraries;
 mod listpack;
 mod lzf;
@@ -25,6 +26,7 @@ use alloc::vec::Vec;
 
 pub use crc64::crc64;
 pub use deferred::DeferredValue;
+pub use json::is_json_module_type;
 
 use read::RdbDecoder;
 
@@ -51,6 +53,7 @@ mod rdb_type {
     pub(super) const ZSET: u8 = 3;
     pub(super) const HASH: u8 = 4;
     pub(super) const ZSET_2: u8 = 5;
+    pub(super) const MODULE: u8 = 7;
     pub(super) const HASH_ZIPMAP: u8 = 9;
     pub(super) const LIST_ZIPLIST: u8 = 10;
     pub(super) const SET_INTSET: u8 = 11;
@@ -116,7 +119,8 @@ pub(crate) fn dump_bytes_max(value: &Value) -> usize {
         | Value::Growing(_)
         | Value::Hash(_)
         | Value::Set(_)
-        | Value::Zset(_) => value.used_bytes(),
+        | Value::Zset(_)
+        | Value::Json(_) => value.used_bytes(),
     }
 }
 

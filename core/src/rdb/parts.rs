@@ -42,6 +42,10 @@ pub(crate) fn put_elements(out: &mut Vec<u8>, part: &Value) {
                 out.extend_from_slice(&score.to_le_bytes());
             }
         }
-        Value::Stream(_) | Value::Short { .. } | Value::Exact(_) | Value::Growing(_) => {}
+        Value::Stream(_)
+        | Value::Json(_)
+        | Value::Short { .. }
+        | Value::Exact(_)
+        | Value::Growing(_) => {}
     }
 }

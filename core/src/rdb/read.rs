@@ -3,6 +3,7 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
+use super::json::read_json;
 use super::stream::read_stream;
 use super::{listpack, lzf, rdb_type, ziplist};
 use crate::base::budget::Budget;
@@ -71,6 +72,7 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
             rdb_type::STREAM_LISTPACKS
             | rdb_type::STREAM_LISTPACKS_2
             | rdb_type::STREAM_LISTPACKS_3 => read_stream(self, kind, wall_offset).map(Value::from),
+            rdb_type::MODULE => read_json(self).map(Value::from),
             _ => None,
         }
     }

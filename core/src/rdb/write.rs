@@ -3,6 +3,7 @@
 
 use alloc::vec::Vec;
 
+use super::json::put_json;
 use super::stream::put_stream;
 use super::{listpack, rdb_type};
 use crate::base::number::{parse_int, print_double};
@@ -24,6 +25,7 @@ pub(super) fn put_value(out: &mut Vec<u8>, value: &Value, now: Now) {
         Value::Set(set) => put_set(out, set),
         Value::Zset(zset) => put_zset(out, zset),
         Value::Stream(stream) => put_stream(out, stream, now.wall_offset),
+        Value::Json(json) => put_json(out, json),
         Value::Short { .. } | Value::Exact(_) | Value::Growing(_) => {
             out.push(rdb_type::STRING);
             put_string(out, value.as_string().expect("these variants are strings"));

@@ -11,7 +11,9 @@ use super::jobs::{QueueJobs, UnwrittenJobs};
 use super::value::ValueDecoder;
 use super::{MAGIC, SnapshotError, VERSION};
 use crate::acl::Users;
+use crate::base::budget::Budget;
 use crate::base::canary::{Canary, is_injected};
+use crate::base::cost::Work;
 use crate::base::key_hash::SLOTS;
 use crate::base::stamp::{NEVER, Stamp, UnixMillis, WallOffset};
 use crate::base::xxh3::xxh3_64;
@@ -411,8 +413,12 @@ fn row_section(state: &mut Replicated, body: &mut SectionReader<'_>) -> Result<(
     let table = TableId::ALL.get(body.number(1)? as usize).copied();
     let table = table.ok_or(SnapshotError::Damaged("unknown system table"))?;
     let (deadline, length) = (body.u64()?, body.number(4)? as usize);
-    let key = body.read_bytes(length)?.into();
-    match state.tables.put(table, key, Some(Row { deadline, value: Arc::new(body.0.to_vec()) })) {
+    let key = body.read_bytes(length)?;
+    let row = Row { deadline, value: Arc::new(body.0.to_vec()) };
+    if table == TableId::Indexes {
+        state.restore_index(key, &row).ok_or(SnapshotError::Damaged("invalid index definition"))?;
+    }
+    match state.tables.put(table, key.into(), Some(row)) {
         None => Ok(()),
         Some(_) => Err(SnapshotError::Damaged("duplicate row")),
     }
@@ -497,7 +503,11 @@ impl ItemSink<'_> {
         let Some(dumped) = &mut self.dumped else {
             // the key counts as last used at the snapshot's time
             let lru_word = self.state.initial_lru().initial_word();
-            return self.state.keyspace.restore_item(db, slot, &key, record, lru_word);
+            let is_new = self.state.keyspace.restore_item(db, slot, &key, record, lru_word);
+            if self.state.keyspace.has_changed_keys() {
+                self.state.update_indexes(&Budget::default(), &Work::default(), u64::MAX);
+            }
+            return is_new;
         };
         let now = self.state.last_stamp().now();
         let item = Item { key: key.into(), record };

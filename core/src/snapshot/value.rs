@@ -111,7 +111,11 @@ impl ValueDecoder {
             let is_stream = match value.type_name() {
                 TypeName::Stream => true,
                 TypeName::Hash => false,
-                TypeName::String | TypeName::List | TypeName::Set | TypeName::Zset => return None,
+                TypeName::String
+                | TypeName::List
+                | TypeName::Set
+                | TypeName::Zset
+                | TypeName::Json => return None,
             };
             let mut moved = DeferredValue::new(is_stream, now);
             let elements = tree.iter_from(0).map(|entry| (entry, false));

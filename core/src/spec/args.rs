@@ -1,10 +1,12 @@
 //! The argument cursor. A handler parses all its arguments into typed values and calls `end` before
 //! it changes anything.
 
+use alloc::format;
 use alloc::vec::Vec;
 
+use crate::base::cursor::excerpt;
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::{Extended, parse_int};
+use crate::base::number::{Extended, parse_double, parse_int};
 
 /// The maximum length of the name of a command, subcommand or option.
 pub(crate) const KEYWORD_BYTES_MAX: usize = 64;
@@ -14,6 +16,15 @@ pub(crate) const KEYWORD_BYTES_MAX: usize = 64;
 /// request.
 pub(crate) fn keyword(arg: &[u8]) -> Vec<u8> {
     if arg.len() <= KEYWORD_BYTES_MAX { arg.to_ascii_uppercase() } else { Vec::new() }
+}
+
+/// Returns the error for an argument that Steadfast does not support. `description` says what the
+/// argument is, such as `option`.
+pub(crate) fn unsupported(description: &str, argument: &[u8]) -> ReplyError {
+    let argument = excerpt(argument);
+    ReplyError::new(format!(
+        "ERR unsupported {description} '{argument}'; the command was not applied"
+    ))
 }
 
 /// A cursor over the arguments of a command.
@@ -83,6 +94,31 @@ impl<'a> Args<'a> {
         let args = self.argv.get(self.next..)?.get(..count)?;
         self.next += count;
         Some(args)
+    }
+
+    /// Consumes a count, and that many arguments.
+    pub(crate) fn counted(&mut self) -> Result<&'a [&'a [u8]]> {
+        usize::try_from(self.int()?)
+            .ok()
+            .and_then(|count| self.next_n(count))
+            .ok_or(ReplyError::SYNTAX)
+    }
+
+    /// Parses the next argument as a double.
+    pub(crate) fn double(&mut self) -> Result<f64> {
+        parse_double(self.bytes()?).ok_or(ReplyError::NOT_A_FLOAT)
+    }
+
+    /// Returns the value that the next argument names, ignoring case. See [`unsupported`] for
+    /// `description`.
+    pub(crate) fn choice<T: Copy>(
+        &mut self,
+        description: &str,
+        choices: &[(&str, T)],
+    ) -> Result<T> {
+        let name = self.bytes()?;
+        let found = choices.iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
+        found.map(|(_, value)| *value).ok_or_else(|| unsupported(description, name))
     }
 
     /// Consumes all remaining arguments.

@@ -21,12 +21,16 @@ pub enum CommandGroup {
     Hash,
     /// `hyperloglog`
     HyperLogLog,
+    /// `json`
+    Json,
     /// `list`
     List,
     /// `pubsub`
     PubSub,
     /// `scripting`
     Scripting,
+    /// `search`
+    Search,
     /// `sentinel`
     Sentinel,
     /// `server`

@@ -34,7 +34,7 @@ impl State {
                 expired += 1;
             }
         }
-
+        self.update_indexes_after_expiry();
         expired
     }
 
@@ -102,7 +102,16 @@ impl State {
             let removed = ttl_hash.remove_expired(now, max);
             (removed, removed > 0)
         });
+        self.update_indexes_after_expiry();
         self.notify(db, EventClass::Hash, "hexpired", key);
         expired
+    }
+
+    #[inline]
+    fn update_indexes_after_expiry(&mut self) {
+        if is_injected(Canary::IndexMissesExpiry) {
+            self.replicated.keyspace.take_changed_keys();
+        }
+        self.update_indexes_without_limit();
     }
 }

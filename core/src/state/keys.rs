@@ -10,6 +10,7 @@ use super::local::lazy_free;
 use super::undo::{OldValueKind, Undo};
 use crate::base::stamp::NEVER;
 use crate::keyspace::Location;
+use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::slot::Removal;
 use crate::keyspace::slot_groups::DATABASE_FREE_COST;
 use crate::types::value::{
@@ -245,8 +246,11 @@ impl State {
         })
     }
 
-    /// Empties a database, and drops its pending jobs.
+    /// Empties a database, and drops its pending jobs and its search indexes.
     pub(crate) fn flush(&mut self, db: usize) {
+        if db == INDEXED_DB {
+            self.drop_indexes();
+        }
         self.flush_keys(db);
         self.drop_jobs(Some(db));
         self.feed_marker(Some(db), "flush");
@@ -270,8 +274,9 @@ impl State {
         self.signal_all(db, &self.waiters.wake_on_delete_keys(db));
     }
 
-    /// Empties all databases, and drops all pending jobs.
+    /// Empties all databases, and drops all pending jobs and search indexes.
     pub(crate) fn flush_all(&mut self) {
+        self.drop_indexes();
         self.local.stats.count_flush();
         self.track_all_changed();
         let in_use: Vec<usize> = self.keyspace.databases().in_use().collect();
@@ -282,6 +287,9 @@ impl State {
 
     /// Swaps two databases.
     pub(crate) fn swap(&mut self, one: usize, other: usize) {
+        if (one == INDEXED_DB) != (other == INDEXED_DB) {
+            self.restart_indexes();
+        }
         self.mutate(|state| {
             let revision = state.touch();
             state.track_all_changed();

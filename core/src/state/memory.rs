@@ -32,7 +32,7 @@ const fn headroom(capacity: u64) -> u64 {
 }
 
 impl Replicated {
-    /// Returns the estimated bytes of everything except keys: scripts, functions, settings, users,
+    /// Returns the estimated bytes of everything except keys and indexes: scripts, functions, settings, users,
     /// subscriptions, blocked requests and system tables.
     #[inline]
     pub(crate) fn metadata_bytes(&self) -> u64 {
@@ -44,10 +44,22 @@ impl Replicated {
             + self.tables.used_bytes()) as u64
     }
 
+    /// Estimated bytes of the keys, their values and the search indexes. `maxmemory` limits this.
+    #[inline]
+    pub(crate) const fn used_bytes(&self) -> u64 {
+        self.keyspace.used_bytes() + self.indexes.used_bytes()
+    }
+
+    /// [`Self::used_bytes`] plus the slot tables. Deleting keys reduces this.
+    #[inline]
+    pub(crate) const fn charged_bytes(&self) -> u64 {
+        self.keyspace.charged_bytes() + self.indexes.used_bytes()
+    }
+
     /// Estimated bytes of the whole state.
     #[inline]
     pub(crate) fn stored_bytes(&self) -> u64 {
-        self.keyspace.charged_bytes() + self.metadata_bytes()
+        self.charged_bytes() + self.metadata_bytes()
     }
 
     /// Returns the limits for a request that starts now. Memory is unlimited until a node has

@@ -209,6 +209,7 @@ impl State {
         if self.has_feed_entries() {
             self.append_feed_entries();
         }
+        self.update_indexes_without_limit();
         let Self { replicated, pending, local } = self;
         assert!(
             replicated.revision >= pending.committed_revision,
@@ -223,6 +224,7 @@ impl State {
                     lazy_free.add_databases(keyspace.keep_for_snapshot(*old));
                 }
                 Undo::Replaced { old, .. } => old.value.defer_free(lazy_free.queue()),
+                Undo::Index(change) => lazy_free.add_indexes(change.old),
                 Undo::Removed(_) => has_removals = true,
                 Undo::Swapped { one, other, .. } => swapped.extend([one, other]),
                 _ => {}

@@ -33,7 +33,9 @@ pub(crate) enum EventClass {
     Expired,
     Evicted,
     Stream,
-    New = 10,
+    /// The events of JSON documents, which a module sends in Redis.
+    Module,
+    New,
     /// A read of a missing key. While this class is enabled, reads go through the log.
     Missed = 13,
 }
@@ -48,11 +50,12 @@ impl EventClass {
             TypeName::Set => Self::Set,
             TypeName::Zset => Self::Zset,
             TypeName::Stream => Self::Stream,
+            TypeName::Json => Self::Module,
         }
     }
 }
 
-/// The letters of `notify-keyspace-events`, in display order. The module class (`d`) has no events.
+/// The letters of `notify-keyspace-events`, in display order.
 const LETTERS: &[u8; 14] = b"g$lshzxetdnKEm";
 
 bitflags::bitflags! {
@@ -229,6 +232,7 @@ mod tests {
             (EventClass::Zset, "z"),
             (EventClass::Expired, "x"),
             (EventClass::Evicted, "e"),
+            (EventClass::Module, "d"),
             (EventClass::New, "n"),
             (EventClass::Missed, "m"),
         ] {

@@ -14,10 +14,12 @@ use crate::base::key_hash::slot_of;
 use crate::base::stamp::{Stamp, UnixMillis};
 use crate::base::xxh3::xxh3_128;
 use crate::entry::FIRST_LEVEL;
+use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::tombstones::Tombstones;
 use crate::keyspace::{Keyspace, is_charged};
 use crate::script::cache::ScriptCache;
 use crate::script::functions::Libraries;
+use crate::search::indexes::Indexes;
 
 /// The state that is identical on all replicas at the same log index. Methods of this type have no
 /// access to node-local data.
@@ -47,6 +49,8 @@ pub struct Replicated {
     pub(crate) waiters: Waiters,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) tables: SystemTables,
+    /// Derived from `tables` and `keyspace`, so the digest and snapshots leave it out.
+    pub(crate) indexes: Indexes,
 
     pub(crate) settings: Settings,
     pub(crate) users: Users,
@@ -69,6 +73,7 @@ impl Default for Replicated {
             waiters: Waiters::default(),
             subscriptions: Subscriptions::default(),
             tables: SystemTables::default(),
+            indexes: Indexes::default(),
             settings: Settings::default(),
             users: Users::default(),
             scripts: ScriptCache::default(),
@@ -103,11 +108,13 @@ impl Replicated {
         self.libraries.iter().map(|library| library.text())
     }
 
-    /// Returns the commands that define the queue rules and feeds, each with the database to run it
-    /// in.
+    /// Returns the commands that define the queue rules, feeds and search indexes, each with the
+    /// database to run it in.
     pub fn definitions(&self) -> impl Iterator<Item = (usize, Vec<Vec<u8>>)> {
         let rules = self.queue_rules().map(|rule| (rule.db, rule.command()));
-        rules.chain(self.feeds().map(|feed| (feed.db, feed.command())))
+        rules
+            .chain(self.feeds().map(|feed| (feed.db, feed.command())))
+            .chain(self.index_definitions().map(|command| (INDEXED_DB, command)))
     }
 
     /// Returns whether the gateway of a waiter is reachable, so that its client would get a reply.

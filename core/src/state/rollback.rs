@@ -8,6 +8,7 @@
 use super::State;
 use super::local::stats::LookupCounts;
 use super::undo::{OldValueKind, Undo};
+use crate::base::canary::{Canary, is_injected};
 use crate::keyspace::slot::UNREADABLE;
 use crate::types::value_reader::is_intact;
 
@@ -21,7 +22,7 @@ pub(crate) struct Savepoint {
     lookups: LookupCounts,
     ready: usize,
     committed_revision: u64,
-    /// `(revision, total bytes of all keys)`. The rollback must restore both values.
+    /// `(revision, total bytes of all keys and indexes)`. The rollback must restore both values.
     expected: (u64, u64),
 }
 
@@ -91,6 +92,10 @@ impl State {
                 state.undo(undo);
             }
         });
+        if is_injected(Canary::IndexMissesRollback) {
+            self.replicated.keyspace.take_changed_keys();
+        }
+        self.update_indexes_without_limit();
         self.local.tracking.roll_back(mark);
     }
 
@@ -150,6 +155,7 @@ impl State {
             Undo::Subscription(change) => replicated.subscriptions.undo(change),
             Undo::Message(queued) => pending.messages.undo(queued),
             Undo::Row(change) => replicated.tables.undo(change),
+            Undo::Index(change) => self.undo_index(*change),
             Undo::FeedEntry => pending.feeds.undo(),
             Undo::User(change) => {
                 replicated.users.undo(change);
@@ -178,7 +184,7 @@ impl State {
             lookups: self.local.stats.lookups(),
             ready: self.pending.ready.len(),
             committed_revision: self.pending.committed_revision,
-            expected: (self.revision, self.keyspace.charged_bytes()),
+            expected: (self.revision, self.charged_bytes()),
         }
     }
 
@@ -193,8 +199,10 @@ impl State {
             state.roll_back(savepoint.mark);
             state.pending.undo.reset_copied_bytes(savepoint.copied);
             // Eviction commits in the middle of its request.
-            if state.pending.committed_revision == savepoint.committed_revision {
-                let found = (state.revision, state.keyspace.charged_bytes());
+            if state.pending.committed_revision == savepoint.committed_revision
+                && !is_injected(Canary::IndexMissesRollback)
+            {
+                let found = (state.revision, state.charged_bytes());
                 assert_eq!(
                     found, savepoint.expected,
                     "a rollback restores the revision and the memory estimate"

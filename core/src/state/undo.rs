@@ -7,11 +7,13 @@ use alloc::vec::{Drain, Vec};
 use super::pubsub;
 use super::settings::Settings;
 use super::tables::RowUndo;
+use super::tables::indexes::IndexUndo;
 use crate::acl;
 use crate::keyspace::slot::{Removal, Removals};
 use crate::keyspace::{Database, Location, is_charged};
 use crate::script::cache::{self, ScriptCache};
 use crate::script::functions;
+use crate::search::index::Index;
 use crate::types::value::{Content, Record};
 
 /// The capacity of the undo list that is retained between commands.
@@ -100,6 +102,7 @@ pub(super) enum Undo {
     Message(pubsub::MessageUndo),
     User(acl::UserUndo),
     Row(RowUndo),
+    Index(Box<IndexUndo>),
     /// An entry was buffered for a feed.
     FeedEntry,
 }
@@ -144,6 +147,7 @@ impl Undo {
             Self::Message(pubsub::MessageUndo::Published(bytes)) => (*bytes as u64, 0),
             Self::User(change) => (change.bytes() as u64, 0),
             Self::Row(change) => (change.bytes() as u64, 0),
+            Self::Index(change) => (change.old.as_ref().map_or(0, Index::used_bytes), 0),
             _ => (0, 0),
         };
         (UNDO_BYTES + kept, shared)

@@ -6,6 +6,7 @@ use alloc::rc::Rc;
 use super::{Handler, Txn, View};
 use crate::base::budget::{Budget, ELEMENT_BYTES};
 use crate::base::error::Result;
+use crate::base::meter::Meter;
 use crate::keyspace::Location;
 use crate::spec::{Categories, CommandSpec, Flags};
 use crate::types::value::Content;
@@ -66,6 +67,11 @@ impl<'a> View<'a> {
     pub(crate) fn budget(&self) -> &'a Budget {
         self.state.budget()
     }
+
+    /// Returns a meter for one command, which charges its request.
+    pub(crate) fn meter(&self) -> Meter<'a> {
+        Meter::new(self.budget(), self.work())
+    }
 }
 
 impl Txn<'_> {
@@ -106,6 +112,7 @@ impl Txn<'_> {
         let enclosing = self.state.budget().enter();
         self.state.budget().reserve(temporary)?;
         let outcome = command(self);
+        self.state.update_indexes_for_command();
         self.state.budget().leave(enclosing, self.state.held_bytes())?;
         outcome
     }

@@ -9,6 +9,7 @@ mod database_stats;
 mod functions;
 mod handler;
 mod hyperloglog;
+mod indexes;
 mod monitor;
 mod prefetch;
 mod pubsub;
@@ -34,7 +35,7 @@ pub use monitor::{RunningScript, Sandbox, ScriptMonitor};
 use charges::ArgumentCharges;
 use scripting::ScriptContext;
 
-use crate::acl::{User, Users};
+use crate::acl::{DEFAULT, User, Users};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::Work;
 use crate::base::error::{ReplyError, Result};
@@ -91,6 +92,8 @@ pub struct View<'a> {
     seed: u64,
     /// Set while an entry is being applied, when replica-local information must not be visible.
     is_applying: bool,
+    /// The ACL user, whose key patterns limit what a search finds.
+    user: &'a [u8],
 }
 
 impl<'a> View<'a> {
@@ -101,7 +104,14 @@ impl<'a> View<'a> {
         clock: UnixMillis,
         seed: u64,
     ) -> Self {
-        Self { state, db, now, wall_offset, clock, seed, is_applying: false }
+        let user = Principal::INTERNAL.user;
+        Self { state, db, now, wall_offset, clock, seed, is_applying: false, user }
+    }
+
+    /// Returns a view of the same state for an ACL user. A new view has all permissions.
+    #[must_use]
+    pub(crate) const fn with_user(&self, user: &'a [u8]) -> Self {
+        Self { user, ..*self }
     }
 
     /// Log time: the stamp of the entry being applied, or of the last one applied.
@@ -465,7 +475,11 @@ impl<'a> Txn<'a> {
     /// Returns a read-only view of the same state.
     pub const fn view(&self) -> View<'_> {
         let seed = self.seed.wrapping_add(self.script.calls);
-        let view = View::new(self.state, self.db, self.now_with_offset(), self.now, seed);
+        let view = View::new(self.state, self.db, self.now_with_offset(), self.now, seed)
+            .with_user(match self.principal {
+                Some(principal) => principal.user,
+                None => DEFAULT,
+            });
         match self.local_clock {
             None => View { is_applying: true, ..view },
             Some(clock) => View { clock, ..view },

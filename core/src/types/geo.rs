@@ -21,6 +21,12 @@ const STEPS_MAX: u32 = 26;
 const EVEN_BITS: u64 = 0x5555_5555_5555_5555;
 const GEOHASH_ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 
+/// Returns the length of the distance unit with this name, in meters.
+pub(crate) fn meters_per_unit(name: &[u8]) -> Option<f64> {
+    let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
+    units.into_iter().find(|(unit, _)| name.eq_ignore_ascii_case(unit.as_bytes())).map(|it| it.1)
+}
+
 /// A geographic point, in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Point {

@@ -18,6 +18,7 @@ mod hash;
 mod hash_ttl;
 pub(crate) mod hyperloglog;
 mod intset;
+pub(crate) mod json;
 pub(crate) mod lcs;
 mod list;
 pub(crate) mod listpack_size;

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use core::num::NonZeroU8;
 
 use super::collection::{Collection, Encoding, Layout};
+use super::json::Json;
 use super::{
     FreeQueue, Hash, HashRef, HashRepr, IntSet, IntSetRef, List, Packed, Set, SetRef, SortedTree,
     Stream, Tree, TtlHash, Zset, ZsetRef,
@@ -222,6 +223,7 @@ value_types! {
     Set: Set, SetRef<'a>;
     Zset: Zset, ZsetRef<'a>;
     Stream: Box<Stream>, &'a Stream;
+    Json: Json, &'a Json;
 }
 
 /// The tags that identify encodings in digests and snapshots. A tag must never change once it has
@@ -242,6 +244,7 @@ pub(crate) mod tag {
     pub(crate) const HASH_TTL_SMALL: u8 = 12;
     pub(crate) const HASH_TTL_LARGE: u8 = 13;
     pub(crate) const STREAM: u8 = 14;
+    pub(crate) const JSON: u8 = 15;
     /// A flag that is ORed into the tag if the key is lock-like.
     pub(crate) const LOCK: u8 = 0x80;
 }

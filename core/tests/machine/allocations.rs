@@ -118,7 +118,7 @@ impl Fixture {
         let mut world = World::new();
         let data = large_data(ELEMENTS, LONG_BYTES);
         assert!(!world.run(ORIGINALS, &data).replies().iter().any(|reply| reply.starts_with('-')));
-        let kinds = ["string", "sketch", "list", "hash", "set", "zset", "stream"];
+        let kinds = ["string", "sketch", "list", "hash", "set", "zset", "stream", "json"];
         let keys: Vec<String> = kinds
             .iter()
             .flat_map(|kind| ["many", "long"].map(|size| format!("{kind}:{size}")))
@@ -153,6 +153,9 @@ impl Fixture {
             "PUNSUBSCRIBE",
             "SUNSUBSCRIBE",
             "SCRIPT FLUSH",
+            "FT.DROPINDEX i0",
+            "FT.DROPINDEX i1",
+            "FT.DROPINDEX i2",
             "CLIENT UNBLOCK 7 ERROR",
         ];
         self.world.muted = true;

@@ -47,6 +47,9 @@ fn populated_world() -> World {
     redis.call('SADD', 'few', 'm1', 'm2', 'x')
     redis.call('SET', 'text', string.rep('ab', 1000))
     redis.call('PFADD', 'sketch', 'x')
+    redis.call('JSON.SET', 'j', '$', '[' .. string.rep('1,', ARGV[1]) .. '1]')
+    redis.call('FT.CREATE', 'i', 'PREFIX', 1, 'doc', 'SCHEMA', 'n', 'NUMERIC')
+    for i = 1, 500 do redis.call('HSET', 'doc' .. i, 'n', i) end
     return redis.call('SETRANGE', 'long', 1000000, 'x')";
     assert_eq!(eval(&mut world, body, &[&ENTRIES.to_string()]), ":1000001");
     for (command, name) in

@@ -43,6 +43,7 @@ const UNREACHABLE_ERRORS: &[(&str, &str)] = &[
     ("ERR The `numfields`", FIELDS_EXPIRE),
     ("ERR invalid expire time, must", FIELDS_EXPIRE),
     ("ERR this command can", NEWER_COMMAND),
+    ("ERR unsupported ", "the syntax lists only valid units and options"),
     ("ERR Increment is not", NEWER_COMMAND),
     ("ERR must be exactly 16", NEWER_COMMAND),
     ("ERR LBOUND ", NEWER_COMMAND),
@@ -60,7 +61,6 @@ const UNREACHABLE_ERRORS: &[(&str, &str)] = &[
     ("ERR Invalid OVERFLOW type", "the syntax lists only valid options"),
     ("ERR exactly one of ", "the syntax has exactly one of each"),
     ("ERR the ANY argument requires", "the syntax allows it only after COUNT"),
-    ("ERR unsupported unit provided", "the syntax lists only valid units"),
     ("ERR Invalid IDLE option", GROUPS),
     ("ERR Invalid RETRYCOUNT option", GROUPS),
     ("ERR Invalid TIME option", GROUPS),
@@ -241,9 +241,19 @@ fn without_names(text: &str) -> String {
     parts.join("'")
 }
 
-/// The source files of ONCE, QUEUE and FEED. Redis lacks these commands, so they are not generated.
-const OWN_COMMAND_FILES: [&str; 4] =
-    ["machine/once.rs", "list/queue.rs", "stream/feed.rs", "options/definition.rs"];
+/// The source files and directories of ONCE, QUEUE, FEED, JSON and search. Redis 7.4 lacks these
+/// commands, so they are not generated.
+const OWN_COMMAND_FILES: [&str; 9] = [
+    "machine/once.rs",
+    "list/queue.rs",
+    "stream/feed.rs",
+    "options/definition.rs",
+    "json",
+    "search",
+    "base/cursor.rs",
+    "txn/indexes.rs",
+    "base/meter.rs",
+];
 
 /// Returns the expected errors from the source code, each cut off at its first placeholder, escape
 /// or quote.
@@ -254,11 +264,11 @@ fn source_error_texts() -> BTreeSet<String> {
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).expect("failed to read a source directory").flatten() {
             let path: PathBuf = entry.path();
-            if path.is_dir() {
-                directories.push(path);
+            if OWN_COMMAND_FILES.iter().any(|file| path.ends_with(file)) {
                 continue;
             }
-            if OWN_COMMAND_FILES.iter().any(|file| path.ends_with(file)) {
+            if path.is_dir() {
+                directories.push(path);
                 continue;
             }
             let text = fs::read_to_string(&path).expect("failed to read a source file");

@@ -30,6 +30,7 @@ mod random;
 mod replica_pair;
 mod replies;
 mod script_reads;
+mod search;
 mod small_memory;
 mod table;
 mod two_gateways;

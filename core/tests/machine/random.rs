@@ -232,7 +232,7 @@ fn run_all(
 /// cursor. Each newer command must succeed at least once.
 #[test]
 fn replicas_agree_on_newer_commands_and_cursors() {
-    let total = run_all(12_000, false, |steps| run(steps, None));
+    let total = run_all(15_000, false, |steps| run(steps, None));
     let newer = FAMILIES
         .iter()
         .flat_map(|family| family.commands)

@@ -33,9 +33,9 @@ pub fn scripts() -> Vec<PathBuf> {
     paths
 }
 
-/// Splits a line into arguments, as redis-cli does. Quoted arguments support the escapes `\n`,
-/// `\r`, `\t`, `\\`, `\"` and `\xHH`. An unquoted `@x.lua` expands to the contents of that file,
-/// and `#x.lua` to its SHA-1.
+/// Splits a line into arguments, as redis-cli does. Double quotes support the escapes `\n`, `\r`,
+/// `\t`, `\\`, `\"` and `\xHH`, and single quotes support none. An unquoted `@x.lua` expands to the
+/// contents of that file, and `#x.lua` to its SHA-1.
 pub fn split(line: &str) -> Vec<Vec<u8>> {
     let (mut args, mut bytes) = (Vec::new(), line.bytes().peekable());
     loop {
@@ -64,6 +64,9 @@ pub fn split(line: &str) -> Vec<Vec<u8>> {
                     other => arg.push(other),
                 }
             }
+        } else if bytes.next_if_eq(&b'\'').is_some() {
+            arg.extend(std::iter::from_fn(|| bytes.next_if(|byte| *byte != b'\'')));
+            bytes.next().expect("unterminated quote");
         } else {
             while let Some(byte) = bytes.next_if(|byte| *byte != b' ') {
                 arg.push(byte);
@@ -155,6 +158,7 @@ impl Resp2Reply {
             | Reply::VerbatimAs(_, bytes)
             | Reply::BigNumber(bytes)
             | Reply::Decimal(bytes) => Self::Bulk(bytes.to_vec()),
+            Reply::ByProtocol(both) => Self::from_reply(&both[0]),
             Reply::Nil => Self::Nil,
             Reply::NilArray => Self::NilArray,
             Reply::Several(items) => Self::Several(all(items)),

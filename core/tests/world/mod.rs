@@ -221,6 +221,7 @@ pub fn show(reply: &Reply<'_>) -> String {
         Reply::Push(replies) => {
             format!(">[{}]", replies.iter().map(show).collect::<Vec<_>>().join(" "))
         }
+        Reply::ByProtocol(both) => show(&both[0]),
         Reply::Several(replies) => replies.iter().map(show).collect::<Vec<_>>().join(" "),
         other => format!("{other:?}"),
     }

@@ -239,13 +239,13 @@ fn level_is_activated_when_all_members_support_it() {
     let [first, second] = InstantCluster::others(leader);
     cluster.input(leader, Input::PeerLevel { peer: first, incarnation: 5, level: NEWER_LEVEL });
     cluster.tick(3);
-    assert_eq!(cluster.levels, [], "the second follower has not reported its level");
+    assert!(cluster.levels.is_empty(), "the second follower has not reported its level");
     cluster.input(leader, Input::PeerLevel { peer: second, incarnation: 5, level: 1 });
     cluster.tick(3);
-    assert_eq!(cluster.levels, []);
+    assert!(cluster.levels.is_empty());
     cluster.input(leader, Input::PeerLevel { peer: second, incarnation: 4, level: NEWER_LEVEL });
     cluster.tick(3);
-    assert_eq!(cluster.levels, [], "a report from an older incarnation should be ignored");
+    assert!(cluster.levels.is_empty(), "a report from an older incarnation should be ignored");
     cluster.input(leader, Input::PeerLevel { peer: second, incarnation: 5, level: 2 });
     cluster.tick(3);
     assert_eq!((&cluster.levels[..], cluster.node(second).level()), (&[2][..], Some(2)));

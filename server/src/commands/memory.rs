@@ -99,7 +99,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             Arity::Exactly(2),
             Flags::ADMIN,
             modules,
-            ("Returns an empty list, because modules are not supported.", "", "4.0.0"),
+            ("Lists the modules of Redis Stack whose commands are built in.", "", "4.0.0"),
         )
         .with(Flags::NONDETERMINISTIC_ORDER),
     ],
@@ -218,7 +218,15 @@ fn stats(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
     LocalOutcome::Reply(Reply::Map(fields))
 }
 
-/// Returns an empty list. Clients and tools call MODULE LIST before they use module commands.
+/// Client libraries refuse to use JSON and search unless these names and versions are listed.
 fn modules(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Array(Vec::new()))
+    let module = |(name, version): (&'static str, i64)| {
+        Reply::Map(vec![
+            (Reply::bulk(b"name"), Reply::bulk(name.as_bytes())),
+            (Reply::bulk(b"ver"), Reply::Int(version)),
+            (Reply::bulk(b"path"), Reply::bulk(b"")),
+            (Reply::bulk(b"args"), Reply::Array(Vec::new())),
+        ])
+    };
+    LocalOutcome::Reply(Reply::Array([("ReJSON", 20803), ("search", 21005)].map(module).into()))
 }

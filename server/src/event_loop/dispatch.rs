@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use steadfast_core::acl::AclContext;
+use steadfast_core::acl::{AclContext, DEFAULT};
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
@@ -321,7 +321,8 @@ impl EventLoop {
                 let clock = self.replica.log_time_at(self.front.stats.activity.began());
                 let seed = self.replica.read_seed();
                 self.machine().limit_reads(self.budget().read_bytes());
-                let run = || self.machine().read_with(read, call.db, argv, clock, seed);
+                let user = call.user.as_deref().unwrap_or(DEFAULT);
+                let run = || self.machine().read_with(read, user, call.db, argv, clock, seed);
                 match contain_read(run) {
                     ReadOutcome::Reply(reply) => send_reply(client, call, &reply),
                     ReadOutcome::AwaitStamp(_) => {

@@ -4,6 +4,7 @@
 
 use std::rc::Rc;
 
+use steadfast_core::acl::DEFAULT;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::reply::Reply;
@@ -84,7 +85,8 @@ impl EventLoop {
                     (self.replica.read_time(call.consistency, now), self.replica.read_seed());
                 self.machine().set_no_touch(call.no_touch);
                 self.machine().limit_reads(self.budget().read_bytes());
-                let read = || self.machine().read_with(handler, call.db, argv, clock, seed);
+                let user = call.user.as_deref().unwrap_or(DEFAULT);
+                let read = || self.machine().read_with(handler, user, call.db, argv, clock, seed);
                 let outcome = contain_read(read);
                 self.machine().set_no_touch(false);
                 if let ReadOutcome::Reply(reply) = outcome
@@ -164,7 +166,8 @@ impl EventLoop {
                 self.watch_keys(client, read.db, &argv, clock)
             } else {
                 self.machine().limit_reads(self.budget().read_bytes());
-                contain_read(|| self.machine().read(read.db, &argv, clock, seed))
+                let user = read.user.as_deref().unwrap_or(DEFAULT);
+                contain_read(|| self.machine().read_as(user, read.db, &argv, clock, seed))
             };
             if self.replica.is_restoring() {
                 coverage::reached(Mark::ReadWhileRestoring);

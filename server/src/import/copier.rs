@@ -5,6 +5,7 @@
 use std::time::{Duration, SystemTime};
 
 use steadfast_core::base::number::parse_int;
+use steadfast_core::base::quoting::split_args;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::state::settings::DATABASES_MAX;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -56,6 +57,8 @@ pub struct Copier<S> {
     pub stats: ImportStats,
     /// The settings and users of a backup, or `None` if they are not restored.
     pub metadata: Option<BackupMetadata>,
+    /// The FT.CREATE commands to run after the last key.
+    indexes: Vec<Vec<Vec<u8>>>,
     expiry_mode: ExpiryMode,
     /// The databases to flush. Flushing is deferred until the first imported data arrives.
     to_flush: Vec<u64>,
@@ -77,6 +80,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             target: Target::new(stream),
             stats: ImportStats::default(),
             metadata: None,
+            indexes: Vec::new(),
             expiry_mode: if postpones_expiry {
                 ExpiryMode::Postponed
             } else {
@@ -300,6 +304,12 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
                 self.target.send(&[b"FENCEFLOOR", &token], &mut self.stats).await
             }
             ImportStep::Item(RdbItem::Setting(text)) => self.add_setting(&text).await,
+            ImportStep::Item(RdbItem::Definition(line))
+                if line.starts_with(b"0 \"FT.CREATE\" ") =>
+            {
+                self.indexes.extend(split_args(&line[2..]));
+                Ok(())
+            }
             ImportStep::Item(RdbItem::Definition(line)) => {
                 match self.metadata.as_mut().map(|metadata| metadata.add_definition(&line)) {
                     Some(true) => {}
@@ -442,6 +452,25 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         self.send_args(&args).await
     }
 
+    /// Makes [`Self::finish`] run an FT.CREATE command.
+    pub(super) fn add_index(&mut self, command: Vec<Vec<u8>>) {
+        self.indexes.push(command);
+    }
+
+    /// Creates the search indexes of the source. An index that the target already has is kept.
+    async fn create_indexes(&mut self) -> Result<(), ImportError> {
+        for command in std::mem::take(&mut self.indexes) {
+            self.query_ok(&[b"SELECT", b"0"]).await?;
+            self.selected = 0;
+            match self.query_ok(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).await {
+                Err(ImportError::Refused { error, .. })
+                    if error.contains("Index already exists") => {}
+                created => created?,
+            }
+        }
+        Ok(())
+    }
+
     /// Completes the import after the last step. Restores the expiry times, and returns when all
     /// data is on the node's disk.
     pub async fn finish(&mut self) -> Result<(), ImportError> {
@@ -460,6 +489,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
                 }
             }
         }
+        self.create_indexes().await?;
         let mut rest = self.metadata.take().map_or_else(Vec::new, BackupMetadata::into_commands);
         let last = rest.pop();
         for args in rest {

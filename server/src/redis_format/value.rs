@@ -1,9 +1,12 @@
 //! Finds the end of a value in an RDB file. The format does not store the length of a value, so
 //! each type is walked part by part. The content is not validated, because RESTORE does that.
-//! Module values are unsupported, but are walked too in order to reach the data after them.
+//! Module values other than JSON are unsupported, but are walked too in order to reach the data
+//! after them.
 //! Encodings that RESTORE does not support are converted along the way (`convert.rs`).
 
 use std::io::Read;
+
+use steadfast_core::rdb::is_json_module_type;
 
 use super::input::{InputReader, ReadError};
 
@@ -65,7 +68,7 @@ impl<R: Read> ValueWalker<'_, R> {
                 self.skip(8)?;
                 self.string()?;
             }
-            7 => return self.module().map(RdbValueKind::Module).map(Some),
+            7 => return self.module().map(Some),
             15 | 19 | 21 => self.stream(kind)?,
             _ => return Ok(None),
         }
@@ -85,13 +88,14 @@ impl<R: Read> ValueWalker<'_, R> {
         self.each(|walker| (0..per_element).try_for_each(|_| walker.string()))
     }
 
-    /// Skips a module value, whose parts are tagged with their types, and returns the name of its
-    /// type.
-    fn module(&mut self) -> Result<String, ReadError> {
+    /// Reads a module value, whose parts are tagged with their types. Only a JSON document is kept.
+    fn module(&mut self) -> Result<RdbValueKind, ReadError> {
+        let id = self.count()?;
+        if is_json_module_type(id) {
+            return self.module_parts().map(|()| RdbValueKind::Supported);
+        }
         self.kept = None;
-        let name = module_name(self.count()?);
-        self.module_parts()?;
-        Ok(name)
+        self.module_parts().map(|()| RdbValueKind::Module(module_name(id)))
     }
 
     pub(super) fn module_parts(&mut self) -> Result<(), ReadError> {

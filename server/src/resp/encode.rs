@@ -36,6 +36,7 @@ fn other_bytes_max(reply: &Reply<'_>) -> usize {
             return b"*99\r\n".len() + all.iter().map(bytes_max).sum::<usize>();
         }
         Reply::Double(_) => return DOUBLE_BYTES_MAX,
+        Reply::ByProtocol(both) => return bytes_max(&both[0]).max(bytes_max(&both[1])),
         Reply::Error(error) => error.text().len(),
         Reply::Status(bytes)
         | Reply::Bulk(bytes)
@@ -100,6 +101,7 @@ pub fn encode(reply: &Reply<'_>, protocol: Protocol, out: &mut Vec<u8>) {
                 encode(value, protocol, out);
             }
         }
+        Reply::ByProtocol(both) => encode(&both[usize::from(resp3)], protocol, out),
         Reply::Double(value) => double(out, *value, resp3),
         Reply::Bool(value) if resp3 => {
             out.extend_from_slice(if *value { b"#t\r\n" } else { b"#f\r\n" });

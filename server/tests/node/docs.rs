@@ -116,6 +116,8 @@ fn page() -> String {
         (CommandGroup::Geo, "Geospatial indexes"),
         (CommandGroup::Bitmap, "Bitmaps"),
         (CommandGroup::HyperLogLog, "HyperLogLog"),
+        (CommandGroup::Json, "JSON"),
+        (CommandGroup::Search, "Search"),
         (CommandGroup::Generic, "Keys"),
         (CommandGroup::PubSub, "Pub/Sub"),
         (CommandGroup::Scripting, "Scripts"),

@@ -46,6 +46,8 @@ const BEFORE_SNAPSHOT: &[&str] = &[
     "SADD set a b",
     "ZADD zset 1.5 a -inf b 2 c",
     FILL,
+    "JSON.SET json $ {\"n\":[1.0]}",
+    "FT.CREATE index ON JSON SCHEMA $.n AS n NUMERIC",
     "EXPIREAT hash 4102444800",
     "EXPIREAT zset:large 4102444801",
     "SELECT 3",
@@ -81,7 +83,8 @@ const AFTER_SNAPSHOT: &[&str] = &[
     "CONFIG SET script-instructions-max 12345678 cluster-announce-port 7",
 ];
 const EXPECTED: &[(&str, &str)] = &[
-    ("DBSIZE", "20"),
+    ("DBSIZE", "21"),
+    ("FT.SEARCH index @n:[1]", "[1 json [$ {\"n\":[1.0]}]]"),
     ("GET kept", "before,after"),
     ("GET replaced", "after"),
     ("EXISTS gone", "0"),

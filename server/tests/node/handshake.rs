@@ -696,7 +696,10 @@ fn missing_commands_are_unknown() {
         &mut node.client(),
         &[
             ("MIGRATE f 0", "-ERR unknown command 'MIGRATE', with args beginning with: 'f' '0' "),
-            ("MODULE LIST", "[]"),
+            (
+                "MODULE LIST",
+                "[[name ReJSON ver :20803 path  args []] [name search ver :21005 path  args []]]",
+            ),
             ("MODULE LOAD x", "-ERR unknown subcommand 'LOAD'. Try MODULE HELP."),
         ],
     );

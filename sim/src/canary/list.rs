@@ -8,7 +8,7 @@ use steadfast_core::base::canary::Canary;
 use super::{
     COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk,
     fair_locks, feeds, fields, history, lost_disk, memory, messages, once, queues, reliable_queues,
-    settings, snapshots, streams,
+    search, settings, snapshots, streams,
 };
 
 /// All injected bugs.
@@ -768,6 +768,8 @@ pub const ALL: &[CanarySpec] = &[
     feeds::KEEPS_ROLLED_BACK,
     feeds::LACKS_EXPIRY,
     feeds::RESUMED_AT_END,
+    search::MISSES_EXPIRY,
+    search::MISSES_ROLLBACK,
     CanarySpec::new(
         "input-leaks",
         InjectedBug::Product(Canary::InputLeaks),

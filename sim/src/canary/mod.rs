@@ -24,6 +24,7 @@ mod messages;
 mod once;
 mod queues;
 mod reliable_queues;
+mod search;
 mod settings;
 mod snapshots;
 mod streams;

@@ -40,7 +40,9 @@ pub fn items(machine: &StateMachine) -> Items {
             continue;
         }
         let value = match (
-            read(&[b"GET", &key]),
+            read(&[b"JSON.GET", &key])
+                .filter(|it| matches!(it, Reply::Bulk(_)))
+                .or_else(|| read(&[b"GET", &key])),
             read(&[b"LRANGE", &key, b"0", b"-1"]),
             read(&[b"XLEN", &key]),
         ) {

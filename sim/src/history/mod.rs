@@ -60,7 +60,8 @@ pub const TAKEN_OVER: &str = "UNKNOWN another attempt of this ONCE request has t
 
 /// Commands that are served from the applied state. They go through the log only when they precede
 /// a write on the same connection.
-const READ_COMMANDS: [&[u8]; 24] = [
+const READ_COMMANDS: [&[u8]; 25] = [
+    b"FT.SEARCH",
     b"EVAL_RO",
     b"FENCE",
     b"LLEN",

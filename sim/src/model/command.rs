@@ -117,6 +117,7 @@ impl Model {
             (b"FLUSHALL", []) => self.flush_all(),
             _ if name.ends_with(b"SUBSCRIBE") => self.channels.command(self.caller, name, args),
             (b"QUEUE", args) => self.queue_command(args),
+            _ if name.contains(&b'.') => self.search_command(name, args),
             _ if name.starts_with(b"H") => self.field_command(name, args),
             _ if name.starts_with(b"X") => self.stream_command(name, args),
             _ => self.key_command(name, args),
@@ -257,7 +258,7 @@ impl Model {
                 return count;
             }
             (scripts::TRANSFER, [to, by]) => return self.transfer(key, to, by),
-            (scripts::RUNAWAY | scripts::RUNAWAY_EVENTS, _) => {
+            (scripts::RUNAWAY | scripts::RUNAWAY_EVENTS | scripts::RUNAWAY_CALL, _) => {
                 return error("ERR the script was stopped");
             }
             (scripts::FLUSH_OTHER, _) => {

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 
 use super::Model;
 use super::command::{error, number};
+use super::search::searched_items;
 use crate::history::value::{Argv, Value};
 
 /// All fields that a hash may have.
@@ -18,11 +19,14 @@ pub fn item_key(hash: &[u8], field: &[u8]) -> Vec<u8> {
 }
 
 /// Translates a hash command into a command on the fields' items, usually the equivalent key
-/// command. The read-only script becomes `GET`.
+/// command. The read-only script becomes `GET`, and a search gets its items as extra arguments.
 pub fn to_item_command(call: &Argv) -> Cow<'_, Argv> {
     let args: Vec<&[u8]> = call.iter().map(Vec::as_slice).collect();
     let (name, hash, fields): (&[u8], &[u8], &[&[u8]]) = match args.as_slice() {
         [b"EVAL_RO", _, _, key] => return Cow::Owned(vec![b"GET".to_vec(), key.to_vec()]),
+        [b"FT.SEARCH", index, ..] => {
+            return Cow::Owned([call.clone(), searched_items(index)].concat());
+        }
         [b"HGET", hash, fields @ ..] => (b"GET", hash, fields),
         [b"HMGET", hash, fields @ ..] => (b"MGET", hash, fields),
         [b"HEXISTS", hash, fields @ ..] => (b"EXISTS", hash, fields),

@@ -14,7 +14,7 @@ use steadfast_core::entry::{self, BatchPart, Op, RequestBody};
 use reference::Reference;
 
 use crate::history::ConnectionId;
-use crate::history::value::{Argv, Value, range, readable_argv};
+use crate::history::value::{Argv, Value, range, readable_argv, slices};
 
 mod blocking;
 mod channels;
@@ -28,6 +28,7 @@ mod once;
 mod reference;
 mod reliable_queues;
 pub mod scripts;
+pub mod search;
 mod streams;
 
 pub use blocking::block_timeout_ms;
@@ -140,6 +141,8 @@ pub struct Model {
     streams: BTreeMap<Vec<u8>, streams::Stream>,
     /// The feeds, by the key of their stream.
     feeds: BTreeMap<Vec<u8>, feeds::Feed>,
+    /// The names of the search indexes.
+    indexes: BTreeSet<Vec<u8>>,
     /// The lists that the current request has created, and the streams that it has appended to.
     ready: Vec<Vec<u8>>,
     /// If set, computes all replies in place of the model.
@@ -433,8 +436,12 @@ impl Model {
             |key: &Vec<u8>| item(key).map_or(Value::Nil, |item| Value::Bulk(item.value.clone()));
         let Some((name, keys)) = call.split_first() else { return false };
         let deadline = |key: &Vec<u8>| item(key).and_then(|item| item.deadline);
+        let is_search = name == b"FT.SEARCH";
+        // A search waits for the expiry of a key only if the key matches.
+        let is_seen =
+            |key: &&Vec<u8>| !is_search || reply.elements().iter().any(|it| it.bytes() == *key);
         if let Some(TimeWindow { from_ms, .. }) = real
-            && keys.iter().filter_map(deadline).any(|deadline| deadline < from_ms)
+            && keys.iter().filter(is_seen).filter_map(deadline).any(|deadline| deadline < from_ms)
         {
             // a key that expired long before the read must be absent, even if the log is behind
             return false;
@@ -480,6 +487,9 @@ impl Model {
                 Some(_) => matches!(reply, Value::Int(_)),
                 None => *reply == Value::Nil,
             },
+            (b"FT.SEARCH", _) => {
+                search::search(&slices(call)[1..], &|key| self.item_at(key, index)) == *reply
+            }
             (b"WATCH" | b"UNWATCH", _) => Value::ok().is_equivalent(reply),
             _ => false,
         }

@@ -87,6 +87,13 @@ pub const RUNAWAY_EVENTS: &str = "
         end
     ";
 
+/// Runs the command in its arguments and then loops forever. No index may keep the write.
+pub const RUNAWAY_CALL: &str = "
+        redis.call(unpack(ARGV))
+        while true do
+        end
+    ";
+
 /// Flushes database 1, which feeds of keyspace events record.
 pub const FLUSH_OTHER: &str = "
         redis.call('select', 1)
@@ -132,6 +139,6 @@ pub fn sha(body: &[u8]) -> Vec<u8> {
 pub fn named(name: &[u8]) -> Option<&'static str> {
     [RELEASE, EXTEND, REACQUIRE, RELEASE_UNCHECKED, LIMIT, TRANSFER, RUNAWAY, RANDOM, FLUSH]
         .into_iter()
-        .chain([RUNAWAY_EVENTS, FLUSH_OTHER])
+        .chain([RUNAWAY_EVENTS, RUNAWAY_CALL, FLUSH_OTHER])
         .find(|body| sha(body.as_bytes()) == name)
 }

@@ -117,6 +117,8 @@ pub enum WorkloadKind {
     ReliableQueues,
     /// Messages and keyspace events that are recorded with `FEED`: `workload/feeds.rs`.
     Feeds,
+    /// Searches over hashes and JSON documents: `workload/search.rs`.
+    Search,
 }
 
 impl WorkloadKind {

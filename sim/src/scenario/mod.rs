@@ -50,6 +50,7 @@ mod random_writes;
 mod reliable_queues;
 pub(crate) mod retained_history;
 mod rolling_upgrade;
+mod search;
 mod silent_gateway;
 mod single_node;
 mod slow_disks;
@@ -158,6 +159,11 @@ pub const ALL: &[Scenario] = &[
         name: "feeds",
         description: "swarm faults with feeds of messages and keyspace events",
         plan: feeds::plan,
+    },
+    Scenario {
+        name: "search",
+        description: "swarm faults with searches over hashes and JSON documents that change and expire",
+        plan: search::plan,
     },
     Scenario {
         name: "full-memory",

@@ -25,6 +25,7 @@ mod queues;
 mod random;
 pub mod registers;
 mod reliable_queues;
+mod search;
 mod settings;
 pub mod storm;
 mod transactions;
@@ -110,6 +111,7 @@ pub struct ClientProgress {
     session: once::Session,
     has_set_queue_rules: bool,
     consumer: feeds::Consumer,
+    has_created_indexes: bool,
 }
 
 /// A simulated client that runs the workloads.
@@ -227,6 +229,7 @@ impl WorkloadClient {
             WorkloadKind::FairLocks => self.use_fair_lock().await,
             WorkloadKind::ReliableQueues => self.use_reliable_queues().await,
             WorkloadKind::Feeds => self.use_feeds().await,
+            WorkloadKind::Search => self.use_indexes().await,
             WorkloadKind::Fields => self.use_fields().await,
         }
     }

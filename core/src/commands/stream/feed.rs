@@ -26,7 +26,7 @@ const INVALID_LENGTH: ReplyError =
     ReplyError::from_static("ERR MAXLEN must be positive; the feed was not changed");
 const INVALID_CLASSES: ReplyError = ReplyError::from_static(
     "ERR invalid event classes; the feed was not changed. Use at least one of the letters \
-     'Ag$lshzxetn'",
+     'Ag$lshzxetdn'",
 );
 const NO_SOURCE: ReplyError = ReplyError::from_static(
     "ERR a feed needs either CHANNELS pattern or EVENTS classes [MATCH pattern]; the feed was not \

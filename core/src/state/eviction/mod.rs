@@ -26,6 +26,7 @@ use crate::base::error::ReplyError;
 use crate::base::rng::Rng;
 use crate::base::stamp::NEVER;
 use crate::keyspace::Location;
+use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::locks::{self, LockLike};
 use crate::types::value::{KEY_OVERHEAD_BYTES, TtlClass};
 
@@ -168,7 +169,7 @@ impl State {
     /// evictable.
     #[inline]
     pub(super) fn clear_exhaustion_if_recovered(&mut self) {
-        let is_free = |limit: u64| self.keyspace.used_bytes() <= limit - limit / RECOVERY_DIVISOR;
+        let is_free = |limit: u64| self.used_bytes() <= limit - limit / RECOVERY_DIVISOR;
         if self.exhausted_at != u64::MAX && self.memory_limit().is_none_or(is_free) {
             self.replicated.exhausted_at = u64::MAX;
         }
@@ -178,7 +179,7 @@ impl State {
     /// data shrinks.
     pub(crate) const fn finish_eviction(&mut self, proposed: usize, evicted: usize) {
         if proposed == 0 {
-            self.replicated.exhausted_at = self.replicated.keyspace.used_bytes();
+            self.replicated.exhausted_at = self.replicated.used_bytes();
         } else if evicted > 0 {
             self.replicated.exhausted_at = u64::MAX;
         }
@@ -204,7 +205,9 @@ impl Replicated {
     fn eviction_gain(&self, location: Location) -> u64 {
         let tables = self.keyspace.db(location.db).table_bytes_per_key();
         let tables_count = tables > 0 && self.memory_limit() == self.capacity_for_keys();
-        self.keyspace.item(location).used_bytes() + if tables_count { tables } else { 0 }
+        let item = self.keyspace.item(location);
+        let indexed = if location.db == INDEXED_DB { self.indexes.bytes_of(item.key) } else { 0 };
+        item.used_bytes() + indexed + if tables_count { tables } else { 0 }
     }
 
     /// Returns whether commands that may need more memory are being rejected. If the policy allows
@@ -214,7 +217,7 @@ impl Replicated {
         let Some(limit) = self.memory_limit() else { return false };
         // A limit that is too small for a single key counts as exceeded even when there are no
         // keys. Applications use `maxmemory 1` to test their OOM handling.
-        let used = self.keyspace.used_bytes().max(KEY_OVERHEAD_BYTES);
+        let used = self.used_bytes().max(KEY_OVERHEAD_BYTES);
         used > limit
             && (!self.settings().policy().evicts()
                 || used >= self.exhausted_at

@@ -1,4 +1,4 @@
-//! Frees deleted trees and flushed databases incrementally, because freeing a million keys at once
+//! Frees deleted trees, flushed databases and dropped indexes incrementally, because freeing a million keys at once
 //! would stall the event loop. Values that a snapshot in progress still needs are freed after it
 //! has written them.
 
@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use crate::keyspace::Database;
 use crate::keyspace::cow::WriteProgress;
+use crate::search::index::Index;
 use crate::state::State;
 use crate::types::value::Value;
 use crate::types::{FreeQueue, Tree};
@@ -26,6 +27,7 @@ const INLINE_FREE_BUDGET: usize = 64 * NODE_FREE_COST;
 pub(crate) struct LazyFree {
     free_queue: FreeQueue,
     databases: Vec<Database>,
+    indexes: Vec<Index>,
     /// The amount of data that the running command has allocated, as an equivalent number of keys.
     /// The command also frees the same amount, so that the queue does not grow under continuous
     /// writes.
@@ -66,6 +68,14 @@ impl LazyFree {
         }
     }
 
+    /// Queues dropped search indexes.
+    pub(crate) fn add_indexes(&mut self, indexes: impl IntoIterator<Item = Index>) {
+        for index in indexes {
+            self.unfreed_bytes += index.used_bytes();
+            self.indexes.push(index);
+        }
+    }
+
     /// Records that values totaling at most `bytes` are about to be queued.
     pub(crate) const fn add_unfreed_bytes(&mut self, bytes: u64) {
         self.unfreed_bytes += bytes;
@@ -86,7 +96,7 @@ impl LazyFree {
     /// deletions stay queued.
     pub(crate) fn free_inline(&mut self) {
         let keys = INLINE_FREE_BUDGET + core::mem::take(&mut self.allocated);
-        if self.free_queue.is_empty() && self.databases.is_empty() {
+        if self.free_queue.is_empty() && self.databases.is_empty() && self.indexes.is_empty() {
             self.unfreed_bytes = 0;
         } else {
             self.step(keys);
@@ -103,8 +113,15 @@ impl LazyFree {
         {
             self.databases.pop();
         }
-        let is_done =
-            self.free_queue.step(keys.max(1).div_ceil(NODE_FREE_COST)) && self.databases.is_empty();
+        while left > 0
+            && let Some(index) = self.indexes.last_mut()
+            && index.free_step(&mut left, &mut self.free_queue)
+        {
+            self.indexes.pop();
+        }
+        let is_done = self.free_queue.step(keys.max(1).div_ceil(NODE_FREE_COST))
+            && self.databases.is_empty()
+            && self.indexes.is_empty();
         if is_done {
             self.unfreed_bytes = 0;
         }
@@ -118,9 +135,10 @@ impl State {
         self.local.lazy_free.step(keys)
     }
 
-    /// The number of tree nodes and databases that are queued.
+    /// The number of tree nodes, databases and indexes that are queued.
     pub(crate) fn unfreed(&self) -> usize {
-        self.local.lazy_free.free_queue.len() + self.local.lazy_free.databases.len()
+        let LazyFree { free_queue, databases, indexes, .. } = &self.local.lazy_free;
+        free_queue.len() + databases.len() + indexes.len()
     }
 
     /// Returns an upper bound on the bytes of deleted values that have not been freed yet.
@@ -138,6 +156,7 @@ impl State {
     /// Queues all keys for freeing. The state must not be used afterwards, and must be replaced.
     pub(crate) fn discard_keys(&mut self) {
         self.local.lazy_free.add_databases(self.replicated.keyspace.take_databases());
+        self.local.lazy_free.add_indexes(self.replicated.indexes.take_all());
     }
 
     /// Queues all data of `old`, the state that this state replaces, for freeing.
@@ -146,6 +165,7 @@ impl State {
         old.discard_keys();
         let (current, mut other) = (&mut self.local.lazy_free, old.local.lazy_free);
         current.databases.append(&mut other.databases);
+        current.indexes.append(&mut other.indexes);
         current.free_queue.append(other.free_queue);
         current.unfreed_bytes += other.unfreed_bytes;
     }

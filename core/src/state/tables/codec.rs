@@ -62,6 +62,7 @@ impl FieldWriter {
             Reply::Map(pairs) => self.number(17).pairs(pairs),
             Reply::Pairs(pairs) => self.number(18).pairs(pairs),
             Reply::Sections(pairs) => self.number(19).pairs(pairs),
+            Reply::ByProtocol(both) => self.number(20).reply(&both[0]).reply(&both[1]),
         }
     }
 
@@ -115,6 +116,7 @@ impl<'a> FieldReader<'a> {
             17 => Reply::Map(self.pairs()?),
             18 => Reply::Pairs(self.pairs()?),
             19 => Reply::Sections(self.pairs()?),
+            20 => Reply::by_protocol(self.reply()?, self.reply()?),
             _ => return None,
         })
     }
@@ -151,6 +153,7 @@ mod tests {
             Reply::Map(pairs()),
             Reply::Pairs(pairs()),
             Reply::Sections(pairs()),
+            Reply::by_protocol(Reply::Nil, Reply::Ok),
         ]);
         let bytes = FieldWriter::default().reply(&reply).finish();
         assert_eq!(FieldReader::new(&bytes).reply(), Some(reply));

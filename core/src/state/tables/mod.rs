@@ -1,5 +1,5 @@
 //! System tables: replicated rows that are not keys. They hold the sessions of `ONCE`, the rules
-//! and pending jobs of `QUEUE`, and the definitions of `FEED`.
+//! and pending jobs of `QUEUE`, and the definitions of feeds and search indexes.
 //!
 //! A row is a key, a value and an optional deadline. This module gives all tables their digest,
 //! memory charge and undo, and snapshots store the rows as they are. The submodules define what the
@@ -7,6 +7,7 @@
 
 mod codec;
 pub(crate) mod feeds;
+pub(super) mod indexes;
 pub(crate) mod jobs;
 pub(crate) mod queue_rules;
 pub(crate) mod sessions;
@@ -38,16 +39,19 @@ pub(crate) enum TableId {
     /// How often each job that went back to its queue has been delivered.
     Deliveries,
     Feeds,
+    /// The definition of each search index, and the position of its backfill.
+    Indexes,
 }
 
 impl TableId {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Sessions,
         Self::BlockedSessions,
         Self::QueueRules,
         Self::PendingJobs,
         Self::Deliveries,
         Self::Feeds,
+        Self::Indexes,
     ];
 }
 

@@ -18,6 +18,8 @@ use crate::text::{self, binary, binary_block, count, shortened, unescape, url};
 const PAGE: Page = Page { tab: "/keys", title: "Key", refresh: None };
 /// How much of a string one page shows.
 const STRING_BYTES: u64 = 16 << 10;
+/// The name that TYPE reports for a JSON document.
+const JSON_TYPE: &str = "ReJSON-RL";
 const ELEMENTS_MAX: u64 = 100;
 /// A page requests about this much of a collection, estimated from the average element.
 const COLLECTION_BYTES: u64 = 256 << 10;
@@ -56,6 +58,9 @@ async fn content(request: &PageRequest, query: &KeyQuery, key: &[u8]) -> Result<
     let key_summary = KeySummary::read(node, key).await?;
     let (length_command, unit) = match key_summary.kind.as_str() {
         "string" => ("STRLEN", "Bytes"),
+        JSON_TYPE => {
+            return json_content(node, key, key_summary).await.map(|it| html! { (warning) (it) });
+        }
         "list" => ("LLEN", "Elements"),
         "hash" => ("HLEN", "Fields"),
         "set" => ("SCARD", "Members"),
@@ -82,6 +87,25 @@ async fn content(request: &PageRequest, query: &KeyQuery, key: &[u8]) -> Result<
         ]))
         (section("Value", "", part.map(|(markup, _)| markup)))
         (pager("This page shows a part of the value.", first, next.map(|next| link(&next))))
+    })
+}
+
+/// JSON.GET cannot return a part of a document, so a large one is not requested.
+async fn json_content(
+    node: &mut NodeConnection,
+    key: &[u8],
+    key_summary: KeySummary,
+) -> Result<Markup> {
+    let value = if key_summary.bytes.is_none_or(|bytes| bytes > STRING_BYTES) {
+        Ok(empty(Failure::TooLarge.title(), "Read this document with JSON.GET and a path."))
+    } else {
+        let argv: [&[u8]; 8] =
+            [b"JSON.GET", key, b"INDENT", b"  ", b"NEWLINE", b"\n", b"SPACE", b" "];
+        node.call(&argv).await.map(|text| binary_block(text.bytes()))
+    };
+    Ok(html! {
+        (summary(&[("Type", "JSON".to_owned()), ("Size", key_summary.size()), ("TTL", key_summary.ttl)]))
+        (section("Value", "", value))
     })
 }
 

@@ -515,6 +515,9 @@ impl ReplyQueue {
         let Some(ReplySlot::Read(read)) = self.slots.front_mut() else { return None };
         let tick = match read.tick {
             Some(previous) if previous.stamp == stamp => return None,
+            // Only a search that waits for a backfill asks for a stamp ahead of its clock. It may
+            // wait for as long as the log advances.
+            Some(known) if stamp > clock => AwaitedTick { stamp, deadline, ..known },
             Some(known) => AwaitedTick { stamp, deadline: known.deadline.min(deadline), ..known },
             None => AwaitedTick { stamp, deadline, clock },
         };

@@ -23,6 +23,7 @@ const CRATES: [Crate; 4] = [
             &["base"],
             &["entry", "spec", "types"],
             &["rdb", "acl", "script", "keyspace"],
+            &["search"],
             &["state"],
             &["txn"],
             &["commands"],

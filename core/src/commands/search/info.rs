@@ -1,0 +1,111 @@
+//! FT.INFO (<https://redis.io/docs/latest/commands/ft.info/>). RedisVL reads the attributes by
+//! position, and rebuilds the schema from them, so their order must not change.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::request::print_number;
+use super::{NO_INDEX, with_searcher};
+use crate::base::error::Result;
+use crate::base::key_hash::SLOTS;
+use crate::base::reply::Reply;
+use crate::commands::options::definition::fields;
+use crate::search::schema::{Field, FieldKind, Schema, VectorField};
+use crate::search::text::StopWords;
+use crate::search::vector::{Element, Metric};
+use crate::spec::args::Args;
+use crate::txn::View;
+
+/// The memory of one attribute in the reply, in bytes.
+const ATTRIBUTE_BYTES: usize = 2048;
+
+pub(super) fn run<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
+    let name = args.bytes()?;
+    let index = view.indexes().get(name).ok_or(NO_INDEX)?;
+    with_searcher(view, args, index, |searcher| {
+        let (schema, totals) = (index.schema(), searcher.totals()?);
+        searcher.meter.allocate(ATTRIBUTE_BYTES * schema.fields.len())?;
+        let indexed = index.backfill().map_or(1.0, |(slot, _)| f64::from(slot) / SLOTS as f64);
+        let mut info = vec![
+            ("index_name", Reply::bulk_owned(name)),
+            ("index_options", Reply::Array(Vec::new())),
+            ("index_definition", definition(schema)),
+            ("attributes", Reply::Array(schema.fields.iter().map(attribute).collect())),
+            ("num_docs", Reply::Int(totals.documents as i64)),
+            (
+                "total_index_memory_sz_mb",
+                Reply::Double(totals.used_bytes as f64 / f64::from(1 << 20)),
+            ),
+            ("hash_indexing_failures", Reply::Int(totals.failures as i64)),
+            ("indexing", Reply::flag(index.backfill().is_some())),
+            ("percent_indexed", Reply::Double(indexed)),
+        ];
+        if let StopWords::Custom(words) = &schema.stop_words {
+            let words = view.budget().collect(words.iter().map(|word| Reply::bulk(word)));
+            info.push(("stopwords_list", Reply::Array(words)));
+        }
+        Ok(fields(info))
+    })
+}
+
+fn number(value: f64) -> Reply<'static> {
+    Reply::Decimal(print_number(value).into_bytes().into())
+}
+
+fn definition(schema: &Schema) -> Reply<'_> {
+    fields(vec![
+        ("key_type", Reply::bulk(if schema.is_on_json() { b"JSON" } else { b"HASH" })),
+        (
+            "prefixes",
+            Reply::Array(schema.prefixes.iter().map(|prefix| Reply::bulk(prefix)).collect()),
+        ),
+        ("default_score", number(schema.default_score)),
+    ])
+}
+
+fn attribute(field: &Field) -> Reply<'_> {
+    let (type_name, details) = match &field.kind {
+        FieldKind::Text { weight } => ("TEXT", vec![("WEIGHT", number(*weight))]),
+        FieldKind::Tag { separator } => {
+            ("TAG", vec![("SEPARATOR", Reply::bulk(separator.as_slice()))])
+        }
+        FieldKind::Numeric => ("NUMERIC", Vec::new()),
+        FieldKind::Geo => ("GEO", Vec::new()),
+        FieldKind::Vector(vector) => ("VECTOR", vector_details(vector)),
+    };
+    let mut pairs = vec![
+        ("identifier", Reply::bulk(&field.identifier)),
+        ("attribute", Reply::bulk(&field.alias)),
+        ("type", text(type_name)),
+    ];
+    pairs.extend(details);
+    let flags = || field.flags.iter_names().map(|(name, _)| text(name));
+    let flat = pairs.iter().flat_map(|(name, value)| [text(name), value.clone()]);
+    let resp2 = Reply::Array(flat.chain(flags()).collect());
+    pairs.push(("flags", Reply::Array(flags().collect())));
+    Reply::by_protocol(resp2, fields(pairs))
+}
+
+fn vector_details(
+    VectorField { space, hnsw, .. }: &VectorField,
+) -> Vec<(&'static str, Reply<'static>)> {
+    let mut details = vec![
+        ("algorithm", text(if hnsw.is_some() { "HNSW" } else { "FLAT" })),
+        ("data_type", name_of(&Element::NAMES, &space.element)),
+        ("dim", Reply::Int(space.dimensions as i64)),
+        ("distance_metric", name_of(&Metric::NAMES, &space.metric)),
+    ];
+    if let Some((neighbors, candidates)) = hnsw {
+        details
+            .extend([("M", Reply::Int(*neighbors)), ("ef_construction", Reply::Int(*candidates))]);
+    }
+    details
+}
+
+const fn text(text: &'static str) -> Reply<'static> {
+    Reply::bulk(text.as_bytes())
+}
+
+fn name_of<T: PartialEq>(names: &[(&'static str, T)], value: &T) -> Reply<'static> {
+    text(names.iter().find(|(_, named)| named == value).expect("every value has a name").0)
+}

@@ -1,0 +1,515 @@
+//! Parses queries in dialect 2 of RediSearch
+//! (<https://redis.io/docs/latest/develop/ai/search-and-query/advanced-concepts/query_syntax/>).
+//!
+//! ```text
+//! query        = union ["=>" "[KNN" k @field $vector [AS name] "]" [attributes]]
+//! union        = intersection ("|" intersection)*
+//! intersection = clause+
+//! clause       = ("-" | "~") clause | atom [attributes]
+//! atom         = "(" union ")" | "*" | word | "phrase" | ismissing(@field)
+//!              | @field ":" ("{" tags "}" | "[" range "]" | clause) | @field comparison number
+//! attributes   = "=>" "{" ($name ":" value [";"])* "}"
+//! ```
+//!
+//! A part of a query that has only stop words is left out, which `None` stands for. A field that the
+//! schema lacks, or that has another type, matches nothing.
+
+use alloc::borrow::Cow;
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::cell::Cell;
+
+use super::document::sortable_bits;
+use super::query::{Filter, Proximity, Query, QueryOptions, QueryVector, Term};
+use super::schema::{FieldKind, Schema, parse_weight};
+use super::text::{FUZZY_BYTES_MAX, Pattern, is_in_word, lower_case, stem};
+use crate::base::cursor::{Cursor, excerpt, unescape};
+use crate::base::error::{ReplyError, Result};
+use crate::base::meter::Meter;
+use crate::base::number::{parse_double, parse_int};
+use crate::spec::args::{keyword, unsupported};
+use crate::types::geo::{Point, meters_per_unit};
+
+const QUERY_BYTES_MAX: usize = 1 << 20;
+/// The maximum number of words, ranges and other clauses. A list of exact tags counts as one.
+const CLAUSES_MAX: usize = 4096;
+/// The estimated memory of a clause or a tag, without its text.
+const CLAUSE_BYTES: usize = 256;
+
+impl<'s> Query<'s> {
+    /// Parses a query on an index.
+    ///
+    /// # Errors
+    /// The query is invalid, too long, too deep or too complex, or `meter` is exhausted.
+    pub(crate) fn parse(
+        text: &[u8],
+        schema: &'s Schema,
+        options: &QueryOptions<'_>,
+        meter: &Meter<'_>,
+    ) -> Result<Self> {
+        let cursor = Cursor::new(text, "query", QUERY_BYTES_MAX)?;
+        let mut parser = Parser { cursor, schema, options, meter, clauses: 0, vectors: Vec::new() };
+        let is_searched =
+            |alias: &[u8]| options.text_fields.is_none_or(|names| names.contains(&alias));
+        meter.spend(16 * schema.fields.len() * options.text_fields.map_or(1, <[_]>::len))?;
+        let fields = parser.text_fields(is_searched);
+        let filter = parser.union(&fields)?.unwrap_or(Filter::NOTHING);
+        let nearest = parser.cursor.eat_token("=>").then(|| parser.nearest()).transpose()?;
+        parser.cursor.expect_end()?;
+        Ok(Self { schema, filter, vectors: parser.vectors, nearest })
+    }
+}
+
+struct Parser<'s, 'p> {
+    cursor: Cursor<'p>,
+    schema: &'s Schema,
+    options: &'p QueryOptions<'p>,
+    meter: &'p Meter<'p>,
+    clauses: usize,
+    vectors: Vec<QueryVector<'s>>,
+}
+
+/// Returns the only filter, or `combine` of all filters.
+fn combined(mut filters: Vec<Filter>, combine: fn(Vec<Filter>) -> Filter) -> Option<Filter> {
+    if filters.len() > 1 { Some(combine(filters)) } else { filters.pop() }
+}
+
+impl<'p> Parser<'_, 'p> {
+    fn text_fields(&self, includes: impl Fn(&[u8]) -> bool) -> Vec<usize> {
+        let fields = self.schema.fields.iter().enumerate().filter(|(_, field)| {
+            matches!(field.kind, FieldKind::Text { .. })
+                && field.is_searchable()
+                && includes(&field.alias)
+        });
+        fields.map(|(number, _)| number).collect()
+    }
+
+    fn count_clause(&mut self, bytes: usize) -> Result<()> {
+        self.clauses += 1;
+        if self.clauses > CLAUSES_MAX {
+            return Err(self.cursor.error(&format!("more than {CLAUSES_MAX} clauses")));
+        }
+        self.meter.allocate(CLAUSE_BYTES + bytes + 8 * self.schema.fields.len())
+    }
+
+    fn union(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
+        let mut filters = Vec::from_iter(self.intersection(fields)?);
+        while self.cursor.eat("|") {
+            filters.extend(self.intersection(fields)?);
+        }
+        Ok(combined(filters, Filter::Or))
+    }
+
+    fn intersection(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
+        let mut filters = Vec::new();
+        loop {
+            // Punctuation without a meaning separates words, as it does in a document.
+            self.cursor
+                .take_while(|byte| !is_in_word(byte) && !b"()[]{}|@:\"$%*-~=\\".contains(&byte));
+            if matches!(self.cursor.peek(), None | Some(b')' | b'|' | b'=')) {
+                break;
+            }
+            filters.extend(self.clause(fields)?);
+        }
+        let filter = combined(filters, Filter::And);
+        Ok(filter.map(|filter| with_proximity(filter, self.options.proximity)))
+    }
+
+    fn clause(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
+        self.cursor.enter()?;
+        self.count_clause(0)?;
+        let filter = if self.cursor.eat_token("-") {
+            self.clause(fields)?.map(|inner| Filter::Not(Box::new(inner)))
+        } else if self.cursor.eat("~") {
+            self.clause(fields)?.map(|inner| Filter::Optional(Box::new(inner)))
+        } else {
+            let atom = self.atom(fields)?;
+            self.attributes(atom)?
+        };
+        self.cursor.leave();
+        Ok(filter)
+    }
+
+    fn atom(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
+        if self.cursor.eat("(") {
+            let inner = self.union(fields)?;
+            return self.cursor.expect(")").map(|()| inner);
+        }
+        if self.cursor.eat("ismissing(") {
+            let name = self.field_name()?;
+            self.cursor.expect(")")?;
+            return Ok(Some(
+                self.schema
+                    .field(&name)
+                    .map_or(Filter::NOTHING, |(field, _)| Filter::Missing { field }),
+            ));
+        }
+        match self.cursor.rest() {
+            [b'@', ..] => self.field_clause(),
+            [b'w', b'\'', ..] => {
+                Err(self.cursor.error("the wildcard syntax w'...' is not supported"))
+            }
+            [b'"' | b'\'', ..] => self.phrase(fields),
+            _ => self.word(fields),
+        }
+    }
+
+    fn term(&mut self, fields: &[usize], pattern: Pattern, bytes: usize) -> Result<Term> {
+        self.meter.allocate(2 * bytes)?;
+        Ok(Term { fields: fields.to_vec(), pattern, rarity: Cell::new(0.0) })
+    }
+
+    fn phrase(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
+        let text = self.cursor.quoted()?.unwrap_or_default();
+        if text.is_empty() {
+            let is_empty = |field: &usize| Filter::Tags {
+                field: *field,
+                exact: BTreeSet::from([Vec::new()]),
+                patterns: Vec::new(),
+            };
+            self.meter.allocate(CLAUSE_BYTES * fields.len())?;
+            return Ok(Some(Filter::Or(fields.iter().map(is_empty).collect())));
+        }
+        let mut terms = Vec::new();
+        for word in self.schema.stop_words.words(text) {
+            self.count_clause(0)?;
+            terms.push(self.term(fields, Pattern::Exact(word.to_vec()), word.len())?);
+        }
+        let adjacent = Proximity { slop: Some(0), is_ordered: true };
+        Ok(if terms.len() > 1 {
+            Some(Filter::Near(terms, adjacent))
+        } else {
+            terms.pop().map(Filter::Term)
+        })
+    }
+
+    fn word(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
+        let distance = self.cursor.take_while(|byte| byte == b'%').len();
+        let has_star_before = self.cursor.eat("*");
+        let (text, is_parameter) = match self.parameter()? {
+            Some(value) => (value, true),
+            None => (self.cursor.take_escaped(is_in_word), false),
+        };
+        if text.is_empty() && !is_parameter {
+            return if has_star_before {
+                Ok(Some(Filter::EVERYTHING))
+            } else {
+                Err(self.cursor.error("expected a word"))
+            };
+        }
+        self.meter.allocate(2 * text.len())?;
+        let word = if is_parameter {
+            lower_case(text).into_owned()
+        } else {
+            lower_case(&unescape(text)).into_owned()
+        };
+        let has_star_after = self.cursor.eat("*");
+        let pattern = if distance > 0 {
+            if distance > 3
+                || word.len() > FUZZY_BYTES_MAX
+                || !(0..distance).all(|_| self.cursor.eat("%"))
+            {
+                let problem = format!(
+                    "a fuzzy word needs 1 to 3 '%' on each side, and at most {FUZZY_BYTES_MAX} bytes"
+                );
+                return Err(self.cursor.error(&problem));
+            }
+            Pattern::Fuzzy(word, distance)
+        } else if has_star_before || has_star_after {
+            Pattern::with_stars(has_star_before, word, has_star_after)
+        } else if self.schema.stop_words.contains(&word) {
+            return Ok(None);
+        } else if self.options.is_verbatim {
+            Pattern::Exact(word)
+        } else {
+            Pattern::Stem { stem: stem(&word).into_owned(), word }
+        };
+        self.term(fields, pattern, 0).map(|term| Some(Filter::Term(term)))
+    }
+
+    /// If `$name` comes next, returns the value of that parameter.
+    fn parameter(&mut self) -> Result<Option<&'p [u8]>> {
+        if !self.cursor.eat("$") {
+            return Ok(None);
+        }
+        let name = self.cursor.take_while(is_in_word);
+        let missing = || ReplyError::new(format!("ERR No such parameter `{}`", excerpt(name)));
+        let value = self.options.parameters.get(name).copied().ok_or_else(missing)?;
+        // A query can use a long parameter many times.
+        self.meter.spend(32 * value.len()).map(|()| Some(value))
+    }
+
+    /// Parses a parameter, or the text up to the next space or delimiter.
+    fn value(&mut self) -> Result<&'p [u8]> {
+        self.cursor.skip_spaces();
+        let is_in_value = |byte: u8| !byte.is_ascii_whitespace() && !b"()[]{},;|=".contains(&byte);
+        Ok(self.parameter()?.unwrap_or_else(|| self.cursor.take_while(is_in_value)))
+    }
+
+    fn number(&mut self) -> Result<f64> {
+        self.cursor.eat_token(",");
+        self.cursor.skip_spaces();
+        let is_negated = self.cursor.rest().starts_with(b"-$") && self.cursor.eat("-");
+        let number =
+            parse_double(self.value()?).ok_or_else(|| self.cursor.error("expected a number"))?;
+        Ok(if is_negated { -number } else { number })
+    }
+
+    fn field_name(&mut self) -> Result<Vec<u8>> {
+        self.cursor.expect("@")?;
+        Ok(self.name())
+    }
+
+    fn name(&mut self) -> Vec<u8> {
+        unescape(self.cursor.take_escaped(|byte| !b":|=!<> )".contains(&byte)))
+    }
+
+    /// Returns the number of the field `name`, if it exists and `has_kind` accepts its type.
+    fn searchable(&self, name: &[u8], has_kind: fn(&FieldKind) -> bool) -> Option<usize> {
+        let (number, field) = self.schema.field(name)?;
+        (has_kind(&field.kind) && field.is_searchable()).then_some(number)
+    }
+
+    fn field_clause(&mut self) -> Result<Option<Filter>> {
+        let name = self.field_name()?;
+        let mut fields = self.text_fields(|alias| alias == name);
+        while self.cursor.eat("|") {
+            self.count_clause(0)?;
+            let other = self.name();
+            fields.extend(self.text_fields(|alias| alias == other));
+            fields.sort_unstable();
+            fields.dedup();
+        }
+        if !self.cursor.eat_token(":") {
+            self.comparison(&name).map(Some)
+        } else if self.cursor.eat_token("{") {
+            self.tags(&name).map(Some)
+        } else if self.cursor.eat("[") {
+            let filter = self.bracket(&name)?;
+            self.cursor.expect("]").map(|()| Some(filter))
+        } else {
+            self.clause(&fields)
+        }
+    }
+
+    fn range(&self, name: &[u8], low: u64, high: u64) -> Filter {
+        let field = self.searchable(name, |kind| matches!(kind, FieldKind::Numeric));
+        field.map_or(Filter::NOTHING, |field| Filter::Range { field, bounds: low..=high })
+    }
+
+    fn comparison(&mut self, name: &[u8]) -> Result<Filter> {
+        let operator = self.cursor.take_while(|byte| b"=!<>".contains(&byte));
+        if !matches!(operator, b"==" | b"!=" | b"<" | b"<=" | b">" | b">=") {
+            return Err(self.cursor.error("expected ':' after the name of a field"));
+        }
+        let bits = sortable_bits(self.number()?);
+        Ok(match operator {
+            b"==" => self.range(name, bits, bits),
+            b"!=" => Filter::Or(vec![
+                self.range(name, 0, bits - 1),
+                self.range(name, bits + 1, u64::MAX),
+            ]),
+            b"<" => self.range(name, 0, bits - 1),
+            b"<=" => self.range(name, 0, bits),
+            b">" => self.range(name, bits + 1, u64::MAX),
+            _ => self.range(name, bits, u64::MAX),
+        })
+    }
+
+    /// Parses a numeric range, a circle or a vector range, after its `[`.
+    fn bracket(&mut self, name: &[u8]) -> Result<Filter> {
+        if self.eat_keyword("VECTOR_RANGE") {
+            let radius = self.number()?;
+            if radius < 0.0 {
+                return Err(self.cursor.error("the radius must not be negative"));
+            }
+            return self.vector(name).map(|vector| Filter::Within { vector, radius });
+        }
+        let (is_low_open, low) = (self.cursor.eat_token("("), self.number()?);
+        self.cursor.eat_token(",");
+        self.cursor.skip_spaces();
+        let (is_high_open, high) = match self.cursor.peek() {
+            Some(b']') => (is_low_open, low),
+            _ => (self.cursor.eat("("), self.number()?),
+        };
+        self.cursor.skip_spaces();
+        if self.cursor.peek() == Some(b']') {
+            let low = sortable_bits(low) + u64::from(is_low_open);
+            return Ok(self.range(name, low, sortable_bits(high) - u64::from(is_high_open)));
+        }
+        let (radius, unit) = (self.number()?, meters_per_unit(self.value()?));
+        let (Some(center), Some(unit), true) = (Point::new(low, high), unit, radius >= 0.0) else {
+            return Err(self.cursor.error("expected a longitude, a latitude, a radius and a unit"));
+        };
+        let field = self.searchable(name, |kind| matches!(kind, FieldKind::Geo));
+        Ok(field.map_or(Filter::NOTHING, |field| Filter::Radius {
+            field,
+            center,
+            meters: radius * unit,
+        }))
+    }
+
+    /// Parses a list of tags, after its `{`.
+    fn tags(&mut self, name: &[u8]) -> Result<Filter> {
+        let field = self.searchable(name, |kind| matches!(kind, FieldKind::Tag { .. }));
+        let (mut exact, mut patterns) = (BTreeSet::new(), Vec::new());
+        loop {
+            let (has_star_before, tag, has_star_after) = self.tag()?;
+            self.meter.allocate(CLAUSE_BYTES / 2 + tag.len())?;
+            let tag = field.map(|field| self.schema.fields[field].comparable(&tag).into_owned());
+            match Pattern::with_stars(has_star_before, tag.unwrap_or_default(), has_star_after) {
+                Pattern::Exact(tag) => drop(exact.insert(tag)),
+                pattern => self.count_clause(0).map(|()| patterns.push(pattern))?,
+            }
+            if !self.cursor.eat_token("|") {
+                break;
+            }
+        }
+        self.cursor.expect("}")?;
+        Ok(field.map_or(Filter::NOTHING, |field| Filter::Tags { field, exact, patterns }))
+    }
+
+    /// Parses one tag, and returns whether there is a `*` before it and after it.
+    fn tag(&mut self) -> Result<(bool, Cow<'p, [u8]>, bool)> {
+        let has_star_before = self.cursor.eat_token("*");
+        let tag = match self.cursor.rest() {
+            [b'"', ..] => unescape(self.cursor.quoted()?.unwrap_or_default()).into(),
+            [b'w', b'\'', ..] => {
+                return Err(self.cursor.error("the wildcard syntax w'...' is not supported"));
+            }
+            [b'$', ..] => self.parameter()?.unwrap_or_default().into(),
+            _ => {
+                let text = unescape(self.cursor.take_escaped(|byte| !b"|}*".contains(&byte)));
+                if text.trim_ascii().is_empty() && !has_star_before {
+                    return Err(self.cursor.error("expected a tag"));
+                }
+                // A stored tag never ends with a space, but the part before a `*` may.
+                if self.cursor.peek() == Some(b'*') {
+                    text.into()
+                } else {
+                    text.trim_ascii().to_vec().into()
+                }
+            }
+        };
+        Ok((has_star_before, tag, self.cursor.eat("*")))
+    }
+
+    fn eat_keyword(&mut self, word: &str) -> bool {
+        self.cursor.skip_spaces();
+        let next = self.cursor.rest().split(|byte| !is_in_word(*byte)).next().unwrap_or_default();
+        next.eq_ignore_ascii_case(word.as_bytes()) && !self.cursor.take_while(is_in_word).is_empty()
+    }
+
+    /// Parses the parameter that holds a vector for the field `name`. Returns the position of the
+    /// vector in `self.vectors`.
+    fn vector(&mut self, name: &[u8]) -> Result<usize> {
+        self.cursor.skip_spaces();
+        let bytes = self.parameter()?.ok_or_else(|| self.cursor.error("expected a $parameter"))?;
+        let Some(FieldKind::Vector(field)) = self.schema.field(name).map(|(_, field)| &field.kind)
+        else {
+            return Err(ReplyError::new(format!(
+                "ERR '{}' is not a vector field of the index",
+                excerpt(name)
+            )));
+        };
+        let (actual, expected) = (bytes.len(), field.space.encoded_bytes());
+        self.meter.allocate(size_of::<f32>() * field.space.dimensions)?;
+        let components = field.space.decode(bytes).ok_or_else(|| {
+            ReplyError::new(if actual == expected {
+                "ERR the query vector has a component that is not a finite number".into()
+            } else {
+                format!("ERR query vector blob size ({actual}) does not match index's expected size ({expected})")
+            })
+        })?;
+        self.vectors.push(QueryVector { field, components, alias: None });
+        Ok(self.vectors.len() - 1)
+    }
+
+    /// Parses `[KNN ...]` and its attributes.
+    fn nearest(&mut self) -> Result<(usize, usize)> {
+        self.cursor.expect("[")?;
+        if !self.eat_keyword("KNN") {
+            return Err(self.cursor.error("expected KNN"));
+        }
+        let count = parse_int(self.value()?).and_then(|count| usize::try_from(count).ok());
+        let count = count.ok_or_else(|| self.cursor.error("expected the number of results"))?;
+        let name = self.field_name()?;
+        let vector = self.vector(&name)?;
+        self.vectors[vector].alias = Some([b"__", &name[..], b"_score"].concat());
+        while !self.cursor.eat_token("]") {
+            let (option, value) = (self.value()?, self.value()?);
+            if value.is_empty() {
+                return Err(self.cursor.error("expected ']'"));
+            }
+            self.set_vector_attribute(vector, option, value)?;
+        }
+        self.attributes(Some(Filter::Within { vector, radius: 0.0 }))?;
+        Ok((count, vector))
+    }
+
+    fn set_vector_attribute(&mut self, vector: usize, name: &[u8], value: &[u8]) -> Result<()> {
+        match keyword(name).as_slice() {
+            b"AS" | b"YIELD_DISTANCE_AS" => {
+                self.meter.allocate(value.len())?;
+                self.vectors[vector].alias = Some(value.into());
+            }
+            // These tune speed and accuracy, and an exact search has nothing to tune.
+            b"EF_RUNTIME" | b"EPSILON" | b"HYBRID_POLICY" | b"BATCH_SIZE" => {}
+            _ => return Err(unsupported("attribute", name)),
+        }
+        Ok(())
+    }
+
+    /// Applies `=>{...}` to a filter, if it comes next.
+    fn attributes(&mut self, mut filter: Option<Filter>) -> Result<Option<Filter>> {
+        let after_arrow = self.cursor.rest().trim_ascii_start().strip_prefix(b"=>");
+        if !after_arrow.is_some_and(|rest| rest.trim_ascii_start().starts_with(b"{")) {
+            return Ok(filter);
+        }
+        self.cursor.expect("=>").and_then(|()| self.cursor.expect("{"))?;
+        let (mut weight, mut proximity) = (None, Proximity::default());
+        while !self.cursor.eat_token("}") {
+            self.cursor.expect("$")?;
+            let name = self.cursor.take_while(is_in_word);
+            let value = self.cursor.expect(":").and_then(|()| self.value())?;
+            self.cursor.eat_token(";");
+            match (keyword(name).as_slice(), &filter) {
+                (b"WEIGHT", _) => weight = Some(parse_weight(value)?),
+                (b"SLOP", _) => {
+                    proximity.slop =
+                        usize::try_from(parse_int(value).ok_or(ReplyError::NOT_AN_INTEGER)?).ok();
+                }
+                (b"INORDER", _) => proximity.is_ordered = value.eq_ignore_ascii_case(b"true"),
+                (_, Some(Filter::Within { vector, .. })) => {
+                    self.set_vector_attribute(*vector, name, value)?;
+                }
+                _ => return Err(unsupported("attribute", name)),
+            }
+        }
+        filter = filter.map(|filter| with_proximity(filter, proximity));
+        Ok(filter.map(|inner| match weight {
+            Some(weight) => Filter::Weighted(weight, Box::new(inner)),
+            None => inner,
+        }))
+    }
+}
+
+/// Requires the words of an intersection to be close to each other.
+fn with_proximity(filter: Filter, proximity: Proximity) -> Filter {
+    let Filter::And(mut filters) = filter else { return filter };
+    let term =
+        |filter: &Filter| if let Filter::Term(term) = filter { Some(term.clone()) } else { None };
+    let mut terms: Vec<Term> = filters.iter().filter_map(term).collect();
+    if let Some(fields) = terms.first().map(|first| first.fields.clone()) {
+        terms.retain(|term| term.fields == fields);
+    }
+    if terms.len() > 1 && proximity != Proximity::default() {
+        filters
+            .retain(|filter| !matches!(filter, Filter::Term(it) if it.fields == terms[0].fields));
+        filters.push(Filter::Near(terms, proximity));
+    }
+    Filter::And(filters)
+}

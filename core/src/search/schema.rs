@@ -1,0 +1,289 @@
+//! The definition of an index, which is parsed from the arguments of FT.CREATE
+//! (<https://redis.io/docs/latest/commands/ft.create/>).
+
+use alloc::format;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::text::{StopWords, lower_case};
+use super::vector::{Element, Metric, VectorSpace};
+use crate::base::cursor::excerpt;
+use crate::base::error::{ReplyError, Result};
+use crate::base::meter::Meter;
+use crate::base::number::{parse_double, parse_int};
+use crate::spec::args::{Args, keyword, unsupported};
+use crate::types::json::JsonPath;
+use crate::types::value::TypeName;
+
+/// A posting stores the number of its field in one byte.
+const FIELDS_MAX: usize = 256;
+/// How many fields may index the same value. This keeps the cost of indexing a key linear in its size.
+const ALIASES_MAX: usize = 8;
+const PREFIXES_MAX: usize = 64;
+const DIMENSIONS_MAX: usize = 32_768;
+/// The maximum total length of the arguments.
+const DEFINITION_BYTES_MAX: usize = 64 << 10;
+
+/// Which keys an index covers, and which of their fields it indexes.
+#[derive(Debug)]
+pub(crate) struct Schema {
+    /// A hash or a JSON document.
+    pub(crate) key_type: TypeName,
+    pub(crate) prefixes: Vec<Vec<u8>>,
+    /// The factor of every document's score.
+    pub(crate) default_score: f64,
+    pub(crate) stop_words: StopWords,
+    pub(crate) fields: Vec<Field>,
+}
+
+/// One attribute of an index.
+#[derive(Debug)]
+pub(crate) struct Field {
+    /// The name of a hash field, or the text of `path`.
+    pub(crate) identifier: Vec<u8>,
+    /// The name in queries.
+    pub(crate) alias: Vec<u8>,
+    /// Set in an index of JSON documents.
+    pub(super) path: Option<JsonPath>,
+    pub(crate) kind: FieldKind,
+    pub(crate) flags: FieldFlags,
+}
+
+#[derive(Debug)]
+pub(crate) enum FieldKind {
+    Text {
+        weight: f64,
+    },
+    /// Without a separator, the whole value is one tag.
+    Tag {
+        separator: Option<u8>,
+    },
+    Numeric,
+    Geo,
+    Vector(VectorField),
+}
+
+#[derive(Debug)]
+pub(crate) struct VectorField {
+    pub(crate) space: VectorSpace,
+    /// `(M, EF_CONSTRUCTION)` if the algorithm is `HNSW`. Only FT.INFO uses them, because every
+    /// search is exact.
+    pub(crate) hnsw: Option<(i64, i64)>,
+    /// The position of this vector among the components of all vectors of a document.
+    pub(super) offset: usize,
+}
+
+bitflags::bitflags! {
+    /// The options of a field that have no value. Each is named like its keyword.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub(crate) struct FieldFlags: u8 {
+        const CASESENSITIVE = 1;
+        /// Every field can be sorted by, so this only shows in FT.INFO.
+        const SORTABLE = 1 << 1;
+        /// Sorting does not ignore case.
+        const UNF = 1 << 2;
+        const NOSTEM = 1 << 3;
+        /// Queries do not match the field.
+        const NOINDEX = 1 << 4;
+        /// Suffix queries work on every field, so this only shows in FT.INFO.
+        const WITHSUFFIXTRIE = 1 << 5;
+        const INDEXEMPTY = 1 << 6;
+        /// `ismissing` works on every field, so this only shows in FT.INFO.
+        const INDEXMISSING = 1 << 7;
+    }
+}
+
+fn invalid(problem: &str) -> ReplyError {
+    ReplyError::new(format!("ERR {problem}; the index was not created"))
+}
+
+/// Parses the value of `LANGUAGE`. There is a stemmer only for English.
+pub(crate) fn parse_language(args: &mut Args<'_>) -> Result<()> {
+    args.choice("language", &[("english", ())])
+}
+
+impl Schema {
+    /// Parses a definition: the name of the index, followed by the other arguments of FT.CREATE.
+    pub(crate) fn parse(definition: &[&[u8]], meter: &Meter<'_>) -> Result<Self> {
+        if definition.iter().map(|arg| 1 + arg.len()).sum::<usize>() > DEFINITION_BYTES_MAX {
+            return Err(invalid("the definition is longer than 64 KB"));
+        }
+        let mut args = Args::new(definition);
+        let mut schema = Self {
+            key_type: TypeName::Hash,
+            prefixes: Vec::new(),
+            default_score: 1.0,
+            stop_words: StopWords::Default,
+            fields: Vec::new(),
+        };
+        while !args.consume("SCHEMA") {
+            schema.parse_option(&mut args)?;
+        }
+        if schema.prefixes.is_empty() {
+            schema.prefixes = vec![Vec::new()];
+        }
+        while args.has_more() {
+            let field = schema.parse_field(&mut args, meter)?;
+            if schema.field(&field.alias).is_some() {
+                return Err(invalid(&format!(
+                    "Duplicate field in schema - {}",
+                    excerpt(&field.alias)
+                )));
+            }
+            if schema.fields.len() == FIELDS_MAX {
+                return Err(invalid(&format!("the schema has more than {FIELDS_MAX} fields")));
+            }
+            let aliases = schema.fields.iter().filter(|it| it.identifier == field.identifier);
+            if aliases.count() == ALIASES_MAX {
+                return Err(invalid(&format!(
+                    "more than {ALIASES_MAX} fields have one identifier"
+                )));
+            }
+            schema.fields.push(field);
+        }
+        if schema.fields.is_empty() { Err(invalid("the schema has no field")) } else { Ok(schema) }
+    }
+
+    fn parse_option(&mut self, args: &mut Args<'_>) -> Result<()> {
+        let option = args.next_arg().ok_or_else(|| invalid("SCHEMA is missing"))?;
+        match keyword(option).as_slice() {
+            b"ON" => {
+                let types = [("HASH", TypeName::Hash), ("JSON", TypeName::Json)];
+                self.key_type = args.choice("key type", &types)?;
+            }
+            b"PREFIX" => {
+                self.prefixes = args.counted()?.iter().map(|prefix| prefix.to_vec()).collect();
+                if self.prefixes.len() > PREFIXES_MAX {
+                    return Err(invalid(&format!("there are more than {PREFIXES_MAX} prefixes")));
+                }
+            }
+            b"SCORE" => {
+                self.default_score = args.double()?;
+                if !(0.0..=1.0).contains(&self.default_score) {
+                    return Err(invalid("SCORE must be between 0 and 1"));
+                }
+            }
+            b"STOPWORDS" => {
+                let words = args.counted()?.iter().map(|word| lower_case(word).into_owned());
+                self.stop_words = StopWords::Custom(words.collect());
+            }
+            b"LANGUAGE" => parse_language(args)?,
+            _ => return Err(unsupported("option", option)),
+        }
+        Ok(())
+    }
+
+    fn parse_field(&self, args: &mut Args<'_>, meter: &Meter<'_>) -> Result<Field> {
+        let identifier = args.bytes()?;
+        let alias = if args.consume("AS") { args.bytes()? } else { identifier };
+        let is_json = self.is_on_json();
+        let path = is_json.then(|| JsonPath::parse(identifier, meter)).transpose()?;
+        // An unknown option of the previous field looks like the start of a field.
+        let unknown = |type_name: &[u8]| {
+            let (name, type_name) = (excerpt(identifier), excerpt(type_name));
+            invalid(&format!("'{name} {type_name}' is not a supported option or type of a field"))
+        };
+        let type_name = args.next_arg().unwrap_or_default();
+        let mut kind = match keyword(type_name).as_slice() {
+            b"TEXT" => FieldKind::Text { weight: 1.0 },
+            b"TAG" => FieldKind::Tag { separator: (!is_json).then_some(b',') },
+            b"NUMERIC" => FieldKind::Numeric,
+            b"GEO" => FieldKind::Geo,
+            b"VECTOR" => FieldKind::Vector(VectorField::parse(args, self.vector_components())?),
+            _ => return Err(unknown(type_name)),
+        };
+        let flags = kind.parse_options(args)?;
+        Ok(Field { identifier: identifier.into(), alias: alias.into(), path, kind, flags })
+    }
+
+    /// Returns the number and the definition of the field with this name in queries.
+    pub(crate) fn field(&self, alias: &[u8]) -> Option<(usize, &Field)> {
+        self.fields.iter().enumerate().find(|(_, field)| field.alias == alias)
+    }
+
+    pub(crate) fn is_on_json(&self) -> bool {
+        self.key_type == TypeName::Json
+    }
+
+    pub(super) fn has_prefix_of(&self, key: &[u8]) -> bool {
+        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Returns the total number of components in the vectors of a document.
+    pub(super) fn vector_components(&self) -> usize {
+        let dimensions = |field: &Field| match &field.kind {
+            FieldKind::Vector(vector) => vector.space.dimensions,
+            _ => 0,
+        };
+        self.fields.iter().map(dimensions).sum()
+    }
+}
+
+impl FieldKind {
+    /// Parses the options that follow the type of a field.
+    fn parse_options(&mut self, args: &mut Args<'_>) -> Result<FieldFlags> {
+        let mut flags = FieldFlags::empty();
+        loop {
+            match self {
+                Self::Text { weight } if args.consume("WEIGHT") => {
+                    *weight = parse_weight(args.bytes()?)?;
+                }
+                Self::Tag { separator } if args.consume("SEPARATOR") => {
+                    let [byte] = args.bytes()? else {
+                        return Err(invalid("SEPARATOR must be a single character"));
+                    };
+                    *separator = Some(*byte);
+                }
+                _ => match FieldFlags::all().iter_names().find(|(name, _)| args.consume(name)) {
+                    Some((_, flag)) => flags |= flag,
+                    None => break,
+                },
+            }
+        }
+        // RediSearch reports this flag, and RedisVL compares it.
+        if matches!(self, Self::Numeric) && flags.contains(FieldFlags::SORTABLE) {
+            flags |= FieldFlags::UNF;
+        }
+        Ok(flags)
+    }
+}
+
+/// Parses the weight of a field or of a part of a query. The limit keeps scores finite.
+pub(super) fn parse_weight(text: &[u8]) -> Result<f64> {
+    let weight = parse_double(text).filter(|it| (0.0..=10_000.0).contains(it));
+    weight.ok_or(ReplyError::from_static("ERR a weight must be a number from 0 to 10000"))
+}
+
+impl VectorField {
+    fn parse(args: &mut Args<'_>, offset: usize) -> Result<Self> {
+        let is_hnsw = args.choice("vector algorithm", &[("FLAT", false), ("HNSW", true)])?;
+        let (pairs, []) = args.counted()?.as_chunks::<2>() else {
+            return Err(invalid("the attributes of a vector field must come in pairs"));
+        };
+        let (mut element, mut dimensions, mut metric, mut hnsw) = (None, None, None, (16, 200));
+        for pair in pairs {
+            let value = &mut Args::new(pair);
+            match keyword(pair[0]).as_slice() {
+                b"TYPE" => element = Some(value.choice("vector type", &Element::NAMES)?),
+                b"DIM" => dimensions = parse_int(pair[1]).and_then(|it| usize::try_from(it).ok()),
+                b"DISTANCE_METRIC" => metric = Some(value.choice("metric", &Metric::NAMES)?),
+                b"M" if is_hnsw => hnsw.0 = value.int()?,
+                b"EF_CONSTRUCTION" if is_hnsw => hnsw.1 = value.int()?,
+                // These tune speed and accuracy, and an exact search has nothing to tune.
+                b"EF_RUNTIME" | b"EPSILON" | b"INITIAL_CAP" | b"BLOCK_SIZE" => {
+                    value.double()?;
+                }
+                _ => return Err(unsupported("vector attribute", pair[0])),
+            }
+        }
+        let (Some(element), Some(dimensions @ 1..=DIMENSIONS_MAX), Some(metric)) =
+            (element, dimensions, metric)
+        else {
+            return Err(invalid(&format!(
+                "a vector field needs TYPE, DISTANCE_METRIC, and a DIM from 1 to {DIMENSIONS_MAX}"
+            )));
+        };
+        let space = VectorSpace { element, dimensions, metric };
+        Ok(Self { space, hnsw: is_hnsw.then_some(hnsw), offset })
+    }
+}

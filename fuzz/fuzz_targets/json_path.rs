@@ -1,0 +1,5 @@
+//! The libFuzzer entry point for `steadfast_fuzz::json_path`. Run it with
+//! `FUZZ_TARGETS=json_path .ci/full fuzz`.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| steadfast_fuzz::json_path(input));

@@ -1,0 +1,82 @@
+//! Clients write hashes and JSON documents, let them expire, roll writes back, rebuild the indexes,
+//! and search. The log checker compares every search with `model/search.rs`.
+
+use super::WorkloadClient;
+use crate::history::Request;
+use crate::history::value::{Argv, argv};
+use crate::model::fields::FIELDS;
+use crate::model::scripts;
+use crate::model::search::{
+    DOCUMENTS, HASHES, NEAREST, WITH_TAG, WITH_WORD, WITHOUT_TAG, search_call,
+};
+
+const WORDS: [&str; 3] = ["red", "green", "blue"];
+/// Numbers and vectors are drawn below this, so that no two are equal, and an `f32` holds them.
+const NUMBER_MAX: u64 = 1 << 24;
+
+const DEFINITIONS: [&str; 2] = [
+    "FT.CREATE hashes PREFIX 1 hash: SCHEMA a TAG b NUMERIC d TEXT c",
+    "FT.CREATE documents ON JSON PREFIX 1 doc: SCHEMA $.a AS a TAG $.b AS b NUMERIC $.d AS d TEXT $.c AS c",
+];
+const VECTOR: &str = "VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2";
+
+impl WorkloadClient {
+    pub(super) async fn use_indexes(&mut self) {
+        if !std::mem::replace(&mut self.progress.has_created_indexes, true) {
+            self.call_until_applied(recreate_indexes()).await;
+        }
+        let requests = (0..self.rng.between(1, 3)).map(|_| self.index_request()).collect();
+        self.send(requests).await;
+    }
+
+    fn index_request(&mut self) -> Request {
+        let (hash, document) = (self.rng.pick(&HASHES.1), self.rng.pick(&DOCUMENTS.1));
+        let (field, ms) = (self.rng.pick(&FIELDS), self.rng.between(1, 200).to_string());
+        match self.rng.below(100) {
+            0..24 => Request::Command(self.write_call()),
+            24..28 => Request::Transaction(vec![self.write_call(), self.random_search()]),
+            28..36 => Request::command([b"HPEXPIRE", hash, ms.as_bytes(), b"FIELDS", b"1", field]),
+            36..41 => Request::command([b"PEXPIRE", document, ms.as_bytes()]),
+            41..43 => Request::command([b"HDEL", hash, field]),
+            43..45 => Request::command([b"DEL", self.rng.pick(&[hash, document])]),
+            45..48 => Request::command([b"RENAME", document, self.rng.pick(&DOCUMENTS.1)]),
+            48..52 => {
+                let script = argv([b"EVAL", scripts::RUNAWAY_CALL.as_bytes(), b"1", b"unused"]);
+                Request::Command([script, self.write_call()].concat())
+            }
+            52 => recreate_indexes(),
+            _ => Request::Command(self.random_search()),
+        }
+    }
+
+    fn write_call(&mut self) -> Argv {
+        let [tag, first, second] = [(); 3].map(|()| self.rng.pick(&WORDS));
+        let [number, component] = [(); 2].map(|()| self.rng.below(NUMBER_MAX));
+        if self.rng.chance(50) {
+            let json =
+                format!(r#"{{"a":"{tag}","b":{number},"c":[{component}],"d":"{first} {second}"}}"#);
+            return argv([b"JSON.SET", self.rng.pick(&DOCUMENTS.1), b"$", json.as_bytes()]);
+        }
+        let vector = (component as f32).to_le_bytes().into();
+        let values =
+            [tag.into(), number.to_string().into(), vector, format!("{first} {second}").into()];
+        let pairs = FIELDS.into_iter().zip(values).flat_map(|(field, value)| [field.into(), value]);
+        argv([b"HSET", self.rng.pick(&HASHES.1)]).into_iter().chain(pairs).collect()
+    }
+
+    fn random_search(&mut self) -> Argv {
+        let index = self.rng.pick(&[HASHES.0, DOCUMENTS.0]);
+        let query = self.rng.pick(&[WITH_TAG, WITHOUT_TAG, WITH_WORD, NEAREST]);
+        search_call(index, query, self.rng.pick(&WORDS).as_bytes(), self.rng.below(NUMBER_MAX / 2))
+    }
+}
+
+/// Drops and creates both indexes atomically, so that no search finds an index missing.
+fn recreate_indexes() -> Request {
+    let drops = [HASHES.0, DOCUMENTS.0].map(|index| argv([b"FT.DROPINDEX", index]));
+    let creates =
+        DEFINITIONS.map(|start| start.split(' ').chain(VECTOR.split(' ')).map(Vec::from).collect());
+    // A low instruction limit keeps the runaway script cheap.
+    let limit = argv([b"CONFIG", b"SET", b"script-instructions-max", b"1000000"]);
+    Request::Transaction(drops.into_iter().chain(creates).chain([limit]).collect())
+}
