@@ -19,6 +19,8 @@ from harness.proxy import Proxy
 # The client libraries need conflicting versions of redis-py, so there is one virtual environment per file in requirements/.
 # Modules that are not listed here run in "base" only.
 ENVIRONMENTS = {
+    "test_ai_guides.py": ["latest"],
+    "test_ai_libraries.py": ["ai-latest", "ai-redis5", "ai-llama"],
     "test_celery_latest.py": ["latest"],
     "test_chart.py": ["kubernetes"],
     "test_client_cache.py": ["latest"],
@@ -27,10 +29,12 @@ ENVIRONMENTS = {
     "test_frameworks.py": ["frameworks"],
     "test_job_queue_failover.py": ["latest"],
     "test_kubernetes.py": ["kubernetes"],
+    "test_langgraph_failover.py": ["latest"],
     "test_other_libraries.py": ["latest"],
     "test_python_client.py": ["base", "latest"],
     "test_python_lock.py": ["base", "latest"],
     "test_python_package.py": ["latest"],
+    "test_search.py": ["base", "latest"],
     "test_tls.py": ["base", "latest"],
 }
 
@@ -45,7 +49,7 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    known = {path.stem for path in config.rootpath.glob("requirements/*.txt")}
+    known = {path.stem for path in config.rootpath.glob("requirements/**/*.txt")}
     for module, environments in ENVIRONMENTS.items():
         if not environments or not known.issuperset(environments):
             raise pytest.UsageError(f"{module} must name environments from {sorted(known)}, not {environments}")

@@ -20,6 +20,8 @@ import pytest
 ROOT = Path(__file__).resolve().parents[3]
 TUTORIAL = "docs/getting-started.md"
 GUIDES = sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/guides/*.md"))
+# These guides need other libraries, so test_ai_guides.py runs them.
+AI_GUIDES = ["docs/guides/agent-checkpoints.md", "docs/guides/semantic-cache.md"]
 FENCED_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 
 # An `sh` block that begins with one of these programs needs a toolchain or a network, and is not run.
@@ -58,8 +60,12 @@ def test_every_guide_is_found():
     assert GUIDES and GUIDES == sorted(f"docs/{link}" for link in re.findall(r"\((guides/.+)\)", (ROOT / "docs/SUMMARY.md").read_text()))
 
 
-@pytest.mark.parametrize("page", ["README.md", TUTORIAL, *GUIDES])
+@pytest.mark.parametrize("page", ["README.md", TUTORIAL, *(guide for guide in GUIDES if guide not in AI_GUIDES)])
 def test_page(page, private_host, require, binary, start_node, tmp_path):
+    check_page(page, require, binary, start_node, tmp_path)
+
+
+def check_page(page, require, binary, start_node, tmp_path):
     require("bash", "unshare")
     steps = extract_steps(page)
     if page != TUTORIAL:  # the tutorial starts its own nodes

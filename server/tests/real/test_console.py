@@ -164,6 +164,9 @@ def test_keys_of_every_type_are_listed_and_shown(page, console):
         expect(page.get_by_role("region", name="Value")).to_contain_text(text)
     page.get_by_role("link", name="Next page").click()
     expect(page.locator("tbody tr").first).to_have_text("100element-100")
+    client.execute_command("JSON.SET", "t:json", "$", '{"markup": "<b>bold</b>"}')
+    page.goto(f"{console.url}/key?name=t:json")
+    expect(page.get_by_role("region", name="Value")).to_contain_text('"<b>bold</b>"')
 
 
 def test_paging_finds_each_match_once(page, console):

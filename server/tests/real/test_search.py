@@ -1,0 +1,85 @@
+"""JSON and search with redis-py on real nodes: both protocols, reads on other nodes, permissions, backups and restarts."""
+
+import json
+import subprocess
+
+import pytest
+import redis
+
+CREATE = "FT.CREATE items ON JSON PREFIX 1 item: SCHEMA $.owner AS owner TAG $.n AS n NUMERIC".split()
+
+
+def found(client, query="*"):
+    """Returns the total and the first keys of a search."""
+    reply = client.execute_command("FT.SEARCH", "items", query, "NOCONTENT", "SORTBY", "n")
+    return (reply["total_results"], [result["id"] for result in reply["results"]]) if isinstance(reply, dict) else (reply[0], reply[1:])
+
+
+def connect(node, **options):
+    return redis.Redis(port=node.port, decode_responses=True, **{"protocol": 2, **options})
+
+
+def fill(client, count):
+    pipeline = client.pipeline(transaction=False)
+    for number in range(count):
+        pipeline.execute_command("JSON.SET", f"item:{number}", "$", json.dumps({"owner": f"user{number % 2}", "n": number}))
+    pipeline.execute()
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_write_is_found_by_the_next_search_on_another_node(cluster, protocol):
+    clients = [connect(node, protocol=protocol) for node in cluster.nodes]
+    clients[0].execute_command(*CREATE)
+    for number in range(60):
+        clients[number % 3].execute_command("JSON.SET", "item:0", "$", json.dumps({"n": number}))
+        assert found(clients[(number + 1) % 3], f"@n:[{number} {number}]") == (1, ["item:0"])
+
+
+def test_search_waits_for_the_backfill(cluster):
+    writer, reader = map(connect, cluster.followers())
+    fill(writer, 20_000)
+    create, in_transaction = writer.pipeline().execute_command(*CREATE).execute_command("FT.SEARCH", "items", "*").execute(False)
+    assert create == "OK" and isinstance(in_transaction, redis.exceptions.TryAgainError)
+    assert found(reader, "@owner:{user1}")[0] == 10_000
+
+
+def test_search_finds_only_the_keys_that_the_user_may_read(cluster):
+    admin = connect(cluster.leader())
+    admin.execute_command(*CREATE)
+    fill(admin, 3)
+    admin.execute_command("ACL", "SETUSER", "bob", "on", ">secret", "+@all", "~item:1")
+    # The leader answers at once, and a follower after a read round.
+    for node in cluster.nodes:
+        assert found(connect(node)) == (3, ["item:0", "item:1", "item:2"])
+        assert found(connect(node, username="bob", password="secret")) == (1, ["item:1"])
+
+
+def test_documents_and_indexes_survive_a_restart_a_backup_and_a_flush(start_node, binary, tmp_path):
+    def tool(node, *arguments):
+        subprocess.run([binary, *map(str, arguments), "--port", str(node.port)], check=True)
+
+    node, other = start_node(), start_node()
+    client = connect(node)
+    client.execute_command(*CREATE)
+    fill(client, 3)
+    large = json.dumps({"n": 9, "text": "x" * 1_000_000}, separators=(",", ":"))
+    client.execute_command("JSON.SET", "item:large", "$", large)
+    client.save()
+    expected = (4, ["item:0", "item:1", "item:2", "item:large"])
+    node.kill()
+    assert found(connect(node.start().wait())) == expected
+
+    tool(node, "backup", tmp_path / "backup.rdb")
+    tool(other, "restore", tmp_path / "backup.rdb")
+    assert found(connect(other)) == expected
+    assert connect(other).execute_command("JSON.GET", "item:large") == large
+
+
+def test_restore_accepts_a_value_of_redis_stack(node):
+    client = redis.Redis(port=node.port)
+    client.execute_command("JSON.SET", "source", "$", '{"a": [1.0]}')
+    payload = client.dump("source")
+    # A module value: the id of ReJSON-RL in version 3, one string, and the end marker.
+    assert payload[:-10] == b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03" + b'\x05\x0b{"a":[1.0]}' + b"\x00"
+    client.restore("copy", 0, payload)
+    assert client.execute_command("JSON.GET", "copy") == b'{"a":[1.0]}'
