@@ -39,7 +39,7 @@ def test_search_waits_for_the_backfill(cluster):
     writer, reader = map(connect, cluster.followers())
     fill(writer, 20_000)
     create, in_transaction = writer.pipeline().execute_command(*CREATE).execute_command("FT.SEARCH", "items", "*").execute(False)
-    assert create == "OK" and isinstance(in_transaction, redis.exceptions.TryAgainError)
+    assert create == "OK" and "not up to date yet" in str(in_transaction)
     assert found(reader, "@owner:{user1}")[0] == 10_000
 
 
