@@ -406,7 +406,11 @@ fn expiry_of_an_invalid_field_needs_no_memory() {
 fn work_does_not_depend_on_the_contents_of_hidden_keys() {
     let work = |secret: &str, patterns: &str| {
         let mut world = world();
-        for line in [CREATE, "HSET {d}own text red", &format!("ACL SETUSER bob +@all {patterns}")] {
+        for line in [
+            CREATE,
+            "HSET {d}own text red",
+            &format!("ACL SETUSER resetchannels bob +@all {patterns}"),
+        ] {
             world.query(line);
         }
         for key in 0..2000 {
