@@ -159,6 +159,12 @@ impl Fixture {
             "CLIENT UNBLOCK 7 ERROR",
         ];
         self.world.muted = true;
+        // The entries of a feed have their own limit, and are not charged to the request.
+        if let [name, _, key, ..] = &last[..]
+            && name == b"FEED"
+        {
+            self.world.run(0, &[[split_args("FEED DEL"), vec![key.clone()]].concat()]);
+        }
         self.world.run(0, &cleanup.map(split_args).into_iter().chain([delete]).collect::<Vec<_>>());
         let copies =
             self.keys.iter().map(|key| split_args(&format!("COPY {key} {key} DB 0 REPLACE")));
