@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 use super::rdb_type;
 use super::read::RdbDecoder;
 use super::write::{put_bytes, put_length};
-use crate::base::cost::Work;
 use crate::base::meter::Meter;
 use crate::types::json::{Json, Node};
 
@@ -34,7 +33,7 @@ pub(super) fn put_json(out: &mut Vec<u8>, json: &Json) {
 
 pub(super) fn read_json(decoder: &mut RdbDecoder<'_, '_>) -> Option<Json> {
     (is_json_module_type(decoder.count()?) && decoder.count()? == PART_STRING).then_some(())?;
-    let (text, work) = (decoder.string()?, Work::default());
-    let meter = &Meter::new(decoder.budget, &work);
+    let text = decoder.string()?;
+    let meter = &Meter::new(decoder.charges.budget, decoder.charges.work);
     Json::new(&Node::parse(&text, meter).ok()?, meter).ok()
 }

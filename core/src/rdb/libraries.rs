@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::read::RdbDecoder;
 use super::{PayloadError, VERSION_WRITTEN, append_footer, body, write};
 use crate::base::budget::Budget;
+use crate::base::cost::Work;
 use crate::base::error::ReplyError;
 
 /// The opcode that precedes a library.
@@ -32,8 +33,9 @@ pub(crate) fn dump<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
 pub(crate) fn restore<'a>(
     payload: &'a [u8],
     budget: &'a Budget,
+    work: &'a Work,
 ) -> Result<impl Iterator<Item = Result<Vec<u8>, ReplyError>> + use<'a>, ReplyError> {
-    let mut reader = RdbDecoder::new(body(payload).map_err(PayloadError::error)?, budget);
+    let mut reader = RdbDecoder::new(body(payload).map_err(PayloadError::error)?, budget, work);
     Ok(core::iter::from_fn(move || {
         let text = match reader.byte()? {
             OPCODE_FUNCTION => reader.string().ok_or("ERR Failed loading library payload"),
@@ -55,11 +57,15 @@ mod tests {
         let long = vec![7; 20_000];
         let sources = [&b"#!lua name=a\n"[..], b"17", &long];
         let payload = dump(sources.into_iter());
-        let restored: Result<Vec<_>, _> =
-            restore(&payload, &Budget::default()).expect("the payload is valid").collect();
+        let restored: Result<Vec<_>, _> = restore(&payload, &Budget::default(), &Work::default())
+            .expect("the payload is valid")
+            .collect();
         assert_eq!(restored.expect("the libraries are valid"), sources);
         for cut in 0..payload.len() {
-            assert!(restore(&payload[..cut], &Budget::default()).is_err(), "{cut}");
+            assert!(
+                restore(&payload[..cut], &Budget::default(), &Work::default()).is_err(),
+                "{cut}"
+            );
         }
     }
 }

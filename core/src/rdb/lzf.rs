@@ -3,6 +3,9 @@
 
 use alloc::vec::Vec;
 
+/// The work of producing one byte of output (see `base::cost`).
+pub(super) const WORK_PER_BYTE: usize = 8;
+
 /// Returns the decompressed bytes, or `None` if the input is corrupted or does not expand to
 /// `length` bytes. The output is not preallocated, because `length` is untrusted.
 pub(super) fn decompress(bytes: &[u8], length: usize) -> Option<Vec<u8>> {

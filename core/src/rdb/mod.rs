@@ -31,6 +31,7 @@ pub use json::is_json_module_type;
 use read::RdbDecoder;
 
 use crate::base::budget::Budget;
+use crate::base::cost::Work;
 use crate::base::error::ReplyError;
 use crate::base::stamp::{NEVER, Now, WallOffset};
 use crate::types::value::Value;
@@ -130,7 +131,7 @@ pub fn shift_field_deadlines(payload: &[u8], millis: u64) -> Option<Vec<u8>> {
     if !matches!(payload.first()?, &rdb_type::HASH_METADATA | &rdb_type::HASH_LISTPACK_EX) {
         return None;
     }
-    let value = restore(payload, WallOffset(0), &Budget::default()).ok()?;
+    let value = restore(payload, WallOffset(0), &Budget::default(), &Work::default()).ok()?;
     let Value::Hash(mut hash) = value else { return None };
     let deadline =
         |(field, _): (&[u8], &[u8])| Some((field.to_vec(), hash.as_ref().deadline(field)?));
@@ -157,8 +158,9 @@ pub(crate) fn restore(
     payload: &[u8],
     wall_offset: WallOffset,
     budget: &Budget,
+    work: &Work,
 ) -> Result<Value, PayloadError> {
-    RdbDecoder::new(body(payload)?, budget).value(wall_offset).ok_or(PayloadError::Format)
+    RdbDecoder::new(body(payload)?, budget, work).value(wall_offset).ok_or(PayloadError::Format)
 }
 
 /// Verifies a payload's version and checksum, and returns the bytes before them.
@@ -178,7 +180,7 @@ fn body(payload: &[u8]) -> Result<&[u8], PayloadError> {
 /// Decodes an RDB string, which may be integer-encoded or compressed. Returns `None` if it is
 /// malformed.
 pub fn decode_string(packed: &[u8]) -> Option<Vec<u8>> {
-    RdbDecoder::new(packed, &Budget::default()).string().map(Cow::into_owned)
+    RdbDecoder::new(packed, &Budget::default(), &Work::default()).string().map(Cow::into_owned)
 }
 
 /// Appends a length in RDB encoding.
@@ -196,7 +198,7 @@ mod tests {
     use crate::types::{Hash, List, ListEnd, Set, Stream, StreamId, Zset};
 
     fn restore(payload: &[u8]) -> Result<Value, PayloadError> {
-        super::restore(payload, WallOffset(0), &Budget::default())
+        super::restore(payload, WallOffset(0), &Budget::default(), &Work::default())
     }
 
     /// Returns sample values that cover every type, every encoding and every size class of element.

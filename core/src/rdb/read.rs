@@ -7,6 +7,7 @@ use super::json::read_json;
 use super::stream::read_stream;
 use super::{listpack, lzf, rdb_type, ziplist};
 use crate::base::budget::Budget;
+use crate::base::cost::Work;
 use crate::base::number::{decode_signed_le, int_bytes, parse_double, parse_int};
 use crate::base::stamp::WallOffset;
 use crate::types::value::{STRING_BYTES_MAX, Value};
@@ -27,8 +28,25 @@ type PairVisitor<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Option<()>;
 /// A cursor over RDB-encoded bytes.
 pub(super) struct RdbDecoder<'a, 'b> {
     rest: &'a [u8],
+    pub(super) charges: DecodeCharges<'b>,
+}
+
+/// Charges decoding to a request. The work counts even if the value is never stored.
+#[derive(Clone, Copy)]
+pub(super) struct DecodeCharges<'b> {
     /// Decoding fails if the decoded value exceeds this budget.
     pub(super) budget: &'b Budget,
+    pub(super) work: &'b Work,
+}
+
+impl DecodeCharges<'_> {
+    /// Charges `copies` copies of a collection element of `length` bytes, and returns whether they
+    /// fit in the budget.
+    pub(super) fn try_add_element(self, length: usize, copies: usize) -> bool {
+        self.work.insert(1);
+        self.work.write(length);
+        self.budget.try_reserve_element(length, copies)
+    }
 }
 
 /// A decoded length prefix.
@@ -39,8 +57,8 @@ enum Length {
 }
 
 impl<'a, 'b> RdbDecoder<'a, 'b> {
-    pub(super) const fn new(bytes: &'a [u8], budget: &'b Budget) -> Self {
-        Self { rest: bytes, budget }
+    pub(super) const fn new(bytes: &'a [u8], budget: &'b Budget, work: &'b Work) -> Self {
+        Self { rest: bytes, charges: DecodeCharges { budget, work } }
     }
 
     /// Reads a type byte and the value that follows it. Like Redis, ignores trailing bytes.
@@ -49,7 +67,7 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
         match kind {
             rdb_type::STRING => self
                 .string()
-                .filter(|bytes| self.budget.try_reserve_element(bytes.len(), 1))
+                .filter(|bytes| self.charges.try_add_element(bytes.len(), 1))
                 .map(|text| Value::string(&text)),
             rdb_type::LIST
             | rdb_type::LIST_ZIPLIST
@@ -79,11 +97,9 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
 
     fn list(&mut self, kind: u8) -> Option<List> {
         let mut list = List::default();
-        let budget = self.budget;
+        let charges = self.charges;
         let mut push = |element: Element<'_>| {
-            budget
-                .try_reserve_element(element.len(), 1)
-                .then(|| list.push(ListEnd::Right, &element))
+            charges.try_add_element(element.len(), 1).then(|| list.push(ListEnd::Right, &element))
         };
         match kind {
             rdb_type::LIST => self.for_each_string(&mut push)?,
@@ -106,9 +122,9 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
 
     fn set(&mut self, kind: u8) -> Option<Set> {
         let mut set = None;
-        let budget = self.budget;
+        let charges = self.charges;
         let mut add = |element: &[u8], count: u64| {
-            budget.try_reserve_element(element.len(), 1).then_some(())?;
+            charges.try_add_element(element.len(), 1).then_some(())?;
             let count = usize::try_from(count).unwrap_or(usize::MAX);
             set.get_or_insert_with(|| Set::for_members(element, count)).add(element).then_some(())
         };
@@ -146,9 +162,9 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
     }
 
     fn hash(&mut self, kind: u8) -> Option<Hash> {
-        let (mut hash, budget) = (Hash::default(), self.budget);
+        let (mut hash, charges) = (Hash::default(), self.charges);
         let set = |hash: &mut Hash, field: &[u8], value: &[u8]| {
-            (budget.try_reserve_element(field.len() + value.len(), 1) && hash.set(field, value))
+            (charges.try_add_element(field.len() + value.len(), 1) && hash.set(field, value))
                 .then_some(())
         };
         match kind {
@@ -180,12 +196,11 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
     /// `HASH_METADATA` stores each deadline as `deadline - earliest + 1`.
     fn hash_with_ttl(&mut self, kind: u8, wall_offset: WallOffset) -> Option<Hash> {
         let (mut hash, first) = (Hash::default(), u64::from_le_bytes(self.array()?));
-        let budget = self.budget;
+        let charges = self.charges;
         let mut set = |field: &[u8], value: &[u8], at: Option<u64>| {
             // A field with a deadline is stored in three trees.
-            (budget.try_reserve_element(field.len(), 3)
-                && budget.try_reserve_element(value.len(), 1))
-            .then_some(())?;
+            (charges.try_add_element(field.len(), 3) && charges.try_add_element(value.len(), 1))
+                .then_some(())?;
             hash.set(field, value).then_some(())?;
             if let Some(at) = at {
                 (at <= DEADLINE_MAX).then(|| hash.set_deadline(field, wall_offset.to_log(at).0))?;
@@ -216,9 +231,9 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
 
     fn zset(&mut self, kind: u8) -> Option<Zset> {
         let mut zset = Zset::default();
-        let budget = self.budget;
+        let charges = self.charges;
         let mut set = |member: &[u8], score: f64| {
-            budget.try_reserve_element(member.len(), 2).then_some(())?;
+            charges.try_add_element(member.len(), 2).then_some(())?;
             (!score.is_nan() && zset.set(member, score).is_none()).then_some(())
         };
         match kind {
@@ -312,7 +327,8 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
                 (length as u64 <= STRING_BYTES_MAX as u64).then_some(())?;
                 // Reserve twice the length, because a decompressed field and its value may both be
                 // in memory.
-                self.budget.try_reserve_temporary(2 * length).then_some(())?;
+                self.charges.budget.try_reserve_temporary(2 * length).then_some(())?;
+                self.charges.work.add_bytes(length.saturating_mul(lzf::WORK_PER_BYTE));
                 lzf::decompress(packed, length).map(Cow::Owned)
             }
             Length::Special(_) => None,

@@ -12,10 +12,9 @@ use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::read::RdbDecoder;
+use super::read::{DecodeCharges, RdbDecoder};
 use super::write::{put_bytes, put_length, put_string};
 use super::{listpack, rdb_type};
-use crate::base::budget::Budget;
 use crate::base::number::{int_bytes, parse_int};
 use crate::base::stamp::{UnixMillis, WallOffset};
 use crate::types::{ConsumerGroup, NodeLimits, Stream, StreamEntry, StreamId};
@@ -176,7 +175,8 @@ pub(super) fn read_stream(
     let (mut stream, mut last_added) = (Stream::default(), StreamId::MIN);
     for _ in 0..reader.count()? {
         let first = decode_id(reader.string()?.as_ref().try_into().ok()?);
-        last_added = read_node(&mut stream, (first, last_added), &reader.string()?, reader.budget)?;
+        last_added =
+            read_node(&mut stream, (first, last_added), &reader.string()?, reader.charges)?;
     }
     let length = reader.count()?;
     let last = id(reader)?;
@@ -209,11 +209,12 @@ fn read_node(
     stream: &mut Stream,
     (first, mut last): (StreamId, StreamId),
     bytes: &[u8],
-    budget: &Budget,
+    charges: DecodeCharges<'_>,
 ) -> Option<StreamId> {
     type Element<'a> = Cow<'a, [u8]>;
     let mut entries = listpack::ListpackReader::new(bytes)?;
-    let mut next_element = || entries.next_entry()?;
+    let DecodeCharges { budget, work } = charges;
+    let mut next_element = || entries.next_entry()?.inspect(|_| work.visit(1));
     let number = |encoded: Element<'_>| parse_int(&encoded);
     let count = number(next_element()?)?.checked_add(number(next_element()?)?)?;
     let fields = usize::try_from(number(next_element()?)?).ok()?;
@@ -230,6 +231,7 @@ fn read_node(
         let mut elements: Vec<Element<'_>> = Vec::new();
         if flags.contains(EntryFlags::SAME_FIELDS) {
             expansions_left = expansions_left.checked_sub(1)?;
+            work.add_bytes(name_bytes);
             for name in &names {
                 elements.extend([name.clone(), next_element()?]);
             }
@@ -253,7 +255,7 @@ fn read_node(
             .try_reserve_temporary(2 * fields.iter().map(|element| element.len()).sum::<usize>())
             .then_some(())?;
         stream.add(id, &fields, core::mem::replace(&mut limits, NodeLimits::NONE));
-        budget.try_reserve_element(stored(stream).saturating_sub(before), 1).then_some(())?;
+        charges.try_add_element(stored(stream).saturating_sub(before), 1).then_some(())?;
     }
     entries.next_entry()?.is_none().then_some(last)
 }
@@ -271,12 +273,13 @@ fn read_group(
         _ => Some(reader.count()?).filter(|read| *read != ENTRIES_READ_UNKNOWN),
     };
     stream.metadata.group(&name).is_none().then_some(())?;
-    reader.budget.try_reserve_element(name.len() + RECORD_BYTES, 2).then_some(())?;
+    reader.charges.try_add_element(name.len() + RECORD_BYTES, 2).then_some(())?;
     let group = stream.metadata.add_group(&name, last, read);
     let (mut pending, mut owned) = (BTreeMap::new(), BTreeMap::new());
     for _ in 0..reader.count()? {
         let id = decode_id(reader.array()?);
-        reader.budget.try_reserve(4 * RECORD_BYTES).then_some(())?;
+        reader.charges.work.insert(1);
+        reader.charges.budget.try_reserve(4 * RECORD_BYTES).then_some(())?;
         pending.insert(id, (u64::from_le_bytes(reader.array()?), reader.count()?));
     }
     for _ in 0..reader.count()? {
@@ -286,7 +289,7 @@ fn read_group(
             _ => Some(seen),
         };
         stream.metadata.consumer(&group, &name).is_none().then_some(())?;
-        reader.budget.try_reserve_element(name.len() + RECORD_BYTES, 3).then_some(())?;
+        reader.charges.try_add_element(name.len() + RECORD_BYTES, 3).then_some(())?;
         let is_synthetic = name.is_empty() && seen == 0;
         let consumer = (!is_synthetic).then(|| {
             let mut consumer = stream.metadata.add_consumer(&group, &name, log_time(seen));

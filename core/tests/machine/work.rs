@@ -479,3 +479,36 @@ fn the_budget_of_a_transaction_grows_with_its_data() {
     };
     assert_eq!((rounds_with(1), rounds_with(20_000_000)), (0, 70));
 }
+
+/// Otherwise a script could decode a payload again and again for little more than its length.
+#[test]
+fn restore_counts_the_work_of_a_value_that_is_not_stored() {
+    const ELEMENTS: usize = 5000;
+    let mut world = lua_world();
+    let mut work = |is_valid: bool| {
+        let script = format!(
+            "return redis.pcall('RESTORE', 'copy', {}, redis.call('DUMP', KEYS[1]), 'ABSTTL')",
+            if is_valid { 1 } else { -1 }
+        );
+        [
+            format!("RPUSH key{}", numbered("", ELEMENTS)),
+            format!("SADD key{}", numbered("", ELEMENTS)),
+            format!("HSET key{}", numbered("", 2 * ELEMENTS)),
+            format!("ZADD key{}", numbered("", 2 * ELEMENTS)),
+            format!("XADD key *{}", numbered("", 2 * ELEMENTS)),
+            format!("JSON.SET key $ [{}0]", "0,".repeat(ELEMENTS)),
+        ]
+        .map(|create| {
+            world.query("DEL key");
+            world.query(&create);
+            let before = world.machine.work_instructions();
+            let command = ["EVAL", &script, "1", "key"].map(|arg| arg.as_bytes().to_vec());
+            assert_eq!(world.run(0, &[command.to_vec()]).replies()[0].starts_with('-'), !is_valid);
+            world.machine.work_instructions() - before
+        })
+    };
+    // An invalid TTL ends the command before it decodes the payload.
+    for (decoded, rejected) in work(true).into_iter().zip(work(false)) {
+        assert!(decoded > rejected + 8 * ELEMENTS as u64, "{decoded} and {rejected} instructions");
+    }
+}

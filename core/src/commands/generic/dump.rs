@@ -60,8 +60,8 @@ fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         return Err(ReplyError::from_static("ERR Invalid TTL value, must be >= 0"));
     }
     let now = tx.now_with_offset();
-    let value =
-        rdb::restore(payload, now.wall_offset, tx.view().budget()).map_err(PayloadError::error)?;
+    let value = rdb::restore(payload, now.wall_offset, tx.view().budget(), tx.view().work())
+        .map_err(PayloadError::error)?;
     let expires_at = match (ttl, absolute) {
         (0, _) => None,
         (at, true) => Some(at),

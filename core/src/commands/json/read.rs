@@ -1,5 +1,6 @@
 //! The JSON commands that only read.
 
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -121,8 +122,9 @@ fn print<'a>(
         return document.in_array(meter).map(Reply::bulk_owned);
     }
     let root = document.parse(meter)?;
-    let mut results = Vec::new();
-    for (text, path) in paths {
+    // The paths become the names of an object's members, which must be unique.
+    let (mut results, mut seen) = (Vec::new(), BTreeSet::new());
+    for (text, path) in paths.iter().filter(|(text, _)| seen.insert(*text)) {
         let matches = path.select(&root, meter)?;
         let mut copies = matches.iter().map(|found| found.node.copy(meter));
         let result = if is_legacy {
@@ -132,7 +134,7 @@ fn print<'a>(
         };
         results.push((String::from_utf8_lossy(text).into_owned(), result));
     }
-    let result = if results.len() == 1 { results.remove(0).1 } else { Node::Object(results) };
+    let result = if paths.len() == 1 { results.remove(0).1 } else { Node::Object(results) };
     if is_compact {
         return result.print(meter).map(Reply::bulk_owned);
     }

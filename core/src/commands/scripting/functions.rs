@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::kill;
+use crate::base::cost::Work;
 use crate::base::error::{ReplyError, Result};
 use crate::base::glob;
 use crate::base::number::parse_int;
@@ -329,9 +330,11 @@ fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
         ));
     };
-    let budget = tx.budget();
-    tx.load_libraries(payloads::restore(payload, &budget)?, policy)?;
-    Ok(Reply::Ok)
+    // `load_libraries` borrows the transaction while it decodes, so the work is added afterwards.
+    let (budget, work) = (tx.budget(), Work::default());
+    let loaded = tx.load_libraries(payloads::restore(payload, &budget, &work)?, policy);
+    tx.view().work().add_instructions(work.total_instructions());
+    loaded.map(|()| Reply::Ok)
 }
 
 fn stats<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
