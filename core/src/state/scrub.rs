@@ -89,9 +89,6 @@ impl Scrub {
                 spent += SLOT_BYTES;
                 continue;
             }
-            // Rarely accessed slots are not in the CPU cache, so prefetch the next ones.
-            database.slots().at(self.slot as u16 + 2).prefetch_addresses();
-            database.slots().at(self.slot as u16 + 1).prefetch_first_items();
             spent += SLOT_BYTES + self.read_slot(keyspace, budget)?;
         }
         Ok(false)

@@ -251,25 +251,25 @@ impl Decoder {
 /// commands, that argument is the key. The result is only a prefetching hint, and iteration stops
 /// at the first command that is not cheap to skip.
 pub(crate) fn likely_keys(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || take_name_and_key(&mut input).map(|[_, key]| key))
+    std::iter::from_fn(move || take_key(&mut input))
 }
 
-/// Consumes one multibulk from `input` and returns its name and first argument, which are empty if
+/// Consumes one multibulk from `input` and returns its first argument, which is empty if it is
 /// missing. Returns `None` if the command is incomplete or not cheap to skip.
 #[inline]
-pub(crate) fn take_name_and_key<'a>(input: &mut &'a [u8]) -> Option<[&'a [u8]; 2]> {
+fn take_key<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (count, mut at) = number_line(input, 1).filter(|_| input.starts_with(b"*"))?;
     let count = usize::try_from(count?).ok().filter(|count| *count <= PREFETCH_ARGS_MAX)?;
-    let mut args: [&[u8]; 2] = [&[]; 2];
+    let mut key: &[u8] = &[];
     for position in 0..count {
         let arg = short_bulk(input, at)?;
         at = arg.end + 2;
-        if let Some(slot) = args.get_mut(position) {
-            *slot = input.get(arg)?;
+        if position == 1 {
+            key = input.get(arg)?;
         }
     }
     *input = input.get(at..)?;
-    Some(args)
+    Some(key)
 }
 
 /// The fast path for the bulk string that begins at `at`. Returns the range of its content if it is

@@ -7,7 +7,7 @@ mod reply;
 mod skip_request;
 
 pub use decode::{Decoded, Decoder, RequestLimits};
-pub(crate) use decode::{TOO_LARGE, likely_keys, take_name_and_key};
+pub(crate) use decode::{TOO_LARGE, likely_keys};
 pub(crate) use encode::encoded_bytes_max;
 pub use encode::{encode, encode_command};
 pub use reply::{Frame, FrameReader, read_reply};

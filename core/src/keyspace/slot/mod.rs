@@ -39,8 +39,6 @@ pub(crate) const UNREADABLE: &str =
 
 /// The item size that prefetching assumes.
 const ITEM_BYTES_PREFETCHED: usize = 112;
-/// Roughly the number of cache misses that a CPU can have outstanding.
-const FIRST_ITEMS_PREFETCHED: usize = 16;
 
 /// The data of a slot other than its index.
 #[derive(Debug, Default)]
@@ -266,16 +264,6 @@ impl<'a> SlotRef<'a> {
             prefetch_prefix(self.group.arena.at(address), ITEM_BYTES_PREFETCHED);
             true
         });
-    }
-
-    /// Prefetches the first items, for a caller that scans the whole slot.
-    pub(crate) fn prefetch_first_items(self) {
-        for position in 0..self.len().min(FIRST_ITEMS_PREFETCHED) {
-            prefetch_prefix(
-                self.group.arena.at(self.index().address(position)),
-                ITEM_BYTES_PREFETCHED,
-            );
-        }
     }
 
     /// Prefetches the slot's digest and metadata, which writes also need.

@@ -193,9 +193,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let reader = self.reader.take().or_else(|| spare.take());
         let mut reader =
             reader.unwrap_or_else(|| Box::new(RequestReader::new(responder.config().limits())));
-        if let Some(request) = self.deferred.take() {
-            reader.push(request.bytes());
-        }
         let has_free_memory = client.account.budget().is_half_free();
         let bytes_max = if has_free_memory { READ_BYTES } else { FREE_INPUT_BYTES };
         answer_commands(client, &mut reader, responder, bytes_max);

@@ -35,7 +35,7 @@ pub(super) enum ReadReason {
 }
 
 /// Takes the shared spare reader, or creates a new one.
-pub(super) fn acquire_reader(event_loop: &SharedEventLoop) -> Box<RequestReader> {
+fn acquire_reader(event_loop: &SharedEventLoop) -> Box<RequestReader> {
     let mut event_loop = event_loop.borrow_mut();
     event_loop
         .buffers

@@ -23,15 +23,15 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::prefetch::PREFETCHED_KEYS_MAX;
+use steadfast_core::commands;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::yield_now;
 
 pub(super) use busy::ConnectionSet;
 
-use input::{ReadReason, acquire_reader, discard, reject_request};
+use input::{ReadReason, discard, reject_request};
 use reader::RequestReader;
 
-use super::prefetch::{DeferredRead, PrefetchBatch, reads_key};
 use super::{EventLoop, SharedEventLoop};
 use crate::client::session::REPLY_BLOCK_BYTES;
 use crate::client::{Client, READ_BYTES};
@@ -55,16 +55,10 @@ const ARGUMENTS_INLINE: usize = 8;
 pub(super) struct Buffers {
     /// The input buffer shared by all connections that have no unread input.
     spare_reader: Option<Box<RequestReader>>,
-    lookahead: PrefetchBatch,
     is_output_held: bool,
 }
 
 impl Buffers {
-    /// Returns the keys to prefetch for deferred reads.
-    pub(super) const fn lookahead(&mut self) -> &mut PrefetchBatch {
-        &mut self.lookahead
-    }
-
     /// Whether a connection is holding back replies while it waits for a write that has not been
     /// proposed yet. Such a write must not be delayed for batching.
     pub(super) const fn is_output_held(&self) -> bool {
@@ -108,9 +102,6 @@ struct Connection<S> {
     traffic: Rc<Traffic>,
     /// Input that has not been run yet, if there is any.
     reader: Option<Box<RequestReader>>,
-    /// A read that is deferred so that its key can be prefetched together with those of other
-    /// connections.
-    deferred: Option<DeferredRead>,
     /// How many times the current output has been held back.
     holds: u32,
     /// Whether the peer has closed its sending side.
@@ -130,16 +121,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         client: Rc<Client>,
         traffic: Rc<Traffic>,
     ) -> Self {
-        Self {
-            event_loop,
-            client,
-            stream,
-            traffic,
-            reader: None,
-            deferred: None,
-            holds: 0,
-            ended: false,
-        }
+        Self { event_loop, client, stream, traffic, reader: None, holds: 0, ended: false }
     }
 
     /// Returns `Break` when the connection ends, and `Continue` when the task should yield to all
@@ -155,8 +137,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     fn poll_commands(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         loop {
-            let was_deferred = self.resume_deferred();
-            let fresh = !was_deferred && self.client.replies.borrow().output_bytes() == 0;
+            let fresh = self.client.replies.borrow().output_bytes() == 0;
             let is_stalled = self.run_commands();
             if self.exceeds_output_limit() {
                 // the client is not reading its replies, or has missed messages
@@ -204,17 +185,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 // this task is woken when the socket is writable or a reply slot is filled
                 return Poll::Pending;
             }
-            let is_idle = !has_pending
-                && drained
-                && self.reader.as_ref().is_none_or(|reader| reader.is_empty());
             match self.read(
                 context,
                 if open { ReadReason::NextRequest } else { ReadReason::RestOfPipeline },
             ) {
-                Poll::Ready(Ok(true)) if is_idle && self.try_defer_input() => {
-                    context.waker().wake_by_ref();
-                    return Poll::Pending;
-                }
                 Poll::Ready(Ok(true)) => {}
                 Poll::Ready(Ok(false)) => self.ended = true,
                 Poll::Ready(Err(_)) => return Poll::Ready(Break(())),
@@ -249,31 +223,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Returns the size of the unprocessed input, in bytes.
     fn unread(&self) -> usize {
         self.reader.as_ref().map_or(0, |reader| reader.usage().0)
-    }
-
-    /// Defers input that has not been decoded yet, if prefetching is worthwhile
-    /// (`event_loop/prefetch.rs`). Returns whether it was deferred.
-    fn try_defer_input(&mut self) -> bool {
-        let Some(reader) = &mut self.reader else { return false };
-        self.deferred = self.event_loop.borrow_mut().try_defer_read(&self.client, reader.unread());
-        if self.deferred.is_some() {
-            reader.start = reader.filled;
-            self.release_reader();
-        }
-        self.deferred.is_some()
-    }
-
-    /// Moves the deferred request back into the input buffer. Returns whether there was one.
-    fn resume_deferred(&mut self) -> bool {
-        let Some(request) = &self.deferred else { return false };
-        {
-            let EventLoop { buffers, replica, .. } = &mut *self.event_loop.borrow_mut();
-            buffers.lookahead.prefetch(replica.machine());
-        }
-        let reader = self.reader.get_or_insert_with(|| acquire_reader(&self.event_loop));
-        reader.push(request.bytes());
-        self.deferred = None;
-        true
     }
 
     /// Runs the complete commands in the input. Returns true if a command had to wait because the
@@ -488,6 +437,13 @@ fn run_unless_held(
     true
 }
 
+/// Whether a command looks up its key as soon as it arrives. A write looks up its key only when it
+/// is applied.
+fn reads_key(argv: &[&[u8]]) -> bool {
+    let [name, [_, ..], ..] = argv else { return false };
+    commands::lookup(name).is_some_and(|spec| !spec.handler.is_write())
+}
+
 /// Calls `work` with a command's argv. Does not allocate for short commands.
 fn with_argv<T>(input: &[u8], ranges: &[Range<usize>], work: impl FnOnce(&[&[u8]]) -> T) -> T {
     let arg = |range: &Range<usize>| &input[range.clone()];
@@ -511,11 +467,7 @@ mod tests {
     use std::task::{Wake, Waker};
 
     use steadfast_core::base::reply::Reply;
-    use steadfast_core::base::stamp::{Stamp, UnixMillis};
-    use steadfast_core::entry;
-
-    use steadfast_replication::api::{DriverEvent, Status};
-    use steadfast_replication::types::CommittedEntry;
+    use steadfast_replication::api::Status;
     use tokio::io::{DuplexStream, ReadBuf, duplex};
     use tokio::sync::mpsc;
 
@@ -524,7 +476,6 @@ mod tests {
     use crate::config::Config;
     use crate::env::Env;
     use crate::event_loop::group_commit;
-    use crate::event_loop::prefetch::KEYS_MIN;
     use crate::os::SystemClock;
     use crate::replica::{Origin, RaftHandle};
     use crate::resp::Protocol;
@@ -603,49 +554,6 @@ mod tests {
                 polls += 1;
             }
             assert_eq!(String::from_utf8_lossy(buffer.filled()), expected);
-        }
-    }
-
-    /// Returns an event loop with enough keys for reads to be deferred. Each key's value is its
-    /// name.
-    fn event_loop_with_keys() -> Shared {
-        let (event_loop, mut batch) = (new_event_loop(), Vec::new());
-        for key in (1000..).take(KEYS_MIN).map(|key| key.to_string().into_bytes()) {
-            entry::push_command(&mut batch, 1, UnixMillis(u64::MAX), 0, &[b"SET", &key, &key]);
-        }
-        let ops = [
-            entry::encode_register(2, 1, ""),
-            entry::encode_proposal(2, 1, 1, entry::BatchPart::Whole, &batch),
-        ];
-        let entry = entry::encode_entry(Stamp::default(), ops.iter().map(Vec::as_slice));
-        let entries = vec![CommittedEntry { index: 1, term: 1, payload: entry.into() }];
-        event_loop.borrow_mut().handle_event(DriverEvent::Apply { entries });
-        event_loop.borrow().replica.status().set_sole_voter(true);
-        event_loop
-    }
-
-    /// Each deferred read is answered before later requests, and holds no input buffer while it
-    /// waits.
-    #[test]
-    fn deferred_reads_keep_their_order() {
-        let (event_loop, context) =
-            (event_loop_with_keys(), &mut Context::from_waker(Waker::noop()));
-        let get = |key: usize| format!("*2\r\n$3\r\nGET\r\n$4\r\n{key}\r\n");
-        let mut all: Vec<_> = (1000..1040).map(|key| (key, connect(&event_loop))).collect();
-        for (key, (connection, peer)) in &mut all {
-            assert!(Pin::new(peer).poll_write(context, get(*key).as_bytes()).is_ready());
-            assert!(connection.poll(context).is_pending());
-            assert!(connection.deferred.is_some() && connection.reader.is_none());
-        }
-        for (key, conn) in &mut all {
-            assert_eq!(
-                exchange(conn, get(2000).as_bytes()),
-                format!("$4\r\n{key}\r\n$4\r\n2000\r\n")
-            );
-            // A request that arrives in chunks stays with the decoder that started it.
-            let request = get(*key);
-            let (front, back) = request.as_bytes().split_at(*key % request.len());
-            assert_eq!(exchange(conn, front) + &exchange(conn, back), format!("$4\r\n{key}\r\n"));
         }
     }
 

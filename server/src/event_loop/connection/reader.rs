@@ -1,7 +1,5 @@
 //! A connection's input buffer and its memory accounting.
 
-use tokio::io::ReadBuf;
-
 use crate::client::READ_BYTES;
 use crate::resp::{Decoder, Discard, RequestLimits};
 
@@ -54,13 +52,6 @@ impl RequestReader {
             self.input.resize(self.filled + spare_capacity, 0);
         }
         &mut self.input[self.filled..]
-    }
-
-    /// Appends a short request that was read earlier.
-    #[inline]
-    pub(super) fn push(&mut self, request: &[u8]) {
-        ReadBuf::new(self.spare_capacity()).put_slice(request);
-        self.filled += request.len();
     }
 
     /// Returns the number of unread bytes and the free space after them.
