@@ -7,7 +7,7 @@ use super::rdb_type;
 use super::read::RdbDecoder;
 use super::write::{put_bytes, put_length};
 use crate::base::meter::Meter;
-use crate::types::json::{Json, Node};
+use crate::types::json::Json;
 
 /// The name `ReJSON-RL` in the upper 54 bits, with 6 bits per character. The lower 10 bits of a
 /// module type's id are the version of its encoding.
@@ -35,5 +35,5 @@ pub(super) fn read_json(decoder: &mut RdbDecoder<'_, '_>) -> Option<Json> {
     (is_json_module_type(decoder.count()?) && decoder.count()? == PART_STRING).then_some(())?;
     let text = decoder.string()?;
     let meter = &Meter::new(decoder.charges.budget, decoder.charges.work);
-    Json::new(&Node::parse(&text, meter).ok()?, meter).ok()
+    Json::from_dump(&text, meter).ok()
 }

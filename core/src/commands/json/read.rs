@@ -80,6 +80,7 @@ pub(super) fn get<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> 
             b"INDENT" => style.indent = args.bytes()?,
             b"NEWLINE" => style.newline = args.bytes()?,
             b"SPACE" => style.space = args.bytes()?,
+            b"FORMAT" if args.has_more() => args.choice("format", &[("STRING", ())])?,
             b"NOESCAPE" => {} // only the escapes that JSON requires are ever used
             _ => paths.push((arg, JsonPath::parse(arg, meter)?)),
         }

@@ -23,15 +23,37 @@ use crate::base::meter::Meter;
 
 /// The maximum length of a document's text.
 const DOCUMENT_BYTES_MAX: usize = 64 << 20;
+/// The maximum number of values and names. With this limit, one command can parse and print any
+/// document within its work limit.
+const NODES_MAX: usize = 8_000_000;
 /// The maximum nesting of arrays and objects. `serde_json` does not parse deeper documents.
 const DEPTH_MAX: usize = 127;
 
 const TOO_LARGE: ReplyError = ReplyError::from_static(
-    "ERR the JSON document would be larger than 64 MB; it was not changed. Split it into several keys",
+    "ERR the JSON document would be larger than 64 MB, or have more than 8 million values and \
+     names; it was not changed. Split it into several keys",
 );
 const TOO_DEEP: ReplyError = ReplyError::from_static(
     "ERR the JSON document would have more than 127 levels of nesting; it was not changed",
 );
+
+/// Checks the size of a JSON text, and returns an upper bound on the number of its values and names.
+fn check_size(text: &[u8]) -> Result<usize> {
+    if text.len() > DOCUMENT_BYTES_MAX {
+        return Err(TOO_LARGE);
+    }
+    let (mut nodes, mut is_in_string, mut bytes) = (1, false, text.iter());
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => drop(bytes.next()),
+            // Each name, and each value except the root, follows one of these bytes.
+            b',' | b':' | b'[' | b'{' => nodes += usize::from(!is_in_string),
+            _ => {}
+        }
+    }
+    if nodes > NODES_MAX { Err(TOO_LARGE) } else { Ok(nodes) }
+}
 
 /// A JSON document, as compact text.
 #[derive(Clone, Debug)]
@@ -53,11 +75,18 @@ impl Json {
             return Err(TOO_DEEP);
         }
         let text = root.print(meter)?;
-        if text.len() > DOCUMENT_BYTES_MAX {
-            return Err(TOO_LARGE);
-        }
+        check_size(&text)?;
         meter.allocate(text.len())?;
         Ok(Self(text.into()))
+    }
+
+    /// Validates the text of a dumped document, and stores it unchanged.
+    ///
+    /// # Errors
+    /// The same as for [`Node::parse`].
+    pub(crate) fn from_dump(text: &[u8], meter: &Meter<'_>) -> Result<Self> {
+        Node::validate(text, meter)?;
+        meter.allocate(text.len()).map(|()| Self(text.into()))
     }
 
     pub(crate) fn text(&self) -> &[u8] {

@@ -13,7 +13,7 @@ use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Number;
 
-use super::{DOCUMENT_BYTES_MAX, TOO_DEEP, TOO_LARGE};
+use super::{TOO_DEEP, check_size};
 use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
 
@@ -51,19 +51,17 @@ impl Node {
     /// # Errors
     /// The text is invalid, too large or too deep, or `meter` is exhausted.
     pub(crate) fn parse(text: &[u8], meter: &Meter<'_>) -> Result<Self> {
-        if text.len() > DOCUMENT_BYTES_MAX {
-            return Err(TOO_LARGE);
-        }
-        // Each node and each name follows one of these bytes. So this is an upper bound.
-        let nodes =
-            1 + text.iter().filter(|byte| matches!(byte, b',' | b':' | b'[' | b'{')).count();
+        let nodes = check_size(text)?;
         meter.allocate(text.len() + nodes * NODE_BYTES)?;
         meter.spend(text.len() * WORK_PER_BYTE + nodes * WORK_PER_NODE)?;
-        serde_json::from_slice(text).map_err(|error| match format!("ERR invalid JSON: {error}") {
-            // The library has no other way to tell this error from a syntax error.
-            message if message.contains("recursion limit") => TOO_DEEP,
-            message => ReplyError::new(message),
-        })
+        serde_json::from_slice(text).map_err(|error| parse_error(&error))
+    }
+
+    /// Like [`Self::parse`], but does not build the tree, which can be 30 times as large as the text.
+    pub(super) fn validate(text: &[u8], meter: &Meter<'_>) -> Result<()> {
+        meter.spend(text.len() * WORK_PER_BYTE + check_size(text)? * WORK_PER_NODE)?;
+        meter.temporarily(|| meter.allocate(text.len()))?; // for the longest string
+        serde_json::from_slice(text).map(|Discarded| ()).map_err(|error| parse_error(&error))
     }
 
     /// Returns the compact text of the node.
@@ -244,6 +242,14 @@ impl Node {
     }
 }
 
+fn parse_error(error: &serde_json::Error) -> ReplyError {
+    match format!("ERR invalid JSON: {error}") {
+        // The library has no other way to tell this error from a syntax error.
+        message if message.contains("recursion limit") => TOO_DEEP,
+        message => ReplyError::new(message),
+    }
+}
+
 fn by_name(members: &[(String, Node)]) -> BTreeMap<&str, &Node> {
     members.iter().map(|(name, value)| (name.as_str(), value)).collect()
 }
@@ -282,11 +288,24 @@ impl Serialize for Node {
 
 impl<'de> Deserialize<'de> for Node {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(NodeVisitor)
+        deserializer.deserialize_any(NodeVisitor { keeps_contents: true })
     }
 }
 
-struct NodeVisitor;
+/// A value that was parsed and dropped. `serde::de::IgnoredAny` would not check its depth, its
+/// numbers or its UTF-8.
+struct Discarded;
+
+impl<'de> Deserialize<'de> for Discarded {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(NodeVisitor { keeps_contents: false }).map(|_| Self)
+    }
+}
+
+struct NodeVisitor {
+    /// If false, strings, arrays and objects are parsed but yield `Node::Null`.
+    keeps_contents: bool,
+}
 
 impl<'de> Visitor<'de> for NodeVisitor {
     type Value = Node;
@@ -316,10 +335,14 @@ impl<'de> Visitor<'de> for NodeVisitor {
     }
 
     fn visit_str<E>(self, text: &str) -> Result<Node, E> {
-        Ok(Node::String(text.into()))
+        Ok(if self.keeps_contents { Node::String(text.into()) } else { Node::Null })
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Node, A::Error> {
+        if !self.keeps_contents {
+            while access.next_element::<Discarded>()?.is_some() {}
+            return Ok(Node::Null);
+        }
         let mut elements = Vec::new();
         while let Some(element) = access.next_element()? {
             elements.push(element);
@@ -329,6 +352,10 @@ impl<'de> Visitor<'de> for NodeVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Node, A::Error> {
+        if !self.keeps_contents {
+            while access.next_entry::<Discarded, Discarded>()?.is_some() {}
+            return Ok(Node::Null);
+        }
         let mut members = Vec::new();
         while let Some(member) = access.next_entry()? {
             members.push(member);

@@ -15,8 +15,6 @@ use crate::base::meter::Meter;
 use crate::base::number::parse_int;
 
 const PATH_BYTES_MAX: usize = 16 << 10;
-/// An upper bound on the memory of a parsed path, per byte of its text.
-const MEMORY_PER_BYTE: usize = 64;
 
 /// A parsed path.
 #[derive(Debug)]
@@ -67,13 +65,16 @@ pub(super) enum Operand {
 }
 
 impl JsonPath {
+    /// An upper bound on the memory of a parsed path, in bytes per byte of its text.
+    pub(crate) const MEMORY_PER_BYTE: usize = 128;
+
     /// Parses a path.
     ///
     /// # Errors
     /// The path is invalid, too long or too deep, or `meter` is exhausted.
     pub(crate) fn parse(text: &[u8], meter: &Meter<'_>) -> Result<Self> {
         let mut cursor = Cursor::new(text, "JSON path", PATH_BYTES_MAX)?;
-        meter.allocate(MEMORY_PER_BYTE * text.len())?;
+        meter.allocate(Self::MEMORY_PER_BYTE * text.len())?;
         let is_legacy = !matches!(text, [b'$'] | [b'$', b'.' | b'[', ..]);
         let mut segments = Vec::new();
         match text {
@@ -133,6 +134,7 @@ impl Segment {
         let selector = match cursor.take_while(|byte| !ends.contains(&byte)) {
             b"" => return Err(cursor.error("expected a name")),
             b"*" => Selector::All,
+            [.., b'(', b')'] => return Err(cursor.error("functions are not supported")),
             name => Selector::Name(
                 String::from_utf8(name.into()).map_err(|_| cursor.error("invalid UTF-8"))?,
             ),

@@ -138,35 +138,31 @@ impl<'n> Selection<'n, '_> {
             Condition::Any(conditions) => any_is(conditions, true)?,
             Condition::All(conditions) => !any_is(conditions, false)?,
             Condition::Not(inner) => !self.holds(inner, node)?,
-            Condition::Exists(operand) => {
-                self.value(operand, node)?.is_some_and(|found| match operand {
-                    Operand::Literal(_) => *found != Node::Bool(false),
-                    _ => true,
-                })
-            }
+            Condition::Exists(Operand::Literal(literal)) => *literal != Node::Bool(false),
+            Condition::Exists(path) => !self.values(path, node)?.is_empty(),
             Condition::Compare(left, orders, right) => {
-                match (self.value(left, node)?, self.value(right, node)?) {
-                    (Some(left), Some(right)) => {
-                        self.meter.spend(left.used_bytes() + right.used_bytes())?;
-                        compare(left, right).is_some_and(|order| orders.contains(&order))
+                let (left, right) = (self.values(left, node)?, self.values(right, node)?);
+                for (one, other) in left.iter().flat_map(|it| core::iter::repeat(it).zip(&right)) {
+                    self.meter.spend(one.node.used_bytes() + other.node.used_bytes())?;
+                    if compare(one.node, other.node).is_some_and(|order| orders.contains(&order)) {
+                        return Ok(true);
                     }
-                    _ => false,
                 }
+                false
             }
         })
     }
 
-    /// Returns a literal, or the first node that a path selects.
-    fn value<'o>(&self, operand: &'o Operand, node: &'n Node) -> Result<Option<&'o Node>>
+    /// Returns a literal, or the nodes that a path selects.
+    fn values<'o>(&self, operand: &'o Operand, node: &'n Node) -> Result<Vec<Match<'o>>>
     where
         'n: 'o,
     {
-        let matches = match operand {
-            Operand::Literal(literal) => return Ok(Some(literal)),
-            Operand::Relative(segments) => self.follow(segments, node)?,
-            Operand::Absolute(segments) => self.follow(segments, self.root)?,
-        };
-        Ok(matches.first().map(|found| found.node))
+        match operand {
+            Operand::Literal(literal) => Ok(vec![Match { node: literal, location: Vec::new() }]),
+            Operand::Relative(segments) => self.follow(segments, node),
+            Operand::Absolute(segments) => self.follow(segments, self.root),
+        }
     }
 }
 
