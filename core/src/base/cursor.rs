@@ -106,6 +106,11 @@ impl<'a> Cursor<'a> {
         self.next_byte().map(|_| Some(text)).ok_or_else(|| self.error("a quote is not closed"))
     }
 
+    /// Returns the byte before the current position.
+    pub(crate) fn previous(&self) -> Option<u8> {
+        self.text[..self.offset].last().copied()
+    }
+
     /// Enters a level of nesting. Call [`Self::leave`] at its end.
     pub(crate) fn enter(&mut self) -> Result<()> {
         self.depth += 1;

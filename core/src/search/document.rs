@@ -114,6 +114,17 @@ impl Content {
         )
     }
 
+    /// Returns the work of calling [`Self::values`], which steps over all earlier fields.
+    pub(super) const fn lookup_work(field: usize) -> usize {
+        VISIT + 8 * field
+    }
+
+    /// Returns the number of words and values. Each needs about one posting.
+    pub(super) fn term_count(&self) -> usize {
+        let fields = PackedIter::from_rank(&self.values, 0);
+        self.word_count + fields.flat_map(|values| PackedIter::from_rank(values, 0)).count()
+    }
+
     pub(super) fn vector(&self, field: &VectorField) -> Option<&[f32]> {
         self.vector_slot(field).filter(|vector| !vector[0].is_nan())
     }

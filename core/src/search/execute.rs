@@ -4,13 +4,13 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Range;
 
-use super::document::{Document, stored_number};
+use super::document::{Content, Document, stored_number};
 use super::index::{Index, Totals};
 use super::query::{Filter, Query, Term};
 use super::scalar::Scalar;
 use super::schema::{FieldFlags, FieldKind};
 use super::text::{Pattern, lower_case};
-use crate::base::cost::{SEARCH, VISIT};
+use crate::base::cost::SEARCH;
 use crate::base::error::Result;
 use crate::base::meter::Meter;
 use crate::base::prefetch::prefetch;
@@ -18,7 +18,7 @@ use crate::base::prefetch::prefetch;
 /// The memory that a search needs per candidate, in bytes.
 const CANDIDATE_BYTES: usize = 16;
 /// How many vectors ahead the nearest-neighbor search prefetches.
-const PREFETCH_DISTANCE: usize = 2;
+const PREFETCH_DISTANCE: usize = 4;
 
 /// The view of one index that a client has.
 pub(crate) struct Searcher<'i, 'c> {
@@ -105,7 +105,7 @@ impl<'i> Searcher<'i, '_> {
     fn documents_of(&self, ranks: Option<&[Range<usize>]>) -> Result<Vec<&'i Document>> {
         let Some(ranks) = ranks else {
             self.meter.allocate(CANDIDATE_BYTES * self.index.documents().len())?;
-            return Ok(self.index.documents().collect());
+            return Ok(self.index.documents().inspect(|document| prefetch(*document)).collect());
         };
         self.meter.allocate(CANDIDATE_BYTES * count(ranks))?;
         self.meter.spend(SEARCH * count(ranks))?;
@@ -197,7 +197,7 @@ impl<'i> Searcher<'i, '_> {
             _ if keeps_case => Scalar::Text(value.into()),
             _ => Scalar::Text(lower_case(value)),
         };
-        self.meter.spend(VISIT * documents.len())?;
+        self.meter.spend(2 * Content::lookup_work(field) * documents.len())?;
         // One reservation, because a failed one must be the same on every replica.
         self.meter.allocate(documents.iter().filter_map(first).map(<[u8]>::len).sum())?;
         Ok(documents

@@ -6,12 +6,14 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::document::{Content, Document};
+use super::limits::UpdateLimits;
 use super::schema::{FieldKind, Schema};
 use super::source::Source;
-use crate::base::budget::Budget;
 use crate::base::cost::{EXCESS_MAX, Work};
 use crate::base::error::Result;
+use crate::base::key_hash::SLOTS;
 use crate::base::meter::Meter;
+use crate::keyspace::Location;
 use crate::types::value::ItemRef;
 use crate::types::{FreeQueue, Tree};
 
@@ -28,8 +30,29 @@ const PATH_WORK_PER_BYTE: u64 = 1024;
 
 type DocumentId = u64;
 
-/// A position in the keys of database 0: a slot, and a position in that slot.
-pub(crate) type KeyPosition = (u16, usize);
+/// The progress of indexing the keys that existed before an index.
+///
+/// Within a slot, the backfill runs from the last key to the first. A deletion moves the last key
+/// into the gap, so it can remove a key from the indexed part but never add one. Expiry and eviction
+/// therefore need no memory.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Backfill {
+    /// All earlier slots are indexed.
+    pub(crate) slot: u16,
+    /// The number of positions at the start of `slot` that are not indexed.
+    pub(crate) keys_left: usize,
+}
+
+impl Backfill {
+    /// Returns a backfill that has indexed only the slots before `slot`, or `None` if it is complete.
+    pub(crate) fn at_slot(slot: u16) -> Option<Self> {
+        (usize::from(slot) < SLOTS).then_some(Self { slot, keys_left: u32::MAX as usize })
+    }
+
+    const fn has_passed(self, Location { slot, position, .. }: Location) -> bool {
+        slot < self.slot || slot == self.slot && position >= self.keys_left
+    }
+}
 
 /// Totals over the documents of an index.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,8 +79,8 @@ impl Totals {
 #[derive(Debug)]
 pub(crate) struct Index {
     schema: Rc<Schema>,
-    /// While the backfill runs, the index covers only the keys before this position.
-    backfill: Option<KeyPosition>,
+    /// While the backfill runs, the index covers only the keys that it has passed.
+    backfill: Option<Backfill>,
     ids: BTreeMap<Rc<[u8]>, DocumentId>,
     documents: BTreeMap<DocumentId, Document>,
     next_id: DocumentId,
@@ -68,7 +91,7 @@ pub(crate) struct Index {
 
 impl Index {
     /// Creates an index without documents.
-    pub(crate) fn new(schema: Rc<Schema>, backfill: Option<KeyPosition>) -> Self {
+    pub(crate) fn new(schema: Rc<Schema>, backfill: Option<Backfill>) -> Self {
         Self {
             schema,
             backfill,
@@ -84,17 +107,22 @@ impl Index {
         &self.schema
     }
 
-    /// Returns the position of the next key to index, or `None` if the backfill is complete.
-    pub(crate) const fn backfill(&self) -> Option<KeyPosition> {
+    /// Returns the progress of the backfill, or `None` if it is complete.
+    pub(crate) const fn backfill(&self) -> Option<Backfill> {
         self.backfill
     }
 
-    pub(super) const fn set_backfill(&mut self, position: Option<KeyPosition>) {
+    pub(super) const fn set_backfill(&mut self, position: Option<Backfill>) {
         self.backfill = position;
     }
 
     pub(crate) const fn totals(&self) -> Totals {
         self.totals
+    }
+
+    /// Returns the estimated memory of the index, in bytes.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.schema.used_bytes as u64 + self.totals.used_bytes
     }
 
     /// Returns the totals over the documents whose keys `includes` accepts.
@@ -121,11 +149,11 @@ impl Index {
         self.documents.values()
     }
 
-    /// Returns whether the index must have a document for the item at `position`.
-    pub(super) fn covers(&self, item: &ItemRef<'_>, position: KeyPosition) -> bool {
+    /// Returns whether the index must have a document for the item at `location`.
+    pub(super) fn covers(&self, item: &ItemRef<'_>, location: Location) -> bool {
         item.record.value.type_name() == self.schema.key_type
             && self.schema.has_prefix_of(item.key)
-            && self.backfill.is_none_or(|next| position < next)
+            && self.backfill.is_none_or(|backfill| backfill.has_passed(location))
     }
 
     /// Records a key's new deadline. Returns false if the index has no document for the key.
@@ -137,14 +165,16 @@ impl Index {
     /// Adds or replaces the document for an item, whose value is `source`.
     ///
     /// # Errors
-    /// The budget is exceeded. The key's document is then outdated or missing.
+    /// A limit is exceeded. The key's document is then outdated or missing.
     pub(super) fn put(
         &mut self,
         item: &ItemRef<'_>,
         source: &Source<'_>,
-        (budget, work): (&Budget, &Work),
+        limits: &UpdateLimits<'_>,
     ) -> Result<()> {
-        let (content, content_bytes) = budget.temporarily(|| self.extract(source, (budget, work)));
+        let UpdateLimits { budget, work, .. } = limits;
+        let (content, content_bytes) = budget.temporarily(|| self.extract(source, limits));
+        limits.check_work()?;
         let own_bytes = DOCUMENT_BYTES + item.key.len() + content_bytes;
         budget.reserve(own_bytes)?;
         work.insert(2);
@@ -167,7 +197,7 @@ impl Index {
         } else {
             self.remove(item.key, work);
             self.next_id += 1;
-            document.used_bytes += self.add_postings(self.next_id, &document, (budget, work))?;
+            document.used_bytes += self.add_postings(self.next_id, &document, limits)?;
             self.ids.insert(Rc::clone(&document.key), self.next_id);
             self.next_id
         };
@@ -177,13 +207,12 @@ impl Index {
     }
 
     /// Returns the indexed fields of a value if they are valid, and the memory to charge for them.
-    fn extract(
-        &self,
-        source: &Source<'_>,
-        (budget, work): (&Budget, &Work),
-    ) -> (Option<Content>, usize) {
+    fn extract(&self, source: &Source<'_>, limits: &UpdateLimits<'_>) -> (Option<Content>, usize) {
+        let UpdateLimits { budget, work, .. } = limits;
         let work_max = match source {
-            Source::Hash(_) => u64::MAX,
+            // The write fails instead of leaving the hash out, because the expiry of a field could
+            // otherwise add the hash to the index.
+            Source::Hash(_) => limits.work_left(),
             Source::Json(json, _) => {
                 EXCESS_MAX.min(PATH_WORK + PATH_WORK_PER_BYTE * json.text().len() as u64)
             }
@@ -218,32 +247,34 @@ impl Index {
         self.totals.count(&document, false);
     }
 
-    /// Returns the bytes that the new postings use. Adds none if the budget is exceeded.
+    /// Returns the bytes that the new postings use. Adds none if a limit is exceeded.
     fn add_postings(
         &mut self,
         id: DocumentId,
         document: &Document,
-        (budget, work): (&Budget, &Work),
+        limits: &UpdateLimits<'_>,
     ) -> Result<u64> {
+        let UpdateLimits { budget, work, .. } = limits;
+        work.insert(document.content.as_ref().map_or(0, Content::term_count));
+        limits.check_work()?;
         let mut used_bytes = 0;
-        let added =
-            self.for_each_posting(id, document, work, &mut |postings, rank, posting, exists| {
-                if !exists {
-                    budget.reserve(posting.len() + POSTING_BYTES)?;
-                    used_bytes += (posting.len() + POSTING_BYTES) as u64;
-                    postings.insert(rank, posting);
-                }
-                Ok(())
-            });
+        let added = self.for_each_posting(id, document, &mut |postings, rank, posting, exists| {
+            if !exists {
+                budget.reserve(posting.len() + POSTING_BYTES)?;
+                used_bytes += (posting.len() + POSTING_BYTES) as u64;
+                postings.insert(rank, posting);
+            }
+            Ok(())
+        });
         added.inspect_err(|_| self.remove_postings(id, document, work)).map(|()| used_bytes)
     }
 
     fn remove_postings(&mut self, id: DocumentId, document: &Document, work: &Work) {
-        let removed =
-            self.for_each_posting(id, document, work, &mut |postings, rank, _, exists| {
-                postings.remove_range(rank, rank + usize::from(exists), &mut |_| {});
-                Ok(())
-            });
+        work.insert(document.content.as_ref().map_or(0, Content::term_count));
+        let removed = self.for_each_posting(id, document, &mut |postings, rank, _, exists| {
+            postings.remove_range(rank, rank + usize::from(exists), &mut |_| {});
+            Ok(())
+        });
         removed.expect("removing a posting cannot fail");
     }
 
@@ -252,13 +283,11 @@ impl Index {
         &mut self,
         id: DocumentId,
         document: &Document,
-        work: &Work,
         visit: PostingVisitor<'_>,
     ) -> Result<()> {
         let Some(content) = &document.content else { return Ok(()) };
         let Self { schema, postings, .. } = self;
         content.for_each_term(schema, &mut |field, term| {
-            work.insert(1);
             let posting = Self::posting(schema, field, term, id);
             let (rank, found) = postings.seek(&posting);
             let exists = found == Some(&posting[..]);

@@ -3,38 +3,22 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
-use super::index::{Index, KeyPosition};
+use super::index::{Backfill, Index};
+use super::limits::UpdateLimits;
 use super::source::Source;
 use crate::base::budget::Budget;
-use crate::base::cost::Work;
+use crate::base::cost::VISIT;
 use crate::base::error::Result;
-use crate::base::key_hash::SLOTS;
 use crate::base::meter::Meter;
 use crate::keyspace::changed_keys::{INDEXED_DB, KeyChange};
 use crate::keyspace::{Keyspace, Location};
 use crate::types::value::ItemRef;
-
-/// The estimated memory of an empty index, and of each of its fields.
-const INDEX_BYTES: u64 = 1024;
-const FIELD_BYTES: u64 = 256;
-/// The estimated memory of a parsed path, per byte of its text.
-const PATH_BYTES_PER_BYTE: u64 = 16;
 
 /// The indexes, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Indexes {
     all: BTreeMap<Box<[u8]>, Index>,
     used_bytes: u64,
-}
-
-impl Index {
-    /// Returns the estimated memory of the index, in bytes.
-    pub(crate) fn used_bytes(&self) -> u64 {
-        let fields = self.schema().fields.iter();
-        let fields =
-            fields.map(|it| FIELD_BYTES + PATH_BYTES_PER_BYTE * it.identifier.len() as u64);
-        INDEX_BYTES + fields.sum::<u64>() + self.totals().used_bytes
-    }
 }
 
 impl Indexes {
@@ -44,6 +28,11 @@ impl Indexes {
 
     pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.all.keys().map(|name| &**name)
+    }
+
+    /// Returns the total number of prefixes of all indexes.
+    pub(crate) fn prefix_count(&self) -> usize {
+        self.all.values().map(|index| index.schema().prefixes.len()).sum()
     }
 
     /// Returns the estimated memory of all indexes, in bytes. It is 0 only if there is no index.
@@ -77,16 +66,15 @@ impl Indexes {
     /// Makes every index agree with the current state of a key.
     ///
     /// # Errors
-    /// The budget is exceeded, or `is_late` has returned true. The key must then be updated again
-    /// after the rollback.
+    /// A limit is exceeded. The key must then be updated again after the rollback.
     pub(crate) fn update(
         &mut self,
         keyspace: &Keyspace,
         (key, change): (&[u8], KeyChange),
-        (budget, work): (&Budget, &Work),
-        is_late: &dyn Fn() -> bool,
+        limits: &UpdateLimits<'_>,
     ) -> Result<()> {
-        work.visit(self.all.len());
+        let work = limits.work;
+        work.add_bytes(self.prefix_count() * (VISIT + key.len() / 8));
         let mut indexes =
             self.all.values_mut().filter(|it| it.schema().has_prefix_of(key)).peekable();
         if indexes.peek().is_none() {
@@ -97,18 +85,14 @@ impl Indexes {
         let source = found.and_then(|(_, item)| Source::of(item.record.value));
         indexes.try_for_each(|index| {
             let before = index.totals().used_bytes;
-            let item = found.filter(|(at, item)| index.covers(item, (at.slot, at.position)));
+            let item = found.filter(|(at, item)| index.covers(item, *at));
             let outcome = match item.zip(source.as_ref()) {
                 Some(((_, item), _))
                     if change == KeyChange::Metadata && index.set_deadline(&item) =>
                 {
                     Ok(())
                 }
-                Some(_) if is_late() => {
-                    budget.run_out_of_time();
-                    Err(Budget::EXCEEDED)
-                }
-                Some(((_, item), source)) => put(index, &item, source, (budget, work)),
+                Some(((_, item), source)) => put(index, &item, source, limits),
                 None => {
                     index.remove(key, work);
                     Ok(())
@@ -128,32 +112,34 @@ impl Indexes {
         &mut self,
         name: &[u8],
         keyspace: &Keyspace,
-        (budget, work): (&Budget, &Work),
+        limits: &UpdateLimits<'_>,
         is_done: &dyn Fn() -> bool,
     ) -> Result<()> {
         let Some(index) = self.all.get_mut(name) else { return Ok(()) };
         let (before, mut outcome) = (index.totals().used_bytes, Ok(()));
-        while let Some((slot, position)) =
-            index.backfill().filter(|_| outcome.is_ok() && !is_done())
-        {
-            if position >= keyspace.db(INDEXED_DB).slots().at(slot).len() {
+        let UpdateLimits { budget, work, .. } = limits;
+        while let Some(progress) = index.backfill().filter(|_| outcome.is_ok() && !is_done()) {
+            let Backfill { slot, keys_left } = progress;
+            let keys_left = keys_left.min(keyspace.db(INDEXED_DB).slots().at(slot).len());
+            let Some(position) = keys_left.checked_sub(1) else {
                 work.scan_slots(1);
-                index.set_backfill(next_slot(slot));
+                index.set_backfill(Backfill::at_slot(slot + 1));
                 continue;
-            }
+            };
             work.visit(2);
-            let item = keyspace.item(Location { db: INDEXED_DB, slot, position });
-            index.set_backfill(Some((slot, position + 1)));
-            if index.covers(&item, (slot, position))
+            let location = Location { db: INDEXED_DB, slot, position };
+            let item = keyspace.item(location);
+            index.set_backfill(Some(Backfill { slot, keys_left: position }));
+            if index.covers(&item, location)
                 && let Some(source) = Source::of(item.record.value)
             {
                 let added = index.totals().used_bytes;
-                outcome = budget.temporarily(|| put(index, &item, &source, (budget, work)));
+                outcome = budget.temporarily(|| put(index, &item, &source, limits));
                 match outcome {
                     Ok(()) => {
                         budget.try_reserve((index.totals().used_bytes - added) as usize);
                     }
-                    Err(_) => index.set_backfill(Some((slot, position))),
+                    Err(_) => index.set_backfill(Some(progress)),
                 }
             }
         }
@@ -162,20 +148,18 @@ impl Indexes {
     }
 }
 
-fn next_slot(slot: u16) -> Option<KeyPosition> {
-    (usize::from(slot) + 1 < SLOTS).then_some((slot + 1, 0))
-}
-
 fn put(
     index: &mut Index,
     item: &ItemRef<'_>,
     source: &Source<'_>,
-    (budget, work): (&Budget, &Work),
+    limits: &UpdateLimits<'_>,
 ) -> Result<()> {
+    limits.check_work()?;
+    let UpdateLimits { budget, work, .. } = limits;
     // Parse here, so that whether a document exceeds the work limit of one index does not depend on
     // whether another index has parsed it before.
     if source.root(&Meter::with_limit(budget, work, u64::MAX)).is_err() && budget.is_exceeded() {
         return Err(Budget::EXCEEDED);
     }
-    index.put(item, source, (budget, work))
+    index.put(item, source, limits)
 }

@@ -17,6 +17,7 @@ pub(crate) mod execute;
 pub(crate) mod expression;
 pub(crate) mod index;
 pub(crate) mod indexes;
+pub(crate) mod limits;
 mod parser;
 pub(crate) mod query;
 pub(crate) mod scalar;

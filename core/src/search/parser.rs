@@ -1,4 +1,4 @@
-//! Parses queries in dialect 2 of RediSearch
+//! Parses queries in the syntax of RediSearch
 //! (<https://redis.io/docs/latest/develop/ai/search-and-query/advanced-concepts/query_syntax/>).
 //!
 //! ```text
@@ -56,7 +56,8 @@ impl<'s> Query<'s> {
             |alias: &[u8]| options.text_fields.is_none_or(|names| names.contains(&alias));
         meter.spend(16 * schema.fields.len() * options.text_fields.map_or(1, <[_]>::len))?;
         let fields = parser.text_fields(is_searched);
-        let filter = parser.union(&fields)?.unwrap_or(Filter::NOTHING);
+        let mut filter = parser.union(&fields)?.unwrap_or(Filter::NOTHING);
+        filter.require_proximity(options.proximity)?;
         let nearest = parser.cursor.eat_token("=>").then(|| parser.nearest()).transpose()?;
         parser.cursor.expect_end()?;
         Ok(Self { schema, filter, vectors: parser.vectors, nearest })
@@ -75,6 +76,11 @@ struct Parser<'s, 'p> {
 /// Returns the only filter, or `combine` of all filters.
 fn combined(mut filters: Vec<Filter>, combine: fn(Vec<Filter>) -> Filter) -> Option<Filter> {
     if filters.len() > 1 { Some(combine(filters)) } else { filters.pop() }
+}
+
+/// Returns whether a word, a fuzzy word or a phrase follows the spaces at the start of `text`.
+fn starts_with_word(text: &[u8]) -> bool {
+    text.trim_ascii_start().first().is_some_and(|byte| is_in_word(*byte) || b"\"%\\".contains(byte))
 }
 
 impl<'p> Parser<'_, 'p> {
@@ -106,16 +112,47 @@ impl<'p> Parser<'_, 'p> {
     fn intersection(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
         let mut filters = Vec::new();
         loop {
-            // Punctuation without a meaning separates words, as it does in a document.
-            self.cursor
-                .take_while(|byte| !is_in_word(byte) && !b"()[]{}|@:\"$%*-~=\\".contains(&byte));
+            self.skip_separators();
             if matches!(self.cursor.peek(), None | Some(b')' | b'|' | b'=')) {
                 break;
             }
             filters.extend(self.clause(fields)?);
         }
-        let filter = combined(filters, Filter::And);
-        Ok(filter.map(|filter| with_proximity(filter, self.options.proximity)))
+        Ok(combined(filters, Filter::And))
+    }
+
+    /// Skips punctuation without a meaning, which separates words as it does in a document.
+    fn skip_separators(&mut self) {
+        loop {
+            self.cursor
+                .take_while(|byte| !is_in_word(byte) && !b"()[]{}|@:'\"$%*-~=\\".contains(&byte));
+            if self.is_at_single_quotes() || !self.cursor.eat("'") {
+                break;
+            }
+        }
+    }
+
+    /// Returns whether text in single quotes comes next. An apostrophe after a letter is no quote.
+    fn is_at_single_quotes(&self) -> bool {
+        !self.options.is_dialect_1
+            && !self.cursor.previous().is_some_and(is_in_word)
+            && self.cursor.rest().strip_prefix(b"'").is_some_and(|rest| rest.contains(&b'\''))
+    }
+
+    /// Parses the words after `@field:` in dialect 1, where `@f:a b | c` means `@f:(a b | c)`.
+    fn field_words(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
+        let (mut union, mut words) = (Vec::new(), Vec::new());
+        loop {
+            words.extend(self.clause(fields)?);
+            self.skip_separators();
+            if !starts_with_word(self.cursor.rest()) {
+                union.extend(combined(core::mem::take(&mut words), Filter::And));
+                if !self.cursor.rest().strip_prefix(b"|").is_some_and(starts_with_word) {
+                    return Ok(combined(union, Filter::Or));
+                }
+                self.cursor.next_byte();
+            }
+        }
     }
 
     fn clause(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
@@ -276,6 +313,7 @@ impl<'p> Parser<'_, 'p> {
     fn field_clause(&mut self) -> Result<Option<Filter>> {
         let name = self.field_name()?;
         let mut fields = self.text_fields(|alias| alias == name);
+        let has_several = self.cursor.peek() == Some(b'|');
         while self.cursor.eat("|") {
             self.count_clause(0)?;
             let other = self.name();
@@ -283,13 +321,19 @@ impl<'p> Parser<'_, 'p> {
             fields.sort_unstable();
             fields.dedup();
         }
-        if !self.cursor.eat_token(":") {
+        let has_colon = self.cursor.eat_token(":");
+        self.cursor.skip_spaces();
+        if has_several && (!has_colon || matches!(self.cursor.peek(), Some(b'{' | b'['))) {
+            Err(self.cursor.error("only words can be searched in several fields at once"))
+        } else if !has_colon {
             self.comparison(&name).map(Some)
         } else if self.cursor.eat_token("{") {
             self.tags(&name).map(Some)
         } else if self.cursor.eat("[") {
             let filter = self.bracket(&name)?;
             self.cursor.expect("]").map(|()| Some(filter))
+        } else if self.options.is_dialect_1 && starts_with_word(self.cursor.rest()) {
+            self.field_words(&fields)
         } else {
             self.clause(&fields)
         }
@@ -376,7 +420,9 @@ impl<'p> Parser<'_, 'p> {
     fn tag(&mut self) -> Result<(bool, Cow<'p, [u8]>, bool)> {
         let has_star_before = self.cursor.eat_token("*");
         let tag = match self.cursor.rest() {
-            [b'"', ..] => unescape(self.cursor.quoted()?.unwrap_or_default()).into(),
+            [first, ..] if *first == b'"' || self.is_at_single_quotes() => {
+                unescape(self.cursor.quoted()?.unwrap_or_default()).into()
+            }
             [b'w', b'\'', ..] => {
                 return Err(self.cursor.error("the wildcard syntax w'...' is not supported"));
             }
@@ -470,7 +516,7 @@ impl<'p> Parser<'_, 'p> {
             return Ok(filter);
         }
         self.cursor.expect("=>").and_then(|()| self.cursor.expect("{"))?;
-        let (mut weight, mut proximity) = (None, Proximity::default());
+        let (mut weight, mut proximity) = (None, None);
         while !self.cursor.eat_token("}") {
             self.cursor.expect("$")?;
             let name = self.cursor.take_while(is_in_word);
@@ -479,37 +525,29 @@ impl<'p> Parser<'_, 'p> {
             match (keyword(name).as_slice(), &filter) {
                 (b"WEIGHT", _) => weight = Some(parse_weight(value)?),
                 (b"SLOP", _) => {
-                    proximity.slop =
+                    proximity.get_or_insert(self.options.proximity).slop =
                         usize::try_from(parse_int(value).ok_or(ReplyError::NOT_AN_INTEGER)?).ok();
                 }
-                (b"INORDER", _) => proximity.is_ordered = value.eq_ignore_ascii_case(b"true"),
+                (b"INORDER", _) => {
+                    proximity.get_or_insert(self.options.proximity).is_ordered =
+                        match keyword(value).as_slice() {
+                            b"TRUE" | b"1" => true,
+                            b"FALSE" | b"0" => false,
+                            _ => return Err(self.cursor.error("$inorder must be true or false")),
+                        };
+                }
                 (_, Some(Filter::Within { vector, .. })) => {
                     self.set_vector_attribute(*vector, name, value)?;
                 }
                 _ => return Err(unsupported("attribute", name)),
             }
         }
-        filter = filter.map(|filter| with_proximity(filter, proximity));
+        if let (Some(filter), Some(proximity)) = (&mut filter, proximity) {
+            filter.require_proximity(proximity)?;
+        }
         Ok(filter.map(|inner| match weight {
             Some(weight) => Filter::Weighted(weight, Box::new(inner)),
             None => inner,
         }))
     }
-}
-
-/// Requires the words of an intersection to be close to each other.
-fn with_proximity(filter: Filter, proximity: Proximity) -> Filter {
-    let Filter::And(mut filters) = filter else { return filter };
-    let term =
-        |filter: &Filter| if let Filter::Term(term) = filter { Some(term.clone()) } else { None };
-    let mut terms: Vec<Term> = filters.iter().filter_map(term).collect();
-    if let Some(fields) = terms.first().map(|first| first.fields.clone()) {
-        terms.retain(|term| term.fields == fields);
-    }
-    if terms.len() > 1 && proximity != Proximity::default() {
-        filters
-            .retain(|filter| !matches!(filter, Filter::Term(it) if it.fields == terms[0].fields));
-        filters.push(Filter::Near(terms, proximity));
-    }
-    Filter::And(filters)
 }

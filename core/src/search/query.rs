@@ -12,15 +12,23 @@ use super::scalar::Scalar;
 use super::schema::{Schema, VectorField};
 use super::text::Pattern;
 use crate::base::cost::VISIT;
-use crate::base::error::Result;
+use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
 use crate::types::geo::Point;
+
+const UNSUPPORTED_PROXIMITY: ReplyError = ReplyError::from_static(
+    "ERR SLOP and INORDER are supported only between single words in the same fields. Write \
+     'a (b | c)' as '(a b) | (a c)'",
+);
 
 /// The options of a command that affect how its query is parsed.
 #[derive(Debug, Default)]
 pub(crate) struct QueryOptions<'a> {
     /// The values of `PARAMS`, by name.
     pub(crate) parameters: BTreeMap<&'a [u8], &'a [u8]>,
+    /// Whether `DIALECT` is 1 or missing. `@field:` then applies to all words that follow it, and
+    /// single quotes are punctuation.
+    pub(crate) is_dialect_1: bool,
     /// `VERBATIM`: words match only themselves.
     pub(crate) is_verbatim: bool,
     /// `INFIELDS`: the text fields that words without a field are looked up in.
@@ -68,7 +76,7 @@ impl QueryVector<'_> {
 }
 
 /// A word of a query.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Term {
     /// The numbers of the text fields in which the word may occur.
     pub(super) fields: Vec<usize>,
@@ -120,6 +128,57 @@ pub(super) enum Filter {
 impl Filter {
     pub(super) const EVERYTHING: Self = Self::And(Vec::new());
     pub(super) const NOTHING: Self = Self::Or(Vec::new());
+
+    /// Appends the words that can add to a score.
+    pub(super) fn collect_terms<'f>(&'f self, terms: &mut Vec<&'f Term>) {
+        match self {
+            Self::And(filters) | Self::Or(filters) => {
+                filters.iter().for_each(|it| it.collect_terms(terms));
+            }
+            Self::Optional(inner) | Self::Weighted(_, inner) => inner.collect_terms(terms),
+            Self::Term(term) => terms.push(term),
+            Self::Near(near, _) => terms.extend(near),
+            _ => {}
+        }
+    }
+
+    /// Requires the words of each intersection to be close to each other. A phrase, and words that
+    /// already have such a requirement, keep their own.
+    ///
+    /// # Errors
+    /// An intersection combines words with unions or phrases, or with words in other fields.
+    pub(super) fn require_proximity(&mut self, proximity: Proximity) -> Result<()> {
+        let has_words = |filter: &Self| {
+            let mut terms = Vec::new();
+            filter.collect_terms(&mut terms);
+            !terms.is_empty()
+        };
+        match self {
+            _ if proximity == Proximity::default() => Ok(()),
+            Self::And(filters) if filters.iter().filter(|it| has_words(it)).count() > 1 => {
+                let mut terms: Vec<Term> = Vec::new();
+                for filter in filters.extract_if(.., |it| has_words(it)) {
+                    match filter {
+                        Self::Term(term)
+                            if terms.first().is_none_or(|it| it.fields == term.fields) =>
+                        {
+                            terms.push(term);
+                        }
+                        _ => return Err(UNSUPPORTED_PROXIMITY),
+                    }
+                }
+                filters.push(Self::Near(terms, proximity));
+                self.require_proximity(proximity) // for the negated parts
+            }
+            Self::And(filters) | Self::Or(filters) => {
+                filters.iter_mut().try_for_each(|it| it.require_proximity(proximity))
+            }
+            Self::Not(inner) | Self::Optional(inner) | Self::Weighted(_, inner) => {
+                inner.require_proximity(proximity)
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 impl Query<'_> {
@@ -160,9 +219,12 @@ impl Query<'_> {
         let any_is = |filters: &[Filter], wanted: bool| {
             any(filters, |filter| Ok(self.matches(filter, content, meter)? == wanted))
         };
+        let values =
+            |field| meter.spend(Content::lookup_work(field)).map(|()| content.values(field));
+        // Testing an empty value also takes time.
         let any_value = |field: usize, work_per_byte: usize, test: &dyn Fn(&[u8]) -> bool| {
-            any(content.values(field), |it| {
-                meter.spend(VISIT + work_per_byte * it.len()).map(|()| test(it))
+            any(values(field)?, |it| {
+                meter.spend(VISIT + work_per_byte * (2 + it.len())).map(|()| test(it))
             })
         };
         match filter {
@@ -181,9 +243,7 @@ impl Query<'_> {
                 })
             }),
             Filter::Near(terms, proximity) => any(&terms[0].fields, |field| {
-                any(content.values(*field), |text| {
-                    self.are_near(terms, *proximity, (*field, text), meter)
-                })
+                any(values(*field)?, |text| self.are_near(terms, *proximity, (*field, text), meter))
             }),
             Filter::Tags { field, exact, patterns } => {
                 any_value(*field, 8 + 8 * patterns.len(), &|tag| {
@@ -203,7 +263,7 @@ impl Query<'_> {
                 meter.spend(vector.work())?;
                 Ok(vector.distance(content).is_some_and(|distance| distance <= *radius as f32))
             }
-            Filter::Missing { field } => Ok(content.values(*field).next().is_none()),
+            Filter::Missing { field } => Ok(values(*field)?.next().is_none()),
         }
     }
 
@@ -216,7 +276,7 @@ impl Query<'_> {
         meter: &Meter<'_>,
     ) -> Result<bool> {
         let work_per_byte: usize = terms.iter().map(|it| 2 * it.pattern.work_per_byte()).sum();
-        meter.spend(VISIT + text.len() * work_per_byte)?;
+        meter.spend(VISIT + (1 + text.len()) * work_per_byte)?;
         let is_stemmed = self.schema.fields[field].is_stemmed();
         // In order, entry `n` is the latest start of a sequence of the terms up to `n`. Otherwise it
         // is the latest position of term `n`.

@@ -23,6 +23,10 @@ const PREFIXES_MAX: usize = 64;
 const DIMENSIONS_MAX: usize = 32_768;
 /// The maximum total length of the arguments.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
+/// The estimated memory of an empty index, of a field, and of an argument without its text.
+const INDEX_BYTES: usize = 1024;
+const FIELD_BYTES: usize = 256;
+const ARGUMENT_BYTES: usize = 64;
 
 /// Which keys an index covers, and which of their fields it indexes.
 #[derive(Debug)]
@@ -34,6 +38,8 @@ pub(crate) struct Schema {
     pub(crate) default_score: f64,
     pub(crate) stop_words: StopWords,
     pub(crate) fields: Vec<Field>,
+    /// The estimated memory of the schema and of an empty index, in bytes.
+    pub(super) used_bytes: usize,
 }
 
 /// One attribute of an index.
@@ -105,7 +111,8 @@ pub(crate) fn parse_language(args: &mut Args<'_>) -> Result<()> {
 impl Schema {
     /// Parses a definition: the name of the index, followed by the other arguments of FT.CREATE.
     pub(crate) fn parse(definition: &[&[u8]], meter: &Meter<'_>) -> Result<Self> {
-        if definition.iter().map(|arg| 1 + arg.len()).sum::<usize>() > DEFINITION_BYTES_MAX {
+        let length: usize = definition.iter().map(|arg| 1 + arg.len()).sum();
+        if length > DEFINITION_BYTES_MAX {
             return Err(invalid("the definition is longer than 64 KB"));
         }
         let mut args = Args::new(definition);
@@ -115,6 +122,8 @@ impl Schema {
             default_score: 1.0,
             stop_words: StopWords::Default,
             fields: Vec::new(),
+            // An identifier is stored again as the default alias.
+            used_bytes: INDEX_BYTES + ARGUMENT_BYTES * definition.len() + 2 * length,
         };
         while !args.consume("SCHEMA") {
             schema.parse_option(&mut args)?;
@@ -139,6 +148,8 @@ impl Schema {
                     "more than {ALIASES_MAX} fields have one identifier"
                 )));
             }
+            let path_length = if field.path.is_some() { field.identifier.len() } else { 0 };
+            schema.used_bytes += FIELD_BYTES + JsonPath::MEMORY_PER_BYTE * path_length;
             schema.fields.push(field);
         }
         if schema.fields.is_empty() { Err(invalid("the schema has no field")) } else { Ok(schema) }

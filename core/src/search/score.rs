@@ -50,7 +50,7 @@ impl Searcher<'_, '_> {
         documents: &[&Document],
     ) -> Result<Vec<f64>> {
         let (factor, mut terms) = (query.schema.default_score, Vec::new());
-        collect_terms(&query.filter, &mut terms);
+        query.filter.collect_terms(&mut terms);
         if terms.is_empty() || scorer == Scorer::DocumentScore || documents.is_empty() {
             return Ok(alloc::vec![factor; documents.len()]);
         }
@@ -99,26 +99,13 @@ fn occurrences(
     meter: &Meter<'_>,
 ) -> Result<usize> {
     let (is_stemmed, mut found) = (query.schema.fields[field].is_stemmed(), 0);
-    meter.spend(VISIT)?;
+    meter.spend(Content::lookup_work(field))?;
     for text in content.values(field) {
         meter.spend(VISIT + text.len() * term.pattern.work_per_byte())?;
         let words = query.schema.stop_words.words(text);
         found += words.filter(|word| term.pattern.matches(word, is_stemmed)).count();
     }
     Ok(found)
-}
-
-/// Collects the words that can add to a score.
-fn collect_terms<'f>(filter: &'f Filter, terms: &mut Vec<&'f Term>) {
-    match filter {
-        Filter::And(filters) | Filter::Or(filters) => {
-            filters.iter().for_each(|it| collect_terms(it, terms));
-        }
-        Filter::Optional(inner) | Filter::Weighted(_, inner) => collect_terms(inner, terms),
-        Filter::Term(term) => terms.push(term),
-        Filter::Near(near, _) => terms.extend(near),
-        _ => {}
-    }
 }
 
 struct Scoring<'s> {

@@ -55,12 +55,12 @@ impl<'a> View<'a> {
     }
 
     /// Returns the keys to which the client has `access` when it runs `request`, or `None` if it has
-    /// that access to all keys of `index`.
+    /// that access to all keys that `schema` covers.
     pub(crate) fn key_permissions(
         &self,
         request: &AclRequest<'_>,
         access: KeyAccess,
-        index: &Index,
+        schema: &Schema,
     ) -> Option<KeyPermissions<'a>> {
         if self.user == Principal::INTERNAL.user {
             return None;
@@ -69,7 +69,7 @@ impl<'a> View<'a> {
             self.state.replicated().users.get(self.user).map(|it| &**it),
             request,
             access,
-            &index.schema().prefixes,
+            &schema.prefixes,
         )
     }
 

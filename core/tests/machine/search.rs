@@ -474,3 +474,101 @@ fn comparison_may_directly_precede_knn() {
     let search = "FT.SEARCH i @n>=3=>[KNN~5~@v~$p] NOCONTENT PARAMS 2 p AA";
     assert_eq!(read(&world, search), "[:1 {d}2]");
 }
+
+#[test]
+fn user_can_index_only_keys_that_it_may_read() {
+    let mut world = world();
+    world.query("ACL SETUSER resetchannels bob +@all ~own:* %W~inbox:*");
+    for prefixes in ["0", "1 own", "1 inbox:", "2 own: secret:"] {
+        let create = format!("FT.CREATE i ON JSON PREFIX {prefixes} SCHEMA $.a TAG");
+        assert!(write_as(&mut world, "bob", &create).starts_with("-NOPERM"), "{prefixes}");
+    }
+    assert_eq!(write_as(&mut world, "bob", "FT.CREATE i PREFIX 1 own:a SCHEMA a TAG"), "Ok");
+}
+
+/// Each deletion moves the last key of the slot, which the backfill may or may not have passed.
+#[test]
+fn expiry_during_a_paused_backfill_needs_no_memory() {
+    let (mut world, mut model) = (world(), Model::new(8));
+    let strings = (0..900).map(|key| format!("SET {{d}}string{key} x PX 5"));
+    let lines = strings.chain((0..3000).map(|key| model.write(key)));
+    world.run(0, &lines.map(|line| command(&line)).collect::<Vec<_>>());
+    world.query(&format!("CONFIG SET maxmemory {}", world.machine.used_bytes() + 300_000));
+    world.query(CREATE);
+    finish_backfill(&mut world);
+    let before = world.machine.used_bytes();
+    world.now += 10;
+    assert_eq!(world.query("DBSIZE"), ":3000");
+    assert!(world.machine.used_bytes() < before);
+    assert_eq!(world.restored(5000).machine.used_bytes(), world.machine.used_bytes());
+}
+
+#[test]
+fn definition_is_charged_for_its_parsed_form() {
+    let words: Vec<String> = (0..5000).map(|number| number.to_string()).collect();
+    let paths = ["?@,", "?@.a,", "?!!!!!@,", "0,"]
+        .map(|selector| format!("ON JSON SCHEMA $[{}0] AS a TAG", selector.repeat(1025)));
+    let stop_words = format!("STOPWORDS 5000 {} SCHEMA a TEXT", words.join(" "));
+    for definition in paths.into_iter().chain([stop_words]) {
+        let mut world = world();
+        let create = |name| drop(world.query(&format!("FT.CREATE i{name} {definition}")));
+        let ((), peak) = peak_of(|| (0..50).for_each(create));
+        let charged = world.machine.used_bytes();
+        assert!(peak <= charged * 5 / 4, "{}: {peak} and {charged} bytes", &definition[..30]);
+    }
+}
+
+#[test]
+fn total_number_of_prefixes_is_limited() {
+    let mut world = world();
+    let mut create =
+        |name| world.query(&format!("FT.CREATE i{name} PREFIX 64 {}SCHEMA a TAG", "p ".repeat(64)));
+    (0..32).for_each(|name| assert_eq!(create(name), "Ok"));
+    assert!(create(32).contains("2048 prefixes"));
+}
+
+#[test]
+fn tests_of_missing_and_empty_values_count_as_work() {
+    let mut world = world();
+    let fields: Vec<String> = (0..200).map(|number| format!("f{number} TEXT")).collect();
+    world.query(&format!("FT.CREATE i SCHEMA t TAG INDEXEMPTY {}", fields.join(" ")));
+    world.query(&format!("HSET k t {}", ",".repeat(200)));
+    for query in ["-zz~".repeat(500), format!("@t:{{{}*a}}", "*a|".repeat(500))] {
+        let before = world.machine.work_instructions();
+        assert!(read(&world, &format!("FT.SEARCH i {query} LIMIT 0 0")).starts_with("[:"));
+        assert!(world.machine.work_instructions() - before > 200 * 500, "{}", &query[..9]);
+    }
+}
+
+#[test]
+fn single_value_that_takes_too_long_to_index_is_rolled_back() {
+    let mut world = world();
+    world.query(CREATE);
+    for field in ["text", "tag"] {
+        let reply = world.query(&format!("HSET {{d}}1 {field} {}", "x,".repeat(2_200_000)));
+        assert!(reply.starts_with("-ERR updating the search indexes"), "{reply}");
+    }
+    assert_eq!(read(&world, "FT.SEARCH i *"), "[:0]");
+}
+
+#[test]
+fn restore_of_a_document_does_not_build_its_tree() {
+    let mut world = world();
+    world.query(&format!("JSON.SET d $ [{}0]", "0,".repeat(200_000)));
+    world.query("EVAL return 0");
+    let restore = "EVAL redis.call('RESTORE','copy',0,redis.call('DUMP','d')) 0";
+    let (_, peak) = peak_of(|| world.query(restore));
+    assert!(peak < 5_000_000, "{peak} bytes");
+    assert_eq!(world.read("JSON.ARRLEN copy"), ":200001");
+}
+
+#[test]
+fn punctuation_inside_json_strings_does_not_count_as_values() {
+    let mut world = world();
+    let commas = ",".repeat(1 << 20);
+    assert_eq!(write_as(&mut world, "default", &format!(r#"JSON.SET d $ "\"{commas}""#)), "Ok");
+    world.machine.limit_reads(4 << 20);
+    assert_eq!(world.read("JSON.STRLEN d"), ":1048577");
+    let too_many = format!("JSON.SET d $ [{}0]", "0,".repeat(8_000_000));
+    assert!(world.query(&too_many).contains("8 million values"));
+}

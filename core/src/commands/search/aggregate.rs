@@ -2,6 +2,7 @@
 //! become the rows of a table, and each step of the command transforms that table.
 
 use alloc::borrow::Cow;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -28,6 +29,8 @@ const COLUMNS_MAX: usize = 512;
 /// The estimated memory of a row without its cells, and of a cell without its text.
 const ROW_BYTES: usize = 64;
 const CELL_BYTES: usize = 64;
+/// The work of converting a text to a number, per byte.
+const TEXT_WORK_PER_BYTE: usize = 8;
 /// The name under which `LOAD` reads the key.
 const KEY: &[u8] = b"__key";
 
@@ -170,8 +173,10 @@ impl<'r> Aggregation<'r> {
                     }
                 }
                 self.steps.push(Step::Sort(keys));
-                if args.consume("MAX") {
-                    self.steps.push(Step::Limit { offset: 0, count: count(args)? });
+                if args.consume("MAX")
+                    && let count @ 1.. = count(args)?
+                {
+                    self.steps.push(Step::Limit { offset: 0, count });
                 }
             }
             b"LIMIT" => self.steps.push(Step::Limit { offset: count(args)?, count: count(args)? }),
@@ -187,11 +192,18 @@ struct Row<'a> {
     cells: Vec<Scalar<'a>>,
 }
 
+#[derive(Clone)]
+struct Column {
+    name: Vec<u8>,
+    /// The field from which the cells were loaded, or `None` if they were computed.
+    source: Option<Vec<u8>>,
+}
+
 struct Table<'a, 't> {
     view: &'t View<'a>,
     searcher: &'t Searcher<'a, 't>,
     aggregation: &'t Aggregation<'t>,
-    columns: Vec<Vec<u8>>,
+    columns: Vec<Column>,
     rows: Vec<Row<'a>>,
     is_grouped: bool,
     /// The number of rows before they were last limited.
@@ -247,36 +259,44 @@ impl<'a, 't> Table<'a, 't> {
         }
         self.searcher.meter.allocate(name.len() + CELL_BYTES * self.rows.len())?;
         self.rows.iter_mut().for_each(|row| row.cells.push(Scalar::Missing));
-        self.columns.push(name.into());
+        self.columns.push(Column { name: name.into(), source: None });
         Ok(self.columns.len() - 1)
     }
 
     fn find_column(&self, name: &[u8]) -> Result<Option<usize>> {
         self.searcher.meter.spend(self.columns.len() * (16 + name.len()))?;
-        Ok(self.columns.iter().position(|column| column == name))
+        Ok(self.columns.iter().position(|column| column.name == name))
     }
 
     fn set_column(&mut self, name: &[u8], cells: Vec<Scalar<'a>>) -> Result<()> {
         let column = self.add_column(name)?;
+        self.columns[column].source = None;
         self.rows.iter_mut().zip(cells).for_each(|(row, cell)| row.cells[column] = cell);
         Ok(())
     }
 
-    /// Returns the position of a column. A field of the schema is loaded on first use.
+    /// Returns the position of a column. A field of the schema is loaded on first use, and so is
+    /// any field of a hash after `LOAD *`.
     fn column(&mut self, name: &[u8]) -> Result<usize> {
         if let Some(column) = self.find_column(name)? {
             return Ok(column);
         }
-        if self.is_grouped || name != KEY && self.searcher.index.schema().field(name).is_none() {
+        let schema = self.searcher.index.schema();
+        let is_loadable = name == KEY
+            || schema.field(name).is_some()
+            || self.aggregation.loads_all && !schema.is_on_json();
+        if self.is_grouped || !is_loadable {
             return Err(ReplyError::new(format!(
                 "ERR Property `{}` not loaded nor in schema",
                 excerpt(name)
             )));
         }
-        self.load(&[NamedField { source: name, name }]).map(|()| self.columns.len() - 1)
+        self.load(&[NamedField { source: name, name }], false).map(|()| self.columns.len() - 1)
     }
 
-    fn load(&mut self, fields: &[NamedField<'_>]) -> Result<()> {
+    /// Fills columns from the keys. A JSON path yields its first match, or with `all_matches`, the
+    /// text of an array.
+    fn load(&mut self, fields: &[NamedField<'_>], all_matches: bool) -> Result<()> {
         let (schema, meter, mut loaded) =
             (self.searcher.index.schema(), self.searcher.meter, Vec::new());
         for field in fields {
@@ -286,9 +306,10 @@ impl<'a, 't> Table<'a, 't> {
             let locator = (field.source != KEY)
                 .then(|| FieldLocator::new(schema, field.source, meter))
                 .transpose()?;
-            loaded.push((self.add_column(field.name)?, locator, is_number));
+            let column = self.add_column(field.name)?;
+            self.columns[column].source = Some(field.source.into());
+            loaded.push((column, locator, is_number));
         }
-        let all_matches = self.aggregation.request.returns_all_matches;
         for Row { document, cells } in &mut self.rows {
             let Some(document) = *document else { continue };
             let source = self.view.indexed_value(&document.key);
@@ -301,7 +322,8 @@ impl<'a, 't> Table<'a, 't> {
                         .map_or_else(key, |it| source.field(it, all_matches, meter))?;
                     let FieldValue::Text(text) = value else { return Ok(bytes) };
                     let (length, text) = (text.len(), Scalar::Text(text));
-                    let number = Some(text.to_number()).filter(|it| *is_number && !it.is_nan());
+                    meter.spend(TEXT_WORK_PER_BYTE * length)?;
+                    let number = is_number.then(|| text.to_number()).filter(|it| !it.is_nan());
                     cells[*column] = number.map_or(text, Scalar::number);
                     Ok(bytes + length)
                 })
@@ -318,7 +340,9 @@ impl<'a, 't> Table<'a, 't> {
             Expression::parse(text, &mut |name| self.column(name).inspect(|it| columns.push(*it)))?;
         meter.allocate(COST_PER_BYTE * text.len())?;
         let evaluate = |row: &Row<'_>| {
-            meter.spend(COST_PER_BYTE * text.len() + text_bytes(row, &columns))?;
+            meter.spend(
+                COST_PER_BYTE * text.len() + TEXT_WORK_PER_BYTE * text_bytes(row, &columns),
+            )?;
             Ok(match expression.evaluate(&row.cells) {
                 Scalar::Text(text) => {
                     meter.allocate(text.len()).map(|()| Scalar::Text(text.into_owned().into()))?
@@ -373,9 +397,11 @@ impl<'a, 't> Table<'a, 't> {
             )?;
         }
         for (reduction, input) in reductions.iter().zip(inputs) {
-            self.searcher
-                .meter
-                .spend(rows.iter().map(|row| VISIT + text_bytes(row, input.as_slice())).sum())?;
+            self.searcher.meter.spend(
+                rows.iter()
+                    .map(|row| VISIT + TEXT_WORK_PER_BYTE * text_bytes(row, input.as_slice()))
+                    .sum(),
+            )?;
             let reduce = |group: &&[Row<'_>]| {
                 let numbers = group.iter().filter_map(|row| Some(row.cells[input?].to_number()));
                 reduction.reducer.reduce(group.len(), numbers.filter(|number| !number.is_nan()))
@@ -388,7 +414,10 @@ impl<'a, 't> Table<'a, 't> {
     fn apply(&mut self, step: &Step<'_>) -> Result<()> {
         self.searcher.meter.spend(VISIT * (1 + self.rows.len()))?;
         match step {
-            Step::Load(fields) => self.load(fields)?,
+            Step::Load(_) if self.is_grouped => {
+                return Err(ReplyError::from_static("ERR LOAD must come before GROUPBY"));
+            }
+            Step::Load(fields) => self.load(fields, false)?,
             Step::Apply { expression, name } => {
                 let cells = self.evaluate(expression)?;
                 self.set_column(name, cells)?;
@@ -411,10 +440,20 @@ impl<'a, 't> Table<'a, 't> {
         Ok(())
     }
 
-    fn into_reply(self) -> Result<Reply<'a>> {
+    fn into_reply(mut self) -> Result<Reply<'a>> {
+        let columns = self.columns.clone();
+        // The steps have computed with the first match of each path, but the reply has all matches.
+        if self.aggregation.request.returns_all_matches && self.searcher.index.schema().is_on_json()
+        {
+            let loaded = columns
+                .iter()
+                .filter_map(|it| Some(NamedField { source: it.source.as_ref()?, name: &it.name }));
+            self.load(&loaded.collect::<Vec<_>>(), true)?;
+        }
+        let names: BTreeSet<&[u8]> = columns.iter().map(|column| &*column.name).collect();
         let (mut results, meter) = (Results::default(), self.searcher.meter);
         for Row { document, cells } in self.rows {
-            let cells = self.columns.iter().zip(cells).filter_map(|(name, cell)| {
+            let cells = columns.iter().zip(cells).filter_map(|(Column { name, .. }, cell)| {
                 let value = match cell {
                     Scalar::Number(number) => Reply::bulk_owned(print_number(number)),
                     Scalar::Text(text) => Reply::Bulk(text),
@@ -423,14 +462,17 @@ impl<'a, 't> Table<'a, 't> {
                 };
                 Some((Reply::bulk_owned(&**name), value))
             });
-            let mut fields = cells.collect();
+            let (mut fields, mut stored) = (cells.collect::<Vec<_>>(), Vec::new());
             if let Some(document) = document.filter(|_| self.aggregation.loads_all) {
                 let (source, request) =
                     (self.view.indexed_value(&document.key), &self.aggregation.request);
                 meter.temporarily(|| {
-                    source.append_all_fields(&mut fields, request.returns_all_matches, meter)
+                    source.append_all_fields(&mut stored, request.returns_all_matches, meter)
                 })?;
             }
+            stored
+                .retain(|(name, _)| !matches!(name, Reply::Bulk(name) if names.contains(&**name)));
+            fields.extend(stored);
             results.push(ResultRow { fields: Some(fields), ..ResultRow::default() }, meter)?;
         }
         Ok(results.finish(self.total))

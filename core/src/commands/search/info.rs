@@ -25,7 +25,7 @@ pub(super) fn run<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> 
     with_searcher(view, args, index, |searcher| {
         let (schema, totals) = (index.schema(), searcher.totals()?);
         searcher.meter.allocate(ATTRIBUTE_BYTES * schema.fields.len())?;
-        let indexed = index.backfill().map_or(1.0, |(slot, _)| f64::from(slot) / SLOTS as f64);
+        let indexed = index.backfill().map_or(1.0, |it| f64::from(it.slot) / SLOTS as f64);
         let mut info = vec![
             ("index_name", Reply::bulk_owned(name)),
             ("index_options", Reply::Array(Vec::new())),

@@ -24,11 +24,16 @@ use crate::txn::{Handler, Txn, View};
 
 /// Every changed key is compared with the prefixes of all indexes.
 const INDEXES_MAX: usize = 1024;
+const TOTAL_PREFIXES_MAX: usize = 2048;
 
 /// Client libraries each look for another part of this text.
 const NO_INDEX: ReplyError =
     ReplyError::from_static("Unknown index name: no such index (index not found)");
 const INDEX_EXISTS: ReplyError = ReplyError::from_static("Index already exists");
+const UNREADABLE_PREFIX: ReplyError = ReplyError::from_static(
+    "NOPERM the user may not read all keys that the index would cover; the index was not created. \
+     Use a PREFIX that the user's key patterns include",
+);
 
 pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: CommandGroup::Search,
@@ -120,10 +125,16 @@ fn create(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if view.indexes().get(definition[0]).is_some() {
         return Err(INDEX_EXISTS);
     }
-    if view.indexes().names().len() >= INDEXES_MAX {
+    // A JSON path can test a document, and the cost of the backfill would reveal the result.
+    if permissions(&view, args, KeyAccess::READ, &schema).is_some() {
+        return Err(UNREADABLE_PREFIX);
+    }
+    if view.indexes().names().len() >= INDEXES_MAX
+        || view.indexes().prefix_count() + schema.prefixes.len() > TOTAL_PREFIXES_MAX
+    {
         return Err(ReplyError::new(format!(
-            "ERR there are already {INDEXES_MAX} indexes; the index was not created. Drop an index, \
-             or let tenants share one with a TAG field"
+            "ERR there would be more than {INDEXES_MAX} indexes or {TOTAL_PREFIXES_MAX} prefixes; the \
+             index was not created. Drop an index, or let tenants share one with a TAG field"
         )));
     }
     tx.create_index(definition, schema).map(|()| Reply::Ok)
@@ -140,7 +151,7 @@ fn drop_index(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if deletes_keys {
         view.await_index(name, index)?;
         let (permissions, meter) =
-            (permissions(&view, args, KeyAccess::WRITE, index), view.meter());
+            (permissions(&view, args, KeyAccess::WRITE, index.schema()), view.meter());
         for key in index.keys() {
             if permissions.as_ref().map_or(Ok(true), |it| it.allows(key, &meter))? {
                 meter.allocate(size_of_val(key))?;
@@ -161,10 +172,10 @@ fn permissions<'a>(
     view: &View<'a>,
     args: Args<'_>,
     access: KeyAccess,
-    index: &Index,
+    schema: &Schema,
 ) -> Option<KeyPermissions<'a>> {
     let spec = lookup(args.argv()[0]).expect("a handler runs only for a command of the table");
-    view.key_permissions(&AclRequest::new(spec, args.argv()), access, index)
+    view.key_permissions(&AclRequest::new(spec, args.argv()), access, schema)
 }
 
 /// Calls `search` with the client's view of an index.
@@ -174,7 +185,8 @@ fn with_searcher<'a>(
     index: &'a Index,
     search: impl FnOnce(&Searcher<'a, '_>) -> Result<Reply<'a>>,
 ) -> Result<Reply<'a>> {
-    let (permissions, meter) = (permissions(view, args, KeyAccess::READ, index), &view.meter());
+    let (permissions, meter) =
+        (permissions(view, args, KeyAccess::READ, index.schema()), &view.meter());
     let may_read = permissions.map(|permissions| move |key: &[u8]| permissions.allows(key, meter));
     let may_read = may_read.as_ref().map(|test| test as KeyTest<'_>);
     search(&Searcher { index, may_read, is_live: &|deadline| view.is_before(deadline), meter })

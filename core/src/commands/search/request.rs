@@ -44,7 +44,7 @@ impl<'r> Request<'r> {
             args: *args,
             index: args.bytes()?,
             query: args.bytes()?,
-            options: QueryOptions::default(),
+            options: QueryOptions { is_dialect_1: true, ..QueryOptions::default() },
             scorer: Scorer::default(),
             returns_all_matches: false,
         })
@@ -62,12 +62,17 @@ impl<'r> Request<'r> {
                 self.options.parameters.extend(pairs.iter().map(|[name, value]| (*name, *value)));
             }
             b"DIALECT" => match args.int()? {
-                dialect @ 1..=4 => self.returns_all_matches = dialect >= 3,
+                dialect @ 1..=4 => {
+                    self.options.is_dialect_1 = dialect == 1;
+                    self.returns_all_matches = dialect >= 3;
+                }
                 _ => return Err(ReplyError::from_static("ERR DIALECT must be from 1 to 4")),
             },
             b"SCORER" => self.scorer = args.choice("scorer", &Scorer::NAMES)?,
             b"VERBATIM" => self.options.is_verbatim = true,
-            b"INFIELDS" => self.options.text_fields = Some(args.counted()?),
+            b"INFIELDS" => {
+                self.options.text_fields = Some(args.counted()?).filter(|names| !names.is_empty());
+            }
             b"SLOP" => self.options.proximity.slop = usize::try_from(args.int()?).ok(),
             b"INORDER" => self.options.proximity.is_ordered = true,
             b"LANGUAGE" => parse_language(args)?,

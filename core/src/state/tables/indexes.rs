@@ -16,7 +16,8 @@ use crate::base::cost::{BYTES_PER_INSTRUCTION, EXCESS_MAX, INSTRUCTIONS_PER_SECO
 use crate::base::key_hash::SLOTS;
 use crate::base::meter::Meter;
 use crate::base::stamp::NEVER;
-use crate::search::index::{Index, KeyPosition};
+use crate::search::index::{Backfill, Index};
+use crate::search::limits::UpdateLimits;
 use crate::search::schema::Schema;
 use crate::state::undo::Undo;
 use crate::state::{Replicated, State};
@@ -25,7 +26,6 @@ use crate::state::{Replicated, State};
 const BACKFILL_INSTRUCTIONS: u64 = INSTRUCTIONS_PER_SECOND / 500;
 /// How long a backfill pauses when memory is full, in milliseconds.
 const PAUSE_MS: u64 = 1000;
-const FIRST_POSITION: Option<KeyPosition> = Some((0, 0));
 
 const _: () = assert!(
     BACKFILL_INSTRUCTIONS * BYTES_PER_INSTRUCTION > 16 * 16 * SLOTS as u64,
@@ -41,7 +41,7 @@ pub(in crate::state) struct IndexUndo {
 
 /// The row of an index.
 struct IndexRow<'a> {
-    backfill: Option<KeyPosition>,
+    backfill: Option<Backfill>,
     /// The arguments of FT.CREATE, starting with the name.
     definition: Vec<&'a [u8]>,
 }
@@ -49,16 +49,18 @@ struct IndexRow<'a> {
 impl<'a> IndexRow<'a> {
     fn decode(name: &'a [u8], row: &'a Row) -> Option<Self> {
         let mut fields = FieldReader::new(&row.value);
-        let (slot, position) = (fields.number()? as usize, fields.number()? as usize);
+        let (slot, keys_left) = (fields.number()? as usize, fields.number()? as usize);
         let definition =
             core::iter::once(name).chain(core::iter::from_fn(|| fields.bytes())).collect();
-        Some(Self { backfill: (slot < SLOTS).then_some((slot as u16, position)), definition })
+        let backfill = (slot < SLOTS).then_some(Backfill { slot: slot as u16, keys_left });
+        Some(Self { backfill, definition })
     }
 
     fn encode(&self) -> Vec<u8> {
-        let (slot, position) = self.backfill.unwrap_or((SLOTS as u16, 0));
+        let (slot, keys_left) =
+            self.backfill.map_or((SLOTS as u16, 0), |it| (it.slot, it.keys_left));
         let mut fields = FieldWriter::default();
-        fields.number(slot.into()).number(position as u64);
+        fields.number(slot.into()).number(keys_left as u64);
         self.definition[1..].iter().fold(&mut fields, |fields, arg| fields.bytes(arg)).finish()
     }
 }
@@ -94,16 +96,15 @@ impl Replicated {
     }
 
     /// Makes the indexes agree with the keys that have changed. If the budget or the limit on
-    /// instructions is exceeded, some stay outdated until the rollback of the request updates them.
+    /// work is exceeded, some stay outdated until the rollback of the request updates them.
     #[inline(never)]
-    pub(crate) fn update_indexes(&mut self, budget: &Budget, work: &Work, instructions_max: u64) {
-        let (keys, start) = (self.keyspace.take_changed_keys(), work.mark());
-        let is_late = || work.instructions_since(start) > instructions_max;
+    pub(crate) fn update_indexes(&mut self, budget: &Budget, work: &Work, work_max: u64) {
+        let keys = self.keyspace.take_changed_keys();
+        let limits = UpdateLimits::new(budget, work, work_max);
         budget.try_reserve_temporary(keys.iter().map(|(key, _)| key.len()).sum());
         for (key, change) in keys {
             let before = self.indexes.used_bytes();
-            let update =
-                || self.indexes.update(&self.keyspace, (&key, change), (budget, work), &is_late);
+            let update = || self.indexes.update(&self.keyspace, (&key, change), &limits);
             if budget.temporarily(update).is_err() {
                 break;
             }
@@ -121,7 +122,7 @@ impl State {
                 state.replicated.update_indexes(
                     &state.pending.budget,
                     &state.pending.work,
-                    EXCESS_MAX / BYTES_PER_INSTRUCTION,
+                    EXCESS_MAX,
                 );
             });
         }
@@ -141,9 +142,9 @@ impl State {
     /// FT.CREATE, starting with the name, and `schema` is parsed from it.
     pub(crate) fn create_index(&mut self, definition: &[&[u8]], schema: Schema) {
         let (name, budget) = (definition[0], Rc::clone(self.budget()));
-        let row = IndexRow { backfill: FIRST_POSITION, definition: definition.to_vec() };
+        let row = IndexRow { backfill: Backfill::at_slot(0), definition: definition.to_vec() };
         self.put_row(TableId::Indexes, name, self.stamp.time.0, row.encode());
-        self.replace_index(name, Some(Index::new(Rc::new(schema), FIRST_POSITION)));
+        self.replace_index(name, Some(Index::new(Rc::new(schema), Backfill::at_slot(0))));
         self.step_backfill(name, &budget, self.work().mark());
     }
 
@@ -167,7 +168,10 @@ impl State {
     pub(in crate::state) fn restart_indexes(&mut self) {
         for name in self.index_names() {
             let schema = self.indexes.get(&name).map(|index| Rc::clone(index.schema()));
-            self.replace_index(&name, schema.map(|schema| Index::new(schema, FIRST_POSITION)));
+            self.replace_index(
+                &name,
+                schema.map(|schema| Index::new(schema, Backfill::at_slot(0))),
+            );
             self.save_backfill(&name, 0);
         }
     }
@@ -207,7 +211,7 @@ impl State {
             replicated.indexes.backfill(
                 name,
                 &replicated.keyspace,
-                (budget, &pending.work),
+                &UpdateLimits::new(budget, &pending.work, u64::MAX),
                 &is_done,
             )
         });
