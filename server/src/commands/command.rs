@@ -457,7 +457,7 @@ fn command_list(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Loca
 /// The FILTERBY argument of COMMAND LIST.
 enum ListFilter {
     None,
-    /// Matches nothing, because modules are not supported.
+    /// Matches nothing, because all commands are built in.
     Module,
     /// `None` if the category is unknown.
     Category(Option<Categories>),

@@ -11,7 +11,7 @@ use super::debug::debug;
 use super::help::help;
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
-use crate::info::MemoryInfo;
+use crate::info::{MODULES, MemoryInfo};
 
 type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
@@ -218,7 +218,6 @@ fn stats(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
     LocalOutcome::Reply(Reply::Map(fields))
 }
 
-/// Client libraries refuse to use JSON and search unless these names and versions are listed.
 fn modules(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let module = |(name, version): (&'static str, i64)| {
         Reply::Map(vec![
@@ -228,5 +227,5 @@ fn modules(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
             (Reply::bulk(b"args"), Reply::Array(Vec::new())),
         ])
     };
-    LocalOutcome::Reply(Reply::Array([("ReJSON", 20803), ("search", 21005)].map(module).into()))
+    LocalOutcome::Reply(Reply::Array(MODULES.map(module).into()))
 }

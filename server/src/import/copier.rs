@@ -424,6 +424,10 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
                 self.db = number.and_then(|db| u64::try_from(db).ok()).unwrap_or(u64::MAX);
                 return Ok(());
             }
+            _ if only_changes_search_metadata(&name, &args) => {
+                self.stats.skipped.insert("commands that define search indexes".to_owned());
+                return Ok(());
+            }
             b"MULTI" => self.in_multi = true,
             b"EXEC" => self.in_multi = false,
             b"RESTORE" | b"RESTORE-ASKING" => convert_argument(args.get_mut(3)),
@@ -464,7 +468,13 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
             self.selected = 0;
             match self.query_ok(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).await {
                 Err(ImportError::Refused { error, .. })
-                    if error.contains("Index already exists") => {}
+                    if error.contains("Index already exists") =>
+                {
+                    let name = command.get(1).map_or(&[][..], Vec::as_slice).escape_ascii();
+                    self.stats.skipped.insert(format!(
+                        "the definition of the index `{name}`, which the target already has"
+                    ));
+                }
                 created => created?,
             }
         }
@@ -601,6 +611,18 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
         }
         Ok(remaining)
     }
+}
+
+/// Returns whether a command that RediSearch has logged leaves all keys unchanged. `name` is in upper
+/// case. Such a command may refer to an index in the RDB file, which the import cannot read.
+fn only_changes_search_metadata(name: &[u8], args: &[Vec<u8>]) -> bool {
+    let Some(name) = name.strip_prefix(b"FT.") else { return false };
+    // The logged form of `FT.CREATE` is `FT._CREATEIFNX`, and the other commands are similar.
+    let is = |start: &str| name.strip_prefix(b"_").unwrap_or(name).starts_with(start.as_bytes());
+    let has = |option: &[u8]| args.get(2).is_some_and(|it| it.eq_ignore_ascii_case(option));
+    ["CREATE", "ALTER", "ALIAS", "SYN", "DICT"].into_iter().any(is)
+        || is("DROPINDEX") && !has(b"DD")
+        || is("DROP") && (has(b"KEEPDOCS") || has(b"_FORCEKEEPDOCS"))
 }
 
 /// Converts a Redis 8 or Valkey 9 DUMP payload in a replicated command to a supported format.

@@ -154,7 +154,7 @@ const SECTIONS: [Section; 14] = [
     ("Stats", Inclusion::Always, stats::stats),
     ("Replication", Inclusion::Always, node::replication),
     ("CPU", Inclusion::Always, node::cpu),
-    ("Modules", Inclusion::Always, |_, _| {}),
+    ("Modules", Inclusion::Always, modules),
     ("Commandstats", Inclusion::WithAll, commands::commandstats),
     ("Errorstats", Inclusion::Always, commands::errorstats),
     ("Latencystats", Inclusion::WithAll, commands::latencystats),
@@ -162,6 +162,19 @@ const SECTIONS: [Section; 14] = [
     ("Cluster", Inclusion::Always, node::cluster),
     ("Keyspace", Inclusion::Always, stats::keyspace),
 ];
+
+/// The names and versions of the Redis modules whose commands are built in. Client libraries refuse to
+/// use JSON and search unless these are listed.
+pub(crate) const MODULES: [(&str, i64); 2] = [("ReJSON", 20803), ("search", 21005)];
+
+fn modules(_: SectionContext<'_>, fields: &mut SectionFields) {
+    for (name, version) in MODULES {
+        fields.put(
+            "module",
+            format!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"),
+        );
+    }
+}
 
 /// Returns the name and fields of each requested section, or of the default sections if `names` is
 /// empty.

@@ -56,7 +56,7 @@ def test_search_finds_only_the_keys_that_the_user_may_read(cluster):
 
 def test_documents_and_indexes_survive_a_restart_a_backup_and_a_flush(start_node, binary, tmp_path):
     def tool(node, *arguments):
-        subprocess.run([binary, *map(str, arguments), "--port", str(node.port)], check=True)
+        return subprocess.check_output([binary, *map(str, arguments), "--port", str(node.port)], stderr=subprocess.STDOUT, text=True)
 
     node, other = start_node(), start_node()
     client = connect(node)
@@ -73,6 +73,7 @@ def test_documents_and_indexes_survive_a_restart_a_backup_and_a_flush(start_node
     tool(other, "restore", tmp_path / "backup.rdb")
     assert found(connect(other)) == expected
     assert connect(other).execute_command("JSON.GET", "item:large") == large
+    assert "the definition of the index `items`" in tool(other, "import", tmp_path / "backup.rdb", "--keep")
 
 
 def test_restore_accepts_a_value_of_redis_stack(node):
@@ -83,3 +84,18 @@ def test_restore_accepts_a_value_of_redis_stack(node):
     assert payload[:-10] == b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03" + b'\x05\x0b{"a":[1.0]}' + b"\x00"
     client.restore("copy", 0, payload)
     assert client.execute_command("JSON.GET", "copy") == b'{"a":[1.0]}'
+
+
+def test_info_lists_the_modules(node):
+    assert [module["name"] for module in connect(node).info("modules")["modules"]] == ["ReJSON", "search"]
+
+
+@pytest.mark.parametrize("drop, is_complete", [("FT._DROPINDEXIFX i", True), ("FT._DROPINDEXIFX i DD", False), ("FT._DROPIFX i", False)])
+def test_import_skips_search_commands_unless_they_delete_keys(node, binary, tmp_path, drop, is_complete):
+    lines = ["SELECT 0", "FT._CREATEIFNX i SCHEMA a TAG", "FT._ALIASADDIFNX alias i", "HSET k a b", drop]
+    file = tmp_path / "stack.aof"
+    file.write_bytes(b"".join(redis.Connection().pack_commands(line.split() for line in lines)))
+    result = subprocess.run([binary, "import", file, "--port", str(node.port)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    assert (result.returncode == 0) == is_complete, result.stdout
+    assert "commands that define search indexes" in result.stdout
+    assert connect(node).hget("k", "a") == "b"
