@@ -37,7 +37,9 @@ pub fn check(plan: &Plan, operations: &[Operation], all_healed: bool) -> Option<
 /// Returns the transactions that list all jobs. They are sent after all workers have disconnected.
 fn listings(operations: &[Operation]) -> impl Iterator<Item = &Operation> {
     operations.iter().filter(|operation| {
-        operation.results().any(|(call, _)| matches!(slices(call)[..], [b"QUEUE", b"PENDING", _]))
+        operation.results().any(|(call, _)| {
+            matches!(slices(call)[..], [b"QUEUE", b"PENDING", key] if key.starts_with(PREFIX))
+})
     })
 }
 
@@ -145,6 +147,13 @@ mod tests {
         assert!(!is_valid(&[], &[]) && !is_valid(&[&got], &[]) && !is_valid(&[], &["job", "job"]));
         assert!(!is_valid(&[&unseen, &nil], &[]), "the job never reached the worker");
         assert!(!is_valid(&[&got, &ack(1)], &["job"]) && !is_valid(&[&got, &ack(1), &got], &[]));
+    }
+
+    #[test]
+    fn random_transaction_on_other_keys_is_not_a_listing() {
+        let calls = vec![argv([b"LRANGE", b"other"]), argv([b"QUEUE", b"PENDING", b"other"])];
+        let reply = Outcome::Reply(Value::Array(vec![bulks(&["same", "same"]), bulks(&[])]));
+        assert_eq!(check_jobs(&test_history(vec![(0, Request::Transaction(calls), reply)])), None);
     }
 
     #[test]
