@@ -107,7 +107,7 @@ impl Users {
     /// Returns a copy of a user's name that lives as long as `self`. The name of a deleted user
     /// becomes the empty name, which no user has.
     #[inline]
-    pub(crate) fn stored_name(&self, name: &[u8]) -> &[u8] {
+    pub fn stored_name(&self, name: &[u8]) -> &[u8] {
         const INTERNAL: &[u8] = Principal::INTERNAL.user;
         match name {
             DEFAULT => DEFAULT,

@@ -509,7 +509,7 @@ impl StateMachine {
     /// user may run the command. A search finds only the keys that the user may read.
     pub fn read_as<'a>(
         &'a self,
-        user: &[u8],
+        user: &'a [u8],
         db: usize,
         argv: &[&[u8]],
         clock: UnixMillis,
@@ -532,14 +532,14 @@ impl StateMachine {
     pub fn read_with<'a>(
         &'a self,
         handler: ReadHandler,
-        user: &[u8],
+        user: &'a [u8],
         db: usize,
         argv: &[&[u8]],
         clock: UnixMillis,
         seed: u64,
     ) -> ReadOutcome<'a> {
         let lookups = self.lookups();
-        let view = self.view(db, clock, seed).with_user(self.state.users.stored_name(user));
+        let view = self.view(db, clock, seed).with_user(user);
         let budget = view.budget();
         budget.start(0, self.read_bytes_max.get());
         self.charged_from.set(0);

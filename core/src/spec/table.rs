@@ -79,22 +79,27 @@ impl<H> Table<H> {
                     is_exact &= byte.is_ascii_alphabetic();
                     name = rest;
                 }
-                let mut bucket = bucket_of(fingerprint);
-                while index[bucket].is_some() {
-                    bucket = (bucket + 1) % INDEX_SIZE;
-                }
-                index[bucket] = Some(IndexEntry {
-                    fingerprint,
-                    spec,
-                    group: family.group,
-                    is_subcommand,
-                    is_exact,
-                });
+                let entry =
+                    IndexEntry { fingerprint, spec, group: family.group, is_subcommand, is_exact };
+                Self::insert(&mut index, entry);
                 commands = later;
             }
             rest = tail;
         }
         Self { families, index }
+    }
+
+    /// If two names collide, the shorter one gets the bucket. Frequent commands have short names, so
+    /// adding a rare command does not slow them down.
+    const fn insert(index: &mut [Option<IndexEntry<H>>; INDEX_SIZE], mut entry: IndexEntry<H>) {
+        let mut bucket = bucket_of(entry.fingerprint);
+        while let Some(occupant) = &mut index[bucket] {
+            if entry.spec.name.len() < occupant.spec.name.len() {
+                core::mem::swap(occupant, &mut entry);
+            }
+            bucket = (bucket + 1) % INDEX_SIZE;
+        }
+        index[bucket] = Some(entry);
     }
 
     /// All entries, family by family.

@@ -160,6 +160,7 @@ impl<'a> View<'a> {
         never_expires || self.has_not_expired(item)
     }
 
+    #[inline(never)] // keeps `is_live` small enough to be inlined
     fn has_not_expired(&self, item: &ItemRef<'_>) -> bool {
         let at = item.record.expires_at;
         if is_injected(Canary::ReadExpiresByClock) {

@@ -167,6 +167,7 @@ impl EventLoop {
             } else {
                 self.machine().limit_reads(self.budget().read_bytes());
                 let user = read.user.as_deref().unwrap_or(DEFAULT);
+                let user = self.machine().users().stored_name(user); // the reply outlives `read`
                 contain_read(|| self.machine().read_as(user, read.db, &argv, clock, seed))
             };
             if self.replica.is_restoring() {
