@@ -232,12 +232,13 @@ impl Selector {
         self.all_keys || self.keys.iter().any(is_match)
     }
 
-    /// Returns whether a single pattern of the form `literal*` allows all keys with a prefix.
+    /// Returns whether a single pattern that ends with `*` allows all keys with a prefix.
     pub(super) fn allows_prefix(&self, prefix: &[u8], access: KeyAccess) -> bool {
         let covers = |entry: &KeyPattern| {
-            let is_literal = |start: &&[u8]| !start.iter().any(|byte| b"*?[\\".contains(byte));
-            let start = entry.pattern.strip_suffix(b"*").filter(is_literal);
-            entry.access.contains(access) && start.is_some_and(|start| prefix.starts_with(start))
+            // After a bracket or a backslash, the final `*` might not be a wildcard.
+            let is_open_ended = entry.pattern.ends_with(b"*")
+                && !entry.pattern.iter().any(|byte| b"[\\".contains(byte));
+            entry.access.contains(access) && is_open_ended && glob::matches(&entry.pattern, prefix)
         };
         self.all_keys || self.keys.iter().any(covers)
     }

@@ -17,6 +17,7 @@ pub(crate) fn excerpt(argument: &[u8]) -> impl core::fmt::Display {
 }
 
 /// A cursor over the bytes of a text.
+#[derive(Clone)]
 pub(crate) struct Cursor<'a> {
     text: &'a [u8],
     offset: usize,

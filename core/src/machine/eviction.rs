@@ -214,9 +214,8 @@ impl StateMachine {
             let key = self.state.keyspace.item(location).key.to_vec();
             let before = self.state.charged_bytes();
             self.evict_key(location, &key);
-            // Measured before the commit, which may append the event to a feed. The charge can rise
-            // if another key moves into the part of its slot that a backfill has already indexed.
-            freed += before.saturating_sub(self.state.charged_bytes());
+            // Measured before the commit, which may append the event to a feed.
+            freed += before - self.state.charged_bytes();
             self.state.commit();
             self.report_touched(None, sink);
             self.gather_deliveries(sink);

@@ -119,10 +119,19 @@ impl Content {
         VISIT + 8 * field
     }
 
-    /// Returns the number of words and values. Each needs about one posting.
-    pub(super) fn term_count(&self) -> usize {
-        let fields = PackedIter::from_rank(&self.values, 0);
-        self.word_count + fields.flat_map(|values| PackedIter::from_rank(values, 0)).count()
+    /// Returns the number of searchable words and other values. Each needs about one posting.
+    pub(super) fn term_count(&self, schema: &Schema) -> usize {
+        let count = |(field, values): (&Field, &[u8])| {
+            let values = PackedIter::from_rank(values, 0);
+            match field.kind {
+                _ if !field.is_searchable() => 0,
+                FieldKind::Text { .. } => {
+                    values.map(|text| schema.stop_words.words(text).count().max(1)).sum()
+                }
+                _ => values.count(),
+            }
+        };
+        schema.fields.iter().zip(PackedIter::from_rank(&self.values, 0)).map(count).sum()
     }
 
     pub(super) fn vector(&self, field: &VectorField) -> Option<&[f32]> {

@@ -9,7 +9,8 @@ use super::document::{Content, Document};
 use super::limits::UpdateLimits;
 use super::schema::{FieldKind, Schema};
 use super::source::Source;
-use crate::base::cost::{EXCESS_MAX, Work};
+use crate::base::budget::Budget;
+use crate::base::cost::EXCESS_MAX;
 use crate::base::error::Result;
 use crate::base::key_hash::SLOTS;
 use crate::base::meter::Meter;
@@ -39,7 +40,8 @@ type DocumentId = u64;
 pub(crate) struct Backfill {
     /// All earlier slots are indexed.
     pub(crate) slot: u16,
-    /// The number of positions at the start of `slot` that are not indexed.
+    /// The number of positions at the start of `slot` that are not indexed. It may exceed the number
+    /// of keys in the slot.
     pub(crate) keys_left: usize,
 }
 
@@ -112,8 +114,8 @@ impl Index {
         self.backfill
     }
 
-    pub(super) const fn set_backfill(&mut self, position: Option<Backfill>) {
-        self.backfill = position;
+    pub(super) const fn set_backfill(&mut self, progress: Option<Backfill>) {
+        self.backfill = progress;
     }
 
     pub(crate) const fn totals(&self) -> Totals {
@@ -195,9 +197,11 @@ impl Index {
             self.totals.count(old, false);
             id
         } else {
-            self.remove(item.key, work);
+            work.insert(self.term_count(&document));
+            limits.check_work()?;
+            self.remove(item.key, limits);
             self.next_id += 1;
-            document.used_bytes += self.add_postings(self.next_id, &document, limits)?;
+            document.used_bytes += self.add_postings(self.next_id, &document, budget)?;
             self.ids.insert(Rc::clone(&document.key), self.next_id);
             self.next_id
         };
@@ -210,8 +214,8 @@ impl Index {
     fn extract(&self, source: &Source<'_>, limits: &UpdateLimits<'_>) -> (Option<Content>, usize) {
         let UpdateLimits { budget, work, .. } = limits;
         let work_max = match source {
-            // The write fails instead of leaving the hash out, because the expiry of a field could
-            // otherwise add the hash to the index.
+            // If a hash exceeds the limit, the write fails. Leaving the hash out would not be safe,
+            // because the expiry of a field could add it to the index later.
             Source::Hash(_) => limits.work_left(),
             Source::Json(json, _) => {
                 EXCESS_MAX.min(PATH_WORK + PATH_WORK_PER_BYTE * json.text().len() as u64)
@@ -225,10 +229,10 @@ impl Index {
         if is_valid {
             return (Some(content), bytes);
         }
-        // A hash becomes valid when its invalid field expires, and expiry cannot fail for lack of
-        // memory. So the other fields and their postings are charged in advance.
+        // A hash becomes valid when its invalid field expires, and expiry cannot fail. So the memory and
+        // the work for the other fields are charged in advance.
+        work.insert(content.term_count(&self.schema));
         let counted = content.for_each_term(&self.schema, &mut |field, term| {
-            work.visit(1);
             bytes += Self::posting(&self.schema, field, term, 0).len() + POSTING_BYTES;
             Ok(())
         });
@@ -237,26 +241,28 @@ impl Index {
     }
 
     /// Removes the document of a key, if there is one.
-    pub(super) fn remove(&mut self, key: &[u8], work: &Work) {
+    pub(super) fn remove(&mut self, key: &[u8], limits: &UpdateLimits<'_>) {
         let Some((id, document)) =
             self.ids.remove(key).and_then(|id| self.documents.remove_entry(&id))
         else {
             return;
         };
-        self.remove_postings(id, &document, work);
+        limits.count_removals(self.term_count(&document));
+        self.remove_postings(id, &document);
         self.totals.count(&document, false);
     }
 
-    /// Returns the bytes that the new postings use. Adds none if a limit is exceeded.
+    fn term_count(&self, document: &Document) -> usize {
+        document.content.as_ref().map_or(0, |content| content.term_count(&self.schema))
+    }
+
+    /// Returns the bytes that the new postings use. Adds none if the budget is exceeded.
     fn add_postings(
         &mut self,
         id: DocumentId,
         document: &Document,
-        limits: &UpdateLimits<'_>,
+        budget: &Budget,
     ) -> Result<u64> {
-        let UpdateLimits { budget, work, .. } = limits;
-        work.insert(document.content.as_ref().map_or(0, Content::term_count));
-        limits.check_work()?;
         let mut used_bytes = 0;
         let added = self.for_each_posting(id, document, &mut |postings, rank, posting, exists| {
             if !exists {
@@ -266,11 +272,10 @@ impl Index {
             }
             Ok(())
         });
-        added.inspect_err(|_| self.remove_postings(id, document, work)).map(|()| used_bytes)
+        added.inspect_err(|_| self.remove_postings(id, document)).map(|()| used_bytes)
     }
 
-    fn remove_postings(&mut self, id: DocumentId, document: &Document, work: &Work) {
-        work.insert(document.content.as_ref().map_or(0, Content::term_count));
+    fn remove_postings(&mut self, id: DocumentId, document: &Document) {
         let removed = self.for_each_posting(id, document, &mut |postings, rank, _, exists| {
             postings.remove_range(rank, rank + usize::from(exists), &mut |_| {});
             Ok(())

@@ -94,7 +94,7 @@ impl Indexes {
                 }
                 Some(((_, item), source)) => put(index, &item, source, limits),
                 None => {
-                    index.remove(key, work);
+                    index.remove(key, limits);
                     Ok(())
                 }
             };

@@ -57,7 +57,9 @@ impl<'s> Query<'s> {
         meter.spend(16 * schema.fields.len() * options.text_fields.map_or(1, <[_]>::len))?;
         let fields = parser.text_fields(is_searched);
         let mut filter = parser.union(&fields)?.unwrap_or(Filter::NOTHING);
-        filter.require_proximity(options.proximity)?;
+        if options.proximity != Proximity::default() {
+            filter.require_proximity(options.proximity)?;
+        }
         let nearest = parser.cursor.eat_token("=>").then(|| parser.nearest()).transpose()?;
         parser.cursor.expect_end()?;
         Ok(Self { schema, filter, vectors: parser.vectors, nearest })
@@ -116,7 +118,11 @@ impl<'p> Parser<'_, 'p> {
             if matches!(self.cursor.peek(), None | Some(b')' | b'|' | b'=')) {
                 break;
             }
-            filters.extend(self.clause(fields)?);
+            match self.clause(fields)? {
+                // Parentheses must not separate the words to which SLOP applies.
+                Some(Filter::And(inner)) if !inner.is_empty() => filters.extend(inner),
+                clause => filters.extend(clause),
+            }
         }
         Ok(combined(filters, Filter::And))
     }
@@ -132,11 +138,15 @@ impl<'p> Parser<'_, 'p> {
         }
     }
 
-    /// Returns whether text in single quotes comes next. An apostrophe after a letter is no quote.
+    /// Returns whether text in single quotes comes next. An apostrophe inside a word neither starts
+    /// nor ends such a text.
     fn is_at_single_quotes(&self) -> bool {
+        let mut ahead = self.cursor.clone();
         !self.options.is_dialect_1
-            && !self.cursor.previous().is_some_and(is_in_word)
-            && self.cursor.rest().strip_prefix(b"'").is_some_and(|rest| rest.contains(&b'\''))
+            && ahead.peek() == Some(b'\'')
+            && !ahead.previous().is_some_and(is_in_word)
+            && ahead.quoted().is_ok()
+            && !ahead.peek().is_some_and(is_in_word)
     }
 
     /// Parses the words after `@field:` in dialect 1, where `@f:a b | c` means `@f:(a b | c)`.
@@ -516,7 +526,7 @@ impl<'p> Parser<'_, 'p> {
             return Ok(filter);
         }
         self.cursor.expect("=>").and_then(|()| self.cursor.expect("{"))?;
-        let (mut weight, mut proximity) = (None, None);
+        let (mut weight, mut proximity) = (None, self.options.proximity);
         while !self.cursor.eat_token("}") {
             self.cursor.expect("$")?;
             let name = self.cursor.take_while(is_in_word);
@@ -525,16 +535,15 @@ impl<'p> Parser<'_, 'p> {
             match (keyword(name).as_slice(), &filter) {
                 (b"WEIGHT", _) => weight = Some(parse_weight(value)?),
                 (b"SLOP", _) => {
-                    proximity.get_or_insert(self.options.proximity).slop =
+                    proximity.slop =
                         usize::try_from(parse_int(value).ok_or(ReplyError::NOT_AN_INTEGER)?).ok();
                 }
                 (b"INORDER", _) => {
-                    proximity.get_or_insert(self.options.proximity).is_ordered =
-                        match keyword(value).as_slice() {
-                            b"TRUE" | b"1" => true,
-                            b"FALSE" | b"0" => false,
-                            _ => return Err(self.cursor.error("$inorder must be true or false")),
-                        };
+                    proximity.is_ordered = match keyword(value).as_slice() {
+                        b"TRUE" | b"1" => true,
+                        b"FALSE" | b"0" => false,
+                        _ => return Err(self.cursor.error("$inorder must be true or false")),
+                    };
                 }
                 (_, Some(Filter::Within { vector, .. })) => {
                     self.set_vector_attribute(*vector, name, value)?;
@@ -542,7 +551,7 @@ impl<'p> Parser<'_, 'p> {
                 _ => return Err(unsupported("attribute", name)),
             }
         }
-        if let (Some(filter), Some(proximity)) = (&mut filter, proximity) {
+        if let Some(filter) = filter.as_mut().filter(|_| proximity != self.options.proximity) {
             filter.require_proximity(proximity)?;
         }
         Ok(filter.map(|inner| match weight {

@@ -17,8 +17,8 @@ use crate::base::meter::Meter;
 use crate::types::geo::Point;
 
 const UNSUPPORTED_PROXIMITY: ReplyError = ReplyError::from_static(
-    "ERR SLOP and INORDER are supported only between single words in the same fields. Write \
-     'a (b | c)' as '(a b) | (a c)'",
+    "ERR SLOP and INORDER are supported only between single words in the same fields. Remove the \
+     option, or write a query such as 'a (b | c)' as '(a b) | (a c)'",
 );
 
 /// The options of a command that affect how its query is parsed.
@@ -26,7 +26,7 @@ const UNSUPPORTED_PROXIMITY: ReplyError = ReplyError::from_static(
 pub(crate) struct QueryOptions<'a> {
     /// The values of `PARAMS`, by name.
     pub(crate) parameters: BTreeMap<&'a [u8], &'a [u8]>,
-    /// Whether `DIALECT` is 1 or missing. `@field:` then applies to all words that follow it, and
+    /// Whether `DIALECT` is 1 or missing. `@field:` then applies to a sequence of words, and
     /// single quotes are punctuation.
     pub(crate) is_dialect_1: bool,
     /// `VERBATIM`: words match only themselves.
@@ -154,7 +154,6 @@ impl Filter {
             !terms.is_empty()
         };
         match self {
-            _ if proximity == Proximity::default() => Ok(()),
             Self::And(filters) if filters.iter().filter(|it| has_words(it)).count() > 1 => {
                 let mut terms: Vec<Term> = Vec::new();
                 for filter in filters.extract_if(.., |it| has_words(it)) {

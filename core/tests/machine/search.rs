@@ -478,12 +478,15 @@ fn comparison_may_directly_precede_knn() {
 #[test]
 fn user_can_index_only_keys_that_it_may_read() {
     let mut world = world();
-    world.query("ACL SETUSER resetchannels bob +@all ~own:* %W~inbox:*");
-    for prefixes in ["0", "1 own", "1 inbox:", "2 own: secret:"] {
+    world.query("ACL SETUSER resetchannels bob +@all ~own:* ~app:*:doc:* %W~inbox:*");
+    for prefixes in ["0", "1 own", "1 app:1:", "1 inbox:", "2 own: secret:"] {
         let create = format!("FT.CREATE i ON JSON PREFIX {prefixes} SCHEMA $.a TAG");
         assert!(write_as(&mut world, "bob", &create).starts_with("-NOPERM"), "{prefixes}");
     }
-    assert_eq!(write_as(&mut world, "bob", "FT.CREATE i PREFIX 1 own:a SCHEMA a TAG"), "Ok");
+    assert_eq!(
+        write_as(&mut world, "bob", "FT.CREATE i PREFIX 2 own: app:1:doc: SCHEMA a TAG"),
+        "Ok"
+    );
 }
 
 /// Each deletion moves the last key of the slot, which the backfill may or may not have passed.
@@ -544,11 +547,19 @@ fn tests_of_missing_and_empty_values_count_as_work() {
 fn single_value_that_takes_too_long_to_index_is_rolled_back() {
     let mut world = world();
     world.query(CREATE);
-    for field in ["text", "tag"] {
+    for field in ["text", "tag", "n invalid text"] {
         let reply = world.query(&format!("HSET {{d}}1 {field} {}", "x,".repeat(2_200_000)));
         assert!(reply.starts_with("-ERR updating the search indexes"), "{reply}");
     }
     assert_eq!(read(&world, "FT.SEARCH i *"), "[:0]");
+}
+
+#[test]
+fn largest_indexed_value_can_be_replaced() {
+    let mut world = world();
+    world.query(CREATE);
+    assert_eq!(world.query(&format!("HSET {{d}}1 tag {}", "x,".repeat(1_100_000))), ":1");
+    assert_eq!(world.query("HSET {d}1 n 2"), ":1");
 }
 
 #[test]

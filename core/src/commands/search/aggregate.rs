@@ -294,15 +294,17 @@ impl<'a, 't> Table<'a, 't> {
         self.load(&[NamedField { source: name, name }], false).map(|()| self.columns.len() - 1)
     }
 
-    /// Fills columns from the keys. A JSON path yields its first match, or with `all_matches`, the
-    /// text of an array.
-    fn load(&mut self, fields: &[NamedField<'_>], all_matches: bool) -> Result<()> {
+    /// Fills columns from the keys. The steps compute with doubles and with the first match of a JSON
+    /// path. With `is_for_reply`, a number keeps its stored text, and a path follows the dialect.
+    fn load(&mut self, fields: &[NamedField<'_>], is_for_reply: bool) -> Result<()> {
+        let all_matches = is_for_reply && self.aggregation.request.returns_all_matches;
         let (schema, meter, mut loaded) =
             (self.searcher.index.schema(), self.searcher.meter, Vec::new());
         for field in fields {
-            let is_number = schema
-                .field(field.source)
-                .is_some_and(|(_, it)| matches!(it.kind, FieldKind::Numeric));
+            let is_number = !is_for_reply
+                && schema
+                    .field(field.source)
+                    .is_some_and(|(_, it)| matches!(it.kind, FieldKind::Numeric));
             let locator = (field.source != KEY)
                 .then(|| FieldLocator::new(schema, field.source, meter))
                 .transpose()?;
@@ -442,9 +444,7 @@ impl<'a, 't> Table<'a, 't> {
 
     fn into_reply(mut self) -> Result<Reply<'a>> {
         let columns = self.columns.clone();
-        // The steps have computed with the first match of each path, but the reply has all matches.
-        if self.aggregation.request.returns_all_matches && self.searcher.index.schema().is_on_json()
-        {
+        if self.aggregation.request.returns_all_matches || self.aggregation.loads_all {
             let loaded = columns
                 .iter()
                 .filter_map(|it| Some(NamedField { source: it.source.as_ref()?, name: &it.name }));

@@ -55,7 +55,7 @@ fn check_size(text: &[u8]) -> Result<usize> {
     if nodes > NODES_MAX { Err(TOO_LARGE) } else { Ok(nodes) }
 }
 
-/// A JSON document, as compact text.
+/// A JSON document, as valid text. The text is compact unless a dump had it in another form.
 #[derive(Clone, Debug)]
 pub(crate) struct Json(Rc<[u8]>);
 
