@@ -144,6 +144,9 @@ pub async fn open<D: Disk>(
         let storage_id = random_id.unwrap_or_else(from_seed);
         NodeMeta { node_id: config.node_id, storage_id: storage_id.max(1), ..NodeMeta::default() }
     };
+    if meta.formation.is_empty() {
+        meta.rejoin = RejoinState::NotNeeded; // a quarantined log was empty
+    }
     // `check_owner` allows the id to change until the node belongs to a cluster
     meta.node_id = config.node_id;
     meta.fenced.take_if(|reason| is_fence_lifted(&config, *reason));
@@ -247,10 +250,12 @@ fn copy_policy(config: &ReplicationConfig, meta: &NodeMeta) -> CopyPolicy {
 }
 
 /// Returns how to handle a damaged log. With three or more voters, the other voters have the data
-/// and keep a quorum during the repair. With only two, the remaining voter is not a quorum.
+/// and keep a quorum during the repair. With only two, the remaining voter is not a quorum. A node
+/// that has not joined a cluster yet has an empty log, so it has nothing to lose.
 pub(super) fn damage_policy(meta: &NodeMeta) -> DamagePolicy {
-    let is_recoverable =
-        meta.voter_set.tolerates_one_failure() || meta.rejoin != RejoinState::NotNeeded;
+    let is_recoverable = meta.formation.is_empty()
+        || meta.voter_set.tolerates_one_failure()
+        || meta.rejoin != RejoinState::NotNeeded;
     if is_recoverable { DamagePolicy::Quarantine } else { DamagePolicy::Reject }
 }
 
@@ -420,7 +425,13 @@ mod tests {
         let changes = (1..=3).map(|id| (id, listed(id.into()))).collect();
         let initial_list = MemberList::initial(&record, &members, &MemberList::default());
         let member_list = initial_list.with_change(9, changes, &[1, 2, 3]).encode();
-        NodeMeta { node_id: 1, member_list, voter_set, ..NodeMeta::default() }
+        NodeMeta {
+            node_id: 1,
+            formation: record.encode(),
+            member_list,
+            voter_set,
+            ..NodeMeta::default()
+        }
     }
 
     /// A learner that is about to be promoted is not guaranteed to have the data.

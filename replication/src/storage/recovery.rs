@@ -304,11 +304,15 @@ async fn quarantine_and_open<D: Disk>(
     coverage::reached(Mark::DamageQuarantined);
     remove_history(&disk).await?; // the new log reuses the segment numbers
     let meta = quarantine(&disk, meta).await?;
-    let note = format!(
-        "{reason}. The damaged files are kept with the prefix `damaged-` until this node has \
-         recovered its data from its peers. Until then it does not vote, so no acknowledged write \
-         can be lost"
-    );
+    let note = if meta.formation.is_empty() {
+        format!("{reason}. This node has not joined a cluster yet, so it starts with a new log")
+    } else {
+        format!(
+            "{reason}. The damaged files are kept with the prefix `damaged-` until this node has \
+             recovered its data from its peers. Until then it does not vote, so no acknowledged \
+             write can be lost"
+        )
+    };
     let recovered =
         Recovered { meta: Some(meta.clone()), notes: vec![note], ..Recovered::default() };
     Ok((LogStore::new(disk, config, meta), recovered))

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use steadfast_sim::plan::InjectedBug;
+use steadfast_core::base::coverage::Mark;
+use steadfast_sim::plan::{Fault, FileClass, InjectedBug, PlannedFault, Target, Trigger};
+use steadfast_sim::ports::disk::DiskCorruption;
 use steadfast_sim::scenario;
 use steadfast_sim::trace::EventKind;
 use steadfast_sim::world::{Report, simulate};
@@ -58,6 +60,29 @@ fn diverged_nodes_are_repaired() {
         });
         assert!(has_diverged, "{scenario} {seed}: no node diverged");
     }
+}
+
+/// The cluster cannot form while node 2 is down. Meanwhile, the empty log of node 1 is damaged.
+#[test]
+fn damage_before_joining_a_cluster_needs_no_operator() {
+    let mut plan = scenario::find("empty-minority").expect("the scenario exists").plan(0);
+    plan.header.corruptible = vec![1];
+    let (node, kind) = (Target::Node(1), DiskCorruption::BadSectors);
+    let faults = [
+        (50, 3000, Fault::Kill { node: Target::Node(2) }),
+        (1000, 0, Fault::Corruption { node, kind, files: FileClass::Segments }),
+        (1100, 100, Fault::Kill { node }),
+    ];
+    let planned = |(number, (at, duration_ms, fault))| PlannedFault {
+        number,
+        when: Trigger::At(at),
+        duration_ms,
+        fault,
+    };
+    plan.faults = (0..).zip(faults).map(planned).collect();
+    let report = simulate(&plan, None);
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    assert!(report.marks.contains_key(Mark::DamageQuarantined.name()));
 }
 
 /// The same seed produces a byte-identical trace in another process. Different seeds produce
