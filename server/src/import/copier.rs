@@ -472,7 +472,7 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
                 {
                     let name = command.get(1).map_or(&[][..], Vec::as_slice).escape_ascii();
                     self.stats.skipped.insert(format!(
-                        "the definition of the index `{name}`, which the target already has"
+                        "the definition of the index `{name}`, because that name is in use"
                     ));
                 }
                 created => created?,
