@@ -21,9 +21,19 @@ impl<'a> PackedIter<'a> {
     /// Returns an iterator over the entries in `bytes` that starts at `rank`.
     #[inline]
     pub(crate) fn from_rank(bytes: &'a [u8], rank: usize) -> Self {
-        let mut entries = Self(bytes);
-        if rank > 0 {
-            entries.nth(rank - 1);
+        // Fast path for one-byte lengths. Each iteration depends on the previous one, so keep the
+        // loop body minimal.
+        let (mut start, mut left) = (0, rank);
+        while left > 0
+            && let Some(length @ ..0x80) = bytes.get(start)
+        {
+            (start, left) = (start + 1 + usize::from(*length), left - 1);
+        }
+        // `start` is past the end only if memory is corrupted. Do not panic, so that the scrub can
+        // report it.
+        let mut entries = Self(bytes.get(start..).unwrap_or_default());
+        if left > 0 {
+            entries.nth(left - 1);
         }
         entries
     }
