@@ -303,6 +303,11 @@ async fn quarantine_and_open<D: Disk>(
 ) -> Result<(LogStore<D>, Recovered), StoreError> {
     coverage::reached(Mark::DamageQuarantined);
     remove_history(&disk).await?; // the new log reuses the segment numbers
+    let names = disk.list().context(|| format!("list {}", disk.describe("")))?;
+    if matches!(backup::read_origin(&disk, Some(meta.storage_id), &names), Ok(Origin::Copy)) {
+        // Otherwise, after a crash, the rewritten `meta` would make the copy look partly unpacked.
+        reserve::retry_with_reserve(&disk, async || file_set::adopt(&disk).await).await?;
+    }
     let meta = quarantine(&disk, meta).await?;
     let note = if meta.formation.is_empty() {
         format!("{reason}. This node has not joined a cluster yet, so it starts with a new log")

@@ -140,6 +140,38 @@ fn a_damaged_member_starts_on_a_full_disk() {
     });
 }
 
+/// Regression test: after a crash, the node mistook the directory for a partly unpacked backup.
+#[test]
+fn quarantine_of_an_adopted_copy_survives_a_crash_at_any_point() {
+    run(async {
+        let net = MemoryNet::new();
+        let mut nodes = Vec::new();
+        for id in NODE_IDS {
+            nodes.push(start(&net, id, MemoryDisk::default().with_creation_times(id.into())).await);
+        }
+        wait_for("all nodes are registered", || nodes.iter().all(RunningNode::is_registered)).await;
+        write(&mut nodes, 20).await;
+        let original = nodes.remove(1).crash().await;
+        damage(&original);
+        let mut config = config(2, &NODE_IDS);
+        config.adopt_copy = true;
+        for operation in 1.. {
+            let copy = MemoryDisk::with_files(original.files()).with_creation_times(9);
+            copy.fail_at(operation, InjectedFailure::Crash);
+            let is_complete = driver::open(config.clone(), copy.clone()).await.is_ok();
+            for keeps in [false, true] {
+                let disk = copy.after_power_cut(|| keeps);
+                let error = driver::open(config.clone(), disk.clone()).await.err();
+                assert!(error.is_none(), "operation {operation}: {error:?}");
+                assert_eq!(rejoin(&disk), RejoinState::InProgress);
+            }
+            if is_complete {
+                break;
+            }
+        }
+    });
+}
+
 /// A rejoining node ignores Raft messages until every voter has replied. No leader is elected if
 /// two nodes have lost their logs, or if one has lost its log and another is down.
 #[test]
