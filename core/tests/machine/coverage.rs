@@ -70,6 +70,7 @@ const UNREACHABLE_ERRORS: &[(&str, &str)] = &[
     ("ERR syntax error, LIMIT cannot", "the syntax allows it only after a strategy"),
     ("ERR syntax error, XTRIM must", "the syntax requires a strategy"),
     ("ERR the script is too long", "generated scripts are short"),
+    ("ERR updating the search indexes", "Redis 7.4 has no search commands"),
     ("ERR Invalid arguments specified for command", "only COMMAND GETKEYS returns it"),
     ("ERR The ", USERS),
     ("ERR Unknown option or number of arguments for CONFIG SET", SETTINGS),
