@@ -105,7 +105,7 @@ impl<'i> Searcher<'i, '_> {
     fn documents_of(&self, ranks: Option<&[Range<usize>]>) -> Result<Vec<&'i Document>> {
         let Some(ranks) = ranks else {
             self.meter.allocate(CANDIDATE_BYTES * self.index.documents().len())?;
-            return Ok(self.index.documents().inspect(|document| prefetch(*document)).collect());
+            return Ok(self.index.documents().iter().collect());
         };
         self.meter.allocate(CANDIDATE_BYTES * count(ranks))?;
         self.meter.spend(SEARCH * count(ranks))?;

@@ -9,6 +9,7 @@ use super::document::{Content, Document};
 use super::limits::UpdateLimits;
 use super::schema::{FieldKind, Schema};
 use super::source::Source;
+use super::store::{DocumentId, DocumentStore};
 use crate::base::budget::Budget;
 use crate::base::cost::EXCESS_MAX;
 use crate::base::error::Result;
@@ -28,8 +29,6 @@ const TERM_BYTES_MAX: usize = 128;
 /// document. A document that needs more is left out of the index.
 const PATH_WORK: u64 = 2 << 20;
 const PATH_WORK_PER_BYTE: u64 = 1024;
-
-type DocumentId = u64;
 
 /// The progress of indexing the keys that existed before an index.
 ///
@@ -84,7 +83,7 @@ pub(crate) struct Index {
     /// While the backfill runs, the index covers only the keys that it has passed.
     backfill: Option<Backfill>,
     ids: BTreeMap<Rc<[u8]>, DocumentId>,
-    documents: BTreeMap<DocumentId, Document>,
+    documents: DocumentStore,
     next_id: DocumentId,
     /// Sorted entries of the form `field number · term · document id`. See [`Self::term`].
     postings: Tree,
@@ -98,7 +97,7 @@ impl Index {
             schema,
             backfill,
             ids: BTreeMap::new(),
-            documents: BTreeMap::new(),
+            documents: DocumentStore::default(),
             next_id: 0,
             postings: Tree::default(),
             totals: Totals::default(),
@@ -130,7 +129,7 @@ impl Index {
     /// Returns the totals over the documents whose keys `includes` accepts.
     pub(super) fn totals_of(&self, includes: &dyn Fn(&[u8]) -> Result<bool>) -> Result<Totals> {
         let mut totals = Totals::default();
-        for document in self.documents.values() {
+        for document in self.documents.iter() {
             if includes(&document.key)? {
                 totals.count(document, true);
             }
@@ -140,15 +139,18 @@ impl Index {
 
     /// Returns the keys that queries can find, in byte order.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Rc<[u8]>> {
-        self.ids.iter().filter(|(_, id)| self.documents[*id].content.is_some()).map(|(key, _)| key)
+        self.ids
+            .iter()
+            .filter(|(_, id)| self.documents.get(**id).content.is_some())
+            .map(|(key, _)| key)
     }
 
     pub(super) fn document(&self, key: &[u8]) -> Option<&Document> {
-        self.documents.get(self.ids.get(key)?)
+        self.ids.get(key).map(|id| self.documents.get(*id))
     }
 
-    pub(super) fn documents(&self) -> impl ExactSizeIterator<Item = &Document> {
-        self.documents.values()
+    pub(super) const fn documents(&self) -> &DocumentStore {
+        &self.documents
     }
 
     /// Returns whether the index must have a document for the item at `location`.
@@ -160,7 +162,7 @@ impl Index {
 
     /// Records a key's new deadline. Returns false if the index has no document for the key.
     pub(super) fn set_deadline(&mut self, item: &ItemRef<'_>) -> bool {
-        let document = self.ids.get(item.key).and_then(|id| self.documents.get_mut(id));
+        let document = self.ids.get(item.key).map(|id| self.documents.get_mut(*id));
         document.map(|document| document.expires_at = item.record.expires_at).is_some()
     }
 
@@ -188,11 +190,11 @@ impl Index {
             used_bytes: own_bytes as u64,
         };
         let unchanged = self.ids.get(item.key).copied().filter(|id| {
-            let contents = self.documents[id].content.as_ref().zip(document.content.as_ref());
+            let contents = self.documents.get(*id).content.as_ref().zip(document.content.as_ref());
             contents.is_some_and(|(old, new)| old.has_terms_of(new))
         });
         let id = if let Some(id) = unchanged {
-            let old = &self.documents[&id];
+            let old = self.documents.get(id);
             (document.key, document.used_bytes) = (Rc::clone(&old.key), old.used_bytes);
             self.totals.count(old, false);
             id
@@ -242,11 +244,8 @@ impl Index {
 
     /// Removes the document of a key, if there is one.
     pub(super) fn remove(&mut self, key: &[u8], limits: &UpdateLimits<'_>) {
-        let Some((id, document)) =
-            self.ids.remove(key).and_then(|id| self.documents.remove_entry(&id))
-        else {
-            return;
-        };
+        let Some(id) = self.ids.remove(key) else { return };
+        let document = self.documents.remove(id);
         limits.count_removals(self.term_count(&document));
         self.remove_postings(id, &document);
         self.totals.count(&document, false);
@@ -338,18 +337,20 @@ impl Index {
         let mut ids: Vec<DocumentId> = ids.collect();
         ids.sort_unstable();
         ids.dedup();
-        ids.iter().map(|id| &self.documents[id]).collect()
+        ids.iter().map(|id| self.documents.get(*id)).collect()
     }
 
     /// Frees about `documents` documents of a dropped index, and subtracts them from `documents`.
     /// Returns true when everything is freed.
     pub(crate) fn free_step(&mut self, documents: &mut usize, queue: &mut FreeQueue) -> bool {
         queue.defer_free(core::mem::take(&mut self.postings));
-        while *documents > 0 && self.documents.pop_first().is_some() {
-            self.ids.pop_first();
+        while *documents > 0
+            && let Some((_, id)) = self.ids.pop_first()
+        {
+            self.documents.remove(id);
             *documents -= 1;
         }
-        self.documents.is_empty()
+        self.ids.is_empty()
     }
 }
 

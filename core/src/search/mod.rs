@@ -9,8 +9,8 @@
 //! of the matches, and then the query is evaluated against the values that the index keeps for each
 //! of those documents. The postings therefore affect only the speed of a search.
 //!
-//! Document ids differ between replicas. No result, work count or memory reservation may depend on
-//! the order of the ids.
+//! The ids and the order of documents differ between replicas. No result, work count or memory
+//! reservation may depend on them.
 
 pub(crate) mod document;
 pub(crate) mod execute;
@@ -24,5 +24,6 @@ pub(crate) mod scalar;
 pub(crate) mod schema;
 pub(crate) mod score;
 pub(crate) mod source;
+mod store;
 pub(crate) mod text;
 pub(crate) mod vector;

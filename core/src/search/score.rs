@@ -78,7 +78,7 @@ impl Searcher<'_, '_> {
             return Ok(count(&self.postings_of(term)?.unwrap_or_default()));
         }
         let mut frequency = 0;
-        for document in self.index.documents() {
+        for document in self.index.documents().iter() {
             let Some(content) = &document.content else { continue };
             if self.is_readable(document)? {
                 for field in &term.fields {
