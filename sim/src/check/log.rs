@@ -444,7 +444,9 @@ impl ReadChecker<'_> {
         let (call, reply) = no_op.as_ref().map_or((call, reply), |(call, reply)| (call, reply));
         let call = &*fields::to_item_command(call);
         let keys = call.get(1..).unwrap_or_default();
-        let changes = self.model.changes(keys, floor, ceiling);
+        let mut changes = self.model.changes(keys, floor, ceiling);
+        // A step changes the reply to PEXPIRETIME without changing the key.
+        changes.extend(self.model.wall_time_steps(floor, ceiling));
         let candidates = std::iter::once(floor).chain(changes);
         let indexes: Vec<u64> = candidates.filter(|index| *index <= ceiling).collect();
         let matches = |index: u64, real| self.model.read_matches(call, index, reply, real);

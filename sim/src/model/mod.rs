@@ -411,6 +411,12 @@ impl Model {
             .collect()
     }
 
+    /// Returns the indexes in `from + 1..=to` at which wall time was stepped.
+    pub fn wall_time_steps(&self, from: u64, to: u64) -> impl Iterator<Item = u64> {
+        let later = self.wall_offsets.range(from + 1..).map(|(index, _)| *index);
+        later.take_while(move |index| *index <= to)
+    }
+
     /// Returns whether a key changed at exactly this index.
     pub fn changed_within(&self, key: &[u8], index: u64) -> bool {
         self.history.get(key).is_some_and(|history| history.contains_key(&index))

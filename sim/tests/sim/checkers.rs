@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use steadfast_core::base::reply::Reply;
-use steadfast_core::base::stamp::{Stamp, UnixMillis};
+use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::entry::{self, BatchPart};
 use steadfast_core::machine::{Outcome as Applied, Sink, StateMachine};
 use steadfast_server::replica::sandbox::LuaSandbox;
@@ -30,6 +30,7 @@ struct TestLog {
     replies: Replies,
     sequence: u64,
     stamp: u64,
+    wall_offset: WallOffset,
 }
 
 #[derive(Default)]
@@ -83,13 +84,14 @@ impl TestLog {
             replies: Replies::default(),
             sequence: 0,
             stamp,
+            wall_offset: WallOffset(0),
         };
         log.append(&entry::encode_register(1, 1, ""));
         log
     }
 
     fn append(&mut self, op: &[u8]) {
-        let stamp = Stamp::new(UnixMillis(self.stamp), 0);
+        let stamp = Stamp { time: UnixMillis(self.stamp), seed: 0, wall_offset: self.wall_offset };
         let payload = entry::encode_entry(stamp, [op]);
         let index = self.machine.applied_index() + 1;
         let applied = self.machine.apply(index, &payload, &mut self.sandbox, &mut self.replies);
@@ -520,6 +522,23 @@ fn last_of_identical_reads_is_the_logged_one() {
     let stale = Operation { request: Request::Stale(argv([b"GET", b"k"])), ..get(b"1", 2, 3) };
     let (first, second) = (operation(set(b"1"), ok(), 1, 2), operation(set(b"2"), ok(), 2, 3));
     assert_eq!(violated_check(&[first, stale, get(b"1", 2, 3), second], &log), None);
+}
+
+#[test]
+fn read_may_see_a_concurrent_step_of_wall_time() {
+    let mut log = TestLog::new();
+    let set = Request::command([b"SET", b"k", b"1", b"PX", b"3000"]);
+    log.request(7, &set);
+    log.wall_offset = WallOffset(500);
+    log.append(&entry::encode_register(2, 1, ""));
+    let with = |deadline, answered| {
+        let reply = Outcome::Reply(Value::Int(deadline));
+        let read = operation(Request::command([b"PEXPIRETIME", b"k"]), reply, 2, answered);
+        violated_check(&[operation(set.clone(), ok(), 1, 2), read], &log)
+    };
+    assert_eq!(with(4000, 3), None);
+    assert_eq!(with(4500, 3), None);
+    assert_eq!(with(4500, 2), Some("replies"), "the step had not been applied yet");
 }
 
 /// With bounded clocks, a key that expired long ago must be absent, and PTTL must not be far too
