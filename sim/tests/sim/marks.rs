@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use steadfast_core::base::coverage::Mark;
-use steadfast_sim::{scenario, world};
 
 fn sources(directory: &Path, found: &mut String) {
     for entry in fs::read_dir(directory).expect("the directory exists") {
@@ -35,9 +35,15 @@ fn every_mark_is_used() {
     }
 }
 
+/// Each run needs its own process, because concurrent tests would reset the counters.
 #[test]
 fn runs_report_their_marks() {
-    let swarm = scenario::find("swarm").expect("the scenario exists");
-    let mut seeds = (0..10).map(|seed| world::simulate(&swarm.plan(seed), None));
-    assert!(seeds.any(|report| report.marks.get("read-retried").is_some_and(|times| *times > 0)));
+    let retries_a_read = |seed: u64| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_steadfast-sim"));
+        let output = command.args(["run", "--json", "--seed", &seed.to_string()]).output();
+        let stdout = output.expect("the simulator starts").stdout;
+        let report: serde_json::Value = serde_json::from_slice(&stdout).expect("it prints JSON");
+        report["marks"]["read-retried"].as_u64() > Some(0)
+    };
+    assert!((0..10).any(retries_a_read));
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use steadfast_core::base::coverage::Mark;
 use steadfast_sim::plan::{Fault, FileClass, InjectedBug, PlannedFault, Target, Trigger};
 use steadfast_sim::ports::disk::DiskCorruption;
 use steadfast_sim::scenario;
@@ -82,7 +81,12 @@ fn damage_before_joining_a_cluster_needs_no_operator() {
     plan.faults = (0..).zip(faults).map(planned).collect();
     let report = simulate(&plan, None);
     assert!(report.violations.is_empty(), "{:?}", report.violations);
-    assert!(report.marks.contains_key(Mark::DamageQuarantined.name()));
+    // Before the first entry, only a quarantine renames a segment.
+    let events = report.events.iter().map(|event| &event.kind);
+    let is_quarantined = events.take_while(|it| !matches!(it, EventKind::Applied { .. })).any(
+        |it| matches!(it, EventKind::Disk { kind: "rename", file, .. } if file.starts_with("log-")),
+    );
+    assert!(is_quarantined, "the damage was not detected");
 }
 
 /// The same seed produces a byte-identical trace in another process. Different seeds produce
