@@ -10,7 +10,7 @@ Suites, with the sizes that result from the default --keys:
     footprint    resident bytes per key or element, for data sets of up to a million
     recovery     time from the start until DBSIZE reports a million keys, from the log and from a snapshot
     equal        latency of both servers under the same open-loop load
-    flat         cost of GET and SET with ten million keys relative to a hundred thousand, also including snapshots
+    flat         cost of GET and SET with ten million keys relative to a hundred thousand
     connections  resident bytes per idle connection and the cost of a GET, with ten thousand connections
     profile      the kernel's share of CPU time and the most expensive functions (needs perf; runs only if named)
 
@@ -265,9 +265,13 @@ def profile(options, processes):
             print(f"    {share:4.1f} % {symbol}")
 
 
+def is_saving(client):
+    return any(client.info(field) == "1" for field in ("aof_rewrite_in_progress", "rdb_bgsave_in_progress"))
+
+
 def wait_for_snapshot(server):
-    client, fields = Client(server.port), ("aof_rewrite_in_progress", "rdb_bgsave_in_progress")
-    wait_until("no snapshot is in progress", lambda: all(client.info(field) != "1" for field in fields))
+    client = Client(server.port)
+    wait_until("no snapshot is in progress", lambda: not is_saving(client))
 
 
 def footprint(options, processes):
@@ -324,7 +328,7 @@ def equal(options, processes):
 
 
 def flat(options, processes):
-    """Snapshots of many keys are rare, so medians exclude their cost. The last line is therefore a mean over whole snapshot cycles."""
+    """Snapshots of many keys are rare, so medians exclude their cost. The suite `large` of one_at_a_time.py includes it."""
     large, small = sizes = 100 * options.keys, options.keys
     pairs = {keys: start_pair(options, processes) for keys in sizes}
     for keys, pair in pairs.items():
@@ -339,25 +343,6 @@ def flat(options, processes):
         for label in Pair._fields:
             results = alternate(options.rounds, sizes, partial(measure, label, name, pipeline, units))
             print(f"{label:9} {name} 50x{pipeline:<2} CPU us with {large} keys and with {small}: {summary(results, 'cpu')}", flush=True)
-    means = [snapshot_cycle_mean(options, pairs[keys].steadfast, keys) for keys in sizes]
-    print(f"steadfast SET 50x16 CPU us including snapshots: {means[0]:.2f} to {means[1]:.2f}, {means[0] / means[1]:.2f}")
-
-
-def snapshot_cycle_mean(options, server, keys):
-    """Returns the mean CPU microseconds per pipelined SET over whole snapshot cycles, and over at least 100 loads."""
-    client = Client(server.port)
-
-    def run_until_next_snapshot():
-        index, costs = client.info("snapshot_index"), []
-        while client.info("snapshot_index") == index:
-            costs.append(load(options, server, SET, options.units, "--pipeline", 16, keys=keys, value_bytes=32)["cpu"])
-        return costs
-
-    run_until_next_snapshot()
-    costs = []
-    while len(costs) < 100:
-        costs += run_until_next_snapshot()
-    return statistics.mean(costs)
 
 
 def connections(options, processes):

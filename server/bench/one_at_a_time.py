@@ -16,6 +16,7 @@ import collections
 import os
 import re
 import signal
+import statistics
 import subprocess
 import tempfile
 from pathlib import Path
@@ -74,15 +75,38 @@ def cluster(options, processes):
     assert three.leader() is leader, "the leader changed during the measurement: run it again"
 
 
+def snapshot_cycle(options, node, keys):
+    """Sends pipelined SETs until the next snapshot is complete. Returns the result of each load, and in `saving` whether a snapshot ran."""
+    client, results = Client(node.port), []
+    index, is_complete = client.info("snapshot_index"), False
+    while not is_complete:
+        result = compare.load(options, node, SET, options.units, "--pipeline", 16, keys=keys, value_bytes=32)
+        is_saving = compare.is_saving(client)
+        is_complete = client.info("snapshot_index") != index
+        results.append(result | {"saving": is_saving or is_complete})
+    return results
+
+
 def large(options, processes):
-    means = []
-    for keys in (100 * options.keys, options.keys):
-        node = start_node(options, processes, "no")
+    nodes = {keys: start_node(options, processes, "no") for keys in (100 * options.keys, options.keys)}
+    for keys, node in nodes.items():
         compare.fill(options, node, keys, value_bytes=32)
-        compare.wait_for_snapshot(node)
-        means.append({"cpu": compare.snapshot_cycle_mean(options, node, keys)})
-        node.kill()
-    report(options, "Pipelined SET, many keys to few", [means], "cpu")
+        snapshot_cycle(options, node, keys)
+
+    def measure(keys):
+        loads = []
+        while len(loads) < 50:
+            loads += snapshot_cycle(options, nodes[keys], keys)
+        return {"cpu": statistics.mean(load["cpu"] for load in loads), "loads": loads}
+
+    results = alternate(options.cycles, nodes, measure)
+    report(options, "Pipelined SET, many keys to few", results, "cpu")
+    for keys, column in zip(nodes, zip(*results)):
+        loads = [load for result in column for load in result["loads"]]
+        for phase, is_saving in (("between", False), ("during", True)):
+            if costs := [load["cpu"] for load in loads if load["saving"] == is_saving]:
+                share = len(costs) / len(loads)
+                print(f"  {keys} keys, {phase} snapshots: {share:.0%} of the requests, {statistics.mean(costs):.2f} CPU us", flush=True)
 
 
 def pipelined(options, processes):
@@ -156,6 +180,7 @@ def main():
     parser = common.argument_parser(__doc__, "steadfast", "load", "valkey", "redis")
     parser.add_argument("suites", nargs="*", metavar="suite", help=f"default: {' '.join(DEFAULT_SUITES)}")
     common.add_count(parser, "--rounds", 11, "measurements per server")
+    common.add_count(parser, "--cycles", 3, "measurements per server in the suite `large`")
     common.add_count(parser, "--requests", 10_000, "requests per measurement on one connection; a quarter as many if each one is synced")
     common.add_count(parser, "--units", 100_000, "pipelined requests per measurement; five times as many from redis-benchmark")
     common.add_count(parser, "--keys", 100_000, "size of the key space")
