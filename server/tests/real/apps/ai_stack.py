@@ -752,6 +752,8 @@ async def saq():
         return 2 * n
 
     queue = Queue.from_url(URL, name=RUN)
+    # A worker's first sweep can abort a job that it has just dequeued, also on Redis. This call holds the sweep lock for a minute.
+    await queue.sweep()
     worker = Worker(queue, [("flaky", flaky)], concurrency=2)
     running = asyncio.create_task(worker.start())
     same(await queue.map("flaky", [{"n": n} for n in range(4)], timeout=15, retries=3), [0, 2, 4, 6])
