@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use steadfast_core::base::coverage::Mark;
+
+use crate::tool::tool;
 
 fn sources(directory: &Path, found: &mut String) {
     for entry in fs::read_dir(directory).expect("the directory exists") {
@@ -39,9 +40,7 @@ fn every_mark_is_used() {
 #[test]
 fn runs_report_their_marks() {
     let retries_a_read = |seed: u64| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_steadfast-sim"));
-        let output = command.args(["run", "--json", "--seed", &seed.to_string()]).output();
-        let stdout = output.expect("the simulator starts").stdout;
+        let stdout = tool(&["run", "--json", "--seed", &seed.to_string()]).stdout;
         let report: serde_json::Value = serde_json::from_slice(&stdout).expect("it prints JSON");
         report["marks"]["read-retried"].as_u64() > Some(0)
     };

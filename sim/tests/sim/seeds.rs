@@ -1,13 +1,14 @@
 //! Runs a few seeds under `cargo test`. Use `steadfast-sim run --seeds` to run more.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
 use steadfast_sim::plan::{Fault, FileClass, InjectedBug, PlannedFault, Target, Trigger};
 use steadfast_sim::ports::disk::DiskCorruption;
 use steadfast_sim::scenario;
 use steadfast_sim::trace::EventKind;
 use steadfast_sim::world::{Report, simulate};
+
+use crate::tool::tool;
 
 /// Runs one seed in its own thread, so that no state leaks into the next run.
 fn run_scenario(scenario: &str, seed: u64, bug: Option<InjectedBug>) -> Report {
@@ -94,9 +95,7 @@ fn damage_before_joining_a_cluster_needs_no_operator() {
 #[test]
 fn runs_are_reproducible() {
     let trace = |seed: u64| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_steadfast-sim"));
-        let output = command.args(["run", "--trace", "--seed", &seed.to_string()]).output();
-        let ran = output.expect("the simulator starts");
+        let ran = tool(&["run", "--trace", "--seed", &seed.to_string()]);
         assert!(ran.status.success(), "seed {seed}");
         ran.stdout
     };
@@ -109,9 +108,7 @@ fn runs_are_reproducible() {
 #[test]
 fn empty_or_invalid_seed_range_is_rejected() {
     for seeds in ["5..5", "7..3", "x"] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_steadfast-sim"));
-        let output =
-            command.args(["run", "--seeds", seeds]).output().expect("the simulator starts");
+        let output = tool(&["run", "--seeds", seeds]);
         assert_eq!((output.status.code(), output.stderr.is_empty()), (Some(4), false), "{seeds}");
     }
 }

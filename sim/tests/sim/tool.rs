@@ -15,7 +15,8 @@ fn test_directory(name: &str) -> PathBuf {
     directory
 }
 
-fn tool(arguments: &[&str]) -> Output {
+/// Runs the simulator in its own process and waits for it to exit.
+pub(crate) fn tool(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_steadfast-sim"));
     command.args(arguments).output().expect("the simulator starts")
 }
