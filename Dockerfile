@@ -14,6 +14,7 @@ COPY core/Cargo.toml core/
 COPY core/generate/Cargo.toml core/generate/
 COPY core/lua/Cargo.toml core/lua/
 COPY replication/Cargo.toml replication/
+COPY replication/protobuf-build replication/protobuf-build
 COPY server/Cargo.toml server/
 COPY server/bench/Cargo.toml server/bench/
 COPY server/console/Cargo.toml server/console/
